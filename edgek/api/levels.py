@@ -86,7 +86,11 @@ ANNOTATIONS: Mapping[str, Mapping[str, int]] = {
     "GatewayClass": {"edgek.dev/serve": 4},
     "HorizontalPodAutoscaler": {"autoscaling.keda.sh/paused": 3},
     "Ingress": dict.fromkeys(RESTRICTING, 3),
-    "PersistentVolume": {"edgek.dev/rewinding": 5, "edgek.dev/rewound": 5},
+    "PersistentVolume": {
+        "edgek.dev/rewinding": 5,
+        "edgek.dev/rewound": 5,
+        "edgek.dev/with-project": 5,
+    },
     "PersistentVolumeClaim": {"edgek.dev/folder": 4},
     "Pod": {
         **dict.fromkeys(options.FORMS, 3),

@@ -6,8 +6,9 @@ from collections.abc import Iterator
 
 from attrs import evolve
 
-from edgek.api import holds
+from edgek.api import holds, levels
 from edgek.api.advice import command
+from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.kinds.persistentvolume import DISCARD, FROM_COPY, MOVE_FAILED, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import ANY_SIZE, PersistentVolumeClaim
@@ -22,7 +23,7 @@ from edgek.controllers.scheduler.controller import SCHEDULED
 from edgek.controllers.storage import claim as claim_controller
 from edgek.controllers.storage import folder_claims, known_copies, losses, matching, move, problems
 from edgek.controllers.storage import volume as volume_controller
-from edgek.controllers.storage.folders import is_abandoned, stale
+from edgek.controllers.storage.folders import is_abandoned, is_home, stale
 from edgek.controllers.storage.planner import VolumePlanner
 from edgek.controllers.storage.protection import consumers
 from edgek.controllers.storage.replicas import is_lost
@@ -117,7 +118,7 @@ def _binding_state(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled:
         remedy = f"remove files with `edgek volume rm`, or raise {more}"
         return Settled(UNSETTLED, reason, remedy=remedy)
     where = f" on node {volume.node()}" if volume.node() else ""
-    if left := stale(claim, snapshot):
+    if left := [old for old in stale(claim, snapshot) if is_home(old, claim)]:
         from edgek.explain import failovers
 
         if shared := failovers.left_folders(claim, snapshot):
@@ -142,6 +143,12 @@ def _how_to_return(now: PersistentVolume, old: PersistentVolume, snapshot: Snaps
 
     move = move_checks.command(move_checks.with_companions([now], snapshot), old.node())
     forget = f"give it up for good with `{command('delete', old.key)}`, which keeps its files"
+    claim = claims.claim_of(now, snapshot)
+    if claim and claim.folder() and not levels.lacking(levels.LEVEL, snapshot.list(Member)):
+        move = f"edgek project move {claim.key.namespace}"
+        back = f"bring the data back into it with `{move} {old.node()}`"
+        stay = f"give the project a folder on {now.node()} with `{move} {now.node()}`"
+        return back if now.node() == old.node() else f"{stay}, or {back}"
     return f"bring the data back into it with `{move}`, or {forget}"
 
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import hashlib
 import posixpath
+import shlex
 from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
@@ -209,7 +210,12 @@ def _add(draft: Draft, bind: _Bind, claim: Held, *, is_top: bool) -> None:
     doc = draft.claims[claim.name]
     doc["metadata"]["annotations"] = {ANY_SIZE: "true", **claim.marks}
     doc["spec"]["storageClassName"] = FOLDER_CLASS
-    if claim.node != _node(draft, bind.unit) or (is_top and claim.path != bind.path):
+    if draft.site.host_dir and (draft.site.node, bind.path) in claim.left:
+        home = claim.marks[FOLDER_NODE]
+        message = f"the project has moved, and this folder is now {claim.folder} on node {home}"
+        back = shlex.join([draft.namespace, f"{draft.site.node}:{draft.site.host_dir}"])
+        draft.refuse(bind.at, message, f"run the command there, or `edgek project move {back}`")
+    elif claim.node != _node(draft, bind.unit) or (is_top and claim.path != bind.path):
         message = f"the files here are not used: the data is {claim.where()}"
         hint = "see Data in `edgek help compose`"
         if not draft.site.host_dir and claim.path == claim.folder:  # It may be that very folder.

@@ -28,6 +28,7 @@ class Held(NamedTuple):
     node: str  # where its data is now
     path: str
     volume: str = ""  # the name of its PersistentVolume
+    left: Collection[tuple[str, str]] = ()  # the node and path of each former home's folder
 
     def where(self) -> str:
         """Describe where the data is, for a message."""

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from edgek.api import levels
 from edgek.api.grant import KEEPS
-from edgek.api.kinds.persistentvolume import NODE, ONLY
+from edgek.api.kinds.persistentvolume import NODE, ONLY, PROVISIONED_BY
 from edgek.api.kinds.persistentvolumeclaim import FOLDER, FOLDER_NODE
 from edgek.api.kinds.pod import unkept_paths
 from edgek.api.podspec.options import COMPOSE_SERVICE
@@ -93,7 +93,22 @@ def _locate(claim: Document, volumes: Mapping[str, Document]) -> Held:
     source = volume["spec"].get("hostPath") or volume["spec"].get("local") or {}
     path = posixpath.normpath(posixpath.join(source.get("path", ""), marks.get(ONLY, "")))
     node = _annotations(volume).get(NODE, "")
-    return Held(name, marks, folder, node, path, volume["metadata"]["name"])
+    left = _folders_of(claim, volumes) - {(node, path), (marks.get(FOLDER_NODE, ""), folder)}
+    return Held(name, marks, folder, node, path, volume["metadata"]["name"], left)
+
+
+def _folders_of(claim: Document, volumes: Mapping[str, Document]) -> set[tuple[str, str]]:
+    """Return the node and the path of each folder that a claim has had."""
+    found = set()
+    for volume in volumes.values():
+        marks = _annotations(volume)
+        is_own = volume["spec"].get("claimRef", {}).get("uid", "") == claim["metadata"].get("uid")
+        if is_own and PROVISIONED_BY not in marks:
+            path = posixpath.join(
+                volume["spec"].get("hostPath", {}).get("path", ""), marks.get(ONLY, "")
+            )
+            found.add((marks.get(NODE, ""), posixpath.normpath(path)))
+    return found
 
 
 def _claimed_image_volumes(claims: Sequence[Document]) -> dict[str, list[str]]:

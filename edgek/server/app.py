@@ -183,6 +183,8 @@ def _occasional(verb: str) -> Verb:
             from edgek.server.native.pulls import serve
         case "updates":
             from edgek.server.native.updates import serve
+        case "project-move":
+            from edgek.server.native.project_move import serve
         case "project":
             from edgek.server.native.projects import serve
         case "failovers":

@@ -193,6 +193,7 @@ RULES: dict[str, Rule] = {
     "devices": _devices,
     "data": _for_each_object,
     "project": _for_each_object,
+    "project-move": _administrator,
     "pulls": _for_each_object,
     "updates": _for_each_object,
     "volumes": _volumes,

@@ -163,6 +163,9 @@ def _native(method: str, path: str, verb: str, rest: tuple[str, ...]) -> Route:
         case ("dashboard", "projects"):
             _allow(method, ("GET",))
             return Route("projects")
+        case ("projects", _, "move"):
+            _allow(method, ("GET", "POST", "DELETE"))
+            return Route("project-move", rest=rest[:1])
         case ("projects", *_):
             _allow(method, ("GET", "POST", "DELETE"))
             return Route("project", rest=rest)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from edgek.api import holds
-from edgek.api.kinds.persistentvolume import FROM_COPY
+from edgek.api.kinds.persistentvolume import FROM_COPY, HOLD, WITH_PROJECT
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import COMPOSE_SERVICE
@@ -95,6 +95,14 @@ def _why_arriving(pod: Pod, snapshot: Snapshot, node: str) -> str:
         volume = claims.volume_of(claim, snapshot) if claim is not None else None
         if volume and volume.node() == node and FROM_COPY in volume.metadata.annotations:
             return f"the data of the claim {name} is being put in place"
+    others = snapshot.list(PersistentVolumeClaim, pod.key.namespace) if pod.claim_names() else ()
+    for other in others:
+        for volume in claims.volumes_of(other, snapshot):
+            marks = volume.metadata.annotations
+            if WITH_PROJECT in marks and FROM_COPY in marks:
+                return f"the data of the project's claim {other.key.name} is being put in place"
+            if WITH_PROJECT in marks and HOLD in marks and not why_stopped(pod, snapshot, node):
+                return "its project is being moved"
     return ""
 
 

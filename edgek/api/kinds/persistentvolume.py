@@ -45,6 +45,9 @@ MOVE = "edgek.dev/move"  # the request to move it, as JSON
 MOVED = "edgek.dev/moved"  # "2-3": the last move made the epoch 3 from all the data of the epoch 2
 MOVE_CANCELLED = "edgek.dev/move-cancelled"  # the id of a move that a user has cancelled
 MOVE_FAILED = "edgek.dev/move-failed"  # why its last move was given up
+# "true" while it moves with its project. No pod with a claim of that project starts while such a
+# volume is on hold or is being put in place.
+WITH_PROJECT = "edgek.dev/with-project"
 ONLY = "edgek.dev/only"  # the one file in a static volume's directory that belongs to the volume
 INTO_FOLDER = "edgek.dev/into-folder"  # the path at which its node still has to put its data
 INTO_PARTS = "edgek.dev/into-parts"  # the only paths there that it replaces, as JSON

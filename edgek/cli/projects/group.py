@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from edgek.cli import options
-from edgek.cli.projects import listing, points, restore
+from edgek.cli.projects import listing, move, points, restore
 
 
 @click.group(
@@ -14,6 +14,7 @@ from edgek.cli.projects import listing, points, restore
         listing.history,
         points.snapshot,
         restore.restore,
+        move.move,
         points.dismiss,
         points.delete_point,
     ],
@@ -22,11 +23,12 @@ edgek project list
 edgek project history blog                   its restore points
 edgek project snapshot blog                  take one now, before something risky
 edgek project restore blog --before-update   undo the last update, with its data
+edgek project move blog attic:/mnt/ssd/blog  to another host, disk or path
 edgek project dismiss blog                   accept what a restore has rewound
 """),
 )
 def project() -> None:
-    """List projects, and take them back to an earlier time.
+    """List projects, move them, and take them back to an earlier time.
 
     A project is a Compose project or a namespace. In or below a Compose project's folder, you can
     leave its name out. `edgek help restore-points` has more.

@@ -28,7 +28,7 @@ from edgek.api.core import Node
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.cronjob import CronJob
 from edgek.api.kinds.persistentvolume import PersistentVolume
-from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.kinds.persistentvolumeclaim import FOLDER_NODE, PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import RestorePoint
 from edgek.api.podspec import state as podstate
 from edgek.api.podspec.spec import PodSpec
@@ -96,6 +96,13 @@ def stale(claim: PersistentVolumeClaim, snapshot: Snapshot) -> list[PersistentVo
     return [v for v in claims.every_volume_of(claim, snapshot) if v.is_folder() and v not in bound]
 
 
+def is_home(folder: PersistentVolume, claim: PersistentVolumeClaim) -> bool:
+    """Return whether a person would expect the claim's data in this folder of the claim. Nobody
+    does in a home that the project has moved away from."""
+    own = claim.metadata.annotations.get(FOLDER_NODE), claim.folder()
+    return not claim.folder() or (folder.node(), folder.data_path()) == own
+
+
 def left_by(volume: PersistentVolume, snapshot: Snapshot) -> list[PersistentVolume]:
     claim = claims.claim_of(volume, snapshot)
     return stale(claim, snapshot) if claim else []
@@ -108,6 +115,8 @@ def aimed(
     its node, or one that is moved back to it. A failover never writes into a stale folder.
     Unless it replaces the `whole` folder, it is a rewind."""
     marks = new.metadata.annotations
+    if pv.INTO_FOLDER in marks:  # A project's move has chosen the folder.
+        return new
     here = (v for v in claims.every_volume_of(claim, snapshot) if v.node() == new.node())
     home = max(filter(PersistentVolume.is_folder, here), key=PersistentVolume.epoch, default=None)
     if home is None or new.is_folder() or pv.CREATED not in marks or why_fixed(home, snapshot):

@@ -11,16 +11,22 @@
 
 Only the source chooses between `finish` and `give_up`, in one commit to its own store. It therefore
 never runs the pods after a switch, whatever it has heard from other nodes.
+
+The move of a whole project (`projects/move_plan.py`) takes the same steps, and names the folder
+into which each claim's data goes.
 """
 
 from __future__ import annotations
 
 import json
 from collections.abc import Sequence
+from pathlib import Path
 
 from edgek.api import holds
+from edgek.api.core import Node
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.volume import HostPathVolumeSource
 from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
 from edgek.classes import asdict, evolve, frozen
@@ -42,12 +48,24 @@ class Move:
     bytes_per_s: int = 0
     asked_at: int = 0  # seconds since the epoch, only to show its age
     failure: str = ""  # only in MOVE_FAILED
+    project: str = ""  # if all of it moves
+    path: str = ""  # that project's new folder
+    directories: tuple[str, ...] = ()  # for each of `volumes`: its folder there, or ""
+
+    def directory(self, volume: PersistentVolume) -> str:
+        """Return the folder on the target into which the volume's data goes, or ""."""
+        return dict(zip(self.volumes, self.directories, strict=False)).get(volume.key.name, "")
 
     def copy_name(self, volume: PersistentVolume) -> str:
         return f"move-{self.id}-{volume.claim_uid()}"
 
     def encoded(self) -> str:
         return json.dumps(asdict(self), separators=(",", ":"))
+
+
+def id_in(copy_name: str) -> str:
+    """Return the id of the move that a copy belongs to."""
+    return copy_name.split("-")[1]
 
 
 def move_of(volume: PersistentVolume, annotation: str = pv.MOVE) -> Move | None:
@@ -61,6 +79,9 @@ def move_of(volume: PersistentVolume, annotation: str = pv.MOVE) -> Move | None:
             bytes_per_s=max(0, int(doc["bytes_per_s"])),
             asked_at=int(doc["asked_at"]),
             failure=str(doc["failure"]),
+            project=str(doc.get("project", "")),
+            path=str(doc.get("path", "")),
+            directories=tuple(map(str, doc.get("directories", ()))),
         )
     except (KeyError, OverflowError, TypeError, ValueError):
         return None
@@ -92,6 +113,7 @@ def why_over(move: Move, snapshot: Snapshot) -> str:
 
 def request(move: Move, volumes: Sequence[PersistentVolume]) -> tuple[Write, ...]:
     marks = {pv.MOVE: move.encoded(), pv.MOVE_CANCELLED: None, pv.MOVE_FAILED: None}
+    marks[pv.WITH_PROJECT] = "true" if move.project else None
     return _mark(volumes, marks, expected=True)
 
 
@@ -103,14 +125,37 @@ def hold(move: Move, snapshot: Snapshot) -> tuple[Write, ...]:
     return switch.hold(members(move, snapshot), holds.Hold(holds.Cause.MOVE).encode(), snapshot)
 
 
+def staging(directory: str, node: str, snapshot: Snapshot) -> str:
+    """Return where data arrives on the disk of a node's folder, or "" if there is no such place."""
+    from edgek.mounts.folders import Folders  # An idle agent does not need its memory.
+
+    found = snapshot.get(Node, "", node)
+    granted = Folders(found.status.grants if found else ()).holding(Path(directory))
+    return granted.snapshots if granted else ""
+
+
+def successor(move: Move, volume: PersistentVolume, snapshot: Snapshot) -> PersistentVolume:
+    """Return the volume that gets the data on the target. It is not stored yet."""
+    new = switch.successor(volume, move.node, snapshot, from_copy=move.copy_name(volume))
+    marks: dict[str, str | None] = {pv.MOVED: f"{volume.epoch()}-{new.epoch()}"}
+    marks[pv.WITH_PROJECT] = "true" if move.project else None
+    if directory := move.directory(volume):
+        claim = claims.claim_named_by(volume, snapshot)
+        marks[pv.INTO_FOLDER] = directory
+        marks[pv.ONLY] = claim.metadata.annotations.get(pv.ONLY) if claim else None
+        beside = staging(directory, move.node, snapshot)
+        source = HostPathVolumeSource(path=f"{beside}/{new.key.name}", type="")
+        spec = evolve(new.spec, persistent_volume_reclaim_policy="Retain")
+        new = evolve(new, spec=evolve(spec, host_path=source) if beside else spec)
+    marked: PersistentVolume = with_annotations(new, marks)
+    return marked
+
+
 def finish(move: Move, snapshot: Snapshot, copied_until: int | None = None) -> tuple[Write, ...]:
     """The target must have complete copies, taken while the pods were stopped.
 
     They hold all changes up to the end of the second `copied_until`, which each folder records."""
-    successors = []
-    for volume in members(move, snapshot):
-        new = switch.successor(volume, move.node, snapshot, from_copy=move.copy_name(volume))
-        successors.append(with_annotations(new, {pv.MOVED: f"{volume.epoch()}-{new.epoch()}"}))
+    successors = [successor(move, volume, snapshot) for volume in members(move, snapshot)]
     writes = switch.switch(successors, snapshot, keep=False)
     for volume in members(move, snapshot):
         if volume.is_folder() and copied_until is not None:
@@ -119,12 +164,12 @@ def finish(move: Move, snapshot: Snapshot, copied_until: int | None = None) -> t
 
 
 def confirm(volume: PersistentVolume) -> tuple[Write, ...]:
-    return _mark([volume], {pv.FROM_COPY: None})
+    return _mark([volume], {pv.FROM_COPY: None, pv.WITH_PROJECT: None})
 
 
 def give_up(move: Move, why: str, snapshot: Snapshot) -> tuple[Write, ...]:
     volumes, failed = members(move, snapshot), evolve(move, failure=why).encoded()
-    marks = {pv.MOVE: None, pv.MOVE_CANCELLED: None, pv.MOVE_FAILED: failed}
+    marks = {pv.MOVE: None, pv.MOVE_CANCELLED: None, pv.MOVE_FAILED: failed, pv.WITH_PROJECT: None}
     return *_mark(volumes, marks), *switch.release([*filter(is_held, volumes)], snapshot)
 
 
@@ -153,6 +198,8 @@ def state(volume: PersistentVolume, snapshot: Snapshot) -> tuple[str, bool]:
     if (move := move_of(volume)) is None:
         return "", False
     what = f"moving from node {volume.node()} to node {move.node}"
+    if move.path and move.node == volume.node():
+        what = f"moving to {move.path} on node {move.node}"
     if volume.metadata.annotations.get(pv.MOVE_CANCELLED) == move.id:
         what = f"cancelling the move to node {move.node}"
     for node in (volume.node(), move.node):

@@ -58,7 +58,7 @@ def why_immovable(volumes: Volumes, snapshot: Snapshot) -> str:
                     f"claim {key.name} must stay until its project's snapshot or restore has ended"
                 )
     for volume in every:
-        if problem := _why_fixed(volume, snapshot):
+        if problem := why_fixed(volume, snapshot):
             whose = "" if volume in volumes else ", which its pod also uses,"
             return f"claim {_claim_name(volume)}{whose} {problem}"
     if len(every) > len(volumes):
@@ -77,6 +77,12 @@ def command(volumes: Volumes, node: str) -> str:
 
 def why_unfit(volumes: Volumes, name: str, snapshot: Snapshot) -> str:
     """Explain why the node cannot take the volumes or run their pods, apart from disk space."""
+    problem = why_no_storage(volumes, name, snapshot)
+    return problem or why_unschedulable(_pods(volumes, snapshot), name, snapshot)
+
+
+def why_no_storage(volumes: Volumes, name: str, snapshot: Snapshot) -> str:
+    """Explain why the node cannot take the volumes, apart from disk space, or return ""."""
     node = snapshot.get(Node, "", name)
     if node is None:
         return f"there is no node {name}; `edgek get nodes` lists them"
@@ -89,16 +95,19 @@ def why_unfit(volumes: Volumes, name: str, snapshot: Snapshot) -> str:
             return f"node {name} cannot use storage class {class_name}: {problem or 'no report'}"
     if node.spec.unschedulable:
         return f"node {name} is cordoned; run `edgek uncordon {name}` first"
-    return _why_unschedulable(_pods(volumes, snapshot), node, snapshot)
+    return ""
 
 
 def why_refused(volumes: Volumes, name: str, snapshot: Snapshot) -> str:
     """Explain why a new move to the node cannot start, or return ""."""
     if name in snapshot.presence.away:
         return f"node {name} is unreachable"
-    if problem := why_unfit(volumes, name, snapshot):
-        return problem
-    left = _room_left(volumes, name, snapshot)
+    return why_unfit(volumes, name, snapshot) or why_no_room(volumes, name, snapshot)
+
+
+def why_no_room(volumes: Volumes, name: str, snapshot: Snapshot) -> str:
+    """Say how much the directories of the volumes' classes lack on the node, or return ""."""
+    left = _room_left(volumes, name, snapshot) if volumes else 0
     return f"node {name} lacks {binary_size(-left)} of disk space" if left < 0 else ""
 
 
@@ -111,7 +120,8 @@ def best_target(volumes: Volumes, snapshot: Snapshot) -> tuple[str, list[str]]:
     return best, [*refused.values()]
 
 
-def _why_fixed(volume: PersistentVolume, snapshot: Snapshot) -> str:
+def why_fixed(volume: PersistentVolume, snapshot: Snapshot) -> str:
+    """Explain why one volume cannot move, in words that follow its claim's name, or return ""."""
     claim, marks = claims.claim_of(volume, snapshot), volume.metadata.annotations
     if volume.is_shared():
         return "has a shared volume, which is not tied to a node"
@@ -130,8 +140,12 @@ def _why_fixed(volume: PersistentVolume, snapshot: Snapshot) -> str:
     return ""
 
 
-def _why_unschedulable(pods: Sequence[Pod], node: Node, snapshot: Snapshot) -> str:
-    moving, name = {pod.key for pod in pods}, node.metadata.name
+def why_unschedulable(
+    pods: Sequence[Pod], name: str, snapshot: Snapshot, *, with_grants: bool = True
+) -> str:
+    """Explain why the node, which must exist, could not run the pods, or return ""."""
+    moving, node = {pod.key for pod in pods}, snapshot.get(Node, "", name)
+    assert node is not None
     rooms = {
         n.metadata.name: room(
             n, (p for p in snapshot.on_node(n.metadata.name) if p.key not in moving)
@@ -141,7 +155,7 @@ def _why_unschedulable(pods: Sequence[Pod], node: Node, snapshot: Snapshot) -> s
     for pod in pods:
         around = Topology(pod, [*rooms.values()], namespaces_of(snapshot))
         shared = (matching.refusal(v, node) for v in _volumes(pod, snapshot) if v.is_shared())
-        lack = refusal(needs(pod, snapshot), node)
+        lack = refusal(needs(pod, snapshot), node) if with_grants else ""
         if reasons := [*refusals(pod, rooms[name], around), *filter(None, (*shared, lack))]:
             why = "; ".join(reason.removeprefix("node(s) ") for reason in reasons)
             return f"pod {pod.metadata.name} cannot run on node {name}: {why}"

@@ -36,7 +36,7 @@ from edgek.cache.index import Index
 from edgek.cache.snapshot import Snapshot, workload_of
 from edgek.classes import evolve, frozen
 from edgek.controllers.storage import known_copies
-from edgek.controllers.storage.folders import is_abandoned
+from edgek.controllers.storage.folders import is_abandoned, is_home
 from edgek.controllers.storage.space import report_on
 from edgek.document import Document
 
@@ -152,6 +152,11 @@ def of(snapshot: Snapshot, only: Object | None = None, namespace: str | None = N
 def written_by(namespace: str, spec: PodSpec) -> list[Place]:
     """Return the places that a pod with this spec writes to, with only their kinds and names."""
     return list(_written(namespace, spec, "", []))
+
+
+def is_system(path: str) -> bool:
+    """Return whether a host path is a device, a socket or the system's own, and so not data."""
+    return bool(_SYSTEM.fullmatch(_clean(path)))
 
 
 def is_left(place: Place, spec: PodSpec) -> bool:
@@ -314,14 +319,14 @@ def _of_claim(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Place:
     nodes = (node for node in snapshot.list(Node) if volume.node() in ("", node.key.name))
     report = next(filter(None, (report_on(node, volume) for node in nodes)), None)
     path = volume.data_path() or (report and report.path)
-    former = (v for v in claims.every_volume_of(claim, snapshot) if v.epoch() < volume.epoch())
+    former = [v for v in claims.every_volume_of(claim, snapshot) if v.epoch() < volume.epoch()]
     return evolve(
         place,
         kind=SHARE if volume.is_shared() else CLAIM if volume.is_provisioned() else STATIC,
         node=volume.node(),
         path=_clean(path) if path else "",
         size_bytes=report.used_bytes if report else None,
-        stale=tuple(v for v in former if v.is_folder() and v.node()),
+        stale=tuple(v for v in former if v.is_folder() and v.node() and is_home(v, claim)),
     )
 
 

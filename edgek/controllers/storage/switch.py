@@ -55,6 +55,7 @@ ENDS_WITH_SWITCH: dict[str, str | None] = dict.fromkeys(
         pv.MOVE,
         pv.MOVE_CANCELLED,
         pv.MOVE_FAILED,
+        pv.WITH_PROJECT,
         pv.DISCARD,
         pv.ACCOUNTED_UNTIL,
         pv.WRITTEN_AT,

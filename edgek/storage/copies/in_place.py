@@ -36,8 +36,9 @@ def check(
     replaces: bool,
     spared: Sequence[str] = (),
     unsaved: Sequence[str] = (),
+    draft: str = "",
 ) -> None:
-    """Raise Failed unless `put` can do all its work.
+    """Raise Failed unless `put` can do all its work. The room that a `draft` takes counts as free.
 
     Without `replaces`, the folder may hold only files that the source has too. The same goes for
     the `unsaved` names at its top, except that an earlier `put` may have left them incomplete.
@@ -66,6 +67,8 @@ def check(
         if not may_go:
             raise Failed(f"it holds other files, such as {name!r}", "move that one away")
         room += status.st_blocks * 512
+    if draft:
+        room += sum(status.st_blocks * 512 for _, status in walk(draft, [""]))
     if disk.f_blocks and room < sum(f.st_blocks * 512 for _, f in walk(source, parts, spared)):
         raise Failed("its disk lacks the room", "free some space there")
 
@@ -87,8 +90,7 @@ def put(
     """
     os.umask(0o022)
     os.makedirs(folder, exist_ok=True)
-    copies = [path for entry in entries for path in glob.glob(f"{glob.escape(entry)}*/")]
-    saved = {f"saved{number}": path for number, path in enumerate(copies)}
+    saved = saved_trees(entries)
     host.confine(new=source, old=folder, **saved)
     guard = Guard(
         folder=f"{host.SCRATCH}/old",
@@ -120,6 +122,12 @@ def put(
     host.sync_file_system(f"{host.SCRATCH}/old")
 
 
+def saved_trees(entries: Sequence[str]) -> dict[str, str]:
+    """Return the folder's copies in the trash, each under a name for `host.confine`."""
+    copies = [path for entry in entries for path in glob.glob(f"{glob.escape(entry)}*/")]
+    return {f"saved{number}": path for number, path in enumerate(copies)}
+
+
 def _copy_attributes(new: str, old: str) -> None:
     """Give the directory `old` the owner, mode and times of `new`, if that exists."""
     if status := lstat(new):
@@ -133,7 +141,7 @@ def _replace(new: str, old: str, names: set[str], guard: Guard) -> None:
     """Remove the names and copy them anew. A file that is saved in between is not overwritten."""
     ordered = sorted(names)
     for name in ordered:
-        _remove(f"{old}/{name}", guard)
+        remove(f"{old}/{name}", guard)
     for at in range(0, len(ordered), _NAMES_MAX):
         batch = (f"{new}/{name}" for name in ordered[at : at + _NAMES_MAX])
         paths = [path for path in batch if lstat(path)]
@@ -141,7 +149,7 @@ def _replace(new: str, old: str, names: set[str], guard: Guard) -> None:
             host.run("cp", "--archive", "--no-clobber", "--reflink=auto", "-t", old, "--", *paths)
 
 
-def _remove(top: str, guard: Guard) -> None:
+def remove(top: str, guard: Guard) -> None:
     """Remove a file or a tree, and check each file at the last moment."""
     waiting = [top]
     directories = list[str]()

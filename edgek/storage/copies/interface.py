@@ -77,6 +77,7 @@ class Copies(Protocol):
         progress: Callable[[Progress], None] = lambda _: None,
         basis: str | None = None,
         left_out: Sequence[str] = (),
+        folder: str = "",
     ) -> Copy:
         """Make or renew the copy `name` on `node` from a volume of this node. `node` may be this
         one, and reflinks are then used where the file system has them.
@@ -88,7 +89,7 @@ class Copies(Protocol):
 
         A restore point's snapshot has a `basis`: the copy on this node with which it shares its
         unchanged files, or "" if there is none. Its caller has checked the room. It lacks the
-        sub-folders in `left_out`.
+        sub-folders in `left_out`. A copy that is meant for a `folder` of `node` goes to its disk.
         """
 
     def freeze(

@@ -15,6 +15,7 @@ import trio
 from attrs import evolve, fields_dict
 
 import edgek
+from edgek.api.codec import structure_lenient, unstructure
 from edgek.api.kinds.persistentvolume import CREATED, FROM_COPY, MOVED, PersistentVolume
 from edgek.cache import claims
 from edgek.controllers.runtime.writes import with_annotations
@@ -37,12 +38,17 @@ _START = (
     "from edgek.storage.copies.worker import main; main()"
 )
 
+PrepareMove = Callable[[PersistentVolume, bool], Awaitable[None]]  # see `FolderRestore`
+
 
 class NodeCopies:
     """Implements `Copies`."""
 
-    def __init__(self, context: Context, volumes: Directories) -> None:
+    def __init__(
+        self, context: Context, volumes: Directories, prepare_move: PrepareMove | None = None
+    ) -> None:
         self._context = context
+        self._prepare_move = prepare_move
         self._volumes = volumes
         self._me = context.config.node_name
         self._sending = set[tuple[str, str]]()  # by node and name
@@ -60,6 +66,7 @@ class NodeCopies:
         progress: Callable[[Progress], None] = lambda _: None,
         basis: str | None = None,
         left_out: Sequence[str] = (),
+        folder: str = "",
     ) -> Copy:
         """Make or renew the copy `name` on `node` from a local volume. See `Copies.send`."""
         what = f"copy the volume {volume.metadata.name} to node {node}"
@@ -75,6 +82,8 @@ class NodeCopies:
             "moved": volume.metadata.annotations.get(MOVED, ""),
             "version": wire.VERSION,
         }
+        if folder:
+            offer["folder"] = folder
         local = node == self._me
         node_pacer = pacing.Pacer() if local else pacing.of_node(self._context.config)
         pacer = node_pacer.limited(bytes_per_s)
@@ -98,6 +107,33 @@ class NodeCopies:
         finally:
             self._sending.remove((node, name))
         return _copy(record)
+
+    async def ask_to_prepare(self, successor: PersistentVolume, *, has_arrived: bool) -> None:
+        """Have a move's target prepare the folder of a successor that is not stored yet."""
+        node = successor.node()
+        request = {
+            "name": successor.metadata.annotations[FROM_COPY],
+            "successor": unstructure(successor),
+            "has_arrived": has_arrived,
+        }
+        if node == self._me:
+            await self._prepare_folder(request)
+            return
+        async with self._there(request, node) as target:
+            await relay.await_done(target, f"prepare node {node}")
+
+    async def _prepare_folder(self, request: Mapping[str, Any]) -> None:
+        """Do what `ask_to_prepare` asks for. Like a transfer, it ends when its copy changes."""
+        successor = structure_lenient(request["successor"])
+        assert isinstance(successor, PersistentVolume)
+        assert self._prepare_move is not None
+        name = request["name"]
+        self._interrupt(name)
+        with trio.CancelScope() as scope:
+            self._receiving[name] = scope
+            await self._prepare_move(successor, request["has_arrived"])
+        if scope.cancelled_caught:
+            raise Conflict(f"use the copy {name}: it was removed or sent anew")
 
     async def _check_source(self, volume: PersistentVolume) -> None:
         """Raise Unavailable if a volume was taken away or rewound while it was being copied."""
@@ -241,6 +277,10 @@ class NodeCopies:
                 offer = await relay.Frames(sender, "receive a volume").message()
             if waiting.cancelled_caught:
                 return
+            if "successor" in offer:
+                await self._prepare_folder(offer)
+                await relay.confirm(sender)
+                return
             self._refuse_superseded(offer, node)
             directory = await self._directory(offer, "")
             with self._while_present(node):
@@ -262,8 +302,11 @@ class NodeCopies:
 
     async def _directory(self, offer: Mapping[str, Any], preferred: str) -> str:
         """Choose and prepare the class directory for an offered copy. A copy stays where it is, or
-        else goes to `preferred` or the disk of its class. Nodes share no copies."""
+        else goes to the disk of its future folder, to `preferred` or to the disk of its class.
+        Nodes share no copies."""
         volumes = self._volumes
+        if "folder" in offer:
+            preferred = volumes.beside(offer["folder"]) or preferred
         class_ = volumes.classes().get(offer["class"])
         of_class = volumes.class_directory(class_) if class_ and not class_.is_shared() else ""
         default = str(self._context.config.state_dir / DIRECTORY)
@@ -441,6 +484,7 @@ class NodeCopies:
 def worker_command(do: str, **job: Any) -> list[str]:
     """Return the command line that runs `worker.py` with the job `do`."""
     confines = do in ("send", "receive", "put", "rewind", "rewind_cost", "snapshot_cost")
+    confines |= do in ("make_draft", "put_draft")
     own_mounts = ["unshare", "--mount", "--propagation=slave"] if confines else []
     python = [sys.executable, "-I", "-S", "-c", _START, str(Path(edgek.__file__).parents[1])]
     return [*own_mounts, *python, json.dumps({"do": do, **job})]

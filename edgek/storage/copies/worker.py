@@ -13,6 +13,7 @@ from collections.abc import Callable
 
 from edgek.storage.copies import (
     differences,
+    draft,
     fetched,
     host,
     in_place,
@@ -59,6 +60,10 @@ def main() -> None:
             in_place.check(**job)
         elif do == "put":
             in_place.put(**job)
+        elif do == "make_draft":
+            draft.make(**job)
+        elif do == "put_draft":
+            draft.put(**job)
         elif do == "rewind":
             rewind.rewind(wire, **job)
         elif do == "duplicate":

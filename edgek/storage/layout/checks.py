@@ -118,7 +118,7 @@ def missing_volume(path: str) -> str:
 def not_restored(path: str, accept: str) -> str:
     """Return the message for a volume that was restored without its files."""
     return (
-        f"it was restored from a backup without the files of {path}, and this node has none there. "
+        f"it was restored or moved without the files of {path}, and this node has none there. "
         f"Put them there, or start without them: `{accept}`"
     )
 

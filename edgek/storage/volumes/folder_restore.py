@@ -6,6 +6,8 @@ ordinary volume stays until the folder is complete, so it goes on after a power 
 
 from __future__ import annotations
 
+import logging
+import os
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, nullcontext, suppress
 from functools import partial
@@ -20,7 +22,7 @@ from edgek.api.machinery import times
 from edgek.cache import claims
 from edgek.classes import asdict, frozen
 from edgek.controllers.runtime.writes import with_annotations
-from edgek.controllers.storage import folder_restore, folders
+from edgek.controllers.storage import folder_restore, folders, move
 from edgek.controllers.storage.folder_restore import Findings
 from edgek.errors import Conflict, EdgekError, PathDenied, Unavailable
 from edgek.mounts.folders import command, to_grant
@@ -28,6 +30,7 @@ from edgek.projects import spared_files
 from edgek.projects.spared_files import Scope
 from edgek.storage.context import Context
 from edgek.storage.copies.differences import Differences, listed, shortened
+from edgek.storage.copies.late_edits import DRAFT
 from edgek.storage.copies.node import NodeCopies
 from edgek.storage.copies.snapshots import Snapshots
 from edgek.storage.layout import checks, mounts
@@ -35,6 +38,8 @@ from edgek.storage.layout.on_disk import TRASH
 from edgek.storage.volumes import room
 from edgek.storage.volumes.directories import Directories, directory_of
 from edgek.store.api import Write
+
+log = logging.getLogger(__name__)
 
 
 @frozen
@@ -73,6 +78,53 @@ class FolderRestore:
         if await self._exists(folder):
             await self._snapshots.note(_copy_name(folder), "")
             await self._copy(folder)
+
+    async def prepare_move(self, volume: PersistentVolume, has_arrived: bool) -> None:
+        """Check the folder that a project's move will fill, for a successor that is not stored yet.
+        Once the first copy `has_arrived`, also do all that can be done while the pods run."""
+        volumes = self._volumes
+        path = volume.metadata.annotations[pv.INTO_FOLDER]
+        copy = volume.metadata.annotations[pv.FROM_COPY]
+        former = folders.former_of(volume, self._context.snapshot)
+        used = former if former and former.metadata.uid in volumes.state.static else None
+        source = str(await self._copies.path(copy)) if has_arrived else os.devnull
+        await self._check_disk(volume, path, used)
+        scope = Scope(folders.parts_of(volume))
+        await self._check_files(volume, path, scope, source, replaces=used is not None)
+        if not has_arrived:
+            return
+        if used and _is_intact(used) and await self._exists(used):
+            await self._snapshots.note(_copy_name(used), "")
+            await self._copy(used)
+        granted = volumes.folders().holding(Path(path))
+        has_parent = granted is None or (granted.keeps_owners and granted.path != Path(path))
+        if has_parent and scope.parts == [""]:
+            await self._make_draft(volume, await volumes.as_pods_see(path), source)
+
+    async def _make_draft(self, volume: PersistentVolume, folder: str, source: str) -> None:
+        """Duplicate the copy beside the folder. If that fails, the pods only wait for longer."""
+        copy = volume.metadata.annotations[pv.FROM_COPY]
+        draft = _draft_of(folder, copy)
+        await self._snapshots.note(draft, move.id_in(copy))
+        try:
+            what = "copy a folder ahead"
+            await self._copies.run(what, "make_draft", folder=folder, source=source, draft=draft)
+        except EdgekError as error:
+            log.warning("volumes.draft_failed folder=%s error=%s", folder, error)
+            await self._snapshots.discard(draft)
+
+    async def discard_draft(self, copy: str) -> None:
+        """Remove the draft that was made from a move's copy, if there is one."""
+        for draft in self._drafts(copy):
+            await self._snapshots.discard(draft)
+
+    def _drafts(self, copy: str) -> list[str]:
+        return [key for key in self._volumes.state.snapshots if key == _draft_of(key, copy)]
+
+    def _draft(self, volume: PersistentVolume, folder: str) -> dict[str, str]:
+        """Return the argument that tells a worker of the volume's draft, or {} if it has none."""
+        draft = _draft_of(folder, volume.metadata.annotations.get(pv.FROM_COPY, ""))
+        return {"draft": draft} if draft in self._volumes.state.snapshots else {}
 
     async def rewound_scope(
         self, volume: PersistentVolume, directory: str, points: Sequence[str] = ()
@@ -300,15 +352,18 @@ class FolderRestore:
     ) -> None:
         """Replace the folder's files in the plan's scope with those of the volume."""
         created = volume.metadata.creation_timestamp
+        draft = self._draft(volume, plan.folder) if plan.scope.parts == [""] else {}
         await self._copies.run(
             f"write {plan.path}",
-            "put",
+            "put_draft" if draft else "put",
             folder=plan.folder,
             source=plan.source,
             entries=self._trash_paths(former) if former else [],
             since=times.to_epoch(created) if created else 0,
             **asdict(plan.scope),
+            **draft,
         )
+        await self.discard_draft(volume.metadata.annotations[pv.FROM_COPY])
 
     async def _remove_if_replaced(self, volume: PersistentVolume) -> None:
         """Give up the ordinary volume's directory if its claim now has the data in a folder."""
@@ -425,16 +480,18 @@ class FolderRestore:
         unsaved: Sequence[str] = (),
     ) -> None:
         """Raise Unavailable unless the files of `source` can safely be put into the folder."""
+        folder = await self._volumes.as_pods_see(path)
         with advising_grant(volume, path):
             await self._copies.run(
                 f"restore into {Path(path, *scope.parts) if len(scope.parts) == 1 else path}",
                 "check",
-                folder=await self._volumes.as_pods_see(path),
+                folder=folder,
                 parts=scope.parts,
                 source=source,
                 replaces=replaces,
                 spared=scope.spared,
                 unsaved=unsaved,
+                **self._draft(volume, folder),
             )
 
     async def _trash(self, folder: PersistentVolume, stale_since: float) -> None:
@@ -466,6 +523,11 @@ class FolderRestore:
         """Return whether the folder's directory, or its one file, exists on the disk."""
         inspection = await self._volumes.disks.inspect(self._volumes.reach(folder.data_path()))
         return inspection.mode is not None
+
+
+def _draft_of(folder: str, copy: str) -> str:
+    """Return the path beside a folder at which a move's copy is duplicated."""
+    return f"{os.path.dirname(folder)}/{DRAFT}-{copy}"
 
 
 def _is_intact(folder: PersistentVolume) -> bool:

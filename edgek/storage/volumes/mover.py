@@ -21,6 +21,7 @@ from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.cache import claims
+from edgek.cache.snapshot import Snapshot
 from edgek.controllers.runtime.writes import put_status
 from edgek.controllers.storage import folders, move_checks, rewinds, stops, superseded, switch
 from edgek.controllers.storage import move as steps
@@ -190,18 +191,16 @@ class Mover:
             self._check(move)
             return step(move, context.snapshot)
 
-        @asynccontextmanager
-        async def stopped() -> AsyncIterator[None]:
-            """Put the volumes on hold, and enter once their pods have stopped."""
+        async def stop() -> None:
+            """Put the volumes on hold, and wait until their pods have stopped."""
             nonlocal copied_until
             attempt.text = "stopping its pods"
             attempt.done_bytes = attempt.total_bytes = 0
             await self._commit(partial(checked, steps.hold))
             for volume in volumes:
                 await self._volumes.wait_stopped(volume)
-            if copied_until is None and any(volume.is_folder() for volume in volumes):
+            if any(volume.is_folder() for volume in volumes):
                 copied_until = await end_of_second()
-            yield  # The hold lasts until the switch.
 
         async def send(volume: PersistentVolume, pause: Pause | None) -> None:
             """Copy one volume to the target. With `pause`, the copy is final and verified."""
@@ -220,22 +219,37 @@ class Mover:
                 verify=pause is not None,
                 bytes_per_s=move.bytes_per_s,
                 progress=progress,
+                folder=move.directory(volume),
             )
+
+        @asynccontextmanager
+        async def paused(index: int) -> AsyncIterator[None]:
+            """Serve as the previous volume's pause: send the volume at `index`, or after the last
+            one stop the pods. Every volume is thus compared before the pods stop."""
+            if index < len(volumes):
+                await send(volumes[index], partial(paused, index + 1))
+            else:
+                await stop()
+            yield  # The hold lasts until the switch.
 
         try:
             self._check(move)
             for volume in volumes:
                 await self._volumes.ensure(volume)
                 await self._check_way_home(volume, move.node)
-            for volume in volumes[1:]:  # These must be copied ahead before the first one stops.
-                await send(volume, None)
+                await self._prepare_folder(move, volume, has_arrived=False)
             for volume in volumes:
-                await send(volume, stopped)
+                if len(volumes) > 1 or move.directory(volume):
+                    await send(volume, None)
+                if move.directory(volume):
+                    attempt.text = f"preparing {move.directory(volume)}"
+                    await self._prepare_folder(move, volume, has_arrived=True)
+            await send(volumes[0], partial(paused, 1))
+            for volume in volumes:
                 await self._check_way_home(volume, move.node)  # It is final now.
             if not all(map(steps.is_held, steps.members(move, context.snapshot))):
                 return "the hold on its pods was removed"
-            finish = partial(steps.finish, copied_until=copied_until)
-            await self._commit(partial(checked, finish))
+            await self._commit(partial(checked, partial(_finish, copied_until=copied_until)))
         except (EdgekError, OSError) as error:
             return with_hint(error)
         self._failures.pop(move, None)
@@ -249,10 +263,24 @@ class Mover:
             raise Unavailable(problem)
         if move.node in snapshot.presence.away:
             raise Unavailable(f"node {move.node} is unreachable")
+        if move.project:
+            from edgek.projects import move_plan
+
+            move_plan.current(move, snapshot)
+            return
         if problem := move_checks.why_immovable(volumes, snapshot):
             raise Unavailable(problem)
         if problem := move_checks.why_unfit(volumes, move.node, snapshot):
             raise Unavailable(problem)
+
+    async def _prepare_folder(
+        self, move: Move, volume: PersistentVolume, *, has_arrived: bool
+    ) -> None:
+        """Have the target check and prepare the folder that the volume goes into, if it has one."""
+        if not move.directory(volume):
+            return
+        new = steps.successor(move, volume, self._context.snapshot)
+        await self._volumes.copies.ask_to_prepare(new, has_arrived=has_arrived)
 
     async def _check_way_home(self, volume: PersistentVolume, node: str) -> None:
         """Raise Unavailable if the volume returns to its folder on a node too old for that."""
@@ -393,6 +421,7 @@ class Mover:
         async def remove() -> None:
             """Discard the copy, and remember that it is gone."""
             await self._volumes.copies.discard(name)
+            await self._volumes.folder_restore.discard_draft(name)
             self._removed.add(name)
 
         if name not in self._removed:
@@ -445,6 +474,16 @@ class Mover:
         log.info("volumes.move volume=%s outcome=%s", volume.metadata.name, message)
         if claim := claims.claim_named_by(volume, self._context.snapshot):
             self._context.emit(claim, type_, reason, message)
+
+
+def _finish(move: Move, snapshot: Snapshot, copied_until: int | None) -> Sequence[Write]:
+    """Return the commit that switches the claims, and with them all else of a project."""
+    writes = steps.finish(move, snapshot, copied_until)
+    if not move.project:
+        return writes
+    from edgek.projects import move_plan
+
+    return *move_plan.current(move, snapshot).following(snapshot), *writes
 
 
 def _is_being_deleted(volume: PersistentVolume) -> bool:

@@ -32,7 +32,7 @@ class NodeVolumes(Directories):
         """Return the part that sends and keeps copies of volumes. It is built on first use."""
         from edgek.storage.copies.node import NodeCopies
 
-        return NodeCopies(self._context, self)
+        return NodeCopies(self._context, self, lambda *a: self.folder_restore.prepare_move(*a))
 
     @cached_property
     def snapshots(self) -> Snapshots:

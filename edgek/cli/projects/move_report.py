@@ -1,0 +1,91 @@
+"""The sentences in which `edgek project move` gives its plan and its result."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator
+
+from edgek.api.grant import host_command
+from edgek.document import Doc
+from edgek.util.humanize import binary_size
+
+
+def plan_lines(plan: Doc) -> Iterator[str]:
+    """Say what moves and what stays, from the agent's plan."""
+    project = plan["project"]
+    node = plan["node"]
+    if plan["state"] == "UnderWay":
+        yield f"The move of {project} to {_home(plan)} is already under way."
+    if plan["state"] != "New":
+        return
+    yield f"This moves {project} to {_home(plan)}:"
+    yield from (f"  {_claim_line(claim)}" for claim in plan["claims"])
+    if plan["claims"]:
+        yield "The data is copied while the services run. They stop only for the last changes."
+    else:
+        yield "  no data has to be copied"
+    for claim in (claim for claim in plan["claims"] if claim["returns"]):
+        yield f"What {claim['folder']} on {node} holds from before goes to the trash."
+    yield from (_staying_line(place, node) for place in plan["staying"])
+    if count := len(plan["pointsLeft"]):
+        points = "Its restore point stays" if count == 1 else f"Its {count} restore points stay"
+        yield f"{points} on {_source(plan)}. To restore from there, move the project back first."
+    if plan["hasReplicas"]:
+        yield f"Its replicas go on, towards another host than {node}."
+    if plan["formerPath"]:
+        yield f"The old folder {plan['formerPath']} is kept."
+        yield "Its files that no service mounts follow only as the last apply read them, if it did."
+
+
+def _home(plan: Doc) -> str:
+    return f"{plan['path']} on {plan['node']}" if plan["path"] else str(plan["node"])
+
+
+def _source(plan: Doc) -> str:
+    nodes = (*(claim["node"] for claim in plan["claims"]), *plan["formerNodes"], plan["node"])
+    return str(nodes[0])
+
+
+def _claim_line(claim: Doc) -> str:
+    what = claim["oldFolder"] or f"claim {claim['name']}"
+    line = f"{what} on {claim['node']} ({binary_size(claim['sizeBytes'])})"
+    if claim["folder"]:
+        return f"{line} -> {claim['folder']}"
+    return f"{line}, which becomes an ordinary volume" if claim["oldFolder"] else line
+
+
+def _staying_line(place: Doc, node: str) -> str:
+    users = ", ".join(place["workloads"])
+    name = place["name"]
+    if place["kind"] == "device":
+        return f"The device {name} cannot follow: {users} will wait until {node} has it."
+    if place["kind"] == "path":
+        wait = f"{users} will wait until {place['newPath']} on {node} has files"
+        return f"The host path {name} cannot follow: {wait}."
+    line = f"The claim {name} cannot follow, because {place['why']}."
+    return f"{line} {users} will stay with it, or wait if other data has moved." if users else line
+
+
+def result_lines(result: Doc) -> Iterator[str]:
+    """Say where the project is now, and what is left of its old home."""
+    project = result["project"]
+    yield f"{project} is {'already' if result['state'] == 'Done' else 'now'} at {_home(result)}."
+    yield from result["notes"]
+    waiting = {name for place in result["staying"] for name in place["workloads"]}
+    for service in result["unready"]:
+        kind, _, name = service["workload"].partition("/")
+        if name in waiting:
+            yield f"{name} is not running yet. See: edgek why {kind}/{name} -n {project}"
+    if result["home"]:
+        yield f"To change it, edit it there and run: {result['home']['command']}"
+    yield from _old_home_lines(result)
+
+
+def _old_home_lines(result: Doc) -> Iterator[str]:
+    """Name only the data folders for removal, because the folder around them may hold anything."""
+    for node in sorted({old["node"] for old in result["oldFolders"]}):
+        there = [old for old in result["oldFolders"] if old["node"] == node]
+        yield f"The old data on {node} is kept, and nothing uses it. To remove it, run there:"
+        for grant in sorted({old["grant"] for old in there} - {""}):
+            yield f"  {host_command('revoke', 'folder', grant)}"
+        yield f"  sudo rm -r {shlex.join(sorted(old['path'] for old in there))}"

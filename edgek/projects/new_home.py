@@ -1,0 +1,229 @@
+"""The writes that make a project's objects follow it to a new home. The functions are pure.
+
+Afterwards the objects are what an apply in the new folder would make of the same files, so that
+such an apply restarts nothing.
+"""
+
+from __future__ import annotations
+
+import posixpath
+from collections.abc import Collection, Iterator, Mapping
+from pathlib import PurePosixPath
+from typing import Any
+
+from edgek.admission.chain import Room
+from edgek.api import project_record, updates
+from edgek.api.affinity import Affinity, NodeSelectorRequirement, NodeSelectorTerm
+from edgek.api.kinds import persistentvolumeclaim as pvc
+from edgek.api.kinds.cronjob import CronJob
+from edgek.api.kinds.persistentvolume import ONLY
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.kinds.pod import RESTORED_WITHOUT
+from edgek.api.podspec.options import COMPOSE_UNGRANTED
+from edgek.api.podspec.spec import PodSpec, PodTemplateSpec
+from edgek.api.volume import Volume
+from edgek.api.workload import Workload
+from edgek.cache.snapshot import Snapshot
+from edgek.classes import evolve, frozen
+from edgek.compose.host import SOURCE
+from edgek.controllers.runtime.naming import template_hash
+from edgek.controllers.runtime.writes import edit, with_annotations
+from edgek.controllers.storage import places
+from edgek.projects.project import AnyWorkload, Project
+from edgek.store.api import Apply, Write
+from edgek.updates import history, saved_config
+
+HOSTNAME = "kubernetes.io/hostname"
+
+
+@frozen(kw_only=True)
+class Change:
+    """Says where a project goes, and where it was."""
+
+    node: str
+    former_nodes: frozenset[str]  # never has `node`
+    path: str = ""  # the project's folder; "" if it has none
+    former_path: str = ""
+
+    def relocated(self, path: str) -> str:
+        """Return where a host path is afterwards. One outside the project's folder stays."""
+        if self.path == self.former_path or not self.former_path:
+            return path
+        if not PurePosixPath(path).is_relative_to(self.former_path):
+            return path
+        return posixpath.normpath(f"{self.path}/{posixpath.relpath(path, self.former_path)}")
+
+    def pinned(self, name: str) -> str:
+        """Return the node that stands for the named one afterwards."""
+        return self.node if name in self.former_nodes else name
+
+
+def folder_of(project: str, snapshot: Snapshot) -> str:
+    """Return the folder that holds the project's data folders, or else that of its last apply."""
+    for claim in snapshot.list(PersistentVolumeClaim, project):
+        source = claim.metadata.annotations.get(SOURCE, "")
+        if source == "." and claim.folder():
+            return claim.folder()
+        if source and claim.folder().endswith(f"/{source}"):
+            return claim.folder().removesuffix(f"/{source}") or "/"
+    record = Project(project, snapshot).own_files()
+    return record.folder if record else ""
+
+
+def template_of(workload: AnyWorkload) -> PodTemplateSpec:
+    if isinstance(workload, CronJob):
+        return workload.spec.job_template.spec.template
+    return workload.template()
+
+
+def pin_of(spec: PodSpec) -> str:
+    """Return the only node on which a pod of this template may run, or ""."""
+    return spec.node_name or spec.node_selector.get(HOSTNAME, "")
+
+
+def preference_of(spec: PodSpec) -> str:
+    """Return the node that a Compose service prefers because it was applied there, or ""."""
+    nodes = spec.affinity.node_affinity if spec.affinity else None
+    terms = nodes.preferred_during_scheduling_ignored_during_execution if nodes else ()
+    fields = terms[0].preference.match_fields if len(terms) == 1 else ()
+    is_one = len(fields) == 1 and fields[0].operator == "In" and len(fields[0].values) == 1
+    return fields[0].values[0] if is_one else ""
+
+
+def moved_spec(spec: PodSpec, change: Change) -> PodSpec:
+    """Return a pod's spec with the new home's node and paths in place of the former ones."""
+    selector = dict(spec.node_selector)
+    if HOSTNAME in selector:
+        selector[HOSTNAME] = change.pinned(selector[HOSTNAME])
+    affinity = spec.affinity
+    if affinity and preference_of(spec) in change.former_nodes:
+        affinity = _preferring(affinity, change.node)
+    return evolve(
+        spec,
+        node_name=spec.node_name and change.pinned(spec.node_name),
+        node_selector=selector,
+        affinity=affinity,
+        volumes=tuple(_moved_volume(volume, change) for volume in spec.volumes),
+    )
+
+
+def _preferring(affinity: Affinity, node: str) -> Affinity:
+    nodes = affinity.node_affinity
+    assert nodes is not None
+    name = NodeSelectorRequirement(key="metadata.name", operator="In", values=(node,))
+    (term,) = nodes.preferred_during_scheduling_ignored_during_execution
+    term = evolve(term, preference=NodeSelectorTerm(match_fields=(name,)))
+    nodes = evolve(nodes, preferred_during_scheduling_ignored_during_execution=(term,))
+    return evolve(affinity, node_affinity=nodes)
+
+
+def _moved_volume(volume: Volume, change: Change) -> Volume:
+    if volume.host_path is None:
+        return volume
+    path = change.relocated(volume.host_path.path)
+    return evolve(volume, host_path=evolve(volume.host_path, path=path))
+
+
+def left_behind(workload: AnyWorkload, change: Change, leaving: Collection[str]) -> list[str]:
+    """Return the workload's host paths whose files or devices do not follow it. `leaving` names
+    the claims that go to another node."""
+    spec = template_of(workload).spec
+    sources = filter(None, (volume.persistent_volume_claim for volume in spec.volumes))
+    follows_claim = any(source.claim_name in leaving for source in sources)
+    leaves = follows_claim or pin_of(spec) in change.former_nodes
+    paths = (volume.host_path.path for volume in spec.volumes if volume.host_path)
+    return sorted({path for path in paths if leaves or change.relocated(path) != path})
+
+
+def follow_workloads(
+    project: str, change: Change, leaving: Collection[str], snapshot: Snapshot
+) -> Iterator[Write]:
+    """Yield the writes that tie the workloads to the new home. One that leaves files behind waits
+    until they are there too. None of this counts as an update, so nothing rolls it back."""
+    room = Room(snapshot)
+    for workload in Project(project, snapshot).workloads():
+        new = _with_template(workload, _moved(template_of(workload), change))
+        if isinstance(workload, Workload):
+            new = _with_moved_records(workload, new, change)
+            yield from _saved_values(workload, change, snapshot, room)
+        lacking = [p for p in left_behind(workload, change, leaving) if not places.is_system(p)]
+        if lacking:
+            earlier = workload.metadata.annotations.get(RESTORED_WITHOUT, "").splitlines()
+            lines = dict.fromkeys(map(change.relocated, (*earlier, *lacking)))
+            new = with_annotations(new, {RESTORED_WITHOUT: "\n".join(lines)})
+        if new != workload:
+            yield from edit(workload, with_annotations(new, {COMPOSE_UNGRANTED: None}))
+    if past := history.of(project, snapshot):
+        entries = tuple(
+            evolve(it, template=_moved(it.template, change), records=_records(it.records, change))
+            for it in past.spec.workloads
+        )
+        yield from edit(past, evolve(past, spec=evolve(past.spec, workloads=entries)))
+
+
+def _moved(template: PodTemplateSpec, change: Change) -> PodTemplateSpec:
+    return evolve(template, spec=moved_spec(template.spec, change))
+
+
+def _with_template(workload: Any, template: PodTemplateSpec) -> Any:
+    if not isinstance(workload, CronJob):
+        return evolve(workload, spec=evolve(workload.spec, template=template))
+    job = workload.spec.job_template
+    job = evolve(job, spec=evolve(job.spec, template=template))
+    return evolve(workload, spec=evolve(workload.spec, job_template=job))
+
+
+def _with_moved_records(old: Workload, new: Workload, change: Change) -> Any:
+    """Return `new` with update records that are about its own templates."""
+    hashes = {template_hash(updates.wanted(old)): template_hash(updates.wanted(new))}
+    return with_annotations(new, {**_records(old.metadata.annotations, change, hashes)})
+
+
+def _records(
+    annotations: Mapping[str, str], change: Change, hashes: Mapping[str, str] = {}
+) -> dict[str, str]:
+    """Return the annotations with the templates in their update records moved."""
+    marks = dict(annotations)
+    for key, text in annotations.items():
+        if update := updates.merged({key: text}):
+            new = evolve(
+                update,
+                revision=hashes.get(update.revision, update.revision),
+                good=update.good and _moved(update.good, change),
+                new=update.new and _moved(update.new, change),
+            )
+            marks[key] = text if new == update else new.text()
+    return marks
+
+
+def _saved_values(
+    workload: Workload, change: Change, snapshot: Snapshot, room: Room
+) -> Iterator[Write]:
+    """Yield copies of the ConfigMaps and Secrets on which a rolled-back workload runs."""
+    running = updates.as_run(workload).template()
+    moved = _moved(running, change)
+    if running not in (moved, updates.wanted(workload)):
+        values = saved_config.values_of(workload.key, running, snapshot)
+        yield from saved_config.keep(values, workload.key, moved, snapshot, room)
+
+
+def follow_claim(claim: PersistentVolumeClaim, change: Change) -> tuple[Write, ...]:
+    """Return the write that makes a folder's claim name its folder in the new home."""
+    marks: dict[str, str | None] = {pvc.FOLDER: directory_for(claim, change)}
+    marks[pvc.FOLDER_NODE] = change.node
+    return edit(claim, with_annotations(claim, marks))
+
+
+def directory_for(claim: PersistentVolumeClaim, change: Change) -> str:
+    """Return the directory that holds a folder's files, or its one file, in the new home."""
+    path = change.relocated(claim.folder())
+    return posixpath.dirname(path) if ONLY in claim.metadata.annotations else path
+
+
+def follow_record(project: str, change: Change, snapshot: Snapshot) -> tuple[Write, ...]:
+    """Return the write that names the new folder in the record of the project's own files."""
+    record = Project(project, snapshot).own_files()
+    if record is None or record.folder in ("", change.path):
+        return ()
+    moved = project_record.document(evolve(record, folder=change.path))
+    return (Apply(project_record.key_of(project), moved),)

@@ -1,0 +1,217 @@
+"""The routes of `edgek project move`, at /apis/edgek.dev/v1/projects/NAME/move, for administrators.
+
+POST ?node=[&path=&bandwidth=&granted=&dryRun=]  asks for the move, and answers with its plan
+GET  ?node=[&path=]                              how far the move to that place is
+DELETE [?dryRun=]                                cancels the move
+
+`granted` makes a dry run assume that the target has all the grants that it will get.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+from edgek.api.core import Node
+from edgek.api.kinds import persistentvolume as pv
+from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.kinds.restorepoint import RestorePoint
+from edgek.api.podspec.devices import is_device
+from edgek.behaviours import project_reports as reports
+from edgek.cache import claims
+from edgek.cache.snapshot import Snapshot
+from edgek.controllers.storage import folders, move, places, replicas
+from edgek.controllers.storage.space import data_bytes, report_on
+from edgek.document import Doc
+from edgek.errors import BadRequest, Conflict, NotFound, Unavailable
+from edgek.mounts.folders import Folders
+from edgek.projects import move_plan, new_home
+from edgek.projects.move_plan import Part, Plan
+from edgek.projects.project import Project, every_project
+from edgek.server.context import Context, dry_run
+from edgek.server.http.messages import Answer, Reply, Request
+from edgek.server.native.insight import caught_up
+from edgek.server.routes import Route
+from edgek.store.api import Write
+from edgek.util.bandwidth import bandwidth
+
+
+async def serve(context: Context, route: Route, request: Request) -> Answer:
+    await caught_up(context)
+    project = route.rest[0]
+    snapshot = context.cache.snapshot
+    if project not in reports.names(snapshot):
+        raise NotFound(f'there is no project "{project}"', hint="`edgek project list` lists them")
+    if request.method == "DELETE":
+        return Reply.json(await _cancel(context, project, request))
+    node, path = request.query.get("node"), request.query.get("path")
+    if not node or (path and not path.startswith("/")) or path.startswith("//") or "\0" in path:
+        raise BadRequest("expected a node, and perhaps an absolute path")
+    plan = move_plan.of(project, node, path, snapshot)
+    if request.method == "GET":
+        return Reply.json(_state(plan, snapshot, context.now()))
+    return Reply.json(await _start(context, plan, request))
+
+
+async def _start(context: Context, plan: Plan, request: Request) -> Doc:
+    """Ask for the move, unless it is under way or done. Raises Conflict."""
+    snapshot = context.cache.snapshot
+    if snapshot.presence.behind:
+        raise Unavailable("this host is catching up with the others", hint="try again in a moment")
+    try:
+        limit = bandwidth(request.query.get("bandwidth"))
+    except ValueError as error:
+        raise BadRequest(f"bandwidth: {error}") from None
+    answer = _described(plan, snapshot)
+    if busy := move_plan.under_way(plan.project, snapshot):
+        _require_same_place(plan, busy[0])
+        return {**answer, "state": "UnderWay"}
+    has_grants = request.query.flag("granted") or not dry_run(request)
+    move_plan.check_start(plan, snapshot, has_grants=has_grants)
+    if plan.is_done(snapshot):
+        return {**answer, "state": "Done"}
+    if not dry_run(request):
+        asked = plan.as_move(secrets.token_hex(4), context.now(), limit)
+        volumes = [part.volume for part in plan.moving()]
+        await _commit(context, move.request(asked, volumes) or plan.following(snapshot))
+    return {**answer, "state": "New"}
+
+
+def _require_same_place(plan: Plan, volume: PersistentVolume) -> None:
+    """Raise Conflict unless the volume's move has the plan's target."""
+    running = move.move_of(volume)
+    node, path = (running.node, running.path) if running else (volume.node(), "")
+    path = path or plan.change.former_path
+    if (node, path) != (plan.change.node, plan.change.path):
+        cancel = f", or run `edgek project move {plan.project} --cancel`" if running else ""
+        place = f"{node}:{path}" if path else node
+        raise Conflict(f"{plan.project} is being moved to {place}", hint=f"wait for that{cancel}")
+
+
+async def _cancel(context: Context, project: str, request: Request) -> Doc:
+    snapshot = context.cache.snapshot
+    busy = move_plan.under_way(project, snapshot)
+    running = next(filter(None, map(move.move_of, busy)), None)
+    if running is None:
+        late = "it is too late to cancel: the data is being put in place"
+        raise Conflict(late if busy else f"no move of {project} is under way")
+    if not dry_run(request):
+        await _commit(context, move.cancel(running, snapshot))
+    return {"project": project, "node": running.node, "path": running.path}
+
+
+async def _commit(context: Context, writes: Sequence[Write]) -> None:
+    if writes:
+        await context.store.commit(writes)
+        await context.cache.wait_revision(context.store.revision())
+
+
+def _described(plan: Plan, snapshot: Snapshot) -> Doc:
+    change = plan.change
+    leaving = plan.leaving()
+    points = snapshot.list(RestorePoint, plan.project)
+    elsewhere = [p for p in points if any(claim.node != change.node for claim in p.spec.claims)]
+    keys = (part.claim.key for part in plan.moving() if part.claim.key.name in leaving)
+    return {
+        "project": plan.project,
+        "node": change.node,
+        "path": change.path,
+        "formerNodes": sorted(change.former_nodes),
+        "formerPath": change.former_path,
+        "claims": [_claim_item(part, plan, snapshot) for part in plan.moving()],
+        "folders": [
+            change.relocated(part.claim.folder())
+            for part in plan.parts
+            if part.directory and not part.why_it_stays
+        ],
+        "staying": list(_staying(plan, snapshot)),
+        "pointsLeft": [point.key.name for point in elsewhere] if leaving else [],
+        "hasReplicas": any(replicas.replicas_of(key, snapshot) for key in keys),
+    }
+
+
+def _claim_item(part: Part, plan: Plan, snapshot: Snapshot) -> Doc:
+    """`folder` is where the data goes, and `oldFolder` the stale one that it leaves."""
+    volume = part.volume
+    folder = plan.change.relocated(part.claim.folder())
+    known = [v for v in claims.every_volume_of(part.claim, snapshot) if v.is_folder()]
+    return {
+        "name": part.claim.key.name,
+        "node": volume.node(),
+        "sizeBytes": data_bytes(volume, snapshot),
+        "folder": folder,
+        "oldFolder": volume.data_path() if volume.is_folder() else "",
+        "returns": any((v.node(), v.data_path()) == (plan.change.node, folder) for v in known),
+    }
+
+
+def _staying(plan: Plan, snapshot: Snapshot) -> Iterator[Doc]:
+    """Yield the places that cannot follow, each with the workloads that use it."""
+    workloads = Project(plan.project, snapshot).workloads()
+    for part in plan.parts:
+        if part.why_it_stays and not part.is_at(plan.change.node):
+            name = part.claim.key.name
+            users = [
+                workload.key.name
+                for workload in workloads
+                for volume in new_home.template_of(workload).spec.volumes
+                if volume.persistent_volume_claim
+                and volume.persistent_volume_claim.claim_name == name
+            ]
+            yield {"kind": "claim", "name": name, "why": part.why_it_stays, "workloads": users}
+    by_path = dict[str, list[str]]()
+    for workload in workloads:
+        for path in new_home.left_behind(workload, plan.change, plan.leaving()):
+            by_path.setdefault(path, []).append(workload.key.name)
+    for path, users in sorted(by_path.items()):
+        if is_device(path) or not places.is_system(path):
+            kind = "device" if is_device(path) else "path"
+            new = plan.change.relocated(path)
+            yield {"kind": kind, "name": path, "newPath": new, "workloads": users}
+
+
+def _old_folders(plan: Plan, snapshot: Snapshot) -> Iterator[Doc]:
+    """Yield the stale folders that are still there, each with its grant if nothing needs that."""
+    for part in plan.parts:
+        for old in folders.stale(part.claim, snapshot):
+            node = snapshot.get(Node, "", old.node())
+            report = report_on(node, old) if node else None
+            is_unused = not folders.why_fixed(old, snapshot)
+            if node and is_unused and not (report and report.problem):
+                grant = Folders(node.status.grants).holding(Path(old.data_path()))
+                is_free = grant and not _is_used(grant.path, old.node(), snapshot)
+                unneeded = str(grant.path) if grant and is_free else ""
+                yield {"node": old.node(), "path": old.data_path(), "grant": unneeded}
+
+
+def _is_used(top: Path, node: str, snapshot: Snapshot) -> bool:
+    """Return whether any claim or workload may have a path in a node's granted folder."""
+    volumes = snapshot.indexed(PersistentVolume, "node", node)
+    paths = [volume.path() for volume in volumes if not claims.is_superseded(volume, snapshot)]
+    workloads = (each for project in every_project(snapshot) for each in project.workloads())
+    specs = [new_home.template_of(each).spec for each in workloads]
+    specs = [spec for spec in specs if new_home.pin_of(spec) in ("", node)]
+    specs += (pod.spec for pod in snapshot.on_node(node))
+    paths += (v.host_path.path for spec in specs for v in spec.volumes if v.host_path)
+    return any(Path(path).is_relative_to(top) for path in paths)
+
+
+def _state(plan: Plan, snapshot: Snapshot, now: float) -> Doc:
+    """`progress` is "" when no move is under way, and `failure` is that of the last one."""
+    states = [
+        move.state(volume, snapshot) for volume in move_plan.under_way(plan.project, snapshot)
+    ]
+    progress, is_stalled = max(states, key=lambda state: state[1], default=("", False))
+    volumes = [part.volume for part in plan.parts]
+    failed = next(filter(None, (move.move_of(v, pv.MOVE_FAILED) for v in volumes)), None)
+    is_done = not states and plan.is_done(snapshot)
+    return {
+        "progress": progress,
+        "stalled": is_stalled,
+        "done": is_done,
+        "failure": failed.failure if failed else "",
+        "notes": list(filter(None, (folders.placed_note(v, snapshot) for v in volumes))),
+        "oldFolders": list(_old_folders(plan, snapshot)) if is_done else [],
+        "unready": list(reports._unready(Project(plan.project, snapshot), now)) if is_done else [],
+    }

@@ -1,0 +1,117 @@
+"""The worker's jobs that put a moved folder in place without copying all of it while pods wait.
+
+While the pods still run, `make` duplicates the copy that has arrived into a draft beside the
+folder. After the switch, `put` brings the draft up to date and renames it. A copy never changes a
+file that it has completed, so a file with the same inode still has the same content.
+
+    DRAFT/data       the files
+    DRAFT/listing    the source that they were made from; it is written last
+"""
+
+from __future__ import annotations
+
+import os
+import stat
+from collections.abc import Iterable, Sequence
+from typing import Any
+
+from edgek.storage.copies import attributes, host, in_place, listing
+from edgek.storage.copies.late_edits import Guard
+from edgek.storage.copies.listing import Entry
+from edgek.storage.copies.wire import Failed
+
+_PARENT = f"{host.SCRATCH}/parent"
+_PATHS_MAX = 200  # in one command
+
+
+def make(folder: str, source: str, draft: str) -> None:
+    """Make the draft for a folder anew. Both have the same parent."""
+    if os.path.ismount(folder):
+        raise Failed("a mount point cannot be replaced", "")
+    os.umask(0o022)
+    os.makedirs(os.path.dirname(folder), exist_ok=True)
+    host.confine(data=source, parent=os.path.dirname(folder))
+    os.chdir(host.SCRATCH)
+    place = f"{_PARENT}/{os.path.basename(draft)}"
+    host.remove(f"{place}/listing")
+    host.sync_file_system(_PARENT)
+    host.remove(place)
+    os.mkdir(place, 0o700)
+    host.run("cp", "--archive", "--reflink=auto", "-t", place, "--", "data")
+    listing.write(listing.walk(), f"{place}/unfinished")
+    host.sync_file_system(place)
+    os.rename(f"{place}/unfinished", f"{place}/listing")
+
+
+def put(
+    folder: str, source: str, draft: str, entries: Sequence[str], since: float, **scope: Any
+) -> None:
+    """Do what `in_place.put` does for a whole folder, with the draft if that is complete."""
+    is_complete = os.path.isfile(f"{draft}/listing") and os.path.isdir(f"{draft}/data")
+    if not is_complete or os.path.ismount(folder):
+        host.remove(draft)
+        in_place.put(folder, source=source, entries=entries, since=since, **scope)
+        return
+    saved = in_place.saved_trees(entries)
+    host.confine(data=source, parent=os.path.dirname(folder), **saved)
+    os.chdir(host.SCRATCH)
+    place = f"{_PARENT}/{os.path.basename(draft)}"
+    update(place, listing.read(f"{place}/listing"))
+    host.sync_file_system(place)
+    guard = Guard(
+        folder=f"{_PARENT}/{os.path.basename(folder)}",
+        source=f"{host.SCRATCH}/data",
+        saved=[f"{host.SCRATCH}/{tree}" for tree in saved],
+        since=since,
+    )
+    for name, _ in in_place.walk(guard.folder, [""]):
+        guard.check(f"{guard.folder}/{name}")
+    in_place.remove(guard.folder, guard)
+    os.rename(f"{place}/data", guard.folder)
+    host.sync_file_system(_PARENT)
+
+
+def update(place: str, before: Iterable[Entry]) -> None:
+    """Make `place`/data equal to ./data, of which it was a duplicate when that had the entries
+    `before`. It can be repeated after a crash."""
+    top = os.fsencode(f"{place}/")
+    directories = list[Entry]()
+    wanted = list[Entry]()
+    first_names = dict[int, bytes]()  # by inode, of the files that have several names
+    for old, new in listing.pairs(before, listing.walk()):
+        if new is None:
+            assert old is not None
+            listing.delete(top + old.path)
+        elif stat.S_ISDIR(new.mode):
+            present = listing.lstat(top + new.path)
+            if present is None or not stat.S_ISDIR(present.st_mode):
+                listing.delete(top + new.path)
+                os.mkdir(top + new.path, 0o700)
+            directories.append(new)
+        elif old is None or _version(old) != _version(new):
+            listing.delete(top + new.path)
+            wanted.append(new)
+        elif new.linked:
+            first_names[new.inode] = new.path
+    _copy(place, wanted, first_names)
+    for entry in reversed(directories):
+        attributes.apply(top + entry.path, entry, attributes.extended(entry.path))
+
+
+def _version(entry: Entry) -> tuple[int, ...]:
+    """The ctime is left out, because it changes whenever another generation shares the file."""
+    return entry.inode, entry.mode, entry.uid, entry.gid, entry.size, entry.mtime_ns
+
+
+def _copy(place: str, wanted: Sequence[Entry], first_names: dict[int, bytes]) -> None:
+    """Copy the files, and link those that are further names of one."""
+    for entry in wanted:
+        first_names.setdefault(entry.inode, entry.path)
+    paths = [os.fsdecode(e.path) for e in wanted if first_names[e.inode] == e.path]
+    for at in range(0, len(paths), _PATHS_MAX):
+        batch = paths[at : at + _PATHS_MAX]
+        host.run("cp", "--archive", "--parents", "--reflink=auto", "-t", place, "--", *batch)
+    top = os.fsencode(f"{place}/")
+    for entry in wanted:
+        if first_names[entry.inode] != entry.path:
+            os.link(top + first_names[entry.inode], top + entry.path, follow_symlinks=False)
