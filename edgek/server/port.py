@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import math
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
@@ -29,8 +30,26 @@ class Port:
         self.problem = ""
         self.counts: Callable[[], dict[str, int]] = dict  # Of the connections and requests.
         self.sessions: Sessions | None = None  # Those of the live page, once somebody logs in.
+        self.fingerprint: Callable[[], str] = str  # The SHA-256 of the open port's certificate.
         self._health = health
+        self._held_until = -math.inf
+        self._held_longer = trio.Event()
         self.tried = trio.Event()  # It is set once the port is open or has failed to open.
+
+    def hold(self, seconds: float) -> None:
+        """Keep the port open for this long, even if no user or pod needs it."""
+        self._held_until = max(self._held_until, trio.current_time() + seconds)
+        self._held_longer.set()
+
+    def is_held(self) -> bool:
+        return trio.current_time() < self._held_until
+
+    async def wait_held(self, is_held: bool) -> None:
+        """Wait until `is_held()` gives this value."""
+        while self.is_held() != is_held:
+            self._held_longer = trio.Event()
+            with trio.move_on_at(math.inf if is_held else self._held_until):
+                await self._held_longer.wait()
 
     def report(self, problem: str) -> None:
         if problem and problem != self.problem:

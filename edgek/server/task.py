@@ -6,6 +6,7 @@ Until then, the TLS listener and its libraries are not imported.
 from __future__ import annotations
 
 import logging
+from collections.abc import Awaitable, Callable
 
 import trio
 from attrs import evolve
@@ -50,17 +51,30 @@ async def _open_while_needed(port: Port, context: Context) -> None:
     port.report("")
     with context.cache.changes((User, ServiceAccount, Pod)) as changes:
         while True:
-            while not _is_needed(context):
-                await changes.wait()
+            while not _is_needed(port, context):
+                await _wait_for_change(port, changes.wait)
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(_serve, port, context)
-                while _is_needed(context):
-                    await changes.wait()
+                while _is_needed(port, context):
+                    await _wait_for_change(port, changes.wait)
                 port.tried = trio.Event()
                 nursery.cancel_scope.cancel()
             port.number = 0
             port.report("")
             log.info("api.port_closed")
+
+
+async def _wait_for_change(port: Port, wait_for_objects: Callable[[], Awaitable[object]]) -> None:
+    """Wait until an object changes, or until a login link begins or ceases to hold the port."""
+
+    async def wait_for_hold(is_held: bool) -> None:
+        await port.wait_held(is_held)
+        nursery.cancel_scope.cancel()
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(wait_for_hold, not port.is_held())
+        await wait_for_objects()
+        nursery.cancel_scope.cancel()
 
 
 async def _serve(port: Port, context: Context) -> None:
@@ -84,9 +98,12 @@ async def _serve(port: Port, context: Context) -> None:
     log.info("api.port_opened port=%d", port.number)
     listener = TLSListener(context, port.trust, port.addresses)
     port.counts = listener.counts
+    port.fingerprint = listener.fingerprint
     await listener.serve(sockets)
 
 
-def _is_needed(context: Context) -> bool:
+def _is_needed(port: Port, context: Context) -> bool:
+    if port.is_held():
+        return True
     snapshot = context.cache.snapshot
     return bool(snapshot.list(User)) or api_needed(snapshot, context.config.node_name)

@@ -7,6 +7,7 @@ replication therefore keep working.
 
 from __future__ import annotations
 
+import hashlib
 import logging
 import ssl
 from collections import Counter, defaultdict
@@ -51,11 +52,18 @@ class TLSListener:
         handler = app.make_handler(context)  # It authenticates every peer that has an address.
         self._server = Server(handler, limits_of(config), config.connections_max, self._screen)
         self._tls: tuple[tuple[str, ...], ssl.SSLContext] | None = None
+        self._certificate = b""  # that of `_tls`, as PEM
         self._handshakes: dict[trio.CancelScope, None] = {}  # The oldest is first.
         self._by_address: Counter[str] = Counter()
 
     def counts(self) -> dict[str, int]:
         return self._server.counts()
+
+    def fingerprint(self) -> str:
+        """Return the SHA-256 of the certificate that the next client gets, as browsers show it."""
+        self._tls_context()
+        encoded = ssl.PEM_cert_to_DER_cert(self._certificate.decode())
+        return hashlib.sha256(encoded).digest().hex(":").upper()
 
     async def serve(self, sockets: Sequence[trio.socket.SocketType]) -> None:
         """Accept until cancelled. Running requests may then finish."""
@@ -154,6 +162,7 @@ class TLSListener:
             made.load_verify_locations(cadata=ca.certificate.decode())
             load_key_pair(made, certificate, key)
             self._tls = addresses, made
+            self._certificate = certificate
         return self._tls[1]
 
 

@@ -2,16 +2,25 @@
 
 from __future__ import annotations
 
+import os
+import sys
+from collections.abc import Iterator
+
 import click
 
 from edgek.cli import options
 from edgek.cli.client.http import Client
 from edgek.cli.failure import Failure
+from edgek.cli.output.causes import one_line
+from edgek.document import Doc
+
+LINK_PATH = "/apis/edgek.dev/v1/dashboard/link"
 
 
 @click.command(
     epilog=options.examples("""
 edgek dashboard
+sudo edgek dashboard --remote
 edgek dashboard --no-open --port 8002
 edgek --kubeconfig alice.kubeconfig dashboard --remote
 """)
@@ -26,12 +35,13 @@ edgek --kubeconfig alice.kubeconfig dashboard --remote
 @click.option(
     "--remote",
     is_flag=True,
-    help="Print a link to the node's TLS port for the kubeconfig's user, and exit.",
+    help="Print a link to the node's TLS port, for a laptop or a phone, and exit.",
 )
 def dashboard(port: int, no_open: bool, remote: bool) -> None:
     """Open the live page in a browser, and serve it on 127.0.0.1 until interrupted.
 
-    The login link works once, within two minutes. Press Enter for another one.
+    The login link works once, within two minutes. Press Enter for another one. On a node
+    without a screen, the command offers a link for another device instead, as --remote gives.
     """
     if remote and port:
         raise click.UsageError("--port and --remote cannot be used together")
@@ -42,10 +52,9 @@ def dashboard(port: int, no_open: bool, remote: bool) -> None:
         if failure.reason != "NotFound":
             raise
         raise Failure(f"the agent on {client.path} has no dashboard", "upgrade it") from failure
-    if remote:
-        code = client.request("POST", "/apis/edgek.dev/v1/dashboard/link", b"").json()["code"]
-        click.echo(f"{client.path.rstrip('/')}/ui/#login={code}")
-        click.echo("The link works once, within two minutes.", err=True)
+    is_screenless = not (client.remote or port or no_open or _has_browser())
+    if remote or (is_screenless and _wants_remote_link()):
+        _print_remote_link(client)
         return
     client.request("GET", "/api").body()  # Fail now if the user is revoked.
     client.close()
@@ -55,6 +64,59 @@ def dashboard(port: int, no_open: bool, remote: bool) -> None:
     from edgek.cli.host import dashboard_server
 
     try:
-        trio.run(dashboard_server.serve, client, port, not no_open)
+        trio.run(dashboard_server.serve, client, port, not no_open and _has_browser())
     except* KeyboardInterrupt:
         click.echo("", err=True)
+
+
+def _has_browser() -> bool:
+    """A text browser would take over the terminal, and cannot show the page."""
+    names = ("DISPLAY", "WAYLAND_DISPLAY", "BROWSER")
+    return sys.platform == "darwin" or any(map(os.environ.get, names))
+
+
+def _wants_remote_link() -> bool:
+    """Ask a person at the terminal. A script or a background job only gets a hint."""
+    try:
+        is_attended = os.isatty(1) and os.isatty(2) and os.tcgetpgrp(0) == os.getpgrp()
+    except OSError:  # The input is not this process's terminal.
+        is_attended = False
+    if not is_attended:
+        click.echo("For a link that opens on a laptop or a phone, add --remote.", err=True)
+        return False
+    question = "This host has no screen. Open its TLS port, with a link for a laptop or a phone?"
+    return click.confirm(question, default=True, err=True)
+
+
+def _print_remote_link(client: Client) -> None:
+    """Print the link alone on standard output, and what to expect on standard error."""
+    if client.remote:
+        link = client.request("POST", LINK_PATH, b"").json()
+        origins = [client.path.rstrip("/")]
+    else:
+        link = client.request("POST", f"{LINK_PATH}?open=true", b"").json()
+        hosts = (f"[{each}]" if ":" in each else each for each in link["addresses"])
+        origins = [f"https://{host}:{link['port']}" for host in hosts]
+    click.echo(f"{origins[0]}/ui/#login={link['code']}")
+    click.echo("The link works once, within two minutes.", err=True)
+    if "fingerprint" in link:  # An older agent sends only the code.
+        for line in _explanation(link, origins[1:]):
+            click.echo(line, err=True)
+
+
+def _explanation(link: Doc, other_origins: list[str]) -> Iterator[str]:
+    rights = ", an administrator," if "port" in link else ""
+    hours = link["sessionSeconds"] // 3600
+    yield f"Whoever opens it acts as {one_line(link['user'])}{rights} for up to {hours} hours."
+    if other_origins:
+        yield f"This host is also at {' and '.join(other_origins)}."
+    yield ""
+    yield "The browser will say that the connection is not private, because the cluster signs its"
+    yield "own certificates. View the certificate, and go on only if its SHA-256 fingerprint is"
+    yield f"  {link['fingerprint']}"
+    for block in link.get("firewall", ()):
+        yield ""
+        yield f"Warning: {one_line(block['message'])} Run this, and then ask for a new link:"
+        yield from (f"  {one_line(command)}" for command in block["commands"])
+    if "port" in link and not link["firewall"]:
+        yield f"If the page does not load, let TCP port {link['port']} through the firewalls between."

@@ -10,7 +10,6 @@ import math
 import os
 import re
 import socket
-import sys
 import tempfile
 import threading
 import time
@@ -60,17 +59,11 @@ async def serve(client: Client, port: int, open_browser: bool) -> None:
     more = " Press Enter for another, and Ctrl-C to stop." if os.isatty(0) else ""
     click.echo(f"The link works once, within two minutes.{more}", err=True)
     async with trio.open_nursery() as nursery:
-        if open_browser and _has_browser():
+        if open_browser:
             nursery.start_soon(_open, link())
         if more:
             nursery.start_soon(_link_for_each_line, link)
         await trio.serve_listeners(gateway.attend, listeners)
-
-
-def _has_browser() -> bool:
-    """A text browser would take over the terminal, and cannot show the page."""
-    names = ("DISPLAY", "WAYLAND_DISPLAY", "BROWSER")
-    return sys.platform == "darwin" or any(map(os.environ.get, names))
 
 
 async def _open(link: str) -> None:

@@ -5,11 +5,18 @@ from __future__ import annotations
 import ipaddress
 import re
 
+from attrs import evolve
+
+from edgek.access.principal import MASTERS
 from edgek.dashboard.sessions import CODE_S, Sessions, token_of
 from edgek.errors import BadRequest, Forbidden
+from edgek.server import audit
 from edgek.server.context import Context
+from edgek.server.dashboard import link_port
 from edgek.server.http.messages import Reply, Request
+from edgek.server.port import Port
 from edgek.server.routes import Route
+from edgek.server.writers import user_of
 
 SESSION_S = 12 * 3600
 _NOT_STORED = (("cache-control", "no-store"),)
@@ -23,20 +30,49 @@ def sessions_of(context: Context) -> Sessions:
 
 
 async def serve(context: Context, route: Route, request: Request) -> Reply:
-    """`link` makes a code for the client's own identity, and `login` redeems it."""
-    if not request.peer.address:
+    """`link` makes a code for the client's own identity, and `login` redeems it.
+
+    With `?open=true`, a client of the socket gets a code too, and the port is opened for it."""
+    is_login = route.rest == ("login",)
+    opens_port = request.peer.uid >= 0 and request.query.flag("open") and not is_login
+    if not (request.peer.address or opens_port):
         raise BadRequest(
             "a login link for the TLS port needs a user",
             hint="create one with edgek user create, and pass its file with --kubeconfig",
         )
-    sessions = sessions_of(context)
-    if route.rest == ("login",):
-        return Reply.json(sessions.login(request.body), headers=_NOT_STORED)
+    port = context.port
+    if port is None or context.config.witness:
+        raise BadRequest("make login link: this host has no TLS port", hint="run this on a node")
+    if is_login:
+        return Reply.json(_log_in(context, port, request), headers=_NOT_STORED)
     # Such a session could outlive the credential or the permission that it came from.
     if token_of(request.headers) or request.header("impersonate-user"):
         raise Forbidden("make login link: it needs the user's own certificate or token")
-    link = {"code": sessions.new_code(request.user), "expiresSeconds": CODE_S}
-    return Reply.json(link, headers=_NOT_STORED)
+    user = request.user
+    access = {}
+    if opens_port:
+        access = await link_port.open_for(port, context.config, CODE_S)
+        # A User's name has no "@", so neither can pass for the other in the audit log.
+        user = evolve(user, name=f"{user_of(request)}@{context.config.node_name}")
+    link = {
+        "code": sessions_of(context).new_code(user),
+        "expiresSeconds": CODE_S,
+        "sessionSeconds": SESSION_S,
+        "user": user.name,
+        "fingerprint": port.fingerprint(),
+    }
+    return Reply.json(link | access, headers=_NOT_STORED)
+
+
+def _log_in(context: Context, port: Port, request: Request) -> dict[str, str]:
+    """Redeem a code, and log who did. Raises BadRequest and Unauthorized."""
+    sessions = sessions_of(context)
+    answer = sessions.login(request.body)
+    user = sessions.user_of(answer["token"])
+    if MASTERS in user.groups:  # The link came from the socket, so no User keeps the port open.
+        port.hold(SESSION_S)
+    audit.log.info("login: user=%r from=%s", user.name, request.peer.address)
+    return answer
 
 
 def refuse_other_sites(context: Context, request: Request) -> None:
