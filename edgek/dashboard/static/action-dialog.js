@@ -39,8 +39,9 @@ export const STAY = Symbol("stay");
 /**
  * A modal form. `act` runs when it is submitted, and what it throws is shown. The dialog then closes,
  * unless `act` returns STAY, or a text, which stays on screen as the result, in `tone`. `more` are further buttons.
+ * With `goesOn`, the agent finishes the work even if the dialog is closed.
  */
-export function ActionDialog({ title, verb, command, act, disabled, danger, stoppable, wide, more, tone = "ok", onClose, children }) {
+export function ActionDialog({ title, verb, command, act, disabled, danger, stoppable, goesOn, wide, more, tone = "ok", onClose, children }) {
   const dialog = useRef();
   const [{ busy, error, result }, setState] = useState({});
   const close = () => dialog.current?.close();
@@ -65,7 +66,7 @@ export function ActionDialog({ title, verb, command, act, disabled, danger, stop
       ${result && html`<p class="notice ${tone}" role="status">${result}</p>`}
       <div class="row buttons">
         ${!busy && more}
-        <button type="button" onClick=${close}>${result || wide ? "Close" : busy && stoppable ? "Stop" : "Cancel"}</button>
+        <button type="button" onClick=${close}>${result || wide || (busy && goesOn) ? "Close" : busy && stoppable ? "Stop" : "Cancel"}</button>
         ${!result && html`<button type="submit" class=${danger ? "danger" : "primary"} disabled=${Boolean(disabled)}
           aria-disabled=${Boolean(busy)}>${busy ? "Working…" : verb}</button>`}
       </div>

@@ -1,7 +1,8 @@
 """Lists the projects for the page: GET /apis/edgek.dev/v1/dashboard/projects[?namespace=].
 
 A project and each of its workloads have a state, and the steps that would stop and start them. The
-page sends the requests of those steps itself. The answer has only what the client may list.
+page sends the requests of those steps itself. The answer has only what the client may list. With a
+namespace, it also has the facts of `project_data.py`.
 """
 
 from __future__ import annotations
@@ -10,10 +11,12 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from edgek.api.codec import unstructure
 from edgek.api.meta import ObjectKey
+from edgek.behaviours import project_reports as reports
 from edgek.document import Doc, Document
 from edgek.projects import state, stopping
-from edgek.projects.project import AnyWorkload, Project, compose_name, every_project
+from edgek.projects.project import AnyWorkload, Project, compose_name
 from edgek.server.context import Context
+from edgek.server.dashboard import project_data
 from edgek.server.http.messages import Reply, Request
 from edgek.server.native.insight import caught_up
 from edgek.server.routes import Route
@@ -24,12 +27,34 @@ async def serve(context: Context, _route: Route, request: Request) -> Reply:
     snapshot = context.cache.snapshot
     name = request.query.get("namespace")
     items = []
-    for project in [Project(name, snapshot)] if name else every_project(snapshot):
-        visible = [w for w in project.workloads() if context.may("list", w.key._replace(name=""))]
-        if visible:
-            shows_pods = context.may("list", ObjectKey("Pod", project.name, ""))
-            items.append(_project_item(project, visible, shows_pods=shows_pods))
+    for each in reports.names(snapshot):
+        project = Project(each, snapshot)
+        if name in ("", each) and (item := _visible_item(context, project)):
+            items.append({**item, "data": project_data.of(context, project)} if name else item)
     return Reply.json({"items": items})
+
+
+def _visible_item(context: Context, project: Project) -> Doc | None:
+    """Return a project's entry, or None if the client sees nothing of the project."""
+    workloads = project.workloads()
+    visible = [w for w in workloads if context.may("list", w.key._replace(name=""))]
+    shows_claims = context.may("list", ObjectKey("PersistentVolumeClaim", project.name, ""))
+    is_down = shows_claims and not workloads
+    if not (visible or is_down):
+        return None
+    shows_pods = context.may("list", ObjectKey("Pod", project.name, ""))
+    item = _project_item(project, visible, shows_pods=shows_pods)
+    if is_down:
+        item["state"] = reports.DOWN
+    elif shows_pods and _is_unreachable(project, context.now()):
+        item["state"] = reports.UNREACHABLE
+    return item
+
+
+def _is_unreachable(project: Project, now: float) -> bool:
+    if not project.snapshot.presence.away:  # The overview judges every workload, which takes time.
+        return False
+    return bool(reports.overview(project, now)["state"] == reports.UNREACHABLE)
 
 
 def _project_item(project: Project, workloads: Sequence[AnyWorkload], *, shows_pods: bool) -> Doc:

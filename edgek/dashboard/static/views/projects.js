@@ -1,4 +1,4 @@
-// Projects: a card for each, and for one its services, addresses and logs.
+// Projects: a card for each, and for one its services, addresses, restore points and logs.
 import { useConnection, useList, useLive } from "../api.js";
 import { Badge, Empty, ErrorNote, Loading, ObjectLink, Section, Table, html } from "../lib.js";
 import { collection } from "../namespaces.js";
@@ -6,6 +6,7 @@ import { isFinished, podState, podTemplate, progress, restarts } from "../pods.j
 import { Prose, Remedy, useVerdicts } from "../verdicts.js";
 import { Logs } from "./object-logs.js";
 import { ProjectActions, serviceOf, servicesOf } from "./project-actions.js";
+import { ProjectData, useDataLists } from "./project-data.js";
 import { Updates } from "./updates.js";
 
 const WORKLOADS = { "/apis/apps/v1": ["deployments", "statefulsets", "daemonsets", "replicasets"],
@@ -16,14 +17,15 @@ const bracketed = (host) => (host.includes(":") ? `[${host}]` : host);
 
 /**
  * { projects, error }. The agent says what a project consists of, and is asked again when an object changes.
- * Each of its entries gets the live `workloads`, `pods` and `routes`, and `memberOf` for a workload's entry.
+ * Each of its entries gets the live `workloads`, `pods`, `routes` and `claims`, and `memberOf` for a workload's entry.
  */
-function useProjects(namespace = "") {
+function useProjects(namespace = "", dataLists) {
   const list = (base, plural) => useList(collection(base, plural, namespace));
-  const lists = [list("/api/v1", "pods"), list("/apis/networking.k8s.io/v1", "ingresses"),
+  const lists = [list("/api/v1", "pods"), list("/apis/networking.k8s.io/v1", "ingresses"), list("/api/v1", "persistentvolumeclaims"),
     ...Object.entries(WORKLOADS).flatMap(([base, plurals]) => plurals.map((plural) => list(base, plural)))];
-  const { data, error } = useLive(`/apis/edgek.dev/v1/dashboard/projects?namespace=${encodeURIComponent(namespace)}`, lists);
-  const [pods, routes, ...workloads] = lists.map(({ items }) => items);
+  const path = `/apis/edgek.dev/v1/dashboard/projects?namespace=${encodeURIComponent(namespace)}`;
+  const { data, error } = useLive(path, [...lists, ...dataLists, useList("/api/v1/nodes")]);
+  const [pods, routes, claims, ...workloads] = lists.map(({ items }) => items);
   if (!data || !workloads.some(Boolean) || lists.some((each) => !each.items && !each.forbidden)) {
     return { error: error ?? lists.find((each) => each.error)?.error };
   }
@@ -32,13 +34,14 @@ function useProjects(namespace = "") {
     const own = (objects = []) => objects.filter(({ metadata }) => metadata.namespace === entry.name);
     const members = new Map(entry.members.map((member) => [member.uid, member]));
     return { ...entry, workloads: entry.members.flatMap(({ uid }) => byUid.get(uid) ?? []), pods: own(pods), routes: own(routes),
-      memberOf: ({ metadata }) => members.get(metadata.uid) };
+      claims: own(claims), memberOf: ({ metadata }) => members.get(metadata.uid) };
   });
-  return { projects: projects.filter((project) => project.workloads.length > 0) };
+  return { projects };
 }
 
 /** What a badge shows for a state and a verdict. What runs or has a fault shows its verdict. */
 function badgeOf(state, verdict) {
+  if (state === "Unreachable") return { state, tone: "bad" };
   if (state === "Running" || verdict.state === "Unsettled") return verdict;
   if (state === "Ended") return verdict.state === "Settled" ? { state: "Completed" } : verdict;
   return { state, tone: state === "Stopping" ? "warn" : undefined };
@@ -51,7 +54,7 @@ function ProjectState({ project }) {
   const verdictOf = useVerdicts();
   const verdicts = [...project.workloads.map(({ kind, metadata }) => verdictOf(kind, metadata)),
     ...project.routes.map(({ metadata }) => verdictOf("Ingress", metadata)).filter(({ state }) => state === "Unsettled")];
-  const [worst] = verdicts.toSorted((a, b) => WORST_FIRST.indexOf(a.state) - WORST_FIRST.indexOf(b.state));
+  const [worst = {}] = verdicts.toSorted((a, b) => WORST_FIRST.indexOf(a.state) - WORST_FIRST.indexOf(b.state));
   const { state, tone } = badgeOf(project.state, worst);
   const stopped = project.members.filter((each) => each.state === "Stopped").length;
   return html`${state && html`<${Badge} tone=${tone}>${state}<//>`}${state !== "Stopped" && stopped > 0 && html`<${Badge}>${stopped} stopped<//>`}`;
@@ -101,7 +104,7 @@ function Card({ project }) {
   </article>`;
 }
 
-function Project({ project }) {
+function Project({ project, dataLists }) {
   const verdictOf = useVerdicts();
   const states = new Map(project.workloads.map((each) => [each, stateOf(each, project, verdictOf)]));
   const pods = (workload) => podsOf(workload, project);
@@ -115,20 +118,23 @@ function Project({ project }) {
     ["Addresses", (w) => html`<${Addresses} pods=${pods(w)} routes=${project.routes.filter((r) => servicesOf(w).includes(serviceOf(r)))} />`],
     ["", (w) => html`<${ProjectActions} project=${project} one=${w} />`],
   ];
-  const faults = [...project.workloads, ...project.routes].map((object) => [object, verdictOf(object.kind, object.metadata)])
+  const faults = [...project.workloads, ...project.routes, ...project.claims].map((object) => [object, verdictOf(object.kind, object.metadata)])
     .filter(([, { state }]) => state === "Unsettled");
   return html`<p class="muted object-kind">${project.compose ? "Compose project" : "Project"}</p>
     <div class="row object-head"><h1>${project.name}</h1><${ProjectState} project=${project} /><${ProjectActions} project=${project} /></div>
     ${faults.map(([object, { reason, remedy }]) => html`<div class="notice bad fault">
       <p><${ObjectLink} object=${object} />: <${Prose} text=${reason} /></p><${Remedy} text=${remedy} /></div>`)}
-    <${Section} title="Services"><${Table} label="Services" rows=${project.workloads} columns=${columns} /><//>
-    <${Updates} key=${project.name} namespace=${project.name} workloads=${project.workloads} />
-    <${Section} title="Logs"><${Logs} object=${{ metadata: { name: project.name, namespace: project.name } }} project=${project} /><//>`;
+    <${Section} title="Services">${project.workloads.length ? html`<${Table} label="Services" rows=${project.workloads} columns=${columns} />`
+      : html`<p class="muted">It has no services now. To run them, use <code>edgek compose up -d</code> in its folder.</p>`}<//>
+    ${project.data && html`<${ProjectData} project=${project} lists=${dataLists} />`}
+    ${project.workloads.length > 0 && html`<${Updates} key=${project.name} namespace=${project.name} workloads=${project.workloads} />
+      <${Section} title="Logs"><${Logs} object=${{ metadata: { name: project.name, namespace: project.name } }} project=${project} /><//>`}`;
 }
 
 export default function Projects({ params: [name] }) {
-  const { projects, error } = useProjects(name);
-  if (name && projects?.length) return html`<${Project} project=${projects[0]} />`;
+  const dataLists = useDataLists(name);
+  const { projects, error } = useProjects(name, dataLists);
+  if (name && projects?.length) return html`<${Project} project=${projects[0]} dataLists=${dataLists} />`;
   return html`<h1>${name || "Projects"}</h1>${!projects ? (error ? html`<${ErrorNote} error=${error} />` : html`<${Loading} />`)
     : projects.length ? html`<div class="grid">${projects.map((project) => html`<${Card} key=${project.name} project=${project} />`)}</div>
       <div style=${{ marginTop: "var(--gap)" }}><${Updates} workloads=${projects.flatMap(({ workloads }) => workloads)} /></div>`

@@ -1,0 +1,142 @@
+"""Words how a project's data is protected, and says what the client may do with that data.
+
+It reads only the cache, so the page can ask again after every change. The routes that act check
+the client's rights themselves.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+
+from edgek.access import project_rights
+from edgek.api.core import Node
+from edgek.api.kinds.backupschedule import BackupSchedule
+from edgek.api.kinds.restorepoint import RestorePoint
+from edgek.api.kinds.volumereplica import VolumeReplica
+from edgek.api.machinery import times
+from edgek.api.meta import ObjectKey
+from edgek.behaviours import project_reports as reports
+from edgek.behaviours.registry import settled
+from edgek.controllers.storage import replica_points
+from edgek.controllers.storage.places import Place
+from edgek.document import Doc
+from edgek.errors import Forbidden
+from edgek.explain.settled import UNSETTLED
+from edgek.projects.project import Project
+from edgek.server.context import Context
+from edgek.server.native.insight import DATA_KINDS
+from edgek.storage.operations.context import is_administrator
+
+_TONES = {"Protected": "ok", "Partial": "warn", "Not yet": "warn", "None": "warn", "Failing": "bad"}
+_TO_BACK_UP = "sudo edgek protect --to REPOSITORY"
+_TO_REPLICATE = "sudo edgek protect --replicas"
+_TO_REVIEW = "sudo edgek protect"
+
+
+def of(context: Context, project: Project) -> Doc | None:
+    """Return the page's facts on a project's data, or None if the client may not see them."""
+    kinds = (RestorePoint.KIND, VolumeReplica.KIND, *DATA_KINDS)
+    if not all(context.may("list", ObjectKey(kind, project.name, "")) for kind in kinds):
+        return None
+    rights = context.rights
+    places = [place for place in project.places() if not place.read_only]
+    counted = [place for place in places if not place.waived]
+    hosts = {place.node for place in places if place.claim}
+    protection = [_replica(context, project, counted), _backup(context, counted)] if counted else []
+    may_snapshot = _allows(partial(project_rights.require_snapshot, project.name, rights))
+    return {
+        "protection": protection,
+        "notes": list(_notes(places)),
+        "activity": reports.activity(project),
+        "lostHosts": sorted(host for host in hosts if host in project.snapshot.presence.away),
+        "maySnapshot": may_snapshot and bool(reports.snapshot_plan(project)["claims"]),
+        "mayRestore": [
+            point.key.name
+            for point in reports.points_of(project)
+            if _allows(partial(project_rights.require_restore, point, rights))
+        ],
+        "isAdministrator": is_administrator(context),
+    }
+
+
+def _allows(require: Callable[[], None]) -> bool:
+    try:
+        require()
+    except Forbidden:
+        return False
+    return True
+
+
+def _replica(context: Context, project: Project, places: Sequence[Place]) -> Doc:
+    snapshot = project.snapshot
+    row = partial(_row, "Replica")
+    replicas = snapshot.list(VolumeReplica, project.name)
+    verdicts = (settled(replica, snapshot, context.now()) for replica in replicas)
+    faults = [verdict.reason for verdict in verdicts if verdict.state == UNSETTLED]
+    problem = f" It is not being renewed: {faults[0]}." if faults else ""
+    point = replica_points.best(project.name, snapshot)
+    if point is None and replicas:
+        return row("Failing" if faults else "Not yet", f"No host has a copy yet.{problem}")
+    if point is None and len(snapshot.list(Node)) < 2:
+        return row("None", "A replica needs a second host.", "edgek node add USER@HOST")
+    if point is None:
+        return row("None", "No other host has a copy to fail over to.", _TO_REPLICATE)
+    text = f"{point.node} has the data of {times.epoch_to_wire(int(point.time))}."
+    if not point.is_one_instant or point.spans_hosts:
+        text += " Its parts are from different instants."
+    if lacking := [place for place in places if place.name in point.lacks]:
+        text += f" It lacks {_names(lacking)}."
+    if not point.is_usable:
+        return row("Failing", f"{text} That copy cannot be reached now.")
+    if faults:
+        return row("Failing", text + problem)
+    return row("Partial", text, _TO_REVIEW) if lacking else row("Protected", text)
+
+
+def _backup(context: Context, places: Sequence[Place]) -> Doc:
+    """Only an administrator learns why a run failed, because that can name the repository."""
+    snapshot = context.cache.snapshot
+    row = partial(_row, "Backup")
+    names = {name for place in places for name in place.schedules}
+    schedules = [each for each in snapshot.list(BackupSchedule) if each.key.name in names]
+    if not schedules:
+        return row("None", "No backup is scheduled for this data.", _TO_BACK_UP)
+    successes = (each.status.last_success_time for each in schedules)
+    last = max(map(times.to_epoch, filter(None, successes)), default=0.0)
+    text = "It is scheduled, and no run has succeeded yet."
+    if last:
+        text = f"The last successful run was at {times.epoch_to_wire(last)}."
+    unsaved = [place for place in places if not place.schedules]
+    if unsaved:
+        text += f" It leaves out {_names(unsaved)}."
+    newer = [place for place in places if place.schedules and 0 < last < _created_at(place)]
+    if newer:
+        text += f" The next run is the first to save {_names(newer)}."
+    verdicts = (settled(schedule, snapshot, context.now()) for schedule in schedules)
+    if faults := [verdict.reason for verdict in verdicts if verdict.state == UNSETTLED]:
+        reason = faults[0] if is_administrator(context) else "an administrator can see why"
+        return row("Failing", f"{text} It needs attention: {reason}.", "sudo edgek status")
+    if unsaved:
+        return row("Partial", text, _TO_REVIEW)
+    return row("Not yet" if newer or not last else "Protected", text)
+
+
+def _notes(places: Sequence[Place]) -> Iterator[str]:
+    if not places:
+        yield "This project keeps no data."
+    if waived := [place for place in places if place.waived]:
+        yield f"A policy says that {_names(waived)} needs no protection."
+
+
+def _row(title: str, state: str, text: str, command: str = "") -> Doc:
+    return {"title": title, "state": state, "tone": _TONES[state], "text": text, "command": command}
+
+
+def _created_at(place: Place) -> float:
+    created = place.claim.metadata.creation_timestamp if place.claim else None
+    return times.to_epoch(created) if created else 0.0
+
+
+def _names(places: Sequence[Place]) -> str:
+    return ", ".join(place.path if place.is_of_project() else place.name for place in places)

@@ -1,0 +1,247 @@
+"""An owner with only a phone snapshots, restores and fails over a project, on two real hosts.
+
+The browser runs in the second host's network namespace. The tests build on each other. With
+EDGEK_SCREENSHOTS=FOLDER, they save what the phone shows.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+import subprocess
+from pathlib import Path
+
+import pytest
+from playwright.sync_api import expect
+
+from tests.e2e.conftest import cluster, hosts
+from tests.e2e.test_dashboard import MARKUP, Observer, region, visit
+from tests.support.browser import CHROMIUM, chromium
+
+NAME = "dashphon"
+PHONE = {"width": 390, "height": 844}
+COMPOSE = f"""\
+services:
+  web:
+    image: localhost/edgek-hello:1
+    restart: always
+    stop_grace_period: 0s
+    command: [sleep, "9999"]
+    volumes: [{{type: bind, source: "./{MARKUP}", target: /data}}]
+    x-edgek: {{data: {{/data: true}}}}
+"""
+NOTES = """\
+name: notes
+services:
+  web:
+    image: localhost/edgek-hello:1
+    stop_grace_period: 0s
+    command: [sleep, "9999"]
+    volumes: ["data:/data"]
+volumes: {data: {}}
+"""
+FIREWALL = """
+add table inet owner
+add chain inet owner input { type filter hook input priority 0; }
+add rule inet owner input tcp dport 6443 drop
+"""
+pytestmark = [
+    pytest.mark.long,
+    pytest.mark.timeout(300),
+    pytest.mark.skipif(not CHROMIUM, reason="needs chromium (scripts/test installs it)"),
+]
+
+
+@pytest.fixture(scope="module")
+def two():
+    with hosts(2, NAME) as nodes:
+        folder = nodes[0].projects_dir / "diary"
+        (folder / MARKUP).mkdir(parents=True)
+        owner = nodes[0].state_dir.stat()
+        os.chown(folder / MARKUP, owner.st_uid, owner.st_gid)
+        (folder / "compose.yaml").write_text(COMPOSE)
+        nodes[0].edgek("apply", "-f", str(folder), "--wait")
+        yield nodes
+
+
+@pytest.fixture(scope="module")
+def observer(two):
+    with chromium(two[1].netns) as browser:
+        yield Observer(browser)
+
+
+@pytest.fixture
+def phone(observer):
+    """Opens the project's page with a link."""
+    profiles = []
+
+    def open_page(link, project="diary"):
+        profiles.append(observer.profile(link, ignore_https_errors=True, viewport=PHONE))
+        page = profiles[-1].new_page()
+        page.goto(link)
+        expect(page.get_by_role("banner")).to_contain_text("Live")
+        visit(page, f"projects/{project}")
+        expect(region(page, "Restore points")).to_be_visible()
+        return page
+
+    yield open_page
+    for profile in profiles:
+        profile.close()
+    problems, observer.problems[:] = observer.problems[:], []
+    assert problems == []
+
+
+def link_of(node, *flags):
+    return node.edgek(*flags, "dashboard", "--remote").strip()
+
+
+def link_as(role, node, tmp_path):
+    kubeconfig = tmp_path / role
+    name = f"{role}-{os.urandom(3).hex()}"
+    kubeconfig.write_text(node.edgek("user", "create", name, "--role", role))
+    return link_of(node, "--kubeconfig", str(kubeconfig))
+
+
+def in_web(node, script):
+    return node.edgek("exec", "-n", "diary", "deploy/web", "--", "sh", "-c", script).strip()
+
+
+def press(scope, name):
+    scope.get_by_role("button", name=name, exact=True).click()
+
+
+def status_of(page, method, path):
+    """Sends a request with the page's session, as if a button had been offered."""
+    script = """([method, path]) => import("./session.js")
+      .then(({ request }) => request(method, path)).then(() => 200, (error) => error.status)"""
+    return page.evaluate(script, [method, f"/apis/edgek.dev/v1/{path}"])
+
+
+def look(page, name):
+    """Asserts that the page and its dialog fit a phone, and that no text has become markup."""
+    if folder := os.environ.get("EDGEK_SCREENSHOTS"):
+        is_whole = not page.get_by_role("dialog").count()
+        page.screenshot(path=Path(folder, f"{name}.png"), full_page=is_whole)
+    for part in page.locator("html, dialog").all():
+        assert part.evaluate("(it) => it.scrollWidth <= it.clientWidth")
+    assert page.locator("img, b").count() == 0
+
+
+def test_a_firewall_is_named_and_its_remedy_lets_the_link_through(two, phone):
+    enter = ("nsenter", f"--net=/run/netns/{two[0].netns}")
+    subprocess.run([*enter, "nft", "-f", "-"], input=FIREWALL, text=True, check=True)
+    printed = two[0].run("edgek", "dashboard", "--remote").stderr
+    print(printed)
+    remedy = re.search(r"^  sudo (nft .*)", printed, re.MULTILINE)[1]
+    subprocess.run([*enter, *shlex.split(remedy)], check=True)
+    again = two[0].run("edgek", "dashboard", "--remote")
+    print(again.stdout, again.stderr)
+    assert "Warning" not in again.stderr
+    assert again.stdout.startswith("https://10.90.0.1:6443/ui/#login=")
+    page = phone(again.stdout.strip())
+    expect(page.get_by_role("banner")).to_contain_text("@node1 on node1")
+    expect(region(page, "Protection")).to_contain_text("edgek protect --replicas")
+    expect(region(page, "Restore points")).to_contain_text("There is no restore point.")
+    look(page, "unprotected")
+
+
+def test_a_snapshot_is_restored_and_the_restore_is_undone(two, phone):
+    in_web(two[0], "echo first >/data/page")
+    page = phone(link_of(two[1]))
+    dialog = page.get_by_role("dialog")
+    press(page, "Take a snapshot")
+    press(dialog, "Take a snapshot")
+    expect(dialog).to_contain_text("Took the restore point")
+    press(dialog, "Close")
+    in_web(two[0], "echo second >/data/page")
+
+    press(page.get_by_role("listitem").filter(has_text="by hand"), "Restore")
+    expect(dialog).to_contain_text(f"{MARKUP}: everything written since then is rewound")
+    look(page, "restore-plan")
+    assert in_web(two[0], "cat /data/page") == "second"
+    press(dialog, "Restore")
+    expect(dialog).to_contain_text("No service is left to wait for")
+    look(page, "restored")
+    assert in_web(two[0], "cat /data/page") == "first"
+
+    press(dialog, "Undo")
+    press(dialog, "Restore")
+    expect(dialog).to_contain_text("No service is left to wait for")
+    assert in_web(two[0], "cat /data/page") == "second"
+    press(dialog, "Close")
+    expect(page.get_by_role("main")).to_contain_text("edgek project dismiss diary")
+    look(page, "rewound")
+    two[0].edgek("project", "dismiss", "diary")
+
+
+@pytest.mark.parametrize("role", ["view", "edit"])
+def test_a_folder_of_the_host_is_for_administrators(two, phone, tmp_path, role):
+    page = phone(link_as(role, two[1], tmp_path))
+    points = region(page, "Restore points")
+    point = points.get_by_role("listitem").filter(has_text="by hand").get_attribute("aria-label")
+    look(page, role)
+    expect(points.get_by_role("button")).to_have_count(0)
+    for route in ("snapshot", f"restore?point={point}"):
+        assert status_of(page, "POST", f"projects/diary/{route}") == 403
+
+
+def test_an_editor_restores_a_volume_also_while_the_project_is_down(two, phone, tmp_path):
+    two[0].apply(NOTES)
+    two[0].edgek("rollout", "status", "-n", "notes", "deployment/web")
+    page = phone(link_as("edit", two[1], tmp_path), "notes")
+    dialog = page.get_by_role("dialog")
+    press(page, "Take a snapshot")
+    press(dialog, "Take a snapshot")
+    expect(dialog).to_contain_text("Took the restore point")
+    press(dialog, "Close")
+    viewer = phone(link_as("view", two[1], tmp_path), "notes")
+    expect(region(viewer, "Restore points")).to_contain_text("by hand")
+    expect(region(viewer, "Restore points").get_by_role("button")).to_have_count(0)
+    assert status_of(viewer, "POST", "projects/notes/snapshot") == 403
+
+    two[0].edgek("delete", "-n", "notes", "deployment/web")
+    expect(page.locator(".object-head .badge")).to_have_text(["Down"])
+    press(page.get_by_role("listitem").filter(has_text="by hand"), "Restore")
+    press(dialog, "Restore")
+    expect(dialog).to_contain_text("are restored")
+    press(dialog, "Close")
+    look(page, "down")
+    visit(viewer, "projects")
+    expect(viewer.get_by_role("article", name="Project notes")).to_contain_text("Down")
+    two[0].edgek("delete", "namespace", "notes")
+
+
+def test_the_printed_command_protects_the_project(two, phone):
+    page = phone(link_of(two[1]))
+    replica = page.get_by_role("group", name="Replica")
+    command = replica.locator("code").inner_text().removeprefix("sudo ")
+    two[0].run(*shlex.split(command), "--yes")
+    expect(replica).to_contain_text("Protected")
+    expect(replica).to_contain_text("node2 has the data of")
+    look(page, "protected")
+
+
+def test_only_an_administrator_fails_over_after_saying_that_the_host_is_off(two, phone, tmp_path):
+    page, editor = phone(link_of(two[1])), phone(link_as("edit", two[1], tmp_path))
+    cluster("kill", "node1", name=NAME)
+    expect(editor.get_by_role("main")).to_contain_text("node1 has data of diary")
+    expect(editor.get_by_role("button", name="Fail over")).to_have_count(0)
+    assert status_of(editor, "POST", "failovers/node1") == 403
+    visit(editor, "projects")
+    expect(editor.get_by_role("article", name="Project diary")).to_contain_text("Unreachable")
+    look(page, "unreachable")
+
+    press(page, "Fail over")
+    dialog = page.get_by_role("dialog")
+    expect(dialog).to_contain_text(f"{MARKUP}: what was written since then is lost")
+    expect(dialog.get_by_role("button", name="Fail over")).to_be_disabled()
+    dialog.get_by_label("node1 is switched off").check()
+    look(page, "failover-plan")
+    press(dialog, "Fail over")
+    expect(dialog).to_contain_text("The cluster goes on without node1.")
+    look(page, "failed-over")
+    assert in_web(two[1], "cat /data/page") == "second"
+    press(dialog, "Close")
+    expect(page.get_by_role("button", name="Fail over")).to_have_count(0)
+    look(page, "after-failover")
