@@ -130,7 +130,8 @@ class Config:
     api_port: int = setting(
         6443,
         "Users and pods reach the API over TLS on this TCP port. It is open only while a User "
-        "or a ServiceAccount exists or a pod has a token. Use the same port on every host.",
+        "or a ServiceAccount exists, a pod has a token, or a dashboard link is in use. Use the "
+        "same port on every host.",
     )
     discovery: bool = setting(
         False,

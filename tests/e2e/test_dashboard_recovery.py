@@ -161,13 +161,13 @@ def test_a_snapshot_is_restored_and_the_restore_is_undone(two, phone):
     look(page, "restore-plan")
     assert in_web(two[0], "cat /data/page") == "second"
     press(dialog, "Restore")
-    expect(dialog).to_contain_text("No service is left to wait for")
+    expect(dialog).to_contain_text("Every service that should run is ready")
     look(page, "restored")
     assert in_web(two[0], "cat /data/page") == "first"
 
     press(dialog, "Undo")
     press(dialog, "Restore")
-    expect(dialog).to_contain_text("No service is left to wait for")
+    expect(dialog).to_contain_text("Every service that should run is ready")
     assert in_web(two[0], "cat /data/page") == "second"
     press(dialog, "Close")
     expect(page.get_by_role("main")).to_contain_text("edgek project dismiss diary")
@@ -230,6 +230,8 @@ def test_only_an_administrator_fails_over_after_saying_that_the_host_is_off(two,
     assert status_of(editor, "POST", "failovers/node1") == 403
     visit(editor, "projects")
     expect(editor.get_by_role("article", name="Project diary")).to_contain_text("Unreachable")
+    expect(page.get_by_role("group", name="Replica")).to_contain_text("Available")
+    expect(page.get_by_role("button", name="Fail over")).to_be_in_viewport()
     look(page, "unreachable")
 
     press(page, "Fail over")

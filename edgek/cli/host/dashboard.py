@@ -119,4 +119,4 @@ def _explanation(link: Doc, other_origins: list[str]) -> Iterator[str]:
         yield f"Warning: {one_line(block['message'])} Run this, and then ask for a new link:"
         yield from (f"  {one_line(command)}" for command in block["commands"])
     if "port" in link and not link["firewall"]:
-        yield f"If the page does not load, let TCP port {link['port']} through the firewalls between."
+        yield f"If the page does not load, let TCP port {link['port']} through your firewalls."

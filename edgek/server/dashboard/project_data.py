@@ -20,6 +20,7 @@ from edgek.behaviours import project_reports as reports
 from edgek.behaviours.registry import settled
 from edgek.controllers.storage import replica_points
 from edgek.controllers.storage.places import Place
+from edgek.controllers.storage.replicas import is_lost
 from edgek.document import Doc
 from edgek.errors import Forbidden
 from edgek.explain.settled import UNSETTLED
@@ -28,7 +29,7 @@ from edgek.server.context import Context
 from edgek.server.native.insight import DATA_KINDS
 from edgek.storage.operations.context import is_administrator
 
-_TONES = {"Protected": "ok", "Partial": "warn", "Not yet": "warn", "None": "warn", "Failing": "bad"}
+_TONES = {"Protected": "ok", "Failing": "bad"}  # Every other state is a warning.
 _TO_BACK_UP = "sudo edgek protect --to REPOSITORY"
 _TO_REPLICATE = "sudo edgek protect --replicas"
 _TO_REVIEW = "sudo edgek protect"
@@ -42,14 +43,13 @@ def of(context: Context, project: Project) -> Doc | None:
     rights = context.rights
     places = [place for place in project.places() if not place.read_only]
     counted = [place for place in places if not place.waived]
-    hosts = {place.node for place in places if place.claim}
     protection = [_replica(context, project, counted), _backup(context, counted)] if counted else []
     may_snapshot = _allows(partial(project_rights.require_snapshot, project.name, rights))
     return {
         "protection": protection,
         "notes": list(_notes(places)),
         "activity": reports.activity(project),
-        "lostHosts": sorted(host for host in hosts if host in project.snapshot.presence.away),
+        "lostHosts": [_lost_host(project, node) for node in _lost_nodes(project, places)],
         "maySnapshot": may_snapshot and bool(reports.snapshot_plan(project)["claims"]),
         "mayRestore": [
             point.key.name
@@ -68,16 +68,32 @@ def _allows(require: Callable[[], None]) -> bool:
     return True
 
 
+def _lost_nodes(project: Project, places: Sequence[Place]) -> list[str]:
+    nodes = {place.node for place in places if place.claim and place.node}
+    return sorted(node for node in nodes if is_lost(node, project.snapshot))
+
+
+def _lost_host(project: Project, node: str) -> Doc:
+    text = f"{node} has data of {project.name}, and is unreachable."
+    point = replica_points.best(project.name, project.snapshot, node)
+    if point and point.is_usable:
+        text += f" If it has died, an administrator can fail over to the replica on {point.node}."
+    else:
+        text += f" {project.name} has no replica to go on from, but other projects may."
+    return {"node": node, "text": text}
+
+
 def _replica(context: Context, project: Project, places: Sequence[Place]) -> Doc:
     snapshot = project.snapshot
     row = partial(_row, "Replica")
     replicas = snapshot.list(VolumeReplica, project.name)
     verdicts = (settled(replica, snapshot, context.now()) for replica in replicas)
     faults = [verdict.reason for verdict in verdicts if verdict.state == UNSETTLED]
-    problem = f" It is not being renewed: {faults[0]}." if faults else ""
     point = replica_points.best(project.name, snapshot)
+    if point is None and faults:
+        return row("Failing", f"No other host has a copy: {faults[0]}.")
     if point is None and replicas:
-        return row("Failing" if faults else "Not yet", f"No host has a copy yet.{problem}")
+        return row("Not yet", "The first copy is being made.")
     if point is None and len(snapshot.list(Node)) < 2:
         return row("None", "A replica needs a second host.", "edgek node add USER@HOST")
     if point is None:
@@ -89,8 +105,10 @@ def _replica(context: Context, project: Project, places: Sequence[Place]) -> Doc
         text += f" It lacks {_names(lacking)}."
     if not point.is_usable:
         return row("Failing", f"{text} That copy cannot be reached now.")
+    if _lost_nodes(project, places):
+        return row("Available", text)
     if faults:
-        return row("Failing", text + problem)
+        return row("Failing", f"{text} It is not being renewed: {faults[0]}.")
     return row("Partial", text, _TO_REVIEW) if lacking else row("Protected", text)
 
 
@@ -110,14 +128,18 @@ def _backup(context: Context, places: Sequence[Place]) -> Doc:
     unsaved = [place for place in places if not place.schedules]
     if unsaved:
         text += f" It leaves out {_names(unsaved)}."
-    newer = [place for place in places if place.schedules and 0 < last < _created_at(place)]
+    saved = [place for place in places if place.schedules]
+    live = [place for place in saved if not any(map(place.is_copied_by, schedules))]
+    if live:
+        text += f" It reads {_names(live)} during writes, which is not safe for a database."
+    newer = [place for place in saved if 0 < last < _created_at(place)]
     if newer:
         text += f" The next run is the first to save {_names(newer)}."
     verdicts = (settled(schedule, snapshot, context.now()) for schedule in schedules)
     if faults := [verdict.reason for verdict in verdicts if verdict.state == UNSETTLED]:
         reason = faults[0] if is_administrator(context) else "an administrator can see why"
         return row("Failing", f"{text} It needs attention: {reason}.", "sudo edgek status")
-    if unsaved:
+    if unsaved or live:
         return row("Partial", text, _TO_REVIEW)
     return row("Not yet" if newer or not last else "Protected", text)
 
@@ -130,7 +152,8 @@ def _notes(places: Sequence[Place]) -> Iterator[str]:
 
 
 def _row(title: str, state: str, text: str, command: str = "") -> Doc:
-    return {"title": title, "state": state, "tone": _TONES[state], "text": text, "command": command}
+    tone = _TONES.get(state, "warn")
+    return {"title": title, "state": state, "tone": tone, "text": text, "command": command}
 
 
 def _created_at(place: Place) -> float:

@@ -4,7 +4,7 @@ import { Badge, ErrorNote, Section, bytes, harmless, html, useState } from "../l
 import { collection } from "../namespaces.js";
 import { Prose, Remedy } from "../verdicts.js";
 import { Command } from "./command.js";
-import { FailOver, NATIVE, Restore, Snapshot, reasonOf, versions } from "./project-recovery.js";
+import { FailOver, NATIVE, Restore, Snapshot, cautionsOf, reasonOf, versions } from "./project-recovery.js";
 
 const SHOWN_AT_FIRST = 8;
 const STORES = { local: "Snapshot", replica: "Replica", backup: "Backup" };
@@ -18,9 +18,10 @@ function Point({ point, onRestore }) {
   const facts = [name, versions(point.versions), nodes.join(", "), sizeBytes !== null && bytes(sizeBytes)];
   return html`<li class=${store} aria-label=${name}>
     <time datetime=${takenAt}>${new Date(takenAt).toLocaleTimeString()}</time>
-    <div><strong>${STORES[store]}</strong> ${store === "local" && reasonOf(point)}${point.foreign && "of another cluster"}
+    <div><strong>${STORES[store]}</strong> ${reasonOf(point)}
       <div class="muted">${harmless(facts.filter(Boolean).join(" · "))}</div>
-      ${lacks.length > 0 && html`<div><span class="mark warn" />It lacks ${harmless(lacks.join(", "))}.</div>`}
+      ${[lacks.length > 0 && `It lacks ${lacks.join(", ")}.`, ...cautionsOf(point)].filter(Boolean).map((text) => html`
+        <div><span class="mark warn" /><${Prose} text=${text} /></div>`)}
       ${problem && html`<div><span class="mark bad" />It cannot be restored now: <${Prose} text=${problem} />.</div>`}</div>
     ${onRestore && !problem && html`<button aria-haspopup="dialog" onClick=${onRestore}>Restore</button>`}
   </li>`;
@@ -50,7 +51,8 @@ function usePoints(name, lists) {
   return { points, unread: far.data?.unread ?? [], error: near.error ?? far.error, reading: near.loading || far.loading };
 }
 
-export function ProjectData({ project: { name, data }, lists }) {
+/** `children` come after what is urgent, and before the rest. */
+export function ProjectData({ project: { name, data }, lists, children }) {
   const [dialog, setDialog] = useState();
   const { points, unread, error, reading } = usePoints(name, [data, ...lists]);
   const open = (Dialog, subject) => () => setDialog({ Dialog, subject });
@@ -58,10 +60,11 @@ export function ProjectData({ project: { name, data }, lists }) {
   const restorer = (point) => mayRestore(point.name) && open(Restore, point.name);
   const { awaited, remedy } = data.activity;
   return html`
-    ${data.lostHosts.map((node) => html`<div key=${node} class="notice bad row fault">
-      <span>${node} has data of ${name}, and is unreachable. If it has died, an administrator can fail over to the replica.</span>
+    ${data.lostHosts.map(({ node, text }) => html`<div key=${node} class="notice bad row fault">
+      <span>${text}</span>
       ${data.isAdministrator && html`<button class="push" aria-haspopup="dialog" onClick=${open(FailOver, node)}>Fail over</button>`}</div>`)}
     ${awaited && html`<div class="notice warn fault" role="status">${name}: <${Prose} text=${awaited} /><${Remedy} text=${remedy} /></div>`}
+    ${children}
     <div class="project-data">
       <${Section} title="Protection">
         ${data.protection.map(({ title, state, tone, text, command }) => html`<div role="group" aria-label=${title}>

@@ -13,6 +13,10 @@ export const reasonOf = ({ reason }) => REASONS[reason] ?? reason.replace(/\B[A-
 export const versions = (images) => [...new Set(images.map(({ image, version, digest }) =>
   `${image.split("@")[0].split("/").pop()} (${version || digest.split(":").pop().slice(0, 7)})`.replace(" ()", "")))].join(", ");
 
+/** What a person must know before choosing a point, apart from what it lacks. */
+export const cautionsOf = ({ foreign, partial, partTimes = {} }) => [foreign && "It is from another cluster.", partial && "That backup is incomplete.",
+  ...Object.entries(partTimes).map(([claim, time]) => `Its part ${claim} is of ${time}.`)];
+
 const placeOf = (claim) => claim.folder || `claim ${claim.name}`;
 const unreadyLines = (unready) => unready.map(({ workload, reason }) => `${workload} is not ready: ${reason}`);
 const Lines = ({ lines }) => html`<ul>${lines.filter(Boolean).map((line) => html`<li><${Prose} text=${line} /></li>`)}</ul>`;
@@ -76,10 +80,11 @@ export function Snapshot({ name, onClose }) {
   <//>`;
 }
 
-function RestorePlan({ plan: { project, point, claims, changes, notes, replaces } }) {
+function RestorePlan({ plan: { project, point, claims, changes, notes, replaces, fetch } }) {
   const change = ({ workload, from, to }) => `${workload}: ${versions(from) === versions(to) ? "its settings of then" : `${versions(from)} → ${versions(to)}`}`;
   return html`<p><${Prose} text="This stops ${project} and puts it back to ${point.takenAt}:" /></p>
-    <${Lines} lines=${[...claims.map((claim) => `${placeOf(claim)}: everything written since then is rewound`), ...changes.map(change), ...notes]} />
+    <${Lines} lines=${[...claims.map((claim) => `${placeOf(claim)}: everything written since then is rewound`), ...changes.map(change),
+      ...notes, ...cautionsOf(point), fetch?.nodes.length > 0 && `It is first copied to ${fetch.nodes.join(", ")}. Keep this tab open meanwhile.`]} />
     ${replaces && html`<p>This takes the place of the unfinished restore to ${replaces.target}.</p>`}
     ${replaces && !replaces.undoPoint ? html`<p class="notice bad">That restore did not save the present data, so you cannot undo this.</p>`
       : html`<p>The present is saved as a restore point first, so you can undo this.</p>`}`;
@@ -91,7 +96,8 @@ export function Restore({ name, subject: point, openRestore, onClose }) {
   const needsTerminal = plan?.lostNodes?.length > 0 || plan?.isDeleted;
   const isDone = state?.outcome === "Done";
   async function act() {
-    const [statePath] = await carryOut(name, path, follow);
+    // With `takenAt`, the agent refuses a replica that was renewed after the plan was shown.
+    const [statePath] = await carryOut(name, `${path}takenAt=${plan.point.takenAt}`, follow);
     // The way back is offered at once, because it matters most if the services do not start.
     follow(statePath, ({ unready }) => !unready.length).catch(() => {});
     return `The data and versions of ${name} are restored. Your Compose and env files were not changed.`;
@@ -99,9 +105,9 @@ export function Restore({ name, subject: point, openRestore, onClose }) {
   return html`<${ActionDialog} title="Restore ${name}" verb="Restore" danger goesOn act=${act} disabled=${!plan || needsTerminal}
     command=${["project", "restore", name, point]} onClose=${onClose}
     more=${isDone && state.point && html`<button type="button" class="other" onClick=${openRestore(state.point)}>Undo</button>`}>
-    ${waiting || (isDone ? html`<${Lines} lines=${[...state.notes, ...(state.unready.length ? unreadyLines(state.unready) : ["No service is left to wait for."]),
-      state.point && `The point ${state.point} has what was rewound.`, `To keep this, run \`edgek project dismiss ${name}\`.`]} />`
-      : needsTerminal ? html`<p class="notice warn">The project needs a new home first, which only the command below can prepare.</p>`
+    ${waiting || (isDone ? html`<${Lines} lines=${[...state.notes, ...(state.unready.length ? unreadyLines(state.unready) : ["Every service that should run is ready."]),
+      state.point && `${state.point} has what was rewound.`, `To keep this, run \`edgek project dismiss ${name}\`.`]} />`
+      : needsTerminal ? html`<p class="notice warn">The project's host is lost, or its data was deleted. Use the command below.</p>`
       : html`<${RestorePlan} plan=${plan} />`)}
     <${Progress} state=${state} />
   <//>`;

@@ -49,11 +49,11 @@ function badgeOf(state, verdict) {
 
 const stateOf = (workload, { memberOf }, verdictOf) => badgeOf(memberOf(workload).state, verdictOf(workload.kind, workload.metadata));
 
-/** The project's state, or the worst verdict among its workloads and routes. */
+/** The project's state, or the worst verdict among its workloads, routes and claims. */
 function ProjectState({ project }) {
   const verdictOf = useVerdicts();
   const verdicts = [...project.workloads.map(({ kind, metadata }) => verdictOf(kind, metadata)),
-    ...project.routes.map(({ metadata }) => verdictOf("Ingress", metadata)).filter(({ state }) => state === "Unsettled")];
+    ...[...project.routes, ...project.claims].map(({ kind, metadata }) => verdictOf(kind, metadata)).filter(({ state }) => state === "Unsettled")];
   const [worst = {}] = verdicts.toSorted((a, b) => WORST_FIRST.indexOf(a.state) - WORST_FIRST.indexOf(b.state));
   const { state, tone } = badgeOf(project.state, worst);
   const stopped = project.members.filter((each) => each.state === "Stopped").length;
@@ -119,14 +119,16 @@ function Project({ project, dataLists }) {
     ["", (w) => html`<${ProjectActions} project=${project} one=${w} />`],
   ];
   const faults = [...project.workloads, ...project.routes, ...project.claims].map((object) => [object, verdictOf(object.kind, object.metadata)])
-    .filter(([, { state }]) => state === "Unsettled");
-  return html`<p class="muted object-kind">${project.compose ? "Compose project" : "Project"}</p>
-    <div class="row object-head"><h1>${project.name}</h1><${ProjectState} project=${project} /><${ProjectActions} project=${project} /></div>
+    .filter(([, { state }]) => state === "Unsettled")
+    .filter(([{ kind }, { reason }], n, all) => kind !== "PersistentVolumeClaim" || all.findIndex(([, other]) => other.reason === reason) === n);
+  const services = html`
     ${faults.map(([object, { reason, remedy }]) => html`<div class="notice bad fault">
       <p><${ObjectLink} object=${object} />: <${Prose} text=${reason} /></p><${Remedy} text=${remedy} /></div>`)}
     <${Section} title="Services">${project.workloads.length ? html`<${Table} label="Services" rows=${project.workloads} columns=${columns} />`
-      : html`<p class="muted">It has no services now. To run them, use <code>edgek compose up -d</code> in its folder.</p>`}<//>
-    ${project.data && html`<${ProjectData} project=${project} lists=${dataLists} />`}
+      : html`<p class="muted">It has no services now. To run them, use <code>edgek compose up -d</code> in its folder.</p>`}<//>`;
+  return html`<p class="muted object-kind">${project.compose ? "Compose project" : "Project"}</p>
+    <div class="row object-head"><h1>${project.name}</h1><${ProjectState} project=${project} /><${ProjectActions} project=${project} /></div>
+    ${project.data ? html`<${ProjectData} project=${project} lists=${dataLists}>${services}<//>` : services}
     ${project.workloads.length > 0 && html`<${Updates} key=${project.name} namespace=${project.name} workloads=${project.workloads} />
       <${Section} title="Logs"><${Logs} object=${{ metadata: { name: project.name, namespace: project.name } }} project=${project} /><//>`}`;
 }

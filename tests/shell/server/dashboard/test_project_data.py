@@ -1,0 +1,57 @@
+"""What the project's page is told about the protection of its data."""
+
+import pytest
+
+from edgek.api.meta import ObjectKey
+from edgek.store.api import PutStatus
+from tests.shell.server.test_projects import projects
+from tests.shell.server.test_roles import SIZE, binding, cluster, doc, rule
+
+pytestmark = pytest.mark.slow
+CLAIM = "PersistentVolumeClaim"
+
+
+async def backup_row(it, user=""):
+    shop = (await projects(it, user, "?namespace=shop"))["shop"]
+    return next(row for row in shop["data"]["protection"] if row["title"] == "Backup")
+
+
+async def test_a_project_that_is_down_is_listed_for_whoever_may_list_its_claims():
+    async with cluster() as it:
+        role = doc("Role", "claims", rules=[rule("list", "persistentvolumeclaims")])
+        await it.put(doc(CLAIM, spec=SIZE), doc(CLAIM, namespace="bank", spec=SIZE))
+        await it.put(role, binding("cleo", "claims", of="Role"))
+        listed = await projects(it, "vera")
+        assert {name: item["state"] for name, item in listed.items()} == {"shop": "Down"}
+        assert await projects(it, "vera", "?namespace=bank") == {}
+        assert (await projects(it, "cleo", "?namespace=shop"))["shop"]["data"] is None
+
+
+async def test_a_backup_counts_only_for_what_a_successful_run_has_saved():
+    async def report(**status):
+        key = ObjectKey("BackupSchedule", "", "nightly")
+        await it.world.store.commit([PutStatus(key, {"observedGeneration": 1, **status})])
+
+    async with cluster() as it:
+        await it.put(doc(CLAIM, "db", meta={"labels": {"keep": "yes"}}, spec=SIZE))
+        assert "protect --to" in (await backup_row(it))["command"]
+        spec = {
+            "repository": "/mnt/private",
+            "secretRef": {"name": "backup"},
+            "schedule": "0 3 1 1 *",
+            "selector": {"matchLabels": {"keep": "yes"}},
+        }
+        await it.put(doc("BackupSchedule", "nightly", spec=spec))
+        assert (await backup_row(it))["state"] == "Not yet"
+        await report(lastSuccessTime="2020-01-01T00:00:00Z")
+        assert "The next run is the first to save db." in (await backup_row(it))["text"]
+        await report(lastSuccessTime="2099-01-01T00:00:00Z")
+        assert (await backup_row(it))["state"] == "Protected"
+
+        await it.put(doc(CLAIM, "uploads", spec=SIZE))
+        row = await backup_row(it)
+        assert (row["state"], "It leaves out uploads." in row["text"]) == ("Partial", True)
+        await report(problems=["/mnt/private is full"])
+        assert "/mnt/private is full" in (await backup_row(it))["text"]
+        row = await backup_row(it, "vera")
+        assert (row["state"], "private" in row["text"]) == ("Failing", False)
