@@ -19,6 +19,7 @@ from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.pod import Pod
 from edgek.api.podspec import state as podstate
+from edgek.api.podspec.spec import PodSpec
 from edgek.api.point_requests import open_requests
 from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
@@ -241,14 +242,20 @@ def _why_unfit(plan: Plan, snapshot: Snapshot) -> str:
     project = Project(plan.project, snapshot)
     pods = list[Pod]()
     for workload in project.workloads():
-        is_pinned = new_home.pin_of(new_home.template_of(workload).spec) in change.former_nodes
+        spec = new_home.template_of(workload).spec
+        is_pinned = new_home.pin_of(spec) in change.former_nodes
         if not new_home.left_behind(workload, change, leaving):
             pods += (
-                evolve(pod, spec=new_home.moved_spec(pod.spec, change))
+                evolve(pod, spec=_placed_like(pod.spec, new_home.moved_spec(spec, change)))
                 for pod in filter(podstate.is_active, project.pods(workload))
                 if is_pinned or leaving.intersection(pod.claim_names())
             )
     return move_checks.why_unschedulable(pods, change.node, snapshot, with_grants=False)
+
+
+def _placed_like(spec: PodSpec, template: PodSpec) -> PodSpec:
+    """Return a pod's spec with the rules for its place that a template has."""
+    return evolve(spec, affinity=template.affinity, node_selector=template.node_selector)
 
 
 def _name(part: Part) -> str:

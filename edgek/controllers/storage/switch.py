@@ -269,11 +269,16 @@ def stranded(claim: PersistentVolumeClaim, snapshot: Snapshot) -> list[Pod]:
         for pod in claims.users_of(claim, snapshot)
         if pod.spec.node_name not in (None, "", volume.node())
     ]
-    if volume.epoch() > 1:
-        return elsewhere
+    if volume.epoch() > 1:  # A pod of a pinned workload would only come back to the same node.
+        return [pod for pod in elsewhere if not _is_pinned_there(pod, snapshot)]
     if volume.is_folder():
         return [pod for pod in elsewhere if _would_be_rescheduled(pod, snapshot)]
     return []
+
+
+def _is_pinned_there(pod: Pod, snapshot: Snapshot) -> bool:
+    owner = workload_of(pod, snapshot)
+    return owner is not None and owner.template().spec.node_name == pod.spec.node_name
 
 
 def _would_be_rescheduled(pod: Pod, snapshot: Snapshot) -> bool:

@@ -93,7 +93,9 @@ class _Worker:
         try:
             if do in ("send", "receive"):
                 await (self._send if do == "send" else self._take)(**job)
-            elif do == "put":
+            elif do == "make_draft":  # A draft only saves time, so none is modelled.
+                await self._drive.work()
+            elif do in ("put", "put_draft"):
                 await self._put(**job)
             elif do == "rewind":
                 await self._put(job["folder"], [], f"{job['target']}/data")

@@ -1,0 +1,61 @@
+"""Simulated moves of a whole project. See `storage/project_moves.py`."""
+
+from random import Random
+
+import pytest
+import trio
+
+from edgek.storage import obstacles
+from tests.simulation.seeds import seeds
+from tests.simulation.storage import project_moves, restores, workers
+from tests.simulation.test_cluster_updates import name_of
+from tests.simulation.updates.trials import blackout, crash, partition, power_cut
+
+pytestmark = pytest.mark.slow
+
+
+def test_a_project_arrives_whole_after_a_power_cut():
+    assert (
+        restores.run(0, "folder", project_moves.to_another_host, power_cut, restores.WRITING) == ""
+    )
+
+
+@pytest.mark.long
+def test_a_folder_with_other_files_is_refused():
+    assert restores.run(0, "folder", project_moves.into_other_files) == ""
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("trial", "accident"),
+    [
+        (project_moves.to_another_host, power_cut),
+        (project_moves.to_another_host, partition),
+        (project_moves.to_another_host, blackout),
+        (project_moves.to_another_host, crash),
+        (project_moves.to_another_host, restores.full_disk),
+        (project_moves.after_a_failover, power_cut),
+    ],
+    ids=name_of,
+)
+def test_a_move_survives_an_accident_at_any_step(trial, accident):
+    """Each seed picks another step, so EDGEK_SEEDS=0..199 tries them all."""
+    counts = []
+    assert restores.run(0, "folder", lambda world: counts.append(trial(world))) == ""
+    order, chosen = Random(0).sample(range(counts[0]), counts[0]), seeds(3)
+    for step in order[chosen.start : chosen.stop]:
+        assert restores.run(0, "folder", trial, accident, step) == "", step
+
+
+@pytest.mark.long
+def test_a_pod_waits_for_the_other_claims_of_its_project(monkeypatch):
+    put = workers._Worker._put
+
+    async def slow_put(*arguments, **more):
+        await trio.sleep(10)
+        await put(*arguments, **more)
+
+    monkeypatch.setattr(workers._Worker, "_put", slow_put)
+    assert restores.run(0, "folder", project_moves.to_another_host) == ""
+    monkeypatch.setattr(obstacles, "WITH_PROJECT", "never")
+    assert "starts a pod on a part" in restores.run(0, "folder", project_moves.to_another_host)
