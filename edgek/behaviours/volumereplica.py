@@ -1,4 +1,7 @@
-"""VolumeReplicas. One is Unsettled while its passes fail or its copy is too old."""
+"""VolumeReplicas. One is Unsettled while its passes fail or its copy is too old.
+
+A project's replicas pass together, so it also names the claim or the update that holds it up.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +17,7 @@ from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.behaviours.base import Behaviour
 from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
-from edgek.controllers.storage import known_copies, promotion, replicas, stops
+from edgek.controllers.storage import known_copies, promotion, replica_points, replicas, stops
 from edgek.controllers.storage.problems import why_unusable
 from edgek.explain.settled import SETTLED, SETTLING, UNSETTLED, Settled, seconds_since
 from edgek.printers.ages import age, human
@@ -22,6 +25,7 @@ from edgek.printers.describe import Reader
 from edgek.printers.describe_pods import Page, labels
 from edgek.printers.tables import AGE, NAME, NONE, Column, at
 from edgek.store.api import Document
+from edgek.updates import replica_holds
 from edgek.util.humanize import binary_size
 
 
@@ -81,13 +85,17 @@ def _settled(replica: VolumeReplica, snapshot: Snapshot, now: float) -> Settled:
     restored = replica.metadata.annotations.get(RESTORED) == str(volume.epoch())
     if restored and not replica.status.node and len(snapshot.list(Node)) == 1:
         return Settled(SETTLED, "it was restored, and has no copy until a host joins", made_s)
-    if failure := replicas.target(replica, volume, snapshot, now)[1] or replica.status.problem:
+    failure = _failure(replica, volume, snapshot, now)
+    if failure:
         nodes = {volume.node(), replica.status.node or ""} & snapshot.presence.away.keys()
         if not (nodes or replica.status.node):  # After a failover, it waits for the old host.
             nodes = set(snapshot.presence.away)
         causes = tuple(ObjectKey(Node.KIND, "", node) for node in sorted(nodes))
         remedy = f"give it a second host with room for the copy, or change it: {edit}"
         return Settled(UNSETTLED, f"{failure}; {line}", since_s, remedy=remedy, causes=causes)
+    waiting = _waiting(replica, volume, snapshot, now, since_s)
+    if waiting:
+        return waiting
     if copy is None or copy.epoch < volume.epoch():
         return Settled(SETTLING, f"making the first copy of volume {volume.key.name}", since_s)
     left_s = spec.stale_after_s() - since_s
@@ -102,6 +110,46 @@ def _settled(replica: VolumeReplica, snapshot: Snapshot, now: float) -> Settled:
     return Settled(SETTLED, line, made_s, changes_in_s=left_s)
 
 
+def _failure(
+    replica: VolumeReplica, volume: PersistentVolume, snapshot: Snapshot, now: float
+) -> str:
+    """Say why the replica has no target or its last pass failed, or return ""."""
+    _, problem = replicas.target(replica, volume, snapshot, now)
+    return problem or replica.status.problem or ""
+
+
+def _waiting(
+    replica: VolumeReplica, volume: PersistentVolume, snapshot: Snapshot, now: float, since_s: float
+) -> Settled | None:
+    """Return the verdict of a replica whose passes wait for an update, a restore or another claim
+    of its project, or None. `since_s` is the age of its copy."""
+    line = _copy_line(replica, snapshot, now)
+    left_s = replica.spec.stale_after_s() - since_s
+    hold = replica_holds.of(replica.key.namespace, snapshot)
+    if hold and replicas.pass_together(snapshot):
+        reason = f"{line}, and no pass is made until {hold.until}"
+        left_s += replica_holds.PATIENCE_S
+        if left_s > 0 and replica.status.copy:
+            return Settled(SETTLED, reason, since_s, changes_in_s=left_s)
+        if left_s > 0:
+            return Settled(SETTLING, reason, since_s, changes_in_s=left_s)
+        reason += "; a failover would lose all later writes"
+        return Settled(UNSETTLED, reason, -left_s, remedy=hold.remedy)
+    for other, source in replicas.siblings(replica, volume, snapshot):
+        # A first copy is made apart from the others, unless the agent has restarted during it.
+        is_awaited = other.status.copy is not None or left_s <= 0
+        if not (is_awaited and replica.status.node and other.status.node == replica.status.node):
+            continue
+        stop = stops.of(source)
+        failure = (stop.problem if stop else "") or _failure(other, source, snapshot, now)
+        if failure:
+            claim = other.spec.claim_name
+            reason = f"{line}, and is only renewed together with the claim {claim}: {failure}"
+            remedy = f"mend that, or go on without a copy of it: {command('delete', other.key)}"
+            return Settled(UNSETTLED, reason, since_s, remedy=remedy, causes=(other.key,))
+    return None
+
+
 def _why(replica: VolumeReplica, snapshot: Snapshot, now: float) -> Iterator[str]:
     spec, copy, volume = replica.spec, replica.status.copy, replicas.volume_of(replica, snapshot)
     where = f" from node {volume.node()}" if volume is not None and volume.node() else ""
@@ -109,6 +157,7 @@ def _why(replica: VolumeReplica, snapshot: Snapshot, now: float) -> Iterator[str
     if copy is None:
         return
     yield f"{_copy_line(replica, snapshot, now)} and holds {binary_size(copy.size_bytes)}"
+    yield from _point_lines(replica, snapshot)
     if (written := replica.status.written_bytes_per_day) is not None:
         yield f"its passes write {binary_size(written)} a day"
     if replica.status.longest_freeze is not None:
@@ -129,6 +178,20 @@ def _why(replica: VolumeReplica, snapshot: Snapshot, now: float) -> Iterator[str
         if COMPOSE_PROJECT in claim.metadata.labels:
             yield "its project's claims are promoted together, once that is possible for each"
     yield known_copies.advice(claim, snapshot)
+
+
+def _point_lines(replica: VolumeReplica, snapshot: Snapshot) -> Iterator[str]:
+    """Yield what the project's copies on the replica's node have in common, and what they lack."""
+    for point in replica_points.of(replica.key.namespace, snapshot):
+        if replica.status.copy is None or point.node != replica.status.copy.node:
+            continue
+        if len(point.parts) > 1:
+            moment = "one instant" if point.is_one_instant else "different moments"
+            yield f"the copies of {', '.join(point.claims)} there are from {moment}"
+        if point.spans_hosts:
+            yield "the project's volumes are on several hosts, whose copies share no instant"
+        if point.lacks:
+            yield f"node {point.node} has no copy of {', '.join(point.lacks)}"
 
 
 def _copy(doc: Document) -> Document:

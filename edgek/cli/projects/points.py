@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+
 import click
 
 from edgek.cli import options
@@ -13,6 +15,8 @@ from edgek.cli.failure import Failure
 from edgek.cli.inspect.dismiss import accept_losses, lost_spans
 from edgek.cli.projects import agent, common, naming
 from edgek.util.humanize import binary_size
+
+INBOX = "edgek.dev/inbox"
 
 
 @click.command(epilog=options.examples("edgek project snapshot blog"))
@@ -89,12 +93,26 @@ def delete_point(
         cluster.show({"project": project, "items": points}, form)
 
 
-@click.command(epilog=options.examples("edgek project dismiss blog"))
+@click.command(
+    epilog=options.examples("""
+edgek project dismiss blog
+edgek project dismiss paperless --inbox consume    this folder may become empty from now on
+""")
+)
 @naming.project_argument
+@click.option(
+    "--inbox",
+    "inboxes",
+    metavar="CLAIM",
+    multiple=True,
+    help="Never again report that this claim has lost its files. `edgek data` lists the claims.",
+)
 @common.dry_run_option
 @cluster.form_option
-def dismiss(name: str | None, namespace: str | None, dry_run: bool, form: str) -> None:
-    """Accept that a project lacks the writes that were rewound.
+def dismiss(
+    name: str | None, namespace: str | None, inboxes: tuple[str, ...], dry_run: bool, form: str
+) -> None:
+    """Accept that a project lacks the writes that were rewound, lost or removed.
 
     `edgek status` no longer reports them, and the point that has them may give way to newer ones.
     """
@@ -102,17 +120,30 @@ def dismiss(name: str | None, namespace: str | None, dry_run: bool, form: str) -
     project = naming.project(client, name, namespace)
     agent.history(client, project)  # It fails if there is no such project.
     kind = kinds.find("PersistentVolumeClaim")
+    for inbox in inboxes:
+        _mark_inbox(client, kind.path(project, inbox) + "?dryRun=All")
     claims = filter(lost_spans, client.get(kind.path(project))["items"])
     names = [claim["metadata"]["name"] for claim in claims]
     spans = {name: accept_losses(client, kind.path(project, name), dry_run=True) for name in names}
     if not dry_run:
+        for inbox in inboxes:
+            _mark_inbox(client, kind.path(project, inbox))
         spans = {name: accept_losses(client, kind.path(project, name)) for name in names}
     if form != "text":
         items = [{"claim": name, "losses": spans[name]} for name in names]
-        cluster.show({"project": project, "items": items}, form)
-    elif names:
-        verb = "would accept" if dry_run else "accepted"
-        for claim in names:
-            common.say(f"{claim}: {verb} the loss of any writes {span}" for span in spans[claim])
-    else:
+        marked = {"inboxes": list(inboxes)} if inboxes else {}
+        cluster.show({"project": project, "items": items, **marked}, form)
+        return
+    verb = "would accept" if dry_run else "accepted"
+    for claim in names:
+        common.say(f"{claim}: {verb} the loss of any writes {span}" for span in spans[claim])
+    verb = "would be" if dry_run else "is now"
+    common.say(f"{inbox} {verb} an inbox, which may become empty" for inbox in inboxes)
+    if not (names or inboxes):
         common.say([f"{project} lacks no writes, so there is nothing to dismiss."])
+
+
+def _mark_inbox(client: Client, path: str) -> None:
+    """Mark the claim at this path of the API as one whose files come and go."""
+    patch = json.dumps({"metadata": {"annotations": {INBOX: "true"}}}).encode()
+    client.request("PATCH", path, patch, kind="application/merge-patch+json")

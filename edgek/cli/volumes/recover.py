@@ -19,6 +19,7 @@ from edgek.cli.volumes.places import Place, one_line, warn_of_silent
 
 Item = dict[str, Any]
 EMPTY, BACKUP = "empty", "backup"
+BEGINNING = "1970-01-01T00:00:01Z"  # the start of a loss that reaches back without limit
 FAILED = (
     "is the data of the failed version, whose update was rolled back. Recovering it changes only "
     "this claim: the group's members keep the old version, and its other claims their data"
@@ -128,10 +129,9 @@ def _table(items: list[Item]) -> str:
         notes += f"{item['id']}: {one_line(why)}\n" if why else ""
         notes += f"{item['id']} {FAILED}.\n" if item.get("failedUpdate") else ""
         for span in () if why else item["lostWrites"]:
-            notes += (
-                f"{item['id']} has the writes from {span['since']} to {span['until']}, "
-                "which the claim lacks.\n"
-            )
+            start = "until" if span["since"] <= BEGINNING else f"from {span['since']} to"
+            notes += f"{item['id']} has the writes {start} {span['until']}, "
+            notes += "which the claim lacks.\n"
     return output.table(rows) + notes
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
+from edgek.api import levels
 from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.kinds import persistentvolume as pv
@@ -26,6 +27,7 @@ from edgek.replication.copies import Copies
 from edgek.scheduling.ownership import weight
 from edgek.util.humanize import binary_size
 
+POINTS_LEVEL = 5  # With all members at this level, the replicas of a project pass together.
 NOBODY = Copies()
 PREFIX = "replica-"  # of a copy's name, which the VolumeReplica's uid follows
 
@@ -97,13 +99,35 @@ def why_unsupported(volume: PersistentVolume, snapshot: Snapshot) -> str:
     return f"volume {name} cannot have a replica: {problem}" if problem else ""
 
 
+def pass_together(snapshot: Snapshot) -> bool:
+    """Return whether all members can keep a project's replicas as one restore point."""
+    every = snapshot.list(Member)
+    return bool(every) and not levels.lacking(POINTS_LEVEL, every)
+
+
+def siblings(
+    replica: VolumeReplica, volume: PersistentVolume, snapshot: Snapshot
+) -> list[tuple[VolumeReplica, PersistentVolume]]:
+    """Return the replicas and volumes of the project's other claims on the volume's node. There are
+    none beside an older member."""
+    if not pass_together(snapshot):
+        return []
+    found = []
+    for other in snapshot.list(VolumeReplica, replica.key.namespace):
+        source = volume_of(other, snapshot)
+        is_beside = source is not None and source.node() == volume.node() and source != volume
+        if source and is_beside and source.has_data() and not why_unsupported(source, snapshot):
+            found.append((other, source))
+    return found
+
+
 def target(
     replica: VolumeReplica, volume: PersistentVolume, snapshot: Snapshot, now: float
 ) -> tuple[str, str]:
     """Return the node that should get the next pass, or "" and why there is none.
 
     A chosen node is kept until it has been unreachable for so long that its copy is stale, because
-    another one needs the whole volume.
+    another one needs the whole volume. It gives way to the node of the project's other replicas.
     """
     named, current = replica.spec.node_name, replica.status.node or ""
     away = snapshot.presence.away
@@ -124,6 +148,8 @@ def target(
         for r in others
         if r.spec.node_name or r.status.node != current or r.key < replica.key
     }
+    beside = siblings(replica, volume, snapshot)
+    in_use = {current, *(other.status.node for other, _ in beside)}
     fit, problems = [], []
     for node in snapshot.list(Node):
         name = node.metadata.name
@@ -131,7 +157,7 @@ def target(
             continue
         if name in away or name in taken:
             problem = "is unreachable" if name in away else "has another replica of the claim"
-        elif node.spec.unschedulable and name != current:
+        elif node.spec.unschedulable and name not in in_use:
             problem = "is cordoned"
         else:
             problem = _why_unfit(node, volume, snapshot, has_copy=name == current)
@@ -142,15 +168,32 @@ def target(
     if not fit:
         reasons = "; ".join(problems[:3]) or "the cluster has no other node"
         return "", f"no node can keep the copy: {reasons}"
-    claim = claim_of(replica, snapshot)
-    selectors = [pod.spec.node_selector for pod in consumers(claim, snapshot)] if claim else []
+    best = fit[0] if len(fit) == 1 else _best(fit, [(replica, volume), *beside], snapshot)
+    return best.metadata.name, ""
 
-    def rank(node: Node) -> tuple[bool, bool, int]:
+
+def _best(
+    nodes: list[Node], project: list[tuple[VolumeReplica, PersistentVolume]], snapshot: Snapshot
+) -> Node:
+    """Return the node for the first of these replicas. Each of them gives the same order, so they
+    come together on one node."""
+    first, _ = project[0]
+    seed = first.key.namespace if pass_together(snapshot) else first.metadata.uid or ""
+    used = filter(None, (claim_of(replica, snapshot) for replica, _ in project))
+    selectors = [pod.spec.node_selector for claim in used for pod in consumers(claim, snapshot)]
+
+    def rank(node: Node) -> tuple[bool, bool, int, bool, int]:
         name, labels = node.metadata.name, node.metadata.labels.items()
+        takes_all = not any(
+            _why_unfit(node, volume, snapshot, has_copy=replica.status.node == name)
+            for replica, volume in project
+        )
+        is_named = any(replica.spec.node_name == name for replica, _ in project)
+        present = sum(replica.status.node == name for replica, _ in project)
         runs_pods = all(selector.items() <= labels for selector in selectors)
-        return name == current, runs_pods, weight(replica.metadata.uid or "", name)
+        return takes_all, is_named, present, runs_pods, weight(seed, name)
 
-    return max(fit, key=rank).metadata.name, ""
+    return max(nodes, key=rank)
 
 
 def is_being_promoted(name: str, snapshot: Snapshot) -> bool:

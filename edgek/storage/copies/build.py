@@ -50,7 +50,7 @@ class Build:
     def __init__(self, wire: Wire, previous: int, compare_all: bool, is_seeded: bool) -> None:
         """Enter the unfinished generation if there is one, or else the complete one, `previous`. A
         copy without either gets an empty generation. If that `is_seeded`, it has just got the files
-        and the listing of another snapshot."""
+        and the listing of another snapshot, or was staged by an earlier pass."""
         self._wire = wire
         self._previous = previous
         self.generation = previous
@@ -209,8 +209,11 @@ class Build:
         if self._syncing:
             self._syncing.result()
 
-    def guard(self, previous: Mapping[str, Any], record: Mapping[str, Any], moved: str) -> None:
-        """Mark the previous generation for the trash if it may be better than the new one."""
+    def guard(
+        self, previous: Mapping[str, Any], record: Mapping[str, Any], moved: str, is_inbox: bool
+    ) -> None:
+        """Mark the previous generation for the trash if it may be better than the new one. An
+        inbox may lose any share of its files."""
         old = f"{PLACE}/{self._previous}"
         host.remove(f"{old}/{TO_TRASH}")  # A crash may have come before the commit.
         if not self.is_new:
@@ -218,7 +221,7 @@ class Build:
         entries = listing.read(f"{old}/{LISTING}")
         old_files = sum(1 for entry in entries if not stat.S_ISDIR(entry.mode))
         counts = (self._files, old_files), (self._size, previous["size_bytes"])
-        kept = stored.record_if_kept(previous, record, moved, counts)
+        kept = stored.record_if_kept(previous, record, moved, () if is_inbox else counts)
         if kept is None:
             return
         # Either generation may become a volume, whose pods would then write into shared files.
@@ -234,7 +237,8 @@ class Build:
         on_disk.write(f"{old}/{TO_TRASH}", kept)
 
     def commit(self, record: Mapping[str, Any]) -> dict[str, Any]:
-        """Sync the generation, mark it as complete by writing its record, and return that."""
+        """Sync the generation, and write and return its record. That makes it complete, unless
+        it is part of a point and so is only staged."""
         if self.is_new:
             self._listing.seek(0)
             with open(LISTING, "wb") as file:
@@ -245,7 +249,8 @@ class Build:
             self.sync()
         record = {**record, "size_bytes": self._size, "generation": self.generation}
         record["written_bytes"] = self.written
-        on_disk.write(f"{PLACE}/{on_disk.COPY_RECORD}", record)
+        name = on_disk.STAGED_RECORD if "point" in record else on_disk.COPY_RECORD
+        on_disk.write(f"{PLACE}/{name}", record)
         return record
 
 

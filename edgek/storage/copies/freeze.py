@@ -18,6 +18,7 @@ from edgek.errors import Unavailable
 from edgek.mounts.cleanup import pause_pid
 from edgek.runtime.exec.nsexec import Session, Zygote
 from edgek.storage.context import Context
+from edgek.updates import history
 
 PROGRAM = Path(__file__).with_name("freezer.py")  # It is not imported, to save memory.
 WAIT_S = 120.0  # for containers that are starting, and for another freeze of the same containers
@@ -51,6 +52,30 @@ def freeze_project(
 
     keys = [claim.key for claim in context.snapshot.list(PersistentVolumeClaim, namespace)]
     return _freeze(context, f"the project {namespace}", keys, find, limit_s)
+
+
+def freeze_together(
+    context: Context, volumes: Sequence[PersistentVolume], limit_s: float
+) -> AbstractAsyncContextManager[None]:
+    """Return a context in which these local volumes of one namespace are still. A namespace without
+    a history may have unrelated workloads, so only the containers that mount them are frozen."""
+    names = {key: volume.key.name for volume in volumes if (key := volume.claim_key())}
+    namespace = min(names).namespace
+    if history.of(namespace, context.snapshot):
+        return freeze_project(context, namespace, limit_s)
+
+    def find() -> tuple[dict[str, int], list[int]]:
+        """Return the containers that mount any of the volumes, and those whose probes must rest."""
+        containers = dict[str, int]()
+        probed = list[int]()
+        for key, name in names.items():
+            mounting, neighbours = context.pods.to_freeze(key, name)
+            containers |= mounting
+            probed += neighbours
+        return containers, probed
+
+    subject = f"the claim {' and '.join(key.name for key in names)}"
+    return _freeze(context, subject, list(names), find, limit_s)
 
 
 @asynccontextmanager

@@ -7,7 +7,7 @@ copy. `activate` makes it the directory of a new PersistentVolume.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 from typing import Any, Protocol
@@ -35,6 +35,14 @@ class Copy:
     written_bytes: int | None = None  # by its latest renewal; 2026.12.1 does not count them
     left_out: tuple[str, ...] = ()  # the volume's sub-folders that it lacks
     point: str = ""  # the id of the pass that made it together with its project's other replicas
+
+
+@frozen
+class Stage:
+    """Makes a transfer one part of a project's point."""
+
+    point: str  # its id
+    spec: Mapping[str, Any]  # its RestorePointSpec, which is stored with each part
 
 
 @frozen
@@ -78,6 +86,7 @@ class Copies(Protocol):
         basis: str | None = None,
         left_out: Sequence[str] = (),
         folder: str = "",
+        stage: Stage | None = None,
     ) -> Copy:
         """Make or renew the copy `name` on `node` from a volume of this node. `node` may be this
         one, and reflinks are then used where the file system has them.
@@ -90,7 +99,18 @@ class Copies(Protocol):
         A restore point's snapshot has a `basis`: the copy on this node with which it shares its
         unchanged files, or "" if there is none. Its caller has checked the room. It lacks the
         sub-folders in `left_out`. A copy that is meant for a `folder` of `node` goes to its disk.
+        With `stage`, the previous copy stays in place until `switch`.
         """
+
+    async def switch(self, node: str, names: Sequence[str], point: str) -> None:
+        """Have another node replace all these copies by the ones that are staged for the point. If
+        this fails, that node has replaced all of them or none."""
+
+    def freeze_together(
+        self, volumes: Sequence[PersistentVolume], limit_s: float
+    ) -> AbstractAsyncContextManager[object]:
+        """As `freeze`, for several local volumes of one namespace. Of a project with a history, it
+        freezes all containers on this node."""
 
     def freeze(
         self, volume: PersistentVolume, limit_s: float

@@ -19,13 +19,14 @@ from edgek.api.codec import structure_lenient, unstructure
 from edgek.api.kinds.persistentvolume import CREATED, FROM_COPY, MOVED, PersistentVolume
 from edgek.cache import claims
 from edgek.controllers.runtime.writes import with_annotations
-from edgek.controllers.storage import replicas
+from edgek.controllers.storage import emptied, replicas, retention
 from edgek.errors import BadRequest, Conflict, EdgekError, NotFound, PeerUnavailable, Unavailable
 from edgek.mounts.cleanup import pause_pid
 from edgek.runtime.exec.nsexec import Session
 from edgek.storage.context import DIRECTORY, Context
 from edgek.storage.copies import relay, wire
-from edgek.storage.copies.interface import SNAPSHOT_PREFIX, Copy, Located, Pause, Progress
+from edgek.storage.copies.interface import SNAPSHOT_PREFIX, Copy, Located, Pause, Progress, Stage
+from edgek.storage.copies.staged import StagedCopies
 from edgek.storage.layout import checks, on_disk, records
 from edgek.storage.volumes import room
 from edgek.storage.volumes.directories import Directories, directory_of
@@ -53,6 +54,7 @@ class NodeCopies:
         self._me = context.config.node_name
         self._sending = set[tuple[str, str]]()  # by node and name
         self._receiving: dict[str, trio.CancelScope] = {}  # by name
+        self._staged = StagedCopies(volumes)
 
     async def send(
         self,
@@ -67,6 +69,7 @@ class NodeCopies:
         basis: str | None = None,
         left_out: Sequence[str] = (),
         folder: str = "",
+        stage: Stage | None = None,
     ) -> Copy:
         """Make or renew the copy `name` on `node` from a local volume. See `Copies.send`."""
         what = f"copy the volume {volume.metadata.name} to node {node}"
@@ -84,6 +87,8 @@ class NodeCopies:
         }
         if folder:
             offer["folder"] = folder
+        if stage:
+            offer |= {"point": stage.point, "spec": stage.spec}
         local = node == self._me
         node_pacer = pacing.Pacer() if local else pacing.of_node(self._context.config)
         pacer = node_pacer.limited(bytes_per_s)
@@ -135,6 +140,11 @@ class NodeCopies:
         if scope.cancelled_caught:
             raise Conflict(f"use the copy {name}: it was removed or sent anew")
 
+    async def switch(self, node: str, names: Sequence[str], point: str) -> None:
+        """Have another node make its staged copies complete. See `Copies.switch`."""
+        async with self._there({"switch": names, "point": point}, node) as receiver:
+            await relay.await_done(receiver, f"complete the copies on node {node}")
+
     async def _check_source(self, volume: PersistentVolume) -> None:
         """Raise Unavailable if a volume was taken away or rewound while it was being copied."""
         await self._volumes.ensure(with_annotations(volume, {CREATED: "true"}))
@@ -147,6 +157,28 @@ class NodeCopies:
         from edgek.storage.copies.freeze import freeze
 
         return freeze(self._context, volume, limit_s)
+
+    def freeze_together(
+        self, volumes: Sequence[PersistentVolume], limit_s: float
+    ) -> AbstractAsyncContextManager[object]:
+        """Return a context manager that keeps the containers of all the volumes frozen."""
+        from edgek.storage.copies.freeze import freeze_together
+
+        return freeze_together(self._context, volumes, limit_s)
+
+    @asynccontextmanager
+    async def kept(self, names: Sequence[str]) -> AsyncIterator[None]:
+        """Let no pass renew these replicas' copies during the block."""
+        async with self._staged.kept(names):
+            for name in names:
+                self._interrupt(name)
+            yield
+
+    async def spec_of(self, name: str) -> Any:
+        """Return the RestorePointSpec that is stored with a copy, as JSON data, or None."""
+        stored = await self._stored()
+        record = stored.get(_holder(stored, name), {}).get(name)
+        return record.get("spec") if record else None
 
     async def list(self) -> list[Copy]:
         """Return the complete copies on this node's disks, sorted by name."""
@@ -281,6 +313,10 @@ class NodeCopies:
                 await self._prepare_folder(offer)
                 await relay.confirm(sender)
                 return
+            if "switch" in offer:
+                await self._switch(offer["switch"], offer["point"])
+                await relay.confirm(sender)
+                return
             self._refuse_superseded(offer, node)
             directory = await self._directory(offer, "")
             with self._while_present(node):
@@ -290,6 +326,12 @@ class NodeCopies:
             await relay.refuse(sender, error)
 
     # --- the receiving side --------------------------------------------------------------------
+
+    async def _switch(self, names: Sequence[str], point: str) -> None:
+        """Make the staged copies of a point complete. Raises Conflict if it cannot."""
+        if any(replicas.is_being_promoted(name, self._context.snapshot) for name in names):
+            raise Conflict("one of the project's copies is being promoted")
+        await self._staged.switch(names, point)
 
     def _refuse_superseded(self, offer: Mapping[str, Any], node: str) -> None:
         """Raise Conflict if the claim has a newer volume than the one that is offered."""
@@ -339,8 +381,11 @@ class NodeCopies:
         record = {key: offer[key] for key in ("name", "claim_uid", "epoch")} | {"node": self._me}
         owner = records.of_copy(self._former(offer), directory, self._me, offer["epoch"])
         record |= {"sender": sender, "owner": owner}
-        if "left_out" in offer:
-            record["left_out"] = offer["left_out"]
+        record |= {key: offer[key] for key in ("left_out", "point") if key in offer}
+        claim = retention.claim_with(offer["claim_uid"], self._context.snapshot)
+        is_replica = name.startswith(replicas.PREFIX)
+        if is_replica:
+            await self._staged.expect(name, offer.get("point", ""))
         self._interrupt(name)
         scope = self._receiving[name] = trio.CancelScope()
         try:
@@ -354,11 +399,16 @@ class NodeCopies:
                     pauses=offer["pauses"],
                     verify=offer["verify"],
                     moved=offer.get("moved", ""),
-                    guarded=name.startswith(replicas.PREFIX),
+                    guarded=is_replica,
                     version=offer.get("version", 1),
                     basis=basis,
+                    is_inbox=emptied.is_inbox(claim),
                 ) as session:
-                    yield relay.Worker(session)
+                    worker = relay.Worker(session)
+                    if "point" in offer:  # Templates may have passwords, which argv would show.
+                        with suppress(trio.BrokenResourceError):  # The relay reports why.
+                            await worker.send(wire.message("spec", spec=offer["spec"]))
+                    yield worker
         finally:
             if self._receiving.get(name) is scope:
                 del self._receiving[name]
@@ -425,13 +475,7 @@ class NodeCopies:
 
     async def _stored(self) -> dict[str, dict[str, Any]]:
         """Return the copies' records by directory and name, from the disks that respond."""
-        stored = {}
-        volumes = self._volumes
-        for directory, shared in volumes.directories().items():
-            if not shared:
-                with suppress(Unavailable):
-                    stored[directory] = await volumes.disks.change("copies", directory)
-        return stored
+        return await self._staged.stored()
 
     async def _start(self, do: str, **job: Any) -> Session:
         """Start a worker for the job `do` in Podman's namespaces."""

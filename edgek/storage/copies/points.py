@@ -18,7 +18,7 @@ import trio
 from edgek.api import holds
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.pod import Pod
-from edgek.classes import evolve, field, frozen
+from edgek.classes import field, frozen
 from edgek.controllers.storage import rewinds
 from edgek.controllers.storage.rewinds import Rewind
 from edgek.errors import Conflict, EdgekError, NotFound, Unavailable
@@ -37,7 +37,6 @@ from edgek.store.api import Write
 log = logging.getLogger(__name__)
 
 FREEZE_S = 10.0  # If the last passes take longer, the pods are stopped instead.
-STALE_S = 10.0  # A volume that has waited longer for the others is copied ahead once more.
 
 Record = Callable[[Mapping[str, Copy]], Sequence[Write]]  # gets the snapshots by claim uid
 
@@ -131,7 +130,7 @@ class Points:
         async def pause(passes: LastPasses) -> bool:
             """Run the last passes in the mildest pause that has not failed yet."""
             nonlocal stops, has_stopped_all
-            if may_postpone and passes.waited_s() > STALE_S:
+            if may_postpone and passes.is_stale():
                 return False
             taking.record({})
             if stops is not None:
@@ -166,10 +165,7 @@ class Points:
             basis=basis.copy.name if basis else "",
             left_out=taking.left_out.get(uid, ()),
         )
-        if earlier := taking.copies.get(uid):
-            written = (earlier.written_bytes or 0) + (copy.written_bytes or 0)
-            copy = evolve(copy, written_bytes=written)
-        taking.copies[uid] = copy
+        taking.copies[uid] = together.after(taking.copies.get(uid), copy)
 
     async def _basis(self, volume: PersistentVolume) -> Located | None:
         """Return the claim's newest snapshot that a new one can link to, if there is one.

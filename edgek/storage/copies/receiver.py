@@ -38,6 +38,7 @@ def receive(
     moved: str,
     version: int,
     basis: str = "",
+    is_inbox: bool = False,
 ) -> None:
     """Make or renew the copy `name` in a class directory from what the sender has.
 
@@ -45,7 +46,12 @@ def receive(
     copy is `guarded`, it is a replica: it keeps a spare, and a previous generation that may be
     better than the new one goes to the trash. `version` is that of the sender's stream. A new copy
     shares its unchanged files with the copy `basis` in the same directory.
+
+    If the record names a point, the first message has that point's spec, and the copy is only
+    staged. The generation that it replaces is then cleared away by the next pass.
     """
+    is_staged = "point" in record
+    spec = {"spec": wire.receive()["spec"]} if is_staged else {}
     place = stored.lock(directory, name)
     is_seeded = False
     if basis and on_disk.read_copy(place) is None:
@@ -57,15 +63,12 @@ def receive(
     if source:
         trees["data"] = source
     host.confine(**trees)
-    previous = on_disk.read_copy(PLACE)
-    if previous is None:
-        host.remove(f"{PLACE}/{on_disk.COPY_RECORD}")
-    elif previous["claim_uid"] != record["claim_uid"]:
-        raise Failed(f"{place} is a copy of another claim", "remove it, or use another name")
-    elif previous["epoch"] > record["epoch"]:
-        raise Failed(f"{place} was taken from a newer volume of the claim", "")
+    previous = _previous(place, record)
     replaced = previous["generation"] if previous else 0
-    build = Build(wire, replaced, verify, is_seeded)
+    is_resumed = stored.unstage(PLACE) == replaced + 1
+    if guarded and os.path.isdir(f"{PLACE}/{replaced - 1}"):
+        spare.renew(replaced - 1, replaced)
+    build = Build(wire, replaced, verify, is_seeded or is_resumed)
     fetcher = Patcher(wire, build, bool(source)) if version > 1 else Rsync(wire, build)
     try:
         taken_at = _copy(wire, build, fetcher, pauses)
@@ -75,15 +78,16 @@ def receive(
             raise Failed(f"the copy of {path} differs from the volume", hint)
         record = {**record, "taken_at": taken_at, "atomic": pauses and not build.unsure}
         if guarded and previous is not None:
-            build.guard(previous, record, moved)
+            build.guard(previous, record, moved, is_inbox)
         host.remove(BASIS.decode())  # An older sender's unfinished pass may have left it.
-        record = build.commit(record)
-        on_disk.trash_replaced(unconfined, name)
-        if guarded and build.is_new:
-            spare.renew(replaced, build.generation)
+        record = build.commit({**record, **spec})
+        record.pop("spec", None)
+        if not is_staged:
+            on_disk.trash_replaced(unconfined, name)
+            if guarded and build.is_new:
+                spare.renew(replaced, build.generation)
+            stored.keep_only(PLACE, build.generation, *(spare.NAMES if guarded else ()))
         spare.prune(build.large)
-        spares = spare.NAMES if guarded else ()
-        stored.keep_only(PLACE, build.generation, *spares)
         wire.send("done", copy=record)
     except (OSError, Failed) as error:
         if not _is_disk_full(error):
@@ -93,6 +97,19 @@ def receive(
         kept = on_disk.read_copy(PLACE)
         stored.keep_only(PLACE, kept["generation"] if kept else 0)
         raise Failed(f"the disk of {directory} is full", FREE_SPACE) from None
+
+
+def _previous(place: str, record: Mapping[str, Any]) -> dict[str, Any] | None:
+    """Return the record of the complete copy, if there is one. Raises Failed if a copy with the new
+    `record` must not replace it."""
+    previous = on_disk.read_copy(PLACE)
+    if previous is None:
+        host.remove(f"{PLACE}/{on_disk.COPY_RECORD}")
+    elif previous["claim_uid"] != record["claim_uid"]:
+        raise Failed(f"{place} is a copy of another claim", "remove it, or use another name")
+    elif previous["epoch"] > record["epoch"]:
+        raise Failed(f"{place} was taken from a newer volume of the claim", "")
+    return previous
 
 
 def _copy(wire: Wire, build: Build, fetcher: Patcher | Rsync, pauses: bool) -> float:

@@ -4,6 +4,7 @@
     .edgek/copies/NAME/7/data         the files
     .edgek/copies/NAME/7/listing      what the source looked like when they were copied
     .edgek/copies/NAME/8/             an unfinished pass, which shares unchanged files with 7
+    .edgek/copies/NAME/staged.json    says that 8 is whole, and awaits the switch: see `staged.py`
     .edgek/copies/NAME/spare/, versions/    what a replica's next pass starts from: see `spare.py`
 
 Renaming the record switches from one generation to the next. A replaced generation is removed,
@@ -21,7 +22,7 @@ from typing import Any
 from edgek.storage.copies import host
 from edgek.storage.copies.wire import Failed
 from edgek.storage.layout import on_disk
-from edgek.storage.layout.on_disk import COPIES, COPY_RECORD
+from edgek.storage.layout.on_disk import COPIES, COPY_RECORD, STAGED_RECORD
 
 
 def lock(directory: str, name: str) -> str:
@@ -33,6 +34,16 @@ def lock(directory: str, name: str) -> str:
     fcntl.flock(fd, fcntl.LOCK_EX)
     on_disk.trash_replaced(directory, name)
     return place
+
+
+def unstage(place: str) -> int:
+    """Withdraw a copy's staged record for good, before its generation changes. Return that
+    generation, or 0."""
+    staged = on_disk.read_copy(place, STAGED_RECORD)
+    with suppress(FileNotFoundError):
+        os.unlink(f"{place}/{STAGED_RECORD}")
+        on_disk.sync(place)
+    return int(staged["generation"]) if staged else 0
 
 
 def keep_only(place: str, *generations: int | str) -> None:
@@ -58,7 +69,8 @@ def discard(directory: str, name: str, owner: Mapping[str, Any]) -> None:
 
 def trash_record(copy: Mapping[str, Any], owner: Mapping[str, Any]) -> dict[str, Any]:
     """Return a copy's record for the trash: its volume's record, with its own under "copy"."""
-    return {**owner, "copy": {key: value for key, value in copy.items() if key != "owner"}}
+    own = {key: value for key, value in copy.items() if key not in ("owner", "spec")}
+    return {**owner, "copy": own}
 
 
 def record_if_kept(

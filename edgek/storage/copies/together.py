@@ -7,8 +7,11 @@ from contextlib import asynccontextmanager
 
 import trio
 
+from edgek.classes import evolve
 from edgek.errors import first_of
-from edgek.storage.copies.interface import Pause
+from edgek.storage.copies.interface import Copy, Pause
+
+STALE_S = 10.0  # A volume that has waited longer for the others is copied ahead once more.
 
 
 class LastPasses:
@@ -23,9 +26,9 @@ class LastPasses:
         self._finished = trio.Event()
         self._may_commit = trio.Event()
 
-    def waited_s(self) -> float:
-        """Return for how long the quickest transfer has been ready for its last pass."""
-        return trio.current_time() - self._first_ready_at
+    def is_stale(self) -> bool:
+        """Return whether the quickest transfer has waited so long that much may have changed."""
+        return trio.current_time() - self._first_ready_at > STALE_S
 
     async def run(self) -> None:
         """Let the last passes run, and wait for their end. A cancellation does not stop them."""
@@ -69,6 +72,17 @@ async def copy(
             await passes.ready.wait()
             was_still = await pause(passes)
             passes.release()
-    except ExceptionGroup as errors:
+    except BaseExceptionGroup as group:
+        # A transfer may fail just as the caller is cancelled, which its next checkpoint repeats.
+        errors = group.subgroup(Exception)
+        if errors is None:
+            raise
         raise first_of(errors) from None
     return was_still
+
+
+def after(earlier: Copy | None, latest: Copy) -> Copy:
+    """Return the copy of the latest round, with the bytes that the earlier rounds wrote too."""
+    if earlier is None:
+        return latest
+    return evolve(latest, written_bytes=(earlier.written_bytes or 0) + (latest.written_bytes or 0))

@@ -20,6 +20,7 @@ from typing import Any
 MARKER = ".edgek"
 TRASH, REMOVING = f"{MARKER}/trash", f"{MARKER}/removing"
 COPIES, COPY_RECORD = f"{MARKER}/copies", "record.json"  # see `storage/copies/stored.py`
+STAGED_RECORD = "staged.json"  # takes the place of the record; see `storage/copies/staged.py`
 TO_TRASH = "trash.json"  # in a generation of a copy that is to be kept: its record in the trash
 SPARE_BYTES = 16 << 20  # are left free by a copy, because the agent's database may be on its disk
 FREE_SPACE = (
@@ -94,6 +95,28 @@ def copies(path: str) -> dict[str, Any]:
     return records
 
 
+def copies_and_staged(path: str) -> dict[str, Any]:
+    """Return the result of `copies`, and the point of each copy that has a staged generation."""
+    staged = {}
+    for name in _directories(f"{path}/{COPIES}"):
+        record = read_copy(f"{path}/{COPIES}/{name}", STAGED_RECORD)
+        if record is not None:
+            staged[name] = record["point"]
+    return {"staged": staged, "complete": copies(path)}
+
+
+def switch_copies(path: str, points: Mapping[str, str]) -> None:
+    """Make each named copy's staged generation the complete one, if it belongs to that point. This
+    only renames, so it works on a full disk."""
+    for name, point in points.items():
+        place = f"{path}/{COPIES}/{name}"
+        record = read_copy(place, STAGED_RECORD)
+        if record is not None and record["point"] == point:
+            os.rename(f"{place}/{STAGED_RECORD}", f"{place}/{COPY_RECORD}")
+        sync(place)
+    copies(path)  # It moves the replaced generations that are to be kept into the trash.
+
+
 def to_trash(place: str) -> list[str]:
     """Return the generations of a copy that must go to the trash once they have been replaced."""
     marked = (g for g in _directories(place) if os.path.exists(f"{place}/{g}/{TO_TRASH}"))
@@ -118,10 +141,10 @@ def trash_copy(path: str, record: Mapping[str, Any]) -> None:
     _move_to_trash(path, source, record.get("entry") or f"pvc-{name[:200]}-{int(time)}", record)
 
 
-def read_copy(place: str) -> dict[str, Any] | None:
+def read_copy(place: str, record_name: str = COPY_RECORD) -> dict[str, Any] | None:
     """Return the record of the copy in a directory, or None if the copy is not complete."""
     missing = contextlib.suppress(FileNotFoundError, ValueError, KeyError)
-    with missing, open(f"{place}/{COPY_RECORD}", "rb") as file:
+    with missing, open(f"{place}/{record_name}", "rb") as file:
         record = dict(json.load(file))
         os.lstat(f"{place}/{record['generation']}/data")  # It may have become a volume.
         return record
@@ -423,6 +446,8 @@ VERBS: Mapping[str, Callable[..., Any]] = {
         apply_group,
         prepare,
         copies,
+        copies_and_staged,
+        switch_copies,
         is_empty,
         has_files,
         write_entry,

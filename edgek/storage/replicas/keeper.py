@@ -8,14 +8,20 @@ those objects are gone. It is written only when they change.
 from __future__ import annotations
 
 import logging
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from typing import Any
 
 import trio
 
+from edgek.api.codec import structure_lenient
 from edgek.api.core import Node
 from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.kinds.restorepoint import RestorePoint, WorkloadVersion
 from edgek.api.kinds.volumereplica import VolumeReplica
-from edgek.controllers.storage import replicas, retention
+from edgek.classes import frozen
+from edgek.controllers.storage import replica_points, replicas, retention
+from edgek.controllers.storage.replica_points import Part, ReplicaPoint
 from edgek.errors import EdgekError, Unavailable
 from edgek.storage.context import REPLICAS_FILE, Context
 from edgek.storage.copies.interface import Copy
@@ -27,6 +33,14 @@ from edgek.util import files
 log = logging.getLogger(__name__)
 
 FORMAT = 1
+
+
+@frozen
+class KeptPoint:
+    """A project's copies as this node's disks have them."""
+
+    point: ReplicaPoint
+    workloads: tuple[WorkloadVersion, ...]  # what ran on its newest part; none for an older copy
 
 
 class Keeper:
@@ -61,6 +75,29 @@ class Keeper:
         """Read the replicas' copies on this node's disks into `copies`."""
         copies = await self._volumes.copies.list()
         self.copies = {c.name: c for c in copies if c.name.startswith(replicas.PREFIX)}
+
+    @asynccontextmanager
+    async def kept_point(self, namespace: str, source: str = "") -> AsyncIterator[KeptPoint | None]:
+        """Yield the project's point on this node, or None if it has no copy here. No pass renews
+        the copies during the block. `source` is as for `replica_points.of`."""
+        snapshot = self._context.snapshot
+        every = snapshot.list(VolumeReplica, namespace)
+        by_name = {replicas.copy_name(replica, snapshot): replica for replica in every}
+        async with self._volumes.copies.kept(tuple(by_name)):
+            await self.list()
+            here = (name for name in by_name if name in self.copies)
+            parts = [Part(by_name[name], described(self.copies[name])) for name in here]
+            point = replica_points.from_parts(parts, snapshot, source)
+            yield KeptPoint(point, await self._workloads(point)) if point else None
+
+    async def _workloads(self, point: ReplicaPoint) -> tuple[WorkloadVersion, ...]:
+        """Return the versions that are stored with the point's newest part."""
+        newest = max(point.parts, key=lambda part: part.time)
+        name = replicas.copy_name(newest.replica, self._context.snapshot)
+        spec = await self._volumes.copies.spec_of(name)
+        stored = structure_lenient({"kind": RestorePoint.KIND, "spec": spec or {}})
+        assert isinstance(stored, RestorePoint)
+        return stored.spec.workloads
 
     def source_of(self, name: str) -> PersistentVolume | None:
         """Return the volume of a copy's claim as this node last saw it."""
@@ -118,14 +155,14 @@ class Keeper:
         if name in self.copies:
             mine = described(self.copies[name])
             if replicas.is_newer(mine, shown):
-                await report(context, replica, if_unchanged=True, copy=mine)
+                await report(context, [(replica, {"copy": mine})], if_unchanged=True)
         elif name in self._records and shown and shown.node == me:
             volume = replicas.volume_of(replica, context.snapshot)
             promoted = volume is not None and volume.node() == me == replica.status.node
             if not promoted and await self._lacks_disk(replica, name):
                 return  # The copy may come back with its disk.
             node = None if promoted else replica.status.node
-            await report(context, replica, if_unchanged=True, copy=None, node=node)
+            await report(context, [(replica, {"copy": None, "node": node})], if_unchanged=True)
 
     async def _lacks_disk(self, replica: VolumeReplica, name: str) -> bool:
         """Return whether the disk for the replica's copy is unusable.

@@ -1,4 +1,7 @@
-"""Makes the passes of the VolumeReplicas whose volumes are on this node.
+"""Schedules the passes of the VolumeReplicas whose volumes are on this node.
+
+The replicas of one namespace that go to one node pass together, all or none (`passes.py`). Those
+that need a first copy there pass apart until they have it, so that they hold up no others.
 
 A pass changes only the status, which the store keeps in memory. The status is synced only when the
 target changes, so that this node knows after a power cut which node could promote a copy.
@@ -9,8 +12,9 @@ from __future__ import annotations
 import logging
 import time
 from collections import Counter, defaultdict
-from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager, nullcontext
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager, nullcontext
+from functools import partial
 from math import ceil, inf
 from typing import Any
 
@@ -21,14 +25,19 @@ from edgek.api.codec import unstructure_part
 from edgek.api.duration import Duration
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.kinds.restorepoint import ProjectHistory
 from edgek.api.kinds.volumereplica import FREEZE_LIMIT, ReplicaCopy, VolumeReplica
 from edgek.api.machinery import times
+from edgek.api.meta import Object
+from edgek.api.updates import group_of
 from edgek.controllers.storage import replicas
 from edgek.errors import EdgekError
 from edgek.storage.context import Context
 from edgek.storage.copies.interface import Copies, Copy, Pause
-from edgek.storage.replicas.boot import BootGate
+from edgek.storage.replicas.boot import POLL_S, BootGate
+from edgek.storage.replicas.passes import Batch, Member, Pass
 from edgek.store.api import PutStatus
+from edgek.updates import replica_holds
 from edgek.util.backoff import backoff_s
 
 log = logging.getLogger(__name__)
@@ -37,35 +46,43 @@ PASSES_MAX = 2  # at the same time
 REST_S = 1.0  # after a pass, even if it took longer than the interval
 RETRY_S = 5.0  # after a failure; it doubles up to the interval
 RECHECK_S = 60.0  # while there is no target, because time alone can make another node eligible
+RENEW_S = 30.0  # for which an update waits for the pass before it
 
 
 def described(copy: Copy) -> ReplicaCopy:
     """Return the copy as a VolumeReplica's status shows it."""
-    taken = times.from_epoch(int(copy.taken_at))
-    return ReplicaCopy(node=copy.node, time=taken, epoch=copy.epoch, size_bytes=copy.size_bytes)
+    return ReplicaCopy(
+        node=copy.node,
+        time=times.from_epoch(int(copy.taken_at)),
+        epoch=copy.epoch,
+        size_bytes=copy.size_bytes,
+        point=copy.point or None,
+    )
 
 
 async def report(
     context: Context,
-    replica: VolumeReplica,
+    changes: Iterable[tuple[VolumeReplica, dict[str, Any]]],
     *,
     durable: bool = False,
     if_unchanged: bool = False,
-    **fields: Any,
 ) -> None:
-    """Change fields of the replica's status. With `if_unchanged`, do so only if the stored status
-    is still the one in `replica`."""
+    """Change fields of the replicas' statuses in one commit. With `if_unchanged`, leave out each
+    replica whose stored status is no longer the given one."""
     async with context.reporting:
-        latest = context.snapshot.get(VolumeReplica, replica.key.namespace, replica.key.name)
-        if latest is None or latest.metadata.uid != replica.metadata.uid:
-            return
-        status = evolve(latest.status, **fields)
-        if status == latest.status or (if_unchanged and latest.status != replica.status):
-            return
-        document = unstructure_part(status)
-        uid = latest.metadata.uid
-        await context.store.commit([PutStatus(latest.key, document, uid=uid, durable=durable)])
-        await context.cache.wait_revision(context.store.revision())
+        writes = []
+        for replica, fields in changes:
+            latest = context.snapshot.get(VolumeReplica, replica.key.namespace, replica.key.name)
+            uid = replica.metadata.uid
+            if latest is None or latest.metadata.uid != uid:
+                continue
+            status = evolve(latest.status, **fields)
+            if status == latest.status or (if_unchanged and latest.status != replica.status):
+                continue
+            writes.append(PutStatus(latest.key, unstructure_part(status), uid=uid, durable=durable))
+        if writes:
+            await context.store.commit(writes)
+            await context.cache.wait_revision(context.store.revision())
 
 
 class Costs:
@@ -102,23 +119,26 @@ class Costs:
 
 @define
 class _Job:
-    """The passes of one replica from one volume to one node. Times are monotonic."""
+    """The passes of one batch. Times are monotonic."""
 
-    volume: str
-    node: str
+    batch: Batch
     began: float  # when the last pass did
     retry_at: float = inf
     rest_until: float = -inf
     failures: int = 0
     running: trio.CancelScope | None = None
-    costs: Costs = field(factory=Costs)
+    costs: defaultdict[str, Costs] = field(factory=lambda: defaultdict(Costs))  # by replica uid
 
-    def next_pass_at(self, replica: VolumeReplica, now: float) -> float:
-        """Return when the replica's next pass is due."""
-        status = replica.status
-        is_good = status.copy is not None and status.node == self.node and not status.problem
-        if is_good or self.failures:
-            due = min(self.began + replica.spec.interval_s(), self.retry_at)
+    def interval_s(self) -> float:
+        """Return the shortest interval of its replicas."""
+        return min(member.replica.spec.interval_s() for member in self.batch.members)
+
+    def next_pass_at(self, now: float, asked_at: float) -> float:
+        """Return when the next pass is due. One that began before `asked_at` does not count."""
+        if self.began < asked_at:
+            return now
+        if self.failures or _is_good(self.batch):
+            due = min(self.began + self.interval_s(), self.retry_at)
         else:  # The copy's node may have lost it, or a former source may have replaced the status.
             due = now
         return max(due, self.rest_until)
@@ -132,121 +152,217 @@ class Sender:
         self._copies = copies
         self._boot = boot
         self._wake = wake
-        self._jobs: dict[str, _Job] = {}  # by the replica's uid
+        self._jobs: dict[object, _Job] = {}  # by the batch's identity
+        self._new = set[str]()  # the uids of the replicas that have no copy on their node yet
+        self._asked_at = dict[str, float]()  # by namespace: since when it wants a fresh pass
         self._room = trio.Semaphore(PASSES_MAX)
         self._turns = defaultdict[str, trio.Lock](trio.Lock)  # by claim uid: one freeze at a time
+        context.cache.observe(self._observe)
 
     def step(self, nursery: trio.Nursery) -> float:
         """Start the passes that are due and cancel obsolete ones. Return when to look again."""
         now = trio.current_time()
-        again = inf
+        batches, lacks_target = self._batches()
+        again = now + RECHECK_S if lacks_target else inf
         jobs = {}
-        for replica in self._context.snapshot.list(VolumeReplica):
-            uid = replica.metadata.uid or ""
-            volume = self._source(replica)
-            if volume is None or volume.claim_key() in self._boot.stopped:
+        for batch in batches:
+            if self._is_held(batch):
+                self._asked_at[batch.namespace] = now
                 continue
-            node, _ = replicas.target(replica, volume, self._context.snapshot, time.time())
-            if not node:
-                again = min(again, now + RECHECK_S)
+            if self._is_busy(batch) or any(
+                volume.claim_key() in self._boot.stopped for volume in batch.volumes
+            ):
                 continue
-            job = self._jobs.get(uid)
-            if job is None or (job.volume, job.node) != (volume.key.name, node):
-                job = _Job(volume.key.name, node, now - _age_s(replica, volume, node))
-            jobs[uid] = job
-            due = job.next_pass_at(replica, now)
+            age_s = max(_age_s(m.replica, m.volume, batch.node) for m in batch.members)
+            job = self._jobs.get(batch.identity()) or _Job(batch, now - age_s)
+            job.batch = batch
+            jobs[batch.identity()] = job
+            due = job.next_pass_at(now, self._asked_at.get(batch.namespace, -inf))
             if job.running is None and due <= now:
                 job.running = trio.CancelScope()
-                nursery.start_soon(self._run, job, job.running, replica, volume)
+                nursery.start_soon(self._run, job, job.running)
             elif job.running is None:
                 again = min(again, due)
-        for uid, job in self._jobs.items():
-            if jobs.get(uid) is not job and job.running is not None:
+        for identity, job in self._jobs.items():
+            if identity not in jobs and job.running is not None:
                 job.running.cancel()
         self._jobs = jobs
         return again
 
-    async def last_pass(self, replica: VolumeReplica) -> Copy | None:
-        """Renew the existing copy of a volume that nothing writes to. Return None if that fails."""
-        volume = self._source(replica)
+    async def renew(self, namespace: str) -> None:
+        """Try a fresh pass of the project's existing copies, and wait a limited time for it."""
+        asked_at = self._asked_at[namespace] = trio.current_time()
+        self._wake()
+
+        def is_awaited(job: _Job) -> bool:
+            """Return whether the job has yet to end a pass that began after the request."""
+            batch = job.batch
+            is_new = batch.members[0].uid in self._new
+            is_due = job.began < asked_at or job.running is not None
+            return batch.is_point and batch.namespace == namespace and is_due and not is_new
+
+        with trio.move_on_after(RENEW_S):
+            while any(map(is_awaited, self._jobs.values())):  # noqa: ASYNC110
+                await trio.sleep(POLL_S)
+
+    def last_batches(self, volumes: Collection[PersistentVolume]) -> list[Batch]:
+        """Return the batches that can renew the copies of these volumes at a shutdown."""
+        names = {volume.key.name for volume in volumes}
+        batches, _ = self._batches()
+        return [
+            batch
+            for batch in sorted(batches, key=lambda batch: batch.members[0].uid in self._new)
+            if all(m.volume.key.name in names for m in batch.members)
+            and all(m.replica.status.node == batch.node for m in batch.members)
+            and not (self._is_held(batch) or self._is_busy(batch))
+        ]
+
+    async def last_pass(self, batch: Batch) -> Sequence[Copy]:
+        """Renew the copies of volumes that nothing writes to. Return none if that fails."""
+        async with self._turn(batch):
+            return await self._pass(_Job(batch, began=0), batch, nullcontext)
+
+    def _observe(self, obj: Object, _: Object | None) -> None:
+        """Wake the steps if an update or a restore of a replicated project may have advanced."""
+        has_record = isinstance(obj, ProjectHistory) or group_of(obj) is not None
+        if has_record and self._context.snapshot.has(VolumeReplica, obj.key.namespace):
+            self._wake()
+
+    def _batches(self) -> tuple[list[Batch], bool]:
+        """Return the batches whose replicas all have a target, and whether any replica has none."""
         snapshot = self._context.snapshot
-        if volume is None:
-            return None
-        node, _ = replicas.target(replica, volume, snapshot, time.time())
-        if node != replica.status.node:
-            return None
-        job = _Job(volume.key.name, node, began=0)
-        async with self._turns[volume.claim_uid()], self._room:
-            try:
-                return await self._pass(replica, volume, job, nullcontext)
-            except EdgekError as error:
-                await self._failed(replica, error)
-                return None
+        is_point = replicas.pass_together(snapshot)
+        grouped = defaultdict[tuple[str, object], list[Member]](list)
+        waiting = set[tuple[str, object]]()
+        new = set[str]()
+        for member in self._members():
+            replica = member.replica
+            target, _ = replicas.target(replica, member.volume, snapshot, time.time())
+            node = target or replica.status.node or ""
+            if node != replica.status.node or member.uid in self._new:
+                new.add(member.uid)
+            key = node, (replica.key.namespace, member.uid in new) if is_point else member.uid
+            grouped[key].append(member)
+            if not target:
+                waiting.add(key)
+        self._new = new
+        ready = ((key[0], members) for key, members in grouped.items() if key not in waiting)
+        return [Batch(node, tuple(members), is_point) for node, members in ready], bool(waiting)
 
-    def _source(self, replica: VolumeReplica) -> PersistentVolume | None:
-        """Return the replica's volume if this node should copy it now."""
-        volume = replicas.volume_of(replica, self._context.snapshot)
-        if volume is None or volume.node() != self._context.config.node_name:
-            return None
-        marks = volume.metadata.annotations
-        busy = pv.FROM_COPY in marks or pv.HOLD in marks or volume.claim_key() in self._boot.waiting
-        usable = volume.has_data() and not replicas.why_unsupported(volume, self._context.snapshot)
-        return volume if usable and not busy else None
+    def _members(self) -> Iterable[Member]:
+        """Yield the replicas whose volumes are on this node and have data."""
+        snapshot = self._context.snapshot
+        for replica in snapshot.list(VolumeReplica):
+            volume = replicas.volume_of(replica, snapshot)
+            if volume is None or volume.node() != self._context.config.node_name:
+                continue
+            if volume.has_data() and not replicas.why_unsupported(volume, snapshot):
+                yield Member(replica, volume)
 
-    async def _run(
-        self, job: _Job, scope: trio.CancelScope, replica: VolumeReplica, volume: PersistentVolume
-    ) -> None:
+    def _is_held(self, batch: Batch) -> bool:
+        """Return whether an update or a restore needs the batch's copies to stay as they are."""
+        return batch.is_point and bool(replica_holds.of(batch.namespace, self._context.snapshot))
+
+    def _is_busy(self, batch: Batch) -> bool:
+        """Return whether one of the volumes is being filled or moved, or may be outdated."""
+        return any(
+            pv.FROM_COPY in volume.metadata.annotations
+            or pv.HOLD in volume.metadata.annotations
+            or volume.claim_key() in self._boot.waiting
+            for volume in batch.volumes
+        )
+
+    @asynccontextmanager
+    async def _turn(self, batch: Batch) -> AsyncIterator[None]:
+        """Wait until no other pass has one of the batch's claims, and there is room for one."""
+        async with AsyncExitStack() as stack:
+            for uid in sorted({volume.claim_uid() for volume in batch.volumes}):
+                await stack.enter_async_context(self._turns[uid])
+            async with self._room:
+                yield
+
+    async def _run(self, job: _Job, scope: trio.CancelScope) -> None:
         """Make one pass when its turn comes, and schedule a retry if it fails."""
-        limit_s = (replica.spec.freeze_limit or FREEZE_LIMIT).seconds
-
-        @asynccontextmanager
-        async def pause() -> AsyncIterator[None]:
-            """Freeze the volume's containers, and record for how long."""
-            async with self._copies.freeze(volume, limit_s):
-                began = trio.current_time()
-                try:
-                    yield
-                finally:
-                    job.costs.froze(trio.current_time() - began, trio.current_time())
-
+        batch = job.batch
         with scope:
-            async with self._turns[volume.claim_uid()], self._room:
+            async with self._turn(batch):
                 job.began = trio.current_time()
-                try:
-                    await self._pass(replica, volume, job, pause)
+                if await self._pass(job, batch, partial(self._freeze, job)):
                     job.failures = 0
                     job.retry_at = inf
-                except EdgekError as error:
+                else:
                     job.failures += 1
-                    delay_s = backoff_s(job.failures, RETRY_S, replica.spec.interval_s())
+                    delay_s = backoff_s(job.failures, RETRY_S, job.interval_s())
                     job.retry_at = trio.current_time() + delay_s
-                    await self._failed(replica, error, **job.costs.status(trio.current_time()))
         job.running = None
         job.rest_until = trio.current_time() + REST_S
         self._wake()
 
-    async def _pass(
-        self, replica: VolumeReplica, volume: PersistentVolume, job: _Job, pause: Pause
-    ) -> Copy:
-        """Copy the volume to the job's node, and put the new copy into the replica's status."""
-        await report(self._context, replica, durable=True, node=job.node)
-        name = replicas.copy_name(replica, self._context.snapshot)
-        copy = await self._copies.send(volume, job.node, name, pause=pause)
-        now = trio.current_time()
-        job.costs.passed(copy.written_bytes, now)
-        fields = {"node": job.node, "copy": described(copy), **job.costs.status(now)}
-        await report(self._context, replica, problem=None, **fields)
-        return copy
+    @asynccontextmanager
+    async def _freeze(self, job: _Job) -> AsyncIterator[None]:
+        """Freeze the containers of the job's volumes, and record for how long."""
+        batch = job.batch
+        limit_s = max((m.replica.spec.freeze_limit or FREEZE_LIMIT).seconds for m in batch.members)
+        if batch.is_point:
+            frozen = self._copies.freeze_together(batch.volumes, limit_s)
+        else:
+            frozen = self._copies.freeze(batch.volumes[0], limit_s)
+        async with frozen:
+            began = trio.current_time()
+            try:
+                yield
+            finally:
+                now = trio.current_time()
+                for member in batch.members:
+                    job.costs[member.uid].froze(now - began, now)
 
-    async def _failed(self, replica: VolumeReplica, error: EdgekError, **costs: Any) -> None:
-        """Log a failed pass, and put its error into the replica's status."""
-        problem = f"the last pass failed: {error.message}"
-        if problem != replica.status.problem:
-            log.warning("replicas.pass_failed replica=%s error=%s", replica.key, error)
+    async def _pass(self, job: _Job, batch: Batch, pause: Pause) -> Sequence[Copy]:
+        """Renew the batch's copies, and report the outcome. Return no copy after a failure."""
+        context = self._context
+        attempt = Pass(batch, self._copies, lambda: context.snapshot, pause)
+        targets = [(member.replica, {"node": batch.node}) for member in batch.members]
         try:
-            await report(self._context, replica, problem=problem, **costs)
+            await report(context, targets, durable=True)
+            copies = await attempt.run()
+            now = trio.current_time()
+            changes = []
+            for member, copy in zip(batch.members, copies, strict=True):
+                costs = job.costs[member.uid]
+                costs.passed(copy.written_bytes, now)
+                fields = {"node": batch.node, "copy": described(copy), "problem": None}
+                changes.append((member.replica, fields | costs.status(now)))
+            await report(context, changes)
+        except EdgekError as error:
+            await self._failed(job, attempt.failed, error)
+            return ()
+        self._new.difference_update(member.uid for member in batch.members)
+        return copies
+
+    async def _failed(self, job: _Job, culprit: Member | None, error: EdgekError) -> None:
+        """Log a failed pass, and put its error into the status of the replica that caused it, or
+        else of all."""
+        problem = f"the last pass failed: {error.message}"
+        changes = []
+        for member in job.batch.members:
+            replica = member.replica
+            is_blamed = culprit is None or culprit.uid == member.uid
+            if is_blamed and problem != replica.status.problem:
+                log.warning("replicas.pass_failed replica=%s error=%s", replica.key, error)
+            costs = job.costs[member.uid].status(trio.current_time())
+            changes.append((replica, {"problem": problem if is_blamed else None, **costs}))
+        try:
+            await report(self._context, changes)
         except EdgekError as refusal:
-            log.warning("replicas.not_reported replica=%s error=%s", replica.key, refusal)
+            log.warning("replicas.not_reported project=%s error=%s", job.batch.namespace, refusal)
+
+
+def _is_good(batch: Batch) -> bool:
+    """Return whether the statuses show the copies of one pass on the batch's node."""
+    statuses = [member.replica.status for member in batch.members]
+    if not all(s.copy is not None and s.node == batch.node and not s.problem for s in statuses):
+        return False
+    points = {status.copy.point for status in statuses if status.copy}
+    return not batch.is_point or (len(points) == 1 and None not in points)
 
 
 def _age_s(replica: VolumeReplica, volume: PersistentVolume, node: str) -> float:

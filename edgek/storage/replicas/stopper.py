@@ -7,7 +7,8 @@ so only a check of the disk shows that.
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterator
+from collections import defaultdict
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from math import inf
 from typing import NamedTuple
@@ -24,6 +25,7 @@ from edgek.controllers.storage import promotion, replicas, stops
 from edgek.controllers.storage.stops import Stop
 from edgek.errors import Conflict, EdgekError, Unavailable
 from edgek.storage.context import Context
+from edgek.storage.copies.interface import Copy
 from edgek.storage.layout import checks
 from edgek.storage.replicas.boot import POLL_S, BootGate
 from edgek.storage.replicas.sender import Sender
@@ -61,6 +63,7 @@ class Stopper:
         self._volumes = volumes
         self._boot = boot
         self._sender = sender
+        volumes.renew_replicas = sender.renew
         self._me = context.config.node_name
         # These are by the volume's name, and the times are monotonic.
         self._checked: dict[str, _Check] = {}
@@ -93,11 +96,15 @@ class Stopper:
         """Announce the shutdown, and make the last passes that fit. The pods have been closed."""
         self._closing = True
         deadline = trio.current_time() + budget_s - TELL_S
+        by_project = replicas.pass_together(self._context.snapshot)
+        together = defaultdict[object, dict[ObjectKey, PersistentVolume]](dict)
+        for claim, volume in self._own():
+            if volume.key.name not in self._stopped_by:
+                together[claim.key.namespace if by_project else claim.key][claim.key] = volume
         with trio.move_on_after(budget_s):
             async with trio.open_nursery() as nursery:
-                for claim, volume in self._own():
-                    if volume.key.name not in self._stopped_by:
-                        nursery.start_soon(self._finish, claim.key, volume, deadline)
+                for volumes in together.values():
+                    nursery.start_soon(self._finish, volumes, deadline)
 
     def _own(self) -> Iterator[tuple[PersistentVolumeClaim, PersistentVolume]]:
         """Yield the claim and the volume of each replicated or stopped volume on this node."""
@@ -209,26 +216,34 @@ class Stopper:
 
     # --- a shutdown ----------------------------------------------------------------------------
 
-    async def _finish(self, claim: ObjectKey, volume: PersistentVolume, deadline: float) -> None:
-        """Stop using a volume for a shutdown, make its last passes, and announce those copies."""
+    async def _finish(
+        self, by_claim: Mapping[ObjectKey, PersistentVolume], deadline: float
+    ) -> None:
+        """Stop using some volumes for a shutdown, make their last passes, and announce those."""
         snapshot = self._context.snapshot
-        final = dict[str, int]()
-        self._boot.stop(claim, "the host is shutting down")
+        volumes = by_claim.values()
+        names = ",".join(volume.key.name for volume in volumes)
+        copies = list[Copy]()
+        for claim in by_claim:
+            self._boot.stop(claim, "the host is shutting down")
         try:
-            await self._record_stop(volume, Stop())
+            for volume in volumes:
+                await self._record_stop(volume, Stop())
             with trio.move_on_at(deadline):
-                await self._volumes.wait_stopped(volume)
-                for replica in replicas.replicas_of(claim, snapshot):
-                    copy = await self._sender.last_pass(replica)
-                    if copy is not None and copy.atomic:
-                        final[copy.name] = int(copy.taken_at)
-            await self._record_stop(volume, Stop(final=final))
+                for volume in volumes:
+                    await self._volumes.wait_stopped(volume)
+                for batch in self._sender.last_batches(volumes):
+                    copies += (copy for copy in await self._sender.last_pass(batch) if copy.atomic)
+            for volume in volumes:
+                own = (copy for copy in copies if copy.claim_uid == volume.claim_uid())
+                final = {copy.name: int(copy.taken_at) for copy in own}
+                await self._record_stop(volume, Stop(final=final))
         except EdgekError as error:
-            log.warning("replicas.stop_failed volume=%s error=%s", volume.key.name, error)
+            log.warning("replicas.stop_failed volume=%s error=%s", names, error)
             return
-        log.info("replicas.shut_down volume=%s final_copies=%d", volume.key.name, len(final))
+        log.info("replicas.shut_down volume=%s final_copies=%d", names, len(copies))
         with trio.move_on_after(TELL_S):
-            while snapshot.copies(self._latest(volume)).awaited:  # noqa: ASYNC110
+            while any(snapshot.copies(self._latest(v)).awaited for v in volumes):  # noqa: ASYNC110
                 await trio.sleep(POLL_S)
 
     # --- the store -----------------------------------------------------------------------------

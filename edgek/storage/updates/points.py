@@ -11,7 +11,7 @@ import trio
 from edgek.api.groups import FETCHING, RESTORE, STOPPING, UPDATE
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.pod import Pod
-from edgek.api.point_requests import PROGRESS_PREFIX
+from edgek.api.point_requests import PROGRESS_PREFIX, open_requests
 from edgek.cache.update_marks import Taken
 from edgek.classes import evolve
 from edgek.controllers.runtime.naming import short_hash
@@ -68,6 +68,8 @@ class PointWork:
         if group.discards:
             await self._local.snapshots.commit(lambda: self._saved({}))
             return
+        if self._local.renew_replicas and self._precedes_new_images():
+            await self._local.renew_replicas(self._attempt.namespace)
         async with tasks() as nursery:
             nursery.start_soon(self._report_progress)
             try:
@@ -181,6 +183,12 @@ class PointWork:
                 )
             by_claim[claim] = taken
         return point_steps.saved(self._attempt, by_claim, self._context.snapshot)
+
+    def _precedes_new_images(self) -> bool:
+        """Return whether the point is for an update, or for a `run` that begins one."""
+        own = history.of(self._attempt.namespace, self._context.snapshot)
+        requests = open_requests(own) if own else []
+        return self._group.purpose == UPDATE or any(request.next_images for request in requests)
 
     def _is_replaced(self, pod: Pod) -> bool:
         """Return whether the update replaces the pod, which therefore stops for the point."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import pwd
 import stat
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
@@ -56,6 +56,8 @@ class Directories:
         self.stopped_untold: set[str] = set()  # Their pods were stopped, and no record says so yet.
         self.stopped_for_point: dict[str, Callable[[Pod], bool]] = {}  # selects pods, by project
         self.recheck: Callable[[], None] = lambda: None  # wakes the monitor
+        # Tries a fresh pass of a project's replicas. It is set once there are any.
+        self.renew_replicas: Callable[[str], Awaitable[None]] | None = None
         self._writers: dict[trio.CancelScope, str] = {}  # the volume's name for each `writing`
 
     def path_of(self, volume: PersistentVolume) -> Path:

@@ -19,11 +19,10 @@ from attrs import evolve
 
 from edgek.api.kinds.node import Node
 from edgek.api.kinds.persistentvolume import WRITTEN_AT, PersistentVolume
-from edgek.api.machinery import times
 from edgek.api.meta import Object
 from edgek.cache import claims
 from edgek.controllers.runtime.writes import with_annotations
-from edgek.controllers.storage import losses, retention, superseded
+from edgek.controllers.storage import emptied, retention, superseded
 from edgek.controllers.storage.retention import KEEP_S, LEAST_S
 from edgek.node.disk import Room, short_of
 from edgek.storage.context import Context
@@ -110,11 +109,8 @@ class Trash:
             if until is None:
                 continue
             if claim := retention.claim_with(copy["claim_uid"], context.snapshot):
-                cause = f"most of its data was removed before {times.epoch_to_wire(until)}"
-                # A claim that was restored, cloned or imported has data that is older than it is.
                 me = context.config.node_name
-                loss = losses.Loss(cause, losses.BEGINNING, copy["taken_at"], me, name)
-                if writes := losses.report(claim, loss):
+                if writes := emptied.report(claim, copy["taken_at"], until, node=me, entry=name):
                     await context.store.commit(writes)
                     await context.cache.wait_revision(context.store.revision())
             elif not context.store.tombstoned(copy["claim_uid"]):

@@ -14,7 +14,7 @@ from typing import Any
 import trio
 
 from edgek.runtime.exec.nsexec import STDERR, STDOUT
-from edgek.storage.copies import differences, in_place, rewind, stored, wire
+from edgek.storage.copies import differences, host, in_place, rewind, stored, wire
 from edgek.storage.copies.wire import Failed
 from edgek.storage.copies.worker import QUERIES
 from edgek.storage.layout import on_disk
@@ -160,16 +160,22 @@ class _Worker:
         pauses: bool,
         guarded: bool,
         moved: str,
+        is_inbox: bool,
         **_: Any,
     ) -> None:
         """As `receiver.receive`."""
         drive, rng = self._drive, self._drive.world.rng
+        spec = {"spec": (await self._hear())["spec"]} if "point" in record else {}
         place = stored.lock(directory, name)
         previous = on_disk.read_copy(place)
         if previous is not None and previous["claim_uid"] != record["claim_uid"]:
             raise Failed(f"{place} is a copy of another claim", "")
         if previous is not None and previous["epoch"] > record["epoch"]:
             raise Failed(f"{place} was taken from a newer volume of the claim", "")
+        stored.unstage(place)
+        if previous is not None:
+            stored.keep_only(place, previous["generation"])
+            host.remove(f"{place}/{previous['generation']}/{on_disk.TO_TRASH}")
         if pauses:
             await trio.sleep(rng.uniform(0, rng.choice(COPY_S)))
         self._say("list", last=True)
@@ -188,10 +194,13 @@ class _Worker:
             "size_bytes": len(files["writes"]) * WRITE_BYTES,
         }  # fmt: skip
         if guarded and previous is not None:
-            counts = [(record["size_bytes"], previous["size_bytes"])]
+            counts = [] if is_inbox else [(record["size_bytes"], previous["size_bytes"])]
             if kept := stored.record_if_kept(previous, record, moved, counts):
                 on_disk.write(f"{place}/{generation - 1}/{on_disk.TO_TRASH}", kept)
-        on_disk.write(f"{place}/{on_disk.COPY_RECORD}", record)
-        on_disk.trash_replaced(directory, name)
-        stored.keep_only(place, generation)
+        if spec:
+            on_disk.write(f"{place}/{on_disk.STAGED_RECORD}", record | spec)
+        else:
+            on_disk.write(f"{place}/{on_disk.COPY_RECORD}", record)
+            on_disk.trash_replaced(directory, name)
+            stored.keep_only(place, generation)
         self._say("done", copy=record)

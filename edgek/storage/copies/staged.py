@@ -1,0 +1,114 @@
+"""Makes the staged copies of a project's replicas complete, all of them or none.
+
+Each receiver leaves its new generation synced beside the complete one, with a record that is only
+staged. The sender asks for the switch once all are staged. The first record that is renamed decides
+it: after a crash, the next listing renames the others before anything can use or replace them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Collection
+from contextlib import asynccontextmanager, suppress
+from typing import Any
+
+import trio
+
+from edgek.errors import Conflict, Unavailable
+from edgek.storage.volumes.directories import Directories
+
+Stored = dict[str, dict[str, Any]]  # the records by directory and name; None if not complete
+Staged = dict[str, dict[str, str]]  # the ids of the staged copies' points, by directory and name
+
+
+class StagedCopies:
+    def __init__(self, volumes: Directories) -> None:
+        self._volumes = volumes
+        self._lock = trio.Lock()
+        self._expected = dict[str, str]()  # by name: the point of the latest transfer
+        self._unfinished = set[str]()  # the copies of a switch that may be half done
+        self._kept = list[str]()
+
+    async def stored(self) -> Stored:
+        """Return the records from the disks that respond, after finishing an interrupted switch."""
+        stored, staged = await self._read()
+        if not (_overdue(stored, staged) or self._unfinished):
+            return stored
+        async with self._lock:
+            with suppress(Unavailable):  # The records then show that the copies differ.
+                await self._switch(_overdue(*await self._read()))
+            stored, _ = await self._read()
+        return stored
+
+    async def expect(self, name: str, point: str) -> None:
+        """Note that a transfer is about to write the copy. Raises Conflict if it must not."""
+        async with self._lock:
+            self._refuse_kept([name])
+            if name in self._unfinished:
+                raise Conflict(f"the previous pass of {name} is unfinished", hint="check its disk")
+            self._expected.pop(name, None)
+            if point:
+                self._expected[name] = point
+
+    async def switch(self, names: Collection[str], point: str) -> None:
+        """Make these copies complete. Raises Conflict unless all are staged for the point."""
+        async with self._lock:
+            self._refuse_kept(names)
+            _, staged = await self._read()
+            ready = _of_points(staged, {point})
+            found = {name for copies in ready.values() for name in copies}
+            if found != set(names) or any(self._expected.get(name) != point for name in names):
+                raise Conflict("a copy of the pass was removed or sent anew", hint="try again")
+            await self._switch(ready)
+
+    @asynccontextmanager
+    async def kept(self, names: Collection[str]) -> AsyncIterator[None]:
+        """Refuse transfers and switches of these copies during the block."""
+        async with self._lock:
+            self._kept += names
+        try:
+            yield
+        finally:
+            for name in names:
+                self._kept.remove(name)
+
+    def _refuse_kept(self, names: Collection[str]) -> None:
+        """Raise Conflict if one of the copies is being kept as it is."""
+        if any(name in self._kept for name in names):
+            raise Conflict("the project's copies are in use for a recovery", hint="try again")
+
+    async def _switch(self, staged: Staged) -> None:
+        """Rename the records of these staged copies. The caller has the lock."""
+        self._unfinished = {name for copies in staged.values() for name in copies}
+        with trio.CancelScope(shield=True):  # The helper must not outlast the lock.
+            for directory, points in staged.items():
+                await self._volumes.disks.change("switch_copies", directory, points=points)
+        self._unfinished = set()
+        self._volumes.recheck()  # A replaced generation may have gone to the trash.
+
+    async def _read(self) -> tuple[Stored, Staged]:
+        """Read the complete and the staged copies from the disks that respond."""
+        stored = Stored()
+        staged = Staged()
+        for directory, shared in self._volumes.directories().items():
+            if not shared:
+                with suppress(Unavailable):
+                    answer = await self._volumes.disks.change("copies_and_staged", directory)
+                    stored[directory] = answer["complete"]
+                    staged[directory] = answer["staged"]
+        return stored, staged
+
+
+def _overdue(stored: Stored, staged: Staged) -> Staged:
+    """Return the staged copies of those points of which another copy is complete already."""
+    records = (record for copies in stored.values() for record in copies.values() if record)
+    return _of_points(staged, {record.get("point", "") for record in records})
+
+
+def _of_points(staged: Staged, points: Collection[str]) -> Staged:
+    """Return the staged copies of these points, without the directories that have none."""
+    selected = Staged()
+    for directory, copies in staged.items():
+        for name, point in copies.items():
+            if point in points:
+                selected.setdefault(directory, {})[name] = point
+    return selected

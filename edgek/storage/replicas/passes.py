@@ -1,0 +1,136 @@
+"""Makes one pass of the replicas that go together, and says on which versions their data ran."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any
+
+from edgek.api.codec import dumps, unstructure_part
+from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.kinds.restorepoint import ClaimSnapshot, RestorePointSpec
+from edgek.api.kinds.volumereplica import VolumeReplica
+from edgek.cache.snapshot import Snapshot
+from edgek.classes import evolve, frozen
+from edgek.controllers.storage import replicas
+from edgek.errors import Conflict, EdgekError, Unavailable
+from edgek.storage.copies import together, wire
+from edgek.storage.copies.interface import Copies, Copy, Pause, Stage
+from edgek.storage.copies.together import LastPasses
+from edgek.updates import coverage, replica_holds, versions
+
+REASON = "Replica"  # of the RestorePointSpec
+ROUNDS_MAX = 3
+SPEC_BYTES_MAX = wire.FRAME_BYTES_MAX // 4  # It is part of one frame, in which text is escaped.
+
+
+@frozen
+class Member:
+    """A replica, and the volume of this node that it copies."""
+
+    replica: VolumeReplica
+    volume: PersistentVolume
+
+    @property
+    def uid(self) -> str:
+        """The replica's uid."""
+        return self.replica.metadata.uid or ""
+
+
+@frozen
+class Batch:
+    """The replicas that pass together to one node."""
+
+    node: str
+    members: tuple[Member, ...]
+    is_point: bool  # False beside an older member. It then has one replica.
+
+    @property
+    def namespace(self) -> str:
+        return self.members[0].replica.key.namespace
+
+    @property
+    def volumes(self) -> list[PersistentVolume]:
+        return [member.volume for member in self.members]
+
+    def identity(self) -> object:
+        """Return a value that changes when a running pass becomes obsolete."""
+        sources = tuple((m.uid, m.volume.key.name, m.volume.epoch()) for m in self.members)
+        return self.node, sources, self.is_point
+
+
+class Pass:
+    """One pass of a batch. `pause` keeps all its volumes still."""
+
+    def __init__(
+        self, batch: Batch, copies: Copies, snapshot: Callable[[], Snapshot], pause: Pause
+    ) -> None:
+        self._batch = batch
+        self._copies = copies
+        self._snapshot = snapshot
+        self._pause = pause
+        self._made = dict[str, Copy]()  # by the replica's uid
+        self.failed: Member | None = None  # whose transfer failed first, if one did
+
+    async def run(self) -> Sequence[Copy]:
+        """Renew all copies or none, and return them in the order of the members."""
+        batch = self._batch
+        if not batch.is_point:
+            (only,) = batch.members
+            name = replicas.copy_name(only.replica, self._snapshot())
+            return [await self._copies.send(only.volume, batch.node, name, pause=self._pause)]
+        for number in range(ROUNDS_MAX):
+            stage = Stage(os.urandom(8).hex(), self._describe())
+            transfers = [partial(self._send, member, stage) for member in batch.members]
+            if await together.copy(transfers, partial(self._last_passes, stage, number == 0)):
+                made = [self._made[member.uid] for member in batch.members]
+                await self._copies.switch(batch.node, [copy.name for copy in made], stage.point)
+                return made
+        raise Conflict("the project kept changing its versions", hint="try again")
+
+    async def _send(self, member: Member, stage: Stage, pause: Pause) -> None:
+        """Stage the copy of one volume."""
+        node = self._batch.node
+        name = replicas.copy_name(member.replica, self._snapshot())
+        try:
+            copy = await self._copies.send(member.volume, node, name, pause=pause, stage=stage)
+        except EdgekError:
+            self.failed = self.failed or member
+            raise
+        if copy.point != stage.point:
+            raise Unavailable(f"node {node} runs an older version of edgek than it has announced")
+        self._made[member.uid] = together.after(self._made.get(member.uid), copy)
+
+    async def _last_passes(self, stage: Stage, may_postpone: bool, passes: LastPasses) -> bool:
+        """Run the last passes in one pause. Return False if they need another round."""
+        if may_postpone and passes.is_stale():
+            return False
+        async with self._pause():
+            is_held = replica_holds.of(self._batch.namespace, self._snapshot()) is not None
+            if is_held or self._describe() != stage.spec:
+                return False
+            await passes.run()
+        return True
+
+    def _describe(self) -> dict[str, Any]:
+        """Return the RestorePointSpec of the batch as it is now. Each copy has its own time."""
+        snapshot = self._snapshot()
+        namespace = self._batch.namespace
+        claims = tuple(
+            ClaimSnapshot(
+                name=member.replica.spec.claim_name,
+                uid=member.volume.claim_uid(),
+                node=self._batch.node,
+            )
+            for member in self._batch.members
+        )
+        spec = RestorePointSpec(
+            reason=REASON,
+            claims=claims,
+            workloads=tuple(versions.present(namespace, snapshot).values()),
+            lacks=coverage.of(namespace, snapshot).lack_names([claim.name for claim in claims]),
+        )
+        if len(dumps(unstructure_part(spec))) > SPEC_BYTES_MAX:
+            spec = evolve(spec, workloads=())
+        return dict(unstructure_part(spec))
