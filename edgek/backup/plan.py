@@ -23,7 +23,6 @@ from edgek.api.kinds import persistentvolumeclaim as pvc
 from edgek.api.kinds.pod import RESTORED_WITHOUT
 from edgek.api.kinds.storageclass import DEFAULT, PROVISIONER
 from edgek.api.kinds.volumereplica import RESTORED, VolumeReplica
-from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
 from edgek.api.registry import KINDS
 from edgek.backup import folders
@@ -437,8 +436,8 @@ def _losses(doc: Document) -> list[str]:
     claim = structure_lenient(doc)
     assert isinstance(claim, pvc.PersistentVolumeClaim)
     return [
-        f"claim {claim.key.namespace}/{claim.key.name} lacks any writes from "
-        f"{times.epoch_to_wire(loss.since)} to {times.epoch_to_wire(loss.until)}: {loss.cause}"
+        f"claim {claim.key.namespace}/{claim.key.name} lacks any writes "
+        f"{losses.span(loss)}: {loss.cause}"
         for loss in losses.of(claim)
     ]
 

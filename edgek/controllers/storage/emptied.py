@@ -11,8 +11,6 @@ from edgek.api.machinery import times
 from edgek.controllers.storage import losses
 from edgek.store.api import Write
 
-REASON = "Emptied"  # of such a loss
-
 
 def is_inbox(claim: PersistentVolumeClaim | None) -> bool:
     """Return whether a person has said that the claim's files come and go."""
@@ -21,7 +19,7 @@ def is_inbox(claim: PersistentVolumeClaim | None) -> bool:
 
 def is_emptied(claim: PersistentVolumeClaim) -> bool:
     """Return whether the claim has such a note that nobody has dismissed."""
-    return any(loss.reason == REASON for loss in losses.of(claim))
+    return any(loss.reason == losses.EMPTIED for loss in losses.of(claim))
 
 
 def report(
@@ -42,5 +40,7 @@ def report(
     span = f"between {times.epoch_to_wire(before)} and {times.epoch_to_wire(after)}"
     cause = f"most of its data was removed {span}"
     # The removed files may be of any age, even older than a restored or imported claim.
-    loss = losses.Loss(cause, losses.BEGINNING, before, node, entry, reason=REASON, point=point)
+    loss = losses.Loss(
+        cause, losses.BEGINNING, before, node, entry, reason=losses.EMPTIED, point=point
+    )
     return losses.report(claim, loss)

@@ -24,6 +24,7 @@ from edgek.store.api import Write
 
 ROLLBACK = "Rollback"  # the reason of a gap that the rollback of an update leaves
 FAILOVER = "Failover"  # that of a gap which a whole project has, after its volumes were lost
+EMPTIED = "Emptied"  # that of files which were removed between two copies; see `emptied.py`
 SHOWN_MAX = 3
 BEGINNING = 1.0  # of time; 0 would pass for no time
 
@@ -100,15 +101,21 @@ def describe(claim: PersistentVolumeClaim, snapshot: Snapshot, said: str = "") -
         told.append(f"`edgek why` lists {more} earlier")
     key, command = claim.key, f"`{recover_command(claim.key)}`"
     look = "" if command in said else f"{command} lists its copies, and "
-    return (
-        f"{'; '.join(told)}; {look}`edgek dismiss pvc/{key.name} -n {key.namespace}` accepts this"
-    )
+    told.append(f"{look}`edgek dismiss pvc/{key.name} -n {key.namespace}` accepts this")
+    if all(loss.reason == EMPTIED for loss in found):
+        inbox = f"edgek project dismiss {key.namespace} --inbox {key.name}"
+        told.append(f"if it is meant to become empty, `{inbox}` accepts that for good")
+    return "; ".join(told)
 
 
 def sentence(loss: Loss, snapshot: Snapshot) -> str:
+    return f"{loss.cause}, so it lacks any writes {span(loss)}, {_place(loss, snapshot)}"
+
+
+def span(loss: Loss) -> str:
+    """Return the time of the lost writes as a phrase."""
     since, until = times.epoch_to_wire(loss.since), times.epoch_to_wire(loss.until)
-    span = f"until {until}" if loss.since <= BEGINNING else f"from {since} to {until}"
-    return f"{loss.cause}, so it lacks any writes {span}, {_place(loss, snapshot)}"
+    return f"until {until}" if loss.since <= BEGINNING else f"from {since} to {until}"
 
 
 def _place(loss: Loss, snapshot: Snapshot) -> str:

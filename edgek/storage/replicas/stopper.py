@@ -63,7 +63,6 @@ class Stopper:
         self._volumes = volumes
         self._boot = boot
         self._sender = sender
-        volumes.renew_replicas = sender.renew
         self._me = context.config.node_name
         # These are by the volume's name, and the times are monotonic.
         self._checked: dict[str, _Check] = {}

@@ -72,6 +72,7 @@ class Replicas:
             self._failovers = Failovers(context, self._volumes, self._keeper)
             self._started.set()
             sender = Sender(context, self._volumes.copies, self.boot, self._wake)
+            self._volumes.renew_replicas = sender.renew
             self._stopper = Stopper(context, self._volumes, self.boot, sender)
             context.cache.observe(self._observe)
             if context.leases is not None:

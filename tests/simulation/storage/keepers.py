@@ -97,7 +97,7 @@ class Keepers:
 
     def follow(self, agent: Agent, *, everything: bool = False) -> list[str]:
         """Carry out one of the commands that the host advises, or all. Return those."""
-        commands = advice(agent)
+        commands = [c for c in advice(agent) if "--inbox" not in c]  # No claim here is an inbox.
         if commands and not everything:
             commands = [self.rng.choice(commands)]
         for command in commands:
