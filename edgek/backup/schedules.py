@@ -347,7 +347,7 @@ class _Leader:
 def _emptied_after(claim: PersistentVolumeClaim) -> list[float]:
     """Return when the claim last had its files, for each emptying that nobody has dismissed. The
     times are rounded up, so that the copy which they come from is older."""
-    return [loss.until + 1 for loss in losses.of(claim) if loss.reason == emptied.REASON]
+    return [loss.until + 1 for loss in losses.of(claim) if loss.reason == losses.EMPTIED]
 
 
 def _listed(lines: Sequence[str]) -> tuple[str, ...]:
