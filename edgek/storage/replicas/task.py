@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
 from math import inf
 from typing import Any
 
@@ -29,7 +30,7 @@ from edgek.printers.ages import human
 from edgek.storage.context import Context
 from edgek.storage.replicas.boot import POLL_S, BootGate
 from edgek.storage.replicas.failover import Failovers, Found
-from edgek.storage.replicas.keeper import Keeper
+from edgek.storage.replicas.keeper import Keeper, KeptPoint
 from edgek.storage.replicas.sender import Sender, described
 from edgek.storage.replicas.stopper import Stopper
 from edgek.storage.volumes.volumes import NodeVolumes
@@ -91,6 +92,13 @@ class Replicas:
         """Make the last passes of a host that is shutting down, once its pods have been closed."""
         if self._stopper is not None:
             await self._stopper.shut_down(budget_s)
+
+    @asynccontextmanager
+    async def kept_point(self, project: str) -> AsyncIterator[KeptPoint | None]:
+        """Yield the project's point on this node, or None. No pass renews it during the block."""
+        await self._started.wait()
+        async with self._keeper.kept_point(project) as kept:
+            yield kept
 
     async def promote(self, replica: VolumeReplica, *, force: bool) -> dict[str, Any]:
         """Switch the replica's claim to this node's copy. Raises Conflict if that is refused."""

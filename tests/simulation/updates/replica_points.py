@@ -1,5 +1,5 @@
-"""The project of `failovers.py`, with an accident in a pass of its replicas. Its host then dies, and
-the failover must find one instant. The checks of that module apply.
+"""The project of `failovers.py`, with an accident in a pass of its replicas. Its host then dies,
+and the failover must find one instant. The checks of that module apply.
 """
 
 from __future__ import annotations
