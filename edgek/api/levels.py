@@ -91,7 +91,7 @@ ANNOTATIONS: Mapping[str, Mapping[str, int]] = {
         "edgek.dev/rewound": 5,
         "edgek.dev/with-project": 5,
     },
-    "PersistentVolumeClaim": {"edgek.dev/folder": 4},
+    "PersistentVolumeClaim": {"edgek.dev/folder": 4, "edgek.dev/inbox": 5},
     "Pod": {
         **dict.fromkeys(options.FORMS, 3),
         hostports.AS_DOCKER: 4,

@@ -66,8 +66,8 @@ def receive(
     previous = _previous(place, record)
     replaced = previous["generation"] if previous else 0
     is_resumed = stored.unstage(PLACE) == replaced + 1
-    if guarded and os.path.isdir(f"{PLACE}/{replaced - 1}"):
-        spare.renew(replaced - 1, replaced)
+    if guarded and replaced:
+        spare.renew_if_due(replaced)
     build = Build(wire, replaced, verify, is_seeded or is_resumed)
     fetcher = Patcher(wire, build, bool(source)) if version > 1 else Rsync(wire, build)
     try:

@@ -70,6 +70,13 @@ def renew(replaced: int, generation: int) -> None:
         host.remove(TREE, VERSIONS)
 
 
+def renew_if_due(generation: int) -> None:
+    """Make the spare for a generation that was staged, so that no pause has to link every file."""
+    has_successor = os.path.isdir(TREE) or os.path.isdir(f"{PLACE}/{generation + 1}")
+    if os.path.isdir(f"{PLACE}/{generation - 1}") or not has_successor:
+        renew(generation - 1, generation)
+
+
 def prune(large: Iterable[bytes]) -> None:
     """Keep versions only of these files, and only while they are used and the disk has room."""
     disk = shutil.disk_usage(PLACE)
