@@ -1,37 +1,29 @@
 """The writes that make a project's objects follow it to a new home. The functions are pure.
 
 Afterwards the objects are what an apply in the new folder would make of the same files, so that
-such an apply restarts nothing.
+such an apply restarts nothing. `updates/moved_workloads.py` has the writes for the workloads.
 """
 
 from __future__ import annotations
 
 import posixpath
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection
 from pathlib import PurePosixPath
-from typing import Any
 
-from edgek.admission.chain import Room
-from edgek.api import project_record, updates
+from edgek.api import project_record
 from edgek.api.affinity import Affinity, NodeSelectorRequirement, NodeSelectorTerm
 from edgek.api.kinds import persistentvolumeclaim as pvc
 from edgek.api.kinds.cronjob import CronJob
 from edgek.api.kinds.persistentvolume import ONLY
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
-from edgek.api.kinds.pod import RESTORED_WITHOUT
-from edgek.api.podspec.options import COMPOSE_UNGRANTED
 from edgek.api.podspec.spec import PodSpec, PodTemplateSpec
 from edgek.api.volume import Volume
-from edgek.api.workload import Workload
 from edgek.cache.snapshot import Snapshot
 from edgek.classes import evolve, frozen
 from edgek.compose.host import SOURCE
-from edgek.controllers.runtime.naming import template_hash
 from edgek.controllers.runtime.writes import edit, with_annotations
-from edgek.controllers.storage import places
 from edgek.projects.project import AnyWorkload, Project
 from edgek.store.api import Apply, Write
-from edgek.updates import history, saved_config
 
 HOSTNAME = "kubernetes.io/hostname"
 
@@ -133,78 +125,6 @@ def left_behind(workload: AnyWorkload, change: Change, leaving: Collection[str])
     leaves = follows_claim or pin_of(spec) in change.former_nodes
     paths = (volume.host_path.path for volume in spec.volumes if volume.host_path)
     return sorted({path for path in paths if leaves or change.relocated(path) != path})
-
-
-def follow_workloads(
-    project: str, change: Change, leaving: Collection[str], snapshot: Snapshot
-) -> Iterator[Write]:
-    """Yield the writes that tie the workloads to the new home. One that leaves files behind waits
-    until they are there too. None of this counts as an update, so nothing rolls it back."""
-    room = Room(snapshot)
-    for workload in Project(project, snapshot).workloads():
-        new = _with_template(workload, _moved(template_of(workload), change))
-        if isinstance(workload, Workload):
-            new = _with_moved_records(workload, new, change)
-            yield from _saved_values(workload, change, snapshot, room)
-        lacking = [p for p in left_behind(workload, change, leaving) if not places.is_system(p)]
-        if lacking:
-            earlier = workload.metadata.annotations.get(RESTORED_WITHOUT, "").splitlines()
-            lines = dict.fromkeys(map(change.relocated, (*earlier, *lacking)))
-            new = with_annotations(new, {RESTORED_WITHOUT: "\n".join(lines)})
-        if new != workload:
-            yield from edit(workload, with_annotations(new, {COMPOSE_UNGRANTED: None}))
-    if past := history.of(project, snapshot):
-        entries = tuple(
-            evolve(it, template=_moved(it.template, change), records=_records(it.records, change))
-            for it in past.spec.workloads
-        )
-        yield from edit(past, evolve(past, spec=evolve(past.spec, workloads=entries)))
-
-
-def _moved(template: PodTemplateSpec, change: Change) -> PodTemplateSpec:
-    return evolve(template, spec=moved_spec(template.spec, change))
-
-
-def _with_template(workload: Any, template: PodTemplateSpec) -> Any:
-    if not isinstance(workload, CronJob):
-        return evolve(workload, spec=evolve(workload.spec, template=template))
-    job = workload.spec.job_template
-    job = evolve(job, spec=evolve(job.spec, template=template))
-    return evolve(workload, spec=evolve(workload.spec, job_template=job))
-
-
-def _with_moved_records(old: Workload, new: Workload, change: Change) -> Any:
-    """Return `new` with update records that are about its own templates."""
-    hashes = {template_hash(updates.wanted(old)): template_hash(updates.wanted(new))}
-    return with_annotations(new, {**_records(old.metadata.annotations, change, hashes)})
-
-
-def _records(
-    annotations: Mapping[str, str], change: Change, hashes: Mapping[str, str] = {}
-) -> dict[str, str]:
-    """Return the annotations with the templates in their update records moved."""
-    marks = dict(annotations)
-    for key, text in annotations.items():
-        if update := updates.merged({key: text}):
-            new = evolve(
-                update,
-                revision=hashes.get(update.revision, update.revision),
-                good=update.good and _moved(update.good, change),
-                new=update.new and _moved(update.new, change),
-            )
-            marks[key] = text if new == update else new.text()
-    return marks
-
-
-def _saved_values(
-    workload: Workload, change: Change, snapshot: Snapshot, room: Room
-) -> Iterator[Write]:
-    """Yield copies of the ConfigMaps and Secrets on which a rolled-back workload runs."""
-    running = updates.as_run(workload).template()
-    moved = _moved(running, change)
-    if running not in (moved, updates.wanted(workload)):
-        values = saved_config.values_of(workload.key, running, snapshot)
-        yield from saved_config.keep(values, workload.key, moved, snapshot, room)
 
 
 def follow_claim(claim: PersistentVolumeClaim, change: Change) -> tuple[Write, ...]:

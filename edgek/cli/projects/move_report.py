@@ -34,7 +34,7 @@ def plan_lines(plan: Doc) -> Iterator[str]:
         yield f"Its replicas go on, towards another host than {node}."
     if plan["formerPath"]:
         yield f"The old folder {plan['formerPath']} is kept."
-        yield "Its files that no service mounts follow only as the last apply read them, if it did."
+        yield "Of its other files, only those of the last apply follow, as they were then."
 
 
 def _home(plan: Doc) -> str:

@@ -12,7 +12,7 @@
 Only the source chooses between `finish` and `give_up`, in one commit to its own store. It therefore
 never runs the pods after a switch, whatever it has heard from other nodes.
 
-The move of a whole project (`projects/move_plan.py`) takes the same steps, and names the folder
+The move of a whole project (`updates/move_plan.py`) takes the same steps, and names the folder
 into which each claim's data goes.
 """
 

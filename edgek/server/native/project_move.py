@@ -21,19 +21,20 @@ from edgek.api.podspec.devices import is_device
 from edgek.behaviours import project_reports as reports
 from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
-from edgek.controllers.storage import folders, move, places, replicas
+from edgek.controllers.storage import folders, losses, move, places, replicas
 from edgek.controllers.storage.space import data_bytes, report_on
 from edgek.document import Doc
 from edgek.errors import BadRequest, Conflict, NotFound, Unavailable
 from edgek.mounts.folders import Folders
-from edgek.projects import move_plan, new_home
-from edgek.projects.move_plan import Part, Plan
+from edgek.projects import new_home
 from edgek.projects.project import Project, every_project
 from edgek.server.context import Context, dry_run
 from edgek.server.http.messages import Answer, Reply, Request
 from edgek.server.native.insight import caught_up
 from edgek.server.routes import Route
 from edgek.store.api import Write
+from edgek.updates import move_plan
+from edgek.updates.move_plan import Part, Plan
 from edgek.util.bandwidth import bandwidth
 
 
@@ -172,9 +173,15 @@ def _staying(plan: Plan, snapshot: Snapshot) -> Iterator[Doc]:
 
 
 def _old_folders(plan: Plan, snapshot: Snapshot) -> Iterator[Doc]:
-    """Yield the stale folders that are still there, each with its grant if nothing needs that."""
+    """Yield the stale folders that are still there, each with its grant if nothing needs that.
+
+    One that has writes which the claim lacks, or may have them, is not offered for removal."""
     for part in plan.parts:
+        with_losses = {loss.copy for loss in losses.of(part.claim)}
         for old in folders.stale(part.claim, snapshot):
+            is_examined = pv.WRITTEN_AT in old.metadata.annotations
+            if old.key.name in with_losses or not is_examined:
+                continue
             node = snapshot.get(Node, "", old.node())
             report = report_on(node, old) if node else None
             is_unused = not folders.why_fixed(old, snapshot)

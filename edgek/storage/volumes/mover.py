@@ -264,7 +264,7 @@ class Mover:
         if move.node in snapshot.presence.away:
             raise Unavailable(f"node {move.node} is unreachable")
         if move.project:
-            from edgek.projects import move_plan
+            from edgek.updates import move_plan
 
             move_plan.current(move, snapshot)
             return
@@ -481,7 +481,7 @@ def _finish(move: Move, snapshot: Snapshot, copied_until: int | None) -> Sequenc
     writes = steps.finish(move, snapshot, copied_until)
     if not move.project:
         return writes
-    from edgek.projects import move_plan
+    from edgek.updates import move_plan
 
     return *move_plan.current(move, snapshot).following(snapshot), *writes
 

@@ -1,7 +1,7 @@
 """Plans the move of a whole project to another node or folder. The functions are pure.
 
 Its volumes take the steps of `controllers/storage/move.py`, as one move. The commit that switches
-them also has the writes of `new_home.py`.
+them also has the writes of `projects/new_home.py` and `moved_workloads.py`.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from edgek.projects import new_home
 from edgek.projects.new_home import Change
 from edgek.projects.project import Project, updatable
 from edgek.store.api import Write
-from edgek.updates import history, project_attempts, start_update
+from edgek.updates import history, moved_workloads, project_attempts, start_update
 
 LEVEL = 5
 
@@ -86,7 +86,7 @@ class Plan:
         for part in self.parts:
             if part.directory and not part.why_it_stays:
                 writes += new_home.follow_claim(part.claim, self.change)
-        writes += new_home.follow_workloads(self.project, self.change, self.leaving(), snapshot)
+        writes += moved_workloads.follow(self.project, self.change, self.leaving(), snapshot)
         return writes
 
     def is_done(self, snapshot: Snapshot) -> bool:

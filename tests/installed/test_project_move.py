@@ -1,0 +1,120 @@
+"""A project moves over SSH to the data disk of a host whose system disk has no room for it."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shlex
+from itertools import pairwise
+
+import pytest
+
+from tests.installed import cache
+from tests.installed.host import Host, eventually
+from tests.support import disks
+
+pytestmark = [
+    pytest.mark.long,
+    pytest.mark.skipif(bool(disks.lacking()), reason="needs loop devices"),
+]
+
+OLD, NEW = "/home/pi/blog", "/mnt/ssd/blog"
+COMPOSE = """\
+x-service: &service {image: localhost/edgek-hello:1, init: true, restart: unless-stopped}
+services:
+  web:
+    <<: *service
+    entrypoint: [sh, -c, "while sleep 0.1; do date +%s >> /data/log; done"]
+    ports: ["8080:8080"]
+    volumes: ["./data:/data", "./site.conf:/site.conf:ro"]
+  player:
+    <<: *service
+    entrypoint: [sleep, "9999"]
+    volumes: ["/srv/music:/music:ro"]
+"""
+FILL = """
+mkdir -p blog/data/db; cd blog; echo listen > site.conf; cd data/db
+head -c 100M /dev/urandom | split -b 100k -a 3; ln xaaa linked; ln -s xaab symbolic
+"""
+CONTENT = "cd {}/data; stat -c '%n %u:%g %a %h' db db/* ../site.conf; cat db/* | md5sum"
+
+
+def as_pi(host: Host, line: str, stdin: str = "") -> str:
+    return host.run(f"runuser -l pi -c {shlex.quote(line)} 2>&1", stdin)
+
+
+@pytest.fixture
+def hosts(boot, monkeypatch, tmp_path):
+    """Two hosts with the login pi. The volumes of the second have room for 20 MiB."""
+    base = cache.system()
+    system = cache._cached(
+        "sshd", str(base), lambda into: cache._debian(into, "openssh-server", base=base)
+    )
+    monkeypatch.setattr(cache, "system", lambda: system)
+    cellar, attic = boot("cellar"), boot("attic")
+    cellar.fetch_wheel()
+    cache.sh("cp", "-a", cellar.path("/root/v"), attic.path("/root/v"))
+    cellar.run("v/bin/edgek install --sample")
+    attic.run("v/bin/edgek install --sample --join -", cellar.run("edgek token create"))
+    for host in (cellar, attic):
+        host.run("useradd -m -G edgek pi; chmod 700 /home/pi")
+        host.run("echo 'pi ALL=(ALL) NOPASSWD: ALL' > /etc/sudoers.d/pi")
+    key = as_pi(
+        cellar, "mkdir .ssh; ssh-keygen -q -t ed25519 -N '' -f .ssh/id_ed25519; cat .ssh/*.pub"
+    )
+    as_pi(attic, "mkdir .ssh; cat > .ssh/authorized_keys", key)
+    known = f"{attic.address} {attic.run('cat /etc/ssh/ssh_host_ed25519_key.pub')}"
+    as_pi(cellar, "cat >> .ssh/known_hosts", known)
+    as_pi(cellar, "cat > .ssh/config", f"Host attic\nHostName {attic.address}\n")
+    disk = disks.Disk(tmp_path / "mounted", tmp_path / "image")
+    disk.create(600 << 20)
+    try:
+        device = disk.place.stat().st_dev
+        attic.run(f"mknod /dev/ssd b {os.major(device)} {os.minor(device)}")
+        attic.run("mkdir /mnt/ssd; mount /dev/ssd /mnt/ssd; mkdir -p /var/lib/edgek/volumes")
+        owner = "uid=$(id -u edgek),gid=$(id -g edgek),mode=700"
+        attic.run(f"mount -t tmpfs -o size=20m,{owner} card /var/lib/edgek/volumes")
+        yield cellar, attic
+    finally:
+        disk.remove()
+
+
+def pods(host: Host) -> set[str]:
+    return {pod["metadata"]["uid"] for pod in host.get("pods -n blog")["items"]}
+
+
+def test_a_project_moves_to_the_data_disk_of_another_host(hosts):
+    cellar, attic = hosts
+    as_pi(cellar, FILL)
+    as_pi(cellar, "cat > blog/compose.yaml", COMPOSE)
+    cellar.run(f"chown -R 999:999 {OLD}/data/db; chmod 700 {OLD}/data/db")
+    cellar.run("mkdir /srv/music; echo la > /srv/music/song")
+    cellar.run(f"edgek host folder {OLD} --keep-owners")
+    eventually(lambda: OLD in json.dumps(cellar.get("node/cellar")), "the grant")
+    as_pi(cellar, "cd blog; edgek compose up -d --wait; edgek project snapshot")
+    before = cellar.run(CONTENT.format(OLD))
+
+    said = as_pi(cellar, f"edgek project move blog pi@attic:{NEW} --yes --timeout 5m")
+    print(said)
+    assert "The host path /srv/music cannot follow: player will wait" in said
+    assert attic.run(CONTENT.format(NEW)) == before
+    assert attic.run(f"ls -A {NEW}").split() == ["compose.yaml", "data", "site.conf"]
+    log = attic.run(f"cat {NEW}/data/log")
+    assert log.startswith(cellar.run(f"cat {OLD}/data/log"))
+    print("longest pause:", max(b - a for a, b in pairwise(map(int, log.split()))), "s")
+
+    why = "edgek why deployment/player -n blog || true"
+    eventually(lambda: "without the files of /srv/music" in attic.run(why), "the reason")
+    attic.run("mkdir /srv/music; echo la > /srv/music/song")
+    attic.run("edgek wait --settled --timeout 3m")
+    running = pods(attic)
+    said_there = as_pi(attic, f"cd {NEW}; echo '# edited' >> compose.yaml; edgek compose up -d")
+    assert "warning" not in said_there.lower(), said_there
+    assert pods(attic) == running
+    assert NEW in as_pi(cellar, "cd blog; ! edgek compose up -d")
+
+    for command in re.findall(r"^  (sudo .*)", said.partition("To remove it")[2], re.M):
+        as_pi(cellar, command)
+    assert cellar.run(f"ls -A {OLD}").split() == ["compose.yaml"]
+    assert "stale" not in cellar.run("edgek wait --settled --timeout 2m; edgek status")
