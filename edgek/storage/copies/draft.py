@@ -78,7 +78,7 @@ def update(place: str, before: Iterable[Entry]) -> None:
     directories = list[Entry]()
     wanted = list[Entry]()
     first_names = dict[int, bytes]()  # by inode, of the files that have several names
-    for old, new in listing.pairs(before, listing.walk()):
+    for old, new in listing.pairs(iter(before), listing.walk()):
         if new is None:
             assert old is not None
             listing.delete(top + old.path)

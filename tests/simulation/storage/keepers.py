@@ -208,7 +208,9 @@ class Keepers:
         snapshot, node = self.rng.choice(SNAPSHOTS), self.rng.choice(self.world.staying).name
         if self.rng.random() < 0.3:  # Something happens in the middle of it.
             self.world.net.after(self.rng.expovariate(1.0), self.world.people.strike)
-        if roll < 0.40 and names:
+        if roll < 0.08 and names:
+            terminal.run(agent, f"edgek project move default {node} --yes --timeout 2s")
+        elif roll < 0.40 and names:
             terminal.run(agent, f"edgek volume move {claim} {node} --no-wait")
         elif roll < 0.45:
             terminal.run(agent, f"edgek volume move --cancel {claim} --no-wait")

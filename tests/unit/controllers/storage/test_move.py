@@ -98,7 +98,11 @@ class World:
             emit=nothing,
         )  # fmt: skip
         disks = SimpleNamespace(
-            copies=self, snapshots=self, ensure=self.step, wait_stopped=self.step
+            copies=self,
+            snapshots=self,
+            folder_restore=self,
+            ensure=self.step,
+            wait_stopped=self.step,
         )
         self.movers[node] = Mover(context, disks)
         self.wake()
@@ -140,7 +144,7 @@ class World:
             node for pod, node in placed if not find(pod, (), self.bench.snapshot, node).message
         ]
 
-    async def send(self, volume, node, name, *, pause, verify, bytes_per_s, progress):
+    async def send(self, volume, node, name, *, pause, verify, bytes_per_s, progress, folder):
         async def transfer():
             await self.step()
             if node in self.bench.snapshot.presence.away:
@@ -164,6 +168,9 @@ class World:
         await self.step()
 
     async def note(self, name, uid):
+        pass
+
+    async def discard_draft(self, name):
         pass
 
     async def discard(self, name):

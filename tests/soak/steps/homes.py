@@ -1,0 +1,54 @@
+"""Steps that give the whole project another home."""
+
+from tests.soak import sources, waiting
+from tests.soak.owner import Owner
+from tests.soak.rules import Violation
+from tests.soak.steps.catalog import step
+
+CUT_SHARE = 0.25
+
+
+def _can_move(owner: Owner) -> bool:
+    """Return whether the project was applied by hand, from a file with the version that runs."""
+    is_current = owner.is_undamaged() and owner.tag == owner.tag_of[owner.live_version()]
+    return is_current and owner.source == "apply" and owner.takes_points and owner.state != "down"
+
+
+@step(9, _can_move, cut_share=CUT_SHARE)
+def move_project(owner: Owner) -> None:
+    _make_home(owner, owner.spare_node())
+
+
+@step(20, lambda owner: _can_move(owner) and owner.data_node() != owner.home, cut_share=CUT_SHARE)
+def settle_in(owner: Owner) -> None:
+    """Make the host that has the data the project's home, as after a failover."""
+    _make_home(owner, owner.data_node())
+
+
+def _make_home(owner: Owner, node: str) -> None:
+    """The owner works on the new host, because light hosts have no SSH."""
+    owner.terminal.node = node
+    if not owner.should(f"project move ledger {node} --yes --timeout 4m").ok:
+        owner.wait_out_accident()
+        waiting.at_rest(owner)
+        claim = owner.must(f"get pvc/{owner.claims()[0].split('/')[1]} -n ledger -o yaml").out
+        if f"edgek.dev/folder-node: {node}" not in claim or node == owner.home:
+            owner.terminal.node = owner.home
+            return
+    owner.home = node
+    owner.promise.nodes = {node}
+    owner.note("data replaced")
+    owner.note("moved")
+    if owner.runs() and not owner.strike and not owner.put_off:
+        _apply_there(owner)
+
+
+def _apply_there(owner: Owner) -> None:
+    """The file that edgek has put into the new folder must apply without any effect."""
+    waiting.at_rest(owner)
+    starts = len(owner.laptop.starts)
+    done = owner.must(f"apply -f {owner.hosts.project_dir(owner.home)}")
+    waiting.at_rest(owner)
+    if "files here are not used" in done.err or owner.laptop.starts[starts:]:
+        owner.judge([Violation(5, "not-at-home", f"an apply in the new folder: {done.err}")])
+    sources.save(owner)

@@ -1,0 +1,126 @@
+"""What the move of a whole project takes along, what it leaves, and when it is refused."""
+
+import pytest
+
+from edgek.api import levels
+from edgek.api.apps import Deployment
+from edgek.api.cluster import Member
+from edgek.api.kinds import persistentvolume as pv
+from edgek.api.kinds.persistentvolumeclaim import FOLDER, FOLDER_NODE
+from edgek.api.kinds.pod import RESTORED_WITHOUT
+from edgek.cache import claims
+from edgek.compose.host import SOURCE
+from edgek.controllers.storage import folder_restore, move
+from edgek.errors import Conflict
+from edgek.updates import move_plan
+from tests.support.storagekit import (
+    claim,
+    claim_yaml,
+    report,
+    state,
+    storage,
+    three_nodes,
+    volume_yaml,
+    workload_yaml,
+)
+
+
+def site(*more):
+    bench = three_nodes()
+    marks = {FOLDER: "/srv/blog/data", FOLDER_NODE: "n1", SOURCE: "data"}
+    bench.apply(claim_yaml(meta={"annotations": marks}), claim_yaml("rows"), *more)
+    bench.apply(workload_yaml(claims=("data", "rows")))
+    bench.run_all()
+    return bench
+
+
+def planned(bench, node="n2", path=""):
+    plan = move_plan.of("default", node, path, bench.snapshot)
+    move_plan.check_start(plan, bench.snapshot, has_grants=True)
+    return plan
+
+
+def switch(bench, plan):
+    asked = plan.as_move("a1", 1)
+    bench.commit(*move.request(asked, [part.volume for part in plan.moving()]))
+    following = move_plan.current(asked, bench.snapshot).following(bench.snapshot)
+    bench.commit(*following, *move.finish(asked, bench.snapshot))
+
+
+def bound(bench, name="data"):
+    return claims.volume_of(claim(bench, name), bench.snapshot)
+
+
+def test_the_claim_becomes_a_folder_at_the_new_place_and_nothing_is_left_to_do():
+    bench = site()
+    switch(bench, planned(bench, "n2", "/mnt/ssd/blog"))
+    assert pv.INTO_FOLDER not in bound(bench, "rows").metadata.annotations
+    bench.commit(*move.confirm(bound(bench, "rows")))
+    bench.commit(*folder_restore.end(bound(bench), "/mnt/ssd/blog/data", bench.snapshot))
+    bench.run_all()
+
+    assert (bound(bench).node(), bound(bench).path()) == ("n2", "/mnt/ssd/blog/data")
+    assert claim(bench).folder() == "/mnt/ssd/blog/data"
+    assert state(bench, claim(bench)).startswith("Settled")
+    assert not move_plan.under_way("default", bench.snapshot)
+    assert planned(bench, "n2").is_done(bench.snapshot)
+
+
+def test_on_its_own_host_only_the_folder_moves():
+    plan = planned(site(), "n1", "/mnt/ssd/blog")
+    assert [part.claim.key.name for part in plan.moving()] == ["data"]
+
+
+def test_a_pinned_service_follows_and_waits_for_its_host_path():
+    music = [{"name": "music", "hostPath": {"path": "/srv/music"}}]
+    bench = site(
+        workload_yaml("player", (), nodeName="n1", volumes=music),
+        workload_yaml("sensor", (), nodeName="n3", volumes=music),
+    )
+    switch(bench, planned(bench))
+    player, sensor = (bench.snapshot.get(Deployment, "default", n) for n in ("player", "sensor"))
+    assert player.template().spec.node_name == "n2"
+    assert player.metadata.annotations[RESTORED_WITHOUT] == "/srv/music"
+    assert sensor.template().spec.node_name == "n3"
+    assert RESTORED_WITHOUT not in sensor.metadata.annotations
+
+
+def test_a_static_volume_that_is_not_data_stays():
+    bench = site(volume_yaml("films", on=["n1"]), claim_yaml("films", volumeName="films"))
+    assert {part.claim.key.name for part in planned(bench).moving()} == {"data", "rows"}
+
+
+@pytest.mark.parametrize(
+    ("node", "path", "problem"),
+    [("n9", "", "there is no node n9"), ("n1", "/srv/blog/data/blog", "overlaps the folder")],
+)
+def test_a_place_that_cannot_be_a_home_is_refused(node, path, problem):
+    with pytest.raises(Conflict, match=problem):
+        planned(site(), node, path)
+
+
+def test_it_is_refused_for_lack_of_room():
+    bench = site()
+    report(bench, "n2", storage=[storage(free=1 << 20)])
+    with pytest.raises(Conflict, match="of disk space"):
+        planned(bench)
+
+
+def test_it_is_refused_beside_an_older_member():
+    bench = site()
+    older = {levels.ANNOTATION: "4"}
+    bench.edit(Member, "n3", lambda doc: doc["metadata"].update(annotations=older), "")
+    with pytest.raises(Conflict, match="feature level 5"):
+        planned(bench)
+
+
+def test_a_claim_that_is_added_meanwhile_keeps_the_move_from_switching():
+    bench = site()
+    plan = planned(bench)
+    asked = plan.as_move("a1", 1)
+    bench.commit(*move.request(asked, [part.volume for part in plan.moving()]))
+    marks = {FOLDER: "/srv/blog/more", FOLDER_NODE: "n1", SOURCE: "more"}
+    bench.apply(claim_yaml("more", meta={"annotations": marks}))
+    bench.run_all()
+    with pytest.raises(Conflict, match="claims have changed"):
+        move_plan.current(asked, bench.snapshot)
