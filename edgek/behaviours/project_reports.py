@@ -12,7 +12,7 @@ from edgek.api.kinds.ingress import Ingress
 from edgek.api.kinds.ingressroute import IngressRoute
 from edgek.api.kinds.persistentvolume import FROM_COPY, PLACED
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
-from edgek.api.kinds.restorepoint import ImageVersion, ProjectHistory, RestorePoint
+from edgek.api.kinds.restorepoint import FROM_OTHER_CLUSTER, ImageVersion, ProjectHistory, RestorePoint, WorkloadVersion
 from edgek.api.kinds.service import held_addresses
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
@@ -25,7 +25,7 @@ from edgek.api.updates import as_run
 from edgek.behaviours.registry import behaviour_of, settled
 from edgek.cache import update_marks
 from edgek.cache.snapshot import Snapshot
-from edgek.controllers.storage import losses, move
+from edgek.controllers.storage import losses, move, replicas
 from edgek.document import Doc
 from edgek.explain.settled import SETTLED, UNSETTLED, at_rest, summarise
 from edgek.projects import state
@@ -40,6 +40,7 @@ from edgek.updates import (
     saved_config,
     versions,
 )
+from edgek.updates.fetched_points import LOCAL, REPLICA, OtherPoint
 from edgek.updates.group_waits import Wait
 from edgek.updates.point_requests import RequestState, state_of
 
@@ -183,6 +184,8 @@ def _point_item(point: RestorePoint, snapshot: Snapshot) -> Doc:
     sub_folders = [f"{claim.name}/{path}" for claim in spec.claims for path in claim.left_out]
     return {
         "name": point.key.name,
+        "store": LOCAL,
+        "foreign": spec.reason == FROM_OTHER_CLUSTER,
         "takenAt": _taken_at(point),
         "reason": spec.reason,
         "versions": [
@@ -202,6 +205,35 @@ def _point_item(point: RestorePoint, snapshot: Snapshot) -> Doc:
     }
 
 
+def other_item(other: OtherPoint, snapshot: Snapshot) -> Doc:
+    """Describe a point of a replica or a backup. Its versions are known only once it is read."""
+    nodes = [other.id] if other.store == REPLICA else []
+    away = [node for node in nodes if replicas.is_lost(node, snapshot)]
+    part_times = {claim: times.epoch_to_wire(part.time) for claim, part in other.parts.items()}
+    taken_at = times.epoch_to_wire(other.taken_at)
+    return {
+        "name": other.name,
+        "store": other.store,
+        "foreign": other.is_foreign,
+        "takenAt": taken_at,
+        "newestPartAt": taken_at if other.is_one_instant else max(part_times.values()),
+        "partTimes": {} if other.is_one_instant else part_times,
+        "partial": not other.is_whole,
+        "schedule": other.schedule,
+        "reason": "",
+        "versions": [],
+        "nextImages": [],
+        "claims": sorted(other.parts),
+        "nodes": nodes,
+        "spansHosts": False,
+        "emptyClaims": [],
+        "sizeBytes": _total([part.size_bytes for part in other.parts.values()]),
+        "writtenBytes": None,
+        "lacks": list(other.lacks),
+        "problem": f"node {away[0]} is unreachable" if away else "",
+    }
+
+
 def snapshot_plan(project: Project) -> Doc:
     """Say what a point would have and lack if it were taken now."""
     covered = coverage.of(project.name, project.snapshot)
@@ -214,7 +246,9 @@ def snapshot_plan(project: Project) -> Doc:
 
 
 def described_plan(project: Project, point: RestorePoint, plan: restore_plan.Plan) -> Doc:
-    """Say what a restore would rewind, and which request has already restored that point."""
+    """Say what a restore would rewind, and which request has already restored that point.
+
+    The point may be one that is yet to be fetched."""
     snapshot = project.snapshot
     item = _point_item(point, snapshot)
     claims = snapshot.list(PersistentVolumeClaim, project.name)
@@ -236,7 +270,7 @@ def described_plan(project: Project, point: RestorePoint, plan: restore_plan.Pla
 def _lacking_values(point: RestorePoint, snapshot: Snapshot) -> Iterator[str]:
     """Name the ConfigMaps and Secrets that the point lacks, as it does under a full quota."""
     present = versions.present(point.key.namespace, snapshot)
-    for earlier in point.spec.workloads:
+    for earlier in point.spec.workloads if snapshot.find(point.key) else ():
         key = earlier.key_in(point.key.namespace)
         if key not in present:
             continue
@@ -270,11 +304,16 @@ def _changes(point: RestorePoint, plan: restore_plan.Plan, snapshot: Snapshot) -
             continue
         has_images = all(history.is_among(image, present[key].images) for image in earlier.images)
         if key in plan.workloads or not has_images:
-            yield {
-                "workload": _title(key),
-                "from": list(map(_image_item, present[key].images)),
-                "to": list(map(_image_item, earlier.images)),
-            }
+            yield change(key, present[key], earlier)
+
+
+def change(key: ObjectKey, present: WorkloadVersion, earlier: WorkloadVersion) -> Doc:
+    """Describe how a restore changes a workload's images."""
+    return {
+        "workload": _title(key),
+        "from": list(map(_image_item, present.images)),
+        "to": list(map(_image_item, earlier.images)),
+    }
 
 
 def open_request(project: Project, purpose: str) -> PointRequest | None:
@@ -298,7 +337,7 @@ def request_item(project: Project, progress: RequestState, now: float) -> Doc:
         "problem": request.problem,
         "remedy": request.remedy or progress.remedy,
         "notes": list(_spared_notes(project, request.target)) if is_restored else [],
-        "unready": list(_unready(project, now)) if is_restored else [],
+        "unready": list(unready(project, now)) if is_restored else [],
     }
 
 
@@ -311,7 +350,7 @@ def _spared_notes(project: Project, target: str) -> Iterator[str]:
             yield volume.metadata.annotations[PLACED]
 
 
-def _unready(project: Project, now: float) -> Iterator[Doc]:
+def unready(project: Project, now: float) -> Iterator[Doc]:
     """Yield the services that lack ready pods of the template that they are to run."""
     for workload in updatable(project.snapshot, project.name):
         judge = behaviour_of(KINDS.of(type(workload))).settled or at_rest

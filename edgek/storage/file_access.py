@@ -361,6 +361,7 @@ def send_tree(records: Records, directory: int, name: str, path: str, depth: int
         file_stat = os.fstat(fd)
         kind = _TYPES[stat.S_IFMT(file_stat.st_mode)]
         about = {"name": name, "mode": file_stat.st_mode & 0o777, "mtime": file_stat.st_mtime_ns}
+        about |= {"uid": file_stat.st_uid, "gid": file_stat.st_gid}
         if kind == "link":
             records.send(kind, target=os.readlink("", dir_fd=fd), **about)
         elif kind == "directory":
@@ -752,13 +753,13 @@ def _chown(records: Records, job: Record, request: Record) -> None:
 VERBS = {"ls": _ls, "du": _du, "download": _download, "upload": _upload, "rm": _rm, "chown": _chown}
 
 
-def main() -> None:
+def main(verbs: dict[str, Callable[[Records, Record, Record], None]] = VERBS) -> None:
     """Carry out the job's verb, and end the answer with "done" or "error"."""
     job = json.loads(sys.argv[1])
     records = Records(sys.stdin.buffer, sys.stdout.buffer)
     try:
         with _naming(job.get("root", "")):
-            VERBS[job["verb"]](records, job, records.receive())
+            verbs[job["verb"]](records, job, records.receive())
         records.send("done")
     except Refused as refused:
         records.send("error", message=str(refused))

@@ -31,6 +31,11 @@ def read(project: str, point: str, snapshot: Snapshot) -> ProjectRecord | None:
     return project_record.read(evolve(copy, metadata=meta))
 
 
+def last_run(project: str, snapshot: Snapshot) -> ProjectRecord | None:
+    """Return the files of the versions that last ran, if they were recorded."""
+    return read(project, CURRENT if _runs_its_files(project, snapshot) else LAST_RUN, snapshot)
+
+
 def before_change(project: str, snapshot: Snapshot) -> tuple[Write, ...]:
     """Return the write that keeps the files which run, for an apply that replaces their record."""
     return _copy(project, CURRENT, LAST_RUN, snapshot) if _runs_its_files(project, snapshot) else ()

@@ -17,6 +17,9 @@ _REASONS = {
     "BeforeUpdate": "before an update",
     "BeforeRestore": "before a restore",
     "Manual": "by hand",
+    "FromReplica": "from a replica",
+    "FromBackup": "from a backup",
+    "FromOtherCluster": "from ANOTHER CLUSTER's backup",
 }
 
 dry_run_option = click.option("--dry-run", is_flag=True, help="Only say what would happen.")
@@ -39,10 +42,21 @@ def confirm(*, yes: bool) -> None:
         raise Failure("nothing was changed")
 
 
+def every_point(history: Doc) -> list[Doc]:
+    """Return the points of all stores that a history has, oldest first."""
+    points = (*history["items"], *history.get("otherItems", ()))
+    return sorted(points, key=lambda point: point["takenAt"])
+
+
+def store(point: Doc) -> str:
+    """Return `local`, `replica` or `backup`. An older agent has only local points."""
+    return str(point.get("store", "local"))
+
+
 def find_point(history: Doc, name: str) -> Doc:
     """Return the named point of a project's history. Raises Failure."""
     project = history["project"]
-    points: dict[str, Doc] = {point["name"]: point for point in history["items"]}
+    points: dict[str, Doc] = {point["name"]: point for point in every_point(history)}
     if name not in points:
         hint = f"`edgek project history {project}` lists them"
         raise Failure(f"the project {project} has no restore point {name!r}", hint)
@@ -50,6 +64,10 @@ def find_point(history: Doc, name: str) -> Doc:
 
 
 def reason(point: Doc) -> str:
+    if store(point) == "backup":
+        return "by ANOTHER CLUSTER" if point["foreign"] else f"by schedule {point['schedule']}"
+    if store(point) == "replica":
+        return "as a replica"
     return _REASONS.get(point["reason"], str(point["reason"]))
 
 
@@ -69,11 +87,22 @@ def versions(images: Iterable[Doc]) -> str:
     return ", ".join(dict.fromkeys(map(version, images)))
 
 
+def change_line(change: Doc) -> str:
+    """Say how a restore changes one workload."""
+    before = versions(change["from"])
+    after = versions(change["to"])
+    text = "its settings of then" if before == after else f"{before} -> {after}"
+    return f"{change['workload']}: {text}"
+
+
 def cautions(point: Doc) -> list[str]:
-    """Return a sentence on what a point lacks, and one if it spans hosts."""
+    """Return a sentence on what a point lacks, and on why its parts may not fit together."""
     lines = []
     if point["lacks"]:
         lines.append(f"{point['name']} lacks {', '.join(point['lacks'])}.")
+    if point.get("partTimes"):
+        times = (f"{name} is of {local_time.show(at)}" for name, at in point["partTimes"].items())
+        lines.append(f"{point['name']} is not of one instant: {', '.join(times)}.")
     if point["spansHosts"]:
         lines.append(
             f"{point['name']} spans hosts: a restore needs {' and '.join(point['nodes'])}."

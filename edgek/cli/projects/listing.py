@@ -20,7 +20,7 @@ from edgek.util.humanize import binary_size
 
 _COPIES = ("lastSnapshot", "lastReplica", "lastBackup")
 _PROJECTS = ("PROJECT", "STATE", "HOST", "ADDRESSES", "NEWER IMAGES", "POINT", "REPLICA", "BACKUP")
-_POINTS = ("POINT", "TAKEN", "WHY", "VERSIONS", "HOST", "SIZE", "WRITTEN")
+_POINTS = ("POINT", "TAKEN", "STORE", "WHY", "VERSIONS", "HOST", "SIZE", "WRITTEN")
 _SNAPSHOTS = ("CLAIM", "SNAPSHOT", "TAKEN", "HOST", "SIZE")
 
 
@@ -94,14 +94,14 @@ def _project_row(item: Doc) -> tuple[str, ...]:
 @naming.project_argument
 @cluster.form_option
 def history(name: str | None, namespace: str | None, form: str) -> None:
-    """List a project's restore points, oldest first.
+    """List a project's restore points, replicas and backups, oldest first.
 
     SIZE is that of a point's files, and WRITTEN is the part that no earlier point had. The
     snapshots of single claims follow.
     """
     client = Client()
     project = naming.project(client, name, namespace)
-    answer = agent.history(client, project)
+    answer = agent.whole_history(client, project)
     listing = agent.get_if_allowed(client, "volumes/snapshots", project)
     warn_of_silent(listing)
     for note in sorted({item["note"] for item in listing.get("items", ()) if "note" in item}):
@@ -119,11 +119,12 @@ def history(name: str | None, namespace: str | None, form: str) -> None:
 
 def _point_lines(answer: Doc) -> Iterator[str]:
     project = answer["project"]
-    if not answer["items"]:
+    points = common.every_point(answer)
+    if not points:
         yield f"{project} has no restore point. To take one, run: edgek project snapshot {project}"
         return
-    yield from output.table([_POINTS, *map(_point_row, answer["items"])]).splitlines()
-    for point in answer["items"]:
+    yield from output.table([_POINTS, *map(_point_row, points)]).splitlines()
+    for point in points:
         yield from common.cautions(point)
         if point["problem"]:
             yield f"{point['name']} cannot be restored now: {point['problem']}."
@@ -140,6 +141,7 @@ def _point_row(point: Doc) -> tuple[str, ...]:
     return (
         point["name"],
         local_time.show(point["takenAt"]),
+        common.store(point),
         f"before {next_versions}" if next_versions else common.reason(point),
         common.versions(point["versions"]) or "-",
         ",".join(point["nodes"]) or "-",

@@ -14,10 +14,10 @@ from edgek.cli.cluster import common as cluster
 from edgek.cli.failure import Failure
 from edgek.cli.output.causes import one_line
 from edgek.cli.output.live import Live
-from edgek.cli.projects import agent, common, local_time, naming, own_files
+from edgek.cli.projects import agent, choice, common, local_time, naming, own_files
 from edgek.document import Doc
+from edgek.util.humanize import binary_size
 
-FAILING_S = 120.0  # A service may fail for a while, until the database beside it has started.
 DIFFERENCES_MAX = 12  # lines in the text
 
 
@@ -26,6 +26,8 @@ DIFFERENCES_MAX = 12  # lines in the text
 edgek project restore blog --before-update
 edgek project restore blog --at "yesterday 18:00"
 edgek project restore blog POINT --dry-run
+edgek project restore blog --at yesterday --file ./data/uploads/a.jpg
+edgek project restore blog POINT --file db:dump.sql --to /tmp
 """)
 )
 @click.argument(
@@ -33,6 +35,13 @@ edgek project restore blog POINT --dry-run
 )
 @click.option("--before-update", is_flag=True, help="The point before the last change of version.")
 @click.option("--at", metavar="TIME", help="The newest point up to this local time.")
+@click.option("--file", "path", metavar="PATH", help="Only this file or folder, or VOLUME:PATH.")
+@click.option(
+    "--to",
+    metavar="DIR",
+    help="Write that file into this folder. If the project's host is lost, its new folder.",
+)
+@click.option("--force", is_flag=True, help="The project's unreachable host is switched off.")
 @click.option(
     "--discard-present",
     is_flag=True,
@@ -49,6 +58,9 @@ def restore(
     words: tuple[str, ...],
     before_update: bool,
     at: str | None,
+    path: str | None,
+    to: str | None,
+    force: bool,
     discard_present: bool,
     cancel: bool,
     namespace: str | None,
@@ -57,34 +69,48 @@ def restore(
     timeout_s: float,
     form: str,
 ) -> None:
-    """Put a project's data and versions back to a restore point.
+    """Put a project, or one of its files, back to a restore point, a replica or a backup.
 
     It stops the project, saves the present as another point, and returns when the services are
     ready. Your Compose and env files stay as they are. After an interruption, run it again.
+    A project that was deleted, or whose host is lost, comes back from its backup on this host.
     """
+    if path is not None and (cancel or discard_present or force):
+        raise Failure("--file goes with none of --cancel, --discard-present and --force")
+    if "" in (path, to):
+        raise Failure("the path is empty", "write . for the current folder")
     client = Client()
     flags = [before_update, at is not None, cancel]
     project, names = _arguments(client, words, namespace, flags.count(True))
     if cancel:
         _cancel(client, project, form, dry_run=dry_run)
         return
-    history = agent.history(client, project)
-    if at is not None:
-        moment = local_time.parse(at, datetime.now(UTC))
-        common.say([f'"{at}" is {local_time.show(moment)}.'], form)
-        point = _point_at(history, moment)
-    else:
-        point = common.find_point(history, names[0] if names else _before_update(history))
-    query = {"point": point["name"], "discard": "true" if discard_present else ""}
-    plan = agent.call(client, "POST", project, "restore", dryRun="All", **query)
+    point = choice.point(client, project, names[0] if names else "", at, form)
+    if path is not None:
+        from edgek.cli.projects import restore_file
+
+        asked = restore_file.Asked(path, to, yes=yes, dry_run=dry_run, form=form)
+        restore_file.run(client, project, point, asked)
+        return
+    query = {"discard": "true" if discard_present else ""}
+    plan = agent.call(client, "POST", project, "restore", dryRun="All", point=point, **query)
+    if "lostNodes" in plan:
+        from edgek.cli.projects import bring_back
+
+        wishes = bring_back.Wishes(to or "", force, yes, dry_run, timeout_s, form)
+        bring_back.run(client, plan, wishes)
+        return
+    if to is not None:
+        hint = f"to move the project, run: edgek project move {project} NODE:PATH"
+        raise Failure("--to is only for --file, or for a project whose host is lost", hint)
     # Whoever repeats --before-update wants the update undone, and not to lose the writes since.
     is_repeated = before_update and _is_done(plan)
     request = plan["doneRequest"] if is_repeated else plan["request"]
     if is_repeated:
-        again = f"To rewind its data once more, run: {_command(project, point['name'])}"
+        again = f"To rewind its data once more, run: {_command(project, point)}"
         common.say([f"The last update of {project} is already undone.", again], form)
     elif request:
-        common.say([f"The restore of {project} to {point['name']} is already under way."], form)
+        common.say([f"The restore of {project} to {point} is already under way."], form)
     else:
         common.say(_plan_lines(plan, discards=discard_present), form)
     if dry_run:
@@ -96,8 +122,10 @@ def restore(
         common.confirm(yes=yes)
         if plan.get("replaces"):  # The question's promise holds even if that restore has ended.
             query["discard"] = ""
-        request = agent.call(client, "POST", project, "restore", **query)["request"]
-    result = {"project": project, "point": point, "alreadyRestored": is_repeated}
+        request = agent.begin_restore(client, plan, **query)["request"]
+    result = {"project": project, "point": plan["point"], "alreadyRestored": is_repeated}
+    if "fetch" in plan:
+        result["fetchedAs"] = plan["fetch"]["point"]
     _finish(client, result, request, Deadline(timeout_s), form)
 
 
@@ -115,26 +143,6 @@ def _arguments(
     return named
 
 
-def _before_update(history: Doc) -> str:
-    """Return the name of the point before the last change of version. Raises Failure."""
-    project = history["project"]
-    if not history["beforeUpdate"]:
-        hint = f"`edgek project history {project}` lists its other points and snapshots"
-        raise Failure(f"{project} has no restore point from before an update", hint)
-    return str(history["beforeUpdate"])
-
-
-def _point_at(history: Doc, moment: datetime) -> Doc:
-    """Return the newest point that was taken up to a moment. Raises Failure."""
-    points: list[Doc] = history["items"]
-    for point in reversed(points):
-        if datetime.fromisoformat(point["takenAt"]) <= moment:
-            return point
-    project = history["project"]
-    hint = f"`edgek project history {project}` lists its points and snapshots"
-    raise Failure(f"{project} has no restore point that is so old", hint)
-
-
 def _is_done(plan: Doc) -> bool:
     """Return whether the last restore went to the plan's point, whose images still run."""
     has_images = all(change["from"] == change["to"] for change in plan["changes"])
@@ -150,20 +158,25 @@ def _plan_lines(plan: Doc, *, discards: bool) -> Iterator[str]:
     for claim in plan["claims"]:
         place = claim["folder"] or f"claim {claim['name']}"
         yield f"  {place}: everything written since then is rewound"
-    for change in plan["changes"]:
-        before = common.versions(change["from"])
-        after = common.versions(change["to"])
-        text = "its settings of then" if before == after else f"{before} -> {after}"
-        yield f"  {change['workload']}: {text}"
+    yield from (f"  {common.change_line(change)}" for change in plan["changes"])
     if not plan["changes"]:
         yield "  no version changes"
     yield from (f"  {note}" for note in plan["notes"])
+    if "fetch" in plan:
+        yield from _fetch_lines(point, plan["fetch"]["nodes"])
     if plan.get("replaces"):
         yield from _replacement_lines(plan["replaces"], discards=discards)
     elif discards:
         yield "The present data is NOT saved. What was written since then is lost for good."
     else:
         yield "The present is saved as a restore point first, so you can undo this."
+
+
+def _fetch_lines(point: Doc, nodes: Sequence[str]) -> Iterator[str]:
+    yield from common.cautions({**point, "lacks": []})  # The notes have those.
+    if nodes:
+        size = binary_size(point["sizeBytes"])
+        yield f"Before that, {size} are fetched to {' and '.join(nodes)}, while the project runs."
 
 
 def _replacement_lines(stuck: Doc, *, discards: bool) -> Iterator[str]:
@@ -195,41 +208,21 @@ def _finish(client: Client, result: Doc, request: str, deadline: Deadline, form:
     project = result["project"]
     hint = f"to follow it, run this again; to give it up: {_command(project, '--cancel')}"
     state = agent.follow(client, project, request, deadline, hint)
+    local = {**result["point"], "name": result.get("fetchedAs") or result["point"]["name"]}
     result = {
         **result,
         "undoPoint": state["point"],
         "undoCommand": _command(project, state["point"]) if state["point"] else "",
         "notes": state["notes"],
-        "differences": own_files.differences(client, project, result["point"]),
+        "differences": own_files.differences(client, project, local),
     }
     try:
-        _await_services(client, project, request, deadline)
+        agent.await_ready(project, agent.states(client, project, request, deadline))
     finally:  # The way back matters most if the services do not start.
         if form == "text":
             common.say(_result_lines(result))
         else:
             cluster.show(result, form)
-
-
-def _await_services(client: Client, project: str, request: str, deadline: Deadline) -> None:
-    """Wait until the services that are meant to run are ready. Raises Failure."""
-    live = Live()
-    patience = Deadline(FAILING_S)
-    unready = list[Doc]()
-    try:
-        for state in agent.states(client, project, request, deadline):
-            unready = state["unready"]
-            if not unready:
-                return
-            if not any(service["failing"] for service in unready):
-                patience = Deadline(FAILING_S)
-            elif not patience.left_s:
-                break
-            live.show([f"{project}: waiting for {service['workload']}" for service in unready])
-    finally:
-        live.clear()
-    reasons = "".join(f"\n  {s['workload']}: {one_line(s['reason'])}" for s in unready)
-    raise Failure(f"{project} is restored, but it is not ready{reasons}", "see: edgek status")
 
 
 def _result_lines(result: Doc) -> Iterator[str]:

@@ -7,7 +7,7 @@ import json
 import select
 import sys
 from collections.abc import Iterator
-from contextlib import closing, contextmanager, suppress
+from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from typing import Any
 from urllib.parse import urlencode
 
@@ -21,18 +21,23 @@ STDERR_BYTES_MAX = 2048
 CLOSE = 255  # the channel whose messages close another one
 
 
-@contextmanager
-def session(verb: str, place: Place, **arguments: Any) -> Iterator[Records]:
+def session(verb: str, place: Place, **arguments: Any) -> AbstractContextManager[Records]:
     """Start a verb, and yield the records of its input and output. Raises Failure."""
     query = urlencode({place.kind: place.name, "namespace": place.namespace}, errors="replace")
+    return session_at(f"{BASE}/{verb}?{query}", path=place.path, **arguments)
+
+
+@contextmanager
+def session_at(target: str, **arguments: Any) -> Iterator[Records]:
+    """Send a request to the program behind a route, and yield its records. Raises Failure."""
     with closing(Client()) as client:
-        stream = _Stream(client, f"{BASE}/{verb}?{query}")
+        stream = _Stream(client, target)
         source, sink = io.BufferedReader(stream), io.BufferedWriter(stream, CHUNK_BYTES)
         records = Records(source, sink)
         records.on_skipped = _report_skipped
         try:
             try:
-                records.send("request", path=place.path, **arguments)
+                records.send("request", **arguments)
                 records.flush()
                 yield records
             except _Answered:

@@ -1,13 +1,19 @@
 """The routes of `edgek project`, below /apis/edgek.dev/v1/projects. Any member serves them.
 
 GET                                           the projects that the client may see
-GET    /NAME/history                          the restore points
+GET    /NAME/history[?stores=replica|all]     the restore points, also those of the other stores
+GET    /NAME/readiness                        the services that are not ready
 GET    /NAME/activity                         its unreachable hosts, and what replaces its data
 POST   /NAME/snapshot[?dryRun=]               asks for a point, and answers with the request's id
 POST   /NAME/restore?point=[&discard=&dryRun=]  the same for a restore, with what it rewinds
 DELETE /NAME/restore[?dryRun=]                withdraws the open restore
 GET    /NAME/requests/ID                      how far a request is
 GET    /NAME/starts                           a stream of how far each service has started
+
+A restore also takes a point of a replica or a backup, and then `takenAt`, which that must still
+have. It fetches the point before it answers, and reports a failure of that under "problem". If the
+project's host is lost, it comes back on this node at once; `force` says that its host is off.
+`server/volumes/point_files.py` and `other_points.py` have further routes.
 """
 
 from __future__ import annotations
@@ -37,10 +43,12 @@ from edgek.projects.project import Project
 from edgek.server.context import Context, dry_run
 from edgek.server.http.messages import Answer, Reply, Request, Send, Stream
 from edgek.server.native.insight import DATA_KINDS, caught_up
+from edgek.server.native.slow_answer import slow_answer
 from edgek.server.routes import Route
 from edgek.storage.operations.context import is_administrator
 from edgek.store.api import Write
-from edgek.updates import history, point_requests, project_attempts, restore_plan, versions
+from edgek.updates import fetched_points, history, point_requests, project_attempts, restore_plan, versions
+from edgek.updates.fetched_points import BACKUP, REPLICA, OtherPoint
 from edgek.util.timeslice import pause_after
 
 # A client sees a project if it may list these kinds there.
@@ -56,13 +64,17 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
         case ("GET",):
             answer = _list(context)
         case ("GET", name, "history"):
-            answer = reports.history_of(_project(context, name))
+            answer = await _points(context, name, request.query.get("stores"))
+        case ("GET", name, "readiness"):
+            project = _project(context, name)
+            unready = list(reports.unready(project, context.now()))
+            answer = {**reports.activity(project), "unready": unready}
         case ("GET", name, "activity"):
             answer = reports.activity(_project(context, name))
         case ("POST", name, "snapshot"):
             answer = await _snapshot(context, _project(context, name), request)
         case ("POST", name, "restore"):
-            answer = await _restore(context, _project(context, name), request)
+            return await _restore(context, name, request)
         case ("DELETE", name, "restore"):
             answer = await _cancel(context, _project(context, name), request)
         case ("GET", name, "requests", request_id):
@@ -71,9 +83,44 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
             for cls in _STARTED_KINDS:
                 context.require("watch", ObjectKey(cls.KIND, name, ""))
             return Stream(partial(_send_starts, context, name))
+        case (_, name, "points" | "put" | "replica" | "fetch", *_):
+            return await _serve_data(context, _project(context, name, may_be_deleted=True), route, request)
         case _:
             raise UnknownRoute()
     return Reply.json(answer)
+
+
+async def _serve_data(context: Context, project: Project, route: Route, request: Request) -> Answer:
+    """Serve the routes that reach the files of a point."""
+    from edgek.server.volumes import other_points, point_files
+
+    match request.method, *route.rest[1:]:
+        case ("GET", "points", point):
+            return Reply.json(await point_files.describe(context, project, point))
+        case ("GET", "points", point, "has" | "read" as verb):
+            return await point_files.read(context, project, point, verb, request)
+        case ("GET", "put"):
+            return await point_files.put(context, project, request)
+    return await other_points.serve_member(context, project.name, route.rest[1:], request)
+
+
+async def _points(context: Context, name: str, stores: str) -> Doc:
+    """Return a project's history. With `stores`, add its points in replicas, or in all stores."""
+    project = _project(context, name, may_be_deleted=stores == "all")
+    if not stores:
+        return reports.history_of(project)
+    from edgek.storage.operations import other_points
+
+    backups = list[OtherPoint]()
+    unread = list[str]()
+    if stores == "all":
+        backups, unread = await other_points.in_backups(context, name, other_points.LISTING_S)
+    if not backups:
+        _project(context, name)
+    others = [*other_points.in_replicas(name, project.snapshot), *backups]
+    others.sort(key=lambda other: other.taken_at)
+    items = [reports.other_item(other, project.snapshot) for other in others]
+    return {**reports.history_of(project), "otherItems": items, "unread": unread}
 
 
 async def _send_starts(context: Context, project: str, send: Send) -> None:
@@ -102,12 +149,13 @@ def _list(context: Context) -> Doc:
     return {"items": items}
 
 
-def _project(context: Context, name: str) -> Project:
-    """Return the named project. Raises Forbidden or NotFound."""
+def _project(context: Context, name: str, *, may_be_deleted: bool = False) -> Project:
+    """Return the named project. Raises Forbidden, and NotFound unless it may be in backups only."""
     for kind in _SHOWN_KINDS:
         context.require("list", ObjectKey(kind, name, ""))
     snapshot = context.cache.snapshot
-    if snapshot.get(Namespace, "", name) is None and name not in reports.names(snapshot):
+    is_missing = snapshot.get(Namespace, "", name) is None and name not in reports.names(snapshot)
+    if is_missing and not may_be_deleted:
         raise NotFound(f'there is no project "{name}"', hint="`edgek project list` lists them")
     return Project(name, snapshot)
 
@@ -129,21 +177,65 @@ async def _snapshot(context: Context, project: Project, request: Request) -> Doc
     return {**plan, "request": request_id}
 
 
-async def _restore(context: Context, project: Project, request: Request) -> Doc:
+async def _restore(context: Context, name: str, request: Request) -> Answer:
     """Ask for a restore. If the same one is open already, answer with that request."""
-    name = request.query.get("point")
-    discards = request.query.flag("discard")
-    point = project.snapshot.get(RestorePoint, project.name, name)
+    target = request.query.get("point")
+    is_other = target.partition("-")[0] in (REPLICA, BACKUP)
+    project = _project(context, name, may_be_deleted=is_other)
+    point = project.snapshot.get(RestorePoint, project.name, target)
+    if point is None and is_other:
+        return await _restore_other(context, project, request)
     if point is None or point not in reports.points_of(project):
         hint = f"`edgek project history {project.name}` lists them"
-        raise NotFound(f'the project {project.name} has no restore point "{name}"', hint=hint)
+        raise NotFound(f'the project {project.name} has no restore point "{target}"', hint=hint)
     project_rights.require_restore(point, context.rights)
     _require_usable(context, project)
+    discards = request.query.flag("discard")
     plan = restore_plan.of(point, project.snapshot)
     answer = reports.described_plan(project, point, plan)
+    request_id = _request_under_way(context, project, point, plan, discards)
+    if not (request_id or dry_run(request)):
+        request_id = await _ask_restore(context, project, point, discards)
+    return Reply.json({**answer, "request": request_id})
+
+
+async def _restore_other(context: Context, project: Project, request: Request) -> Answer:
+    """Fetch a point of a replica or a backup, and ask for its restore."""
+    from edgek.server.volumes import other_points, restore_other
+
+    snapshot = project.snapshot
+    query = request.query
+    project_rights.require_snapshot(project.name, context.rights)
+    _require_usable(context, project)
+    other, contents = await restore_other.source(context, project.name, query.get("point"), query.get("takenAt"))
+    if fetched_points.lost_nodes(other, snapshot) or restore_other.is_deleted(other, snapshot):
+        return await restore_other.bring_back(context, project, other, contents, request)
+    point = fetched_points.planned(other, contents, snapshot)
+    project_rights.require_restore(point, context.rights)
+    discards = query.flag("discard")
+    plan = restore_plan.of(point, snapshot)
+    answer = restore_other.fetch_plan(project, other, point, plan)
+    request_id = _request_under_way(context, project, point, plan, discards)
+    if request_id or dry_run(request):
+        return Reply.json({**answer, "request": request_id})
+
+    async def fetch_and_ask() -> Doc:
+        await _history(context, project)
+        await other_points.fetch(context, other, point)
+        await _commit(context, fetched_points.write(point, contents, snapshot))
+        asked = _request_under_way(context, project, point, restore_plan.of(point, snapshot), discards)
+        return {**answer, "request": asked or await _ask_restore(context, project, point, discards)}
+
+    return slow_answer(fetch_and_ask)
+
+
+def _request_under_way(
+    context: Context, project: Project, point: RestorePoint, plan: restore_plan.Plan, discards: bool
+) -> str:
+    """Return the open request for this restore, or "". Raises Conflict if none may be made."""
     if under_way := reports.open_request(project, groups.RESTORE):
-        if under_way.target == name and (under_way.discards or not discards):
-            return {**answer, "request": under_way.id}
+        if under_way.target == point.key.name and (under_way.discards or not discards):
+            return under_way.id
         command = f"edgek project restore {project.name}"
         hint = f"follow it with `{command} {under_way.target}`, or run `{command} --cancel`"
         state = _request_state(context, project, under_way.id)
@@ -152,13 +244,19 @@ async def _restore(context: Context, project: Project, request: Request) -> Doc:
             raise Conflict(f"a restore to {under_way.target} is under way", hint=hint)
     if plan.refusal:
         raise Conflict(f"nothing was changed: {plan.refusal}", hint=plan.remedy)
-    if dry_run(request):
-        return {**answer, "request": ""}
+    return ""
+
+
+async def _ask_restore(
+    context: Context, project: Project, point: RestorePoint, discards: bool
+) -> str:
+    """Store the request for a restore, and return its id."""
     request_id = secrets.token_hex(6)
     own = await _history(context, project)
+    name = point.key.name
     writes = point_requests.ask_restore(own, request_id, context.now(), name, discards=discards)
     await _commit(context, writes)
-    return {**answer, "request": request_id}
+    return request_id
 
 
 async def _cancel(context: Context, project: Project, request: Request) -> Doc:

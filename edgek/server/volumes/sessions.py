@@ -64,8 +64,7 @@ async def access(context: Context, request: Request, verb: str) -> Answer:
     async def serve(socket: Socket) -> None:
         try:
             with guard:
-                session = _Lingering(await context.pod_io.start_as_root(argv))
-                await run_exec(cast("ExecSession", session), socket, _STDOUT, closes=True)
+                await connect(context, argv, socket)
         except EdgekError as error:
             await forward.send_status(socket, error)
         finally:
@@ -73,6 +72,12 @@ async def access(context: Context, request: Request, verb: str) -> Answer:
                 volumes.note_shrunk(subject)
 
     return Upgrade(serve, subprotocol)
+
+
+async def connect(context: Context, argv: list[str], socket: Socket) -> None:
+    """Run a program as root in Podman's namespaces, with the socket as its input and output."""
+    session = _Lingering(await context.pod_io.start_as_root(argv))
+    await run_exec(cast("ExecSession", session), socket, _STDOUT, closes=True)
 
 
 async def import_(context: Context, request: Request) -> Answer:

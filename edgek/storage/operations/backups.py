@@ -64,7 +64,7 @@ async def of(
         del unread[schedule.key.name]
         command = f"edgek restore --schedule {schedule.key.name} -n {key.namespace} --claim "
         own = context.cluster.describe()["cluster"] if context.cluster else ""
-        began = _began(claim, [s for s in saved if s.get("cluster") == own], context)
+        began = began_at(claim, [s for s in saved if s.get("cluster") == own], context)
         # These are by the id of each other cluster that this one may have been restored from.
         earlier_parts = dict[str, list[str]]()
         last_point = dict[str, str]()
@@ -79,7 +79,7 @@ async def of(
                     earlier_parts.setdefault(copy.cluster, []).append(part.id)
                     last_point[copy.cluster] = point.saved.id
         for cluster, part_ids in earlier_parts.items():
-            if await _has_own_authority(context, access, last_point[cluster]):
+            if await has_own_authority(context, access, last_point[cluster]):
                 for part_id in part_ids:
                     backup = backups[part_id]
                     backups[part_id] = evolve(backup, copy=evolve(backup.copy, foreign=False))
@@ -92,7 +92,7 @@ async def of(
     return list(backups.values()), sorted(problems)
 
 
-def _began(claim: PersistentVolumeClaim, own: list[layout.Saved], context: Context) -> float:
+def began_at(claim: PersistentVolumeClaim, own: list[layout.Saved], context: Context) -> float:
     """Return when this cluster is first known to have had the claim's data or made a backup. The
     cluster that it was restored from may have gone on since, with other data."""
     moments = [saved.time for saved in own]
@@ -102,7 +102,7 @@ def _began(claim: PersistentVolumeClaim, own: list[layout.Saved], context: Conte
     return min(moments, default=math.inf)
 
 
-async def _has_own_authority(context: Context, access: Access, point: str) -> bool:
+async def has_own_authority(context: Context, access: Access, point: str) -> bool:
     """Return whether a backup point has this cluster's certificate authority. A restored cluster
     has a new id, but the authority of its backup."""
     head = bytearray()

@@ -1,0 +1,71 @@
+"""Chooses the point that `edgek project restore` goes to, among all stores."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from datetime import UTC, datetime
+
+from edgek.cli.client.http import Client
+from edgek.cli.failure import Failure
+from edgek.cli.projects import agent, common, local_time
+from edgek.document import Doc
+
+_DEAREST_FIRST = ("backup", "replica", "local")
+PASSED_OVER_MAX = 3  # that are named
+
+
+def point(client: Client, project: str, name: str, at: str | None, form: str) -> str:
+    """Return the name of the point: the given one, the newest up to a time, or else the one before
+    the last update. Raises Failure."""
+    if name.startswith(("replica-", "backup-")):  # The agent looks for it.
+        return name
+    if at is None:
+        history = agent.history(client, project)
+        return str(common.find_point(history, name or _before_update(history))["name"])
+    local_time.parse(at, datetime.now(UTC))  # A mistake is reported before any store is asked.
+    history = agent.whole_history(client, project)
+    moment = local_time.parse(at, datetime.now(UTC))
+    common.say([f'"{at}" is {local_time.show(moment)}.'], form)
+    chosen, passed_over = newest(history, moment)
+    common.say(_passed_over_lines(passed_over), form)
+    return str(chosen["name"])
+
+
+def _before_update(history: Doc) -> str:
+    """Return the name of the point before the last change of version. Raises Failure."""
+    project = history["project"]
+    if not history["beforeUpdate"]:
+        hint = f"`edgek project history {project}` lists its other points and snapshots"
+        raise Failure(f"{project} has no restore point from before an update", hint)
+    return str(history["beforeUpdate"])
+
+
+def newest(history: Doc, moment: datetime) -> tuple[Doc, list[Doc]]:
+    """Return the best point without any data from after a moment, and the newer ones that were
+    passed over. Raises Failure. Of one instant, the best is that which is cheapest to reach."""
+    points = [
+        each
+        for each in common.every_point(history)
+        if datetime.fromisoformat(each.get("newestPartAt", each["takenAt"])) <= moment
+    ]
+    points.sort(key=lambda each: (each["takenAt"], _DEAREST_FIRST.index(common.store(each))))
+    own = [each for each in points if not each.get("foreign")]
+    usable = [each for each in own if not each["problem"]]
+    whole = [each for each in usable if not each.get("partial")]
+    if not own:
+        project = history["project"]
+        hint = f"`edgek project history {project}` lists its points and snapshots"
+        if points:
+            hint = f"another cluster has; for its data, run: edgek project restore {project} {points[-1]['name']}"
+        raise Failure(f"{project} has no restore point that is so old", hint)
+    chosen = (whole or usable or own)[-1]
+    return chosen, [each for each in points if each["takenAt"] > chosen["takenAt"]]
+
+
+def _passed_over_lines(points: list[Doc]) -> Iterator[str]:
+    for each in points[-PASSED_OVER_MAX:]:
+        why = each["problem"] or f"it lacks {', '.join(each['lacks']) or 'some data'}"
+        if each.get("foreign"):
+            why = "it is of another cluster"
+        taken = local_time.show(each["takenAt"])
+        yield f"{each['name']} of {taken} is newer, but is passed over: {why}."

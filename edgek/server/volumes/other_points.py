@@ -1,0 +1,171 @@
+"""Finds a project's point in a replica or a backup, and has the nodes of its data fetch it.
+
+Members ask each other below /apis/edgek.dev/v1/projects/NAME, with the client's rights:
+
+GET  /replica                       this node's copies as they are on its disk, with their versions
+GET  /replica/CLAIM?time=           a tar archive of one, unless it has been renewed since
+POST /fetch?source=&name=[&stage=]  makes this node's snapshots `name`, or only stages their files
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Any
+
+import orjson
+import trio
+
+from edgek.access import project_rights
+from edgek.api.codec import structure_lenient, unstructure
+from edgek.api.kinds.restorepoint import RestorePoint, RestorePointSpec
+from edgek.classes import asdict
+from edgek.controllers.storage import replicas
+from edgek.errors import Conflict, Forbidden, NotFound, Unavailable, UnknownRoute
+from edgek.server.context import Context
+from edgek.server.http.messages import Answer, Call, Query, Reply, Request, Send, Stream
+from edgek.server.native.slow_answer import slow_answer
+from edgek.server.streams import forward
+from edgek.server.volumes import answers
+from edgek.storage import programs
+from edgek.storage.operations import backups, other_points
+from edgek.storage.operations.context import is_administrator, node_volumes
+from edgek.storage.operations.fetch_point import Fetch
+from edgek.storage.operations.snapshots import ARCHIVE
+from edgek.store.api import Document
+from edgek.updates.fetched_points import BACKUP, REPLICA, Contents, OtherPoint, Part
+
+PATH = "/apis/edgek.dev/v1/projects"
+ANSWER_BYTES_MAX = 8 << 20
+
+
+async def find(context: Context, project: str, name: str) -> OtherPoint:
+    """Return the point of that name, as the lists have it. Raises EdgekError."""
+    unread = list[str]()
+    if name.startswith(BACKUP):
+        require_administrator(context, "an off-site backup")
+        points, unread = await other_points.in_backups(context, project, backups.LISTING_S)
+    else:
+        points = other_points.in_replicas(project, context.cache.snapshot)
+    for point in points:
+        if point.name == name:
+            return point
+    message = "; ".join((f'the project {project} has no restore point "{name}"', *unread))
+    raise NotFound(message, hint=f"`edgek project history {project}` lists them")
+
+
+async def read(context: Context, other: OtherPoint) -> tuple[OtherPoint, Contents]:
+    """Return the point as its store has it now, with its versions. Raises EdgekError."""
+    if other.store == BACKUP:
+        return other, await other_points.read_backup(context, other)
+    if other.id == context.config.node_name:
+        answer = await _own_replica(context, other.project)
+    else:
+        answers.require_reachable(context, other.id, "the replica", "")
+        call = Call("GET", f"{PATH}/{other.project}/replica")
+        answer = orjson.loads(await forward.fetch(context, call, other.id, ANSWER_BYTES_MAX))
+    on_disk = decode(answer["point"])
+    ran = structure_lenient(answer["versions"])
+    assert isinstance(ran, RestorePoint)
+    return on_disk, Contents(context.cache.snapshot, ran.spec.workloads, on_disk.lacks)
+
+
+async def fetch(context: Context, other: OtherPoint, point: RestorePoint) -> None:
+    """Have each node make its snapshots of the planned point. Raises EdgekError."""
+    nodes = sorted({claim.node for claim in point.spec.claims if claim.node})
+    steps = [(node, True) for node in nodes[1:]] + [(node, False) for node in nodes]
+    for node, only_stages in steps:
+        if node == context.config.node_name:
+            await _fetch_here(context, other, point.key.name, only_stages)
+            continue
+        answers.require_reachable(context, node, "the project's data", "")
+        pairs = {"source": orjson.dumps(asdict(other)).decode(), "name": point.key.name}
+        query = Query((*pairs.items(), ("stage", str(only_stages))))
+        call = Call("POST", f"{PATH}/{other.project}/fetch", query)
+        answer = orjson.loads(await forward.fetch(context, call, node, ANSWER_BYTES_MAX))
+        if "problem" in answer:
+            raise Unavailable(f"on node {node}: {answer['problem']}")
+
+
+async def serve_member(context: Context, project: str, rest: Sequence[str], request: Request) -> Answer:
+    """Answer one of the requests that only members send."""
+    if not request.peer.node:
+        raise UnknownRoute()
+    query = request.query
+    match request.method, *rest:
+        case ("GET", "replica"):
+            return Reply.json(await _own_replica(context, project))
+        case ("GET", "replica", claim):
+            project_rights.require_snapshot(project, context.rights)
+            pace = answers.pacer_of(context, request).pace
+
+            async def produce(send: Send) -> None:
+                async def paced(data: bytes) -> None:
+                    await pace(len(data))
+                    await send(data)
+
+                await _pack(context, project, claim, query.integer("time") or 0, paced)
+
+            return Stream(produce, "application/x-tar", paged=True)
+        case ("POST", "fetch"):
+            project_rights.require_snapshot(project, context.rights)
+            other = decode({**orjson.loads(query.get("source")), "project": project})
+            if other.store == BACKUP:
+                require_administrator(context, "an off-site backup")
+            name = query.get("name")
+            return slow_answer(partial(_fetch_here, context, other, name, query.flag("stage")))
+    raise UnknownRoute()
+
+
+def require_administrator(context: Context, what: str) -> None:
+    if not is_administrator(context):
+        raise Forbidden(f"only a cluster administrator reads {what}")
+
+
+def decode(doc: Mapping[str, Any]) -> OtherPoint:
+    """Return the point that another member has sent."""
+    parts = {claim: Part(**part) for claim, part in doc["parts"].items()}
+    return OtherPoint(**{**doc, "parts": parts, "lacks": tuple(doc["lacks"])})
+
+
+async def own_share(context: Context, other: OtherPoint) -> Fetch:
+    """Return what fetches the point onto this node."""
+    local = await node_volumes(context)
+    return Fetch(context, local, other, partial(_read_replica, context, other))
+
+
+async def _fetch_here(
+    context: Context, other: OtherPoint, name: str, only_stages: bool
+) -> Document:
+    work = await own_share(context, other)
+    await work.as_snapshots(name, only_stages=only_stages)
+    return {}
+
+
+async def _read_replica(context: Context, other: OtherPoint, claim: str, send: Send) -> None:
+    """Write a tar archive of a claim's copy, which may be on another node."""
+    time = int(other.parts[claim].time)
+    if other.id == context.config.node_name:
+        await _pack(context, other.project, claim, time, send)
+        return
+    answers.require_reachable(context, other.id, "the replica", "")
+    query = Query((("time", str(time)),))
+    request = Request("GET", f"{PATH}/{other.project}/replica/{claim}", query)
+    await forward.stream(context, request, other.id).produce(send)
+
+
+async def _own_replica(context: Context, project: str) -> Document:
+    """Describe this node's copies of the project, and the versions that ran on them."""
+    async with other_points.kept_replica(context, project) as kept:
+        ran = RestorePoint(spec=RestorePointSpec(workloads=kept.workloads))
+        return {"point": asdict(other_points.of_replicas(kept.point)), "versions": unstructure(ran)}
+
+
+async def _pack(context: Context, project: str, claim: str, time: int, send: Send) -> None:
+    """Write a tar archive of this node's copy of a claim, if that is still of this time."""
+    async with other_points.replica_files(context, project, claim, time) as data:
+        argv = [*ARCHIVE, "pack", str(data)]
+        code, _, errors = await programs.run(context.pod_io.start_as_root, argv, output=send)
+    if code:
+        raise Unavailable(f"read the replica of the claim {claim}: {errors or code}")

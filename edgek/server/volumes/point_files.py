@@ -1,0 +1,196 @@
+"""The routes of `edgek project restore --file`, below /apis/edgek.dev/v1/projects/NAME.
+
+GET /points/POINT                        its claims with their folders, and the project's own files
+GET /points/POINT/has?claim=&path=       whether it has that file or folder
+GET /points/POINT/read?claim=&path=      a WebSocket to `storage/point_files.py`, which sends that
+GET /put?claim=&path=                    the same, which receives it into the claim's volume
+
+A replica's point also needs the `time` of the claim's copy.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from functools import partial
+from pathlib import Path
+
+from edgek.access import powers
+from edgek.access.authorizer import Access
+from edgek.api import project_record
+from edgek.api.kinds.persistentvolume import ONLY
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.kinds.restorepoint import RestorePoint
+from edgek.api.machinery.times import epoch_to_wire
+from edgek.behaviours import project_reports as reports
+from edgek.api.meta import ObjectKey
+from edgek.cache.snapshot import Snapshot
+from edgek.controllers.storage import replicas
+from edgek.errors import BadRequest, EdgekError, NotFound
+from edgek.projects.project import Project
+from edgek.server.context import Context
+from edgek.server.http.messages import Answer, Reply, Request, Socket, Upgrade
+from edgek.server.streams import forward
+from edgek.server.streams.pods import subprotocol_of
+from edgek.server.volumes import other_points as stores
+from edgek.server.volumes import sessions
+from edgek.server.volumes.answers import is_elsewhere
+from edgek.storage.operations import lookup, other_points, point_files
+from edgek.storage.operations.context import is_administrator, node_volumes
+from edgek.store.api import Document
+from edgek.updates import fetched_points, new_points, saved_files
+from edgek.updates.fetched_points import BACKUP, OtherPoint
+
+Prepare = Callable[[], AbstractAsyncContextManager[list[str]]]  # It yields a command line.
+
+
+async def describe(context: Context, project: Project, name: str) -> Document:
+    """Say where a point's claims were and are, and give an administrator the project's files."""
+    point = await _find(context, project, name)
+    if isinstance(point, RestorePoint):
+        objects = project.snapshot
+        taken_at = new_points.taken_at(point)
+        times = {claim.name: 0 for claim in point.spec.claims}
+        record = saved_files.read(project.name, name, objects)
+    else:
+        point, contents = await stores.read(context, point)
+        objects = contents.objects
+        taken_at = point.taken_at
+        times = {claim: int(part.time) for claim, part in point.parts.items()}
+        record = fetched_points.files_of(project.name, contents)
+    present = project.own_files()
+    is_trusted = is_administrator(context)
+    names = {claim.key.name for claim in project.snapshot.list(PersistentVolumeClaim, project.name)}
+    nodes = reports.overview(project, context.now())["nodes"]
+    return {
+        "takenAt": epoch_to_wire(taken_at),
+        "isHome": context.config.node_name in nodes or not nodes,
+        "claims": [
+            {**_claim_item(project, claim, objects), "time": times.get(claim)}
+            for claim in sorted(names | times.keys())
+        ],
+        "folder": present.folder if is_trusted and present and present.by_administrator else "",
+        "record": project_record.encode(record) if is_trusted and record else None,
+    }
+
+
+def _claim_item(project: Project, name: str, then: Snapshot) -> Document:
+    """Describe a claim with its folders, of which the present one is first."""
+    claims = (each.get(PersistentVolumeClaim, project.name, name) for each in (project.snapshot, then))
+    known = list(filter(None, claims))
+    volume = fetched_points.volumes_of(project.name, project.snapshot).get(name)
+    return {
+        "name": name,
+        "folders": [claim.folder() for claim in known if claim.folder()],
+        "only": known[0].metadata.annotations.get(ONLY, "") if known else "",
+        "node": volume.node() if volume else "",
+        "place": volume.path() if volume and volume.is_folder() else "",
+    }
+
+
+async def read(context: Context, project: Project, name: str, verb: str, request: Request) -> Answer:
+    """Answer `has` or `read`, on the node that has the point's files."""
+    claim = request.query.get("claim")
+    path = point_files.checked(request.query.get("path"))
+    _require_files(context, "get", project, claim)
+    point = await _find(context, project, name)
+    node = _node_with(context, project, point, claim)
+    if is_elsewhere(context, request, node, f"the point {name}"):
+        if verb == "has":
+            return Reply(body=await forward.fetch(context, request, node, stores.ANSWER_BYTES_MAX))
+        return forward.socket(context, request, node, subprotocol_of(request))
+    time = request.query.integer("time") or 0
+    prepare = partial(_reading, context, point, claim, time, verb, path)
+    if verb == "read":
+        return _session(context, request, prepare)
+    if isinstance(point, OtherPoint) and point.store == BACKUP:
+        size = await point_files.size_in_backup(context, point, claim, path)
+        return Reply.json({"exists": size is not None})
+    async with prepare() as argv:
+        return Reply.json({"exists": await point_files.has(context, argv)})
+
+
+async def put(context: Context, project: Project, request: Request) -> Answer:
+    """Connect the client to the program that puts files back, on the node of the claim's volume."""
+    claim = request.query.get("claim")
+    path = point_files.checked(request.query.get("path"))
+    _require_files(context, "update", project, claim)
+    key = ObjectKey(PersistentVolumeClaim.KIND, project.name, claim)
+    volume = lookup.volume(project.snapshot, key)
+    if volume.only() not in ("", path):
+        raise BadRequest(f"the claim {claim} has only the file {volume.only()}")
+    node = lookup.node_of(volume, project.snapshot, context.config.node_name)
+    if is_elsewhere(context, request, node, f"the claim {claim}"):
+        return forward.socket(context, request, node, subprotocol_of(request))
+
+    @asynccontextmanager
+    async def writing() -> AsyncIterator[list[str]]:
+        local = await node_volumes(context)
+        with local.writing(volume):
+            root = await local.ensure(volume)
+            if not volume.is_provisioned():
+                root = Path(await local.as_pods_see(str(root)))
+            yield point_files.command("put", root, path)
+
+    return _session(context, request, writing)
+
+
+def _require_files(context: Context, verb: str, project: Project, claim: str) -> None:
+    """Require the right that `edgek volume cp` needs."""
+    key = ObjectKey(PersistentVolumeClaim.KIND, project.name, claim)
+    if context.rights is not None:
+        context.rights.require(Access.to(verb, key, "files"))
+        powers.refuse(key, context.rights)
+
+
+async def _find(context: Context, project: Project, name: str) -> RestorePoint | OtherPoint:
+    point = project.snapshot.get(RestorePoint, project.name, name)
+    return point or await stores.find(context, project.name, name)
+
+
+def _node_with(
+    context: Context, project: Project, point: RestorePoint | OtherPoint, claim: str
+) -> str:
+    """Return the node that reads a claim of the point. Raises NotFound if it lacks the claim."""
+    volume = fetched_points.volumes_of(project.name, project.snapshot).get(claim)
+    if isinstance(point, RestorePoint):
+        present = project.snapshot.get(PersistentVolumeClaim, project.name, claim)
+        for part in point.spec.claims:
+            if present and part.uid == present.metadata.uid:
+                return part.node
+    elif claim in point.parts and point.store != BACKUP:
+        return point.id
+    elif claim in point.parts:
+        is_usable = volume and not replicas.is_lost(volume.node(), project.snapshot)
+        return volume.node() if volume and is_usable else context.config.node_name
+    hint = f"`edgek project history {project.name}` says what each point lacks"
+    raise NotFound(f"that point does not have the claim {claim}", hint=hint)
+
+
+@asynccontextmanager
+async def _reading(
+    context: Context, point: RestorePoint | OtherPoint, claim: str, time: int, verb: str, path: str
+) -> AsyncIterator[list[str]]:
+    """Yield the command line that reads a path of the point on this node."""
+    if isinstance(point, RestorePoint):
+        uid = next(part.uid for part in point.spec.claims if part.name == claim)
+        async with point_files.in_snapshot(context, uid, point.key.name) as root:
+            yield point_files.command(verb, root, path)
+    elif point.store == BACKUP:
+        volume = fetched_points.volumes_of(point.project, context.cache.snapshot).get(claim)
+        async with point_files.in_backup(context, point, claim, path, volume) as root:
+            yield point_files.command(verb, root, path)
+    else:
+        async with other_points.replica_files(context, point.project, claim, time) as root:
+            yield point_files.command(verb, root, path)
+
+
+def _session(context: Context, request: Request, prepare: Prepare) -> Upgrade:
+    async def serve(socket: Socket) -> None:
+        try:
+            async with prepare() as argv:
+                await sessions.connect(context, argv, socket)
+        except EdgekError as error:
+            await forward.send_status(socket, error)
+
+    return Upgrade(serve, subprotocol_of(request))

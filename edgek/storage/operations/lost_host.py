@@ -1,0 +1,125 @@
+"""Gives a project whose host is lost the volumes of a backup, on this node and in one commit.
+
+The files are staged first, so an interrupted fetch resumes. A crash between their placing and the
+commit leaves only orphaned directories.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator, Sequence
+from contextlib import AsyncExitStack
+
+import trio
+
+from edgek.api import failovers
+from edgek.api.cluster import Member
+from edgek.api.kinds.persistentvolume import EPOCH, ONLY, PersistentVolume
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.cache.snapshot import Snapshot
+from edgek.controllers.runtime.writes import edit, with_annotations
+from edgek.controllers.storage import losses, recovery, replicas
+from edgek.controllers.storage.known_copies import BACKUP, KnownCopy
+from edgek.errors import Conflict
+from edgek.storage.copies import restoring
+from edgek.storage.operations import recover
+from edgek.storage.operations.fetch_point import Fetch
+from edgek.storage.operations.replicas import require_current
+from edgek.storage.replicas.failover import EPOCHS_AHEAD
+from edgek.store.api import Write
+from edgek.updates import fetched_points, takeover
+from edgek.updates.fetched_points import Contents, OtherPoint
+
+
+def may_be_running(other: OtherPoint, snapshot: Snapshot) -> list[Member]:
+    """Return the project's unreachable hosts of which nobody has said that they are off."""
+    nodes = fetched_points.lost_nodes(other, snapshot)
+    members = (snapshot.get(Member, "", n) for n in nodes if not replicas.is_removed(n, snapshot))
+    return [member for member in members if member and not failovers.is_off(member)]
+
+
+def claims_of(other: OtherPoint, snapshot: Snapshot) -> list[PersistentVolumeClaim]:
+    """Return the claims that the point replaces. Raises Conflict unless all of them are lost."""
+    project = other.project
+    volumes = fetched_points.volumes_of(project, snapshot)
+    claims = [c for c in snapshot.list(PersistentVolumeClaim, project) if c.key.name in other.parts]
+    for claim in claims:
+        recovery.check(claim, snapshot)
+        volume = volumes.get(claim.key.name)
+        if volume and not replicas.is_lost(volume.node(), snapshot):
+            raise Conflict(
+                f"nothing was changed: a host of {project} is lost, but its claim "
+                f"{claim.key.name} is intact on node {volume.node()}",
+                hint=f"give each lost claim a copy with `edgek volume recover {project}/CLAIM`, "
+                "and then repeat this",
+            )
+    return claims
+
+
+async def run(fetch: Fetch, contents: Contents) -> None:
+    """Fetch the point, switch the claims, and note that their hosts are off. Raises EdgekError."""
+    context = fetch.context
+    local = fetch.local
+    snapshot = context.cache.snapshot
+    await require_current(context.cache, context.config.node_name)
+    claims = {claim.key.name: claim for claim in claims_of(fetch.other, snapshot)}
+    lost = fetched_points.lost_nodes(fetch.other, snapshot)
+    directories = {}
+    for name, claim in claims.items():
+        beside = local.beside(claim.folder()) if claim.folder() else ""
+        directories[name] = beside or await recover.directory_for(context, claim, local)
+    await fetch.stage(directories)
+    _require_still_lost(fetch.other, lost, snapshot)
+    async with AsyncExitStack() as stack:
+        staged = {}
+        for name, directory in directories.items():
+            files = restoring.taken(local, directory, fetch.staged_name(name))
+            staged[name] = await stack.enter_async_context(files)
+        with trio.CancelScope(shield=True):  # The renames and the commit belong together.
+            successors = []
+            for name, claim in claims.items():
+                successors.append(_successor(fetch, claim, directories[name]))
+                await local.snapshots.place(staged[name], successors[-1])
+            await local.snapshots.commit(lambda: _switch(fetch, contents, successors, lost))
+
+
+def _require_still_lost(other: OtherPoint, lost: Sequence[str], snapshot: Snapshot) -> None:
+    if fetched_points.lost_nodes(other, snapshot) != lost:
+        hint = f"`edgek project history {other.project}` lists its points"
+        raise Conflict(f"nothing was changed: {other.project} has its host again", hint=hint)
+
+
+def _successor(fetch: Fetch, claim: PersistentVolumeClaim, directory: str) -> PersistentVolume:
+    """Return the claim's next volume, under a name that no earlier attempt has used."""
+    copy = KnownCopy(
+        kind=BACKUP,
+        name=os.urandom(8).hex(),
+        node=fetch.context.config.node_name,
+        time=fetch.other.taken_at,
+        epoch=0,
+    )
+    new = recovery.successor(claim, copy, directory, None, fetch.context.cache.snapshot)
+    marks = {EPOCH: str(new.epoch() + EPOCHS_AHEAD), ONLY: claim.metadata.annotations.get(ONLY)}
+    ahead: PersistentVolume = with_annotations(new, marks)
+    return ahead
+
+
+def _switch(
+    fetch: Fetch, contents: Contents, successors: Sequence[PersistentVolume], lost: Sequence[str]
+) -> list[Write]:
+    other = fetch.other
+    snapshot = fetch.context.cache.snapshot
+    me = fetch.context.config.node_name
+    _require_still_lost(other, lost, snapshot)
+    ran = list(fetched_points.placed_versions(other.project, contents, snapshot))
+    since = losses.BEGINNING if other.is_foreign else other.taken_at
+    cause = f"it was restored from {other.name} on node {me}"
+    now = fetch.context.now()
+    writes = takeover.switch(other.project, successors, ran, since, cause, snapshot, now, me)
+    return [*writes, *_switched_off(other, snapshot)]
+
+
+def _switched_off(other: OtherPoint, snapshot: Snapshot) -> Iterator[Write]:
+    for member in may_be_running(other, snapshot):
+        word = {failovers.SWITCHED_OFF: member.spec.node_id}
+        yield from edit(member, with_annotations(member, word))

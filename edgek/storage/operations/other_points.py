@@ -1,0 +1,205 @@
+"""Lists a project's points in its replicas and backups, and reads their versions and values."""
+
+from __future__ import annotations
+
+import json
+import math
+from collections.abc import AsyncIterator, Iterator, Sequence
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import orjson
+import trio
+
+from edgek.api import project_record
+from edgek.api.codec import structure_lenient
+from edgek.api.kinds.backupschedule import BackupSchedule
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.meta import ObjectKey
+from edgek.api.registry import KINDS
+from edgek.cache.index import Index
+from edgek.cache.snapshot import Snapshot
+from edgek.classes import evolve
+from edgek.controllers.storage import replica_points, replicas
+from edgek.controllers.storage.replica_points import ReplicaPoint
+from edgek.errors import Conflict, EdgekError, NotFound, Unavailable
+from edgek.storage.offsite import layout, sender
+from edgek.storage.offsite.sender import Access
+from edgek.storage.operations import backups, lookup
+from edgek.storage.operations.context import Context, is_administrator, node_volumes
+from edgek.store.api import Document
+from edgek.updates import coverage, versions
+from edgek.updates.fetched_points import BACKUP, REPLICA, Contents, OtherPoint, Part
+
+if TYPE_CHECKING:
+    from edgek.storage.replicas.keeper import KeptPoint
+
+LISTING_S = 8.0  # for a list of all points. A point that is named gets `backups.LISTING_S`.
+
+
+def access_to(context: Context, schedule: str) -> Access:
+    """Return the access to the repository of the named BackupSchedule."""
+    snapshot = context.cache.snapshot
+    return Access.of(lookup.named(snapshot, BackupSchedule, schedule), snapshot)
+
+
+def in_replicas(project: str, snapshot: Snapshot) -> list[OtherPoint]:
+    """Return the project's point on each node with replicas, as their statuses have it."""
+    return [of_replicas(point) for point in replica_points.of(project, snapshot)]
+
+
+def of_replicas(point: ReplicaPoint) -> OtherPoint:
+    """Describe one node's copies. Their times are in whole seconds, as in a status."""
+    return OtherPoint(
+        project=point.namespace,
+        store=REPLICA,
+        id=point.node,
+        taken_at=int(point.time),
+        parts={
+            part.claim: Part(time=int(part.time), size_bytes=part.copy.size_bytes)
+            for part in point.parts
+        },
+        lacks=point.lacks,
+        is_one_instant=point.is_one_instant and not point.spans_hosts,
+    )
+
+
+async def in_backups(
+    context: Context, project: str, limit_s: float
+) -> tuple[list[OtherPoint], list[str]]:
+    """Return the project's points in all repositories, and a sentence on each that is unread."""
+    snapshot = context.cache.snapshot
+    names = {each.spec.repository: each.key.name for each in snapshot.list(BackupSchedule)}
+    if not is_administrator(context):
+        return [], ([backups.HIDDEN] if names else [])
+    unread = {name: f"its repository did not answer in {limit_s:.0f} s" for name in names.values()}
+    points = list[OtherPoint]()
+
+    async def read(schedule: str) -> None:
+        try:
+            points.extend(await _in_repository(context, project, schedule))
+            del unread[schedule]
+        except EdgekError as error:
+            unread[schedule] = error.message
+
+    with trio.move_on_after(limit_s):
+        async with trio.open_nursery() as nursery:
+            for schedule in names.values():
+                nursery.start_soon(read, schedule)
+    return points, [f"backupschedule/{n} is left out: {why}" for n, why in sorted(unread.items())]
+
+
+async def _in_repository(context: Context, project: str, schedule: str) -> list[OtherPoint]:
+    """Return the points that have some of the project's data.
+
+    Those of the cluster that this one was restored from count as its own, up to that restore."""
+    access = access_to(context, schedule)
+    saved = await sender.listing(context.pod_io.start_as_root, access)
+    own = context.cluster.describe()["cluster"] if context.cluster else ""
+    own_saved = [each for each in saved if each.get("cluster") == own]
+    claims = context.cache.snapshot.list(PersistentVolumeClaim, project)
+    moments = [backups.began_at(claim, own_saved, context) for claim in claims]
+    began = min((*moments, *(each.time for each in own_saved)), default=math.inf)
+    points = [point for point in layout.project_points(saved, project) if point.parts]
+    last_before = {p.point.get("cluster"): p.point.id for p in points if p.taken_at < began}
+    former = set[str]()
+    for cluster, point_id in last_before.items():
+        if cluster != own and await backups.has_own_authority(context, access, point_id):
+            former.add(cluster)
+
+    def is_own(point: layout.ProjectPoint) -> bool:
+        cluster = point.point.get("cluster")
+        return cluster == own or (cluster in former and point.taken_at < began)
+
+    covered = coverage.of(project, context.cache.snapshot)
+    return [
+        OtherPoint(
+            project=project,
+            store=BACKUP,
+            id=point.point.id,
+            taken_at=point.taken_at,
+            parts={name: Part(time=p.time, snapshot=p.id) for name, p in point.parts.items()},
+            schedule=schedule,
+            lacks=covered.lack_names(point.parts),
+            is_whole=point.is_whole,
+            is_one_instant=(point.is_one_instant or len(point.parts) == 1)
+            and not point.spans_hosts(),
+            is_foreign=not is_own(point),
+        )
+        for point in points
+    ]
+
+
+async def measured(context: Context, other: OtherPoint) -> OtherPoint:
+    """Return a backup's point with the sizes of its parts."""
+    access = access_to(context, other.schedule)
+    parts = {}
+    for claim, part in other.parts.items():
+        stats = "stats", "--json", "--no-lock", part.snapshot
+        answer = json.loads(await sender.run(context.pod_io.start_as_root, access, *stats))
+        parts[claim] = evolve(part, size_bytes=answer["total_size"])
+    return evolve(other, parts=parts)
+
+
+async def read_backup(context: Context, other: OtherPoint) -> Contents:
+    """Return the project's objects and versions in a backup. Raises EdgekError."""
+    dump = "dump", "--no-lock", other.id, f"/{layout.OBJECTS}"
+    text = await sender.run(context.pod_io.start_as_root, access_to(context, other.schedule), *dump)
+    objects = Index()
+    try:
+        about, _, *docs = map(orjson.loads, text.splitlines())
+        if about["header"]["format"] != layout.FORMAT:
+            hint = f"install edgek {about['header']['version']} or newer"
+            raise Conflict(f"{other.name} has an unknown format", hint=hint)
+        for doc in _of_project(other.project, docs):
+            objects.put(structure_lenient(doc))
+        spec = layout.projects_of(about).get(other.project)
+    except (ValueError, KeyError, TypeError):
+        raise Unavailable(f"{other.name} is not a backup of edgek") from None
+    if spec:
+        return Contents(objects, spec.workloads, spec.lacks)
+    ran = tuple(versions.present(other.project, objects).values())
+    return Contents(objects, ran, coverage.of(other.project, objects).lack_names(other.parts))
+
+
+def _of_project(project: str, docs: Sequence[Document]) -> Iterator[Document]:
+    """Yield the project's objects, the records of its files, and those of no namespace."""
+    for doc in docs:
+        meta = doc["metadata"]
+        key = ObjectKey(doc["kind"], meta.get("namespace") or "", meta["name"])
+        is_record = key._replace(name=key.name.partition(".")[0]) == project_record.key_of(project)
+        if KINDS.get(key.kind) and (key.namespace in ("", project) or is_record):
+            yield doc
+
+
+@asynccontextmanager
+async def kept_replica(context: Context, project: str) -> AsyncIterator[KeptPoint]:
+    """Yield this node's copies of a project, which are not renewed meanwhile. Raises NotFound."""
+    await node_volumes(context)  # It waits until the agent has started.
+    task = context.replicas()
+    if task is not None:
+        async with task.kept_point(project) as kept:
+            if kept is not None:
+                yield kept
+                return
+    hint = f"`edgek project history {project}` lists its points"
+    raise NotFound(f"node {context.config.node_name} has no replica of {project}", hint=hint)
+
+
+@asynccontextmanager
+async def replica_files(context: Context, project: str, claim: str, time: int) -> AsyncIterator[Path]:
+    """Yield the directory of this node's copy of a claim, which is not renewed meanwhile. Raises
+    Conflict unless the copy is of that time."""
+    local = await node_volumes(context)
+    async with kept_replica(context, project) as kept:
+        part = next((part for part in kept.point.parts if part.claim == claim), None)
+        if part is None or int(part.time) != time:
+            raise renewed()
+        yield await local.copies.path(replicas.copy_name(part.replica, context.cache.snapshot))
+
+
+def renewed() -> Conflict:
+    """Return the error for a replica that no longer has the point which a person has chosen."""
+    message = "nothing was changed: the replica has been renewed meanwhile"
+    return Conflict(message, hint="run the command again, and check the new time")

@@ -1,0 +1,103 @@
+"""Finds one file or folder of a project's point, for the program `storage/point_files.py`."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
+from pathlib import Path, PurePosixPath
+
+import edgek
+from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.errors import BadRequest, Unavailable
+from edgek.storage import programs
+from edgek.storage.context import DIRECTORY
+from edgek.storage.copies.snapshots import copy_name
+from edgek.storage.offsite import layout, sender
+from edgek.storage.operations import other_points
+from edgek.storage.operations.context import Context, node_volumes
+from edgek.storage.programs import PYTHON, Send
+from edgek.storage.volumes import room
+from edgek.updates.fetched_points import OtherPoint
+
+_START = (
+    "import sys; sys.path.append(sys.argv.pop(1)); "
+    "from edgek.storage.point_files import main; main()"
+)
+
+
+def checked(path: str) -> str:
+    """Return a path in a volume without `.` and a leading slash. Raises BadRequest."""
+    parts = PurePosixPath("/", path).parts[1:]
+    if ".." in parts or "\0" in path:
+        raise BadRequest(f"{path!r:.200} leads outside the volume")
+    return "/".join(parts) or "."
+
+
+def command(verb: str, root: Path, path: str) -> list[str]:
+    """Return the command line of the program."""
+    job = json.dumps({"verb": verb, "root": str(root), "path": path})
+    return [*PYTHON, "-c", _START, str(Path(edgek.__file__).parents[1]), job]
+
+
+async def has(context: Context, argv: Sequence[str]) -> bool:
+    """Run the program's verb `has`, and return its answer."""
+
+    async def request(send: Send) -> None:
+        await send(b'{"op": "request"}\n')
+
+    code, output, errors = await programs.run(context.pod_io.start_as_root, argv, request)
+    if code:
+        raise Unavailable(f"read the point: {errors or code}")
+    answer = json.loads(output.splitlines()[0])
+    if answer["op"] == "error":
+        raise BadRequest(answer["message"])
+    return bool(answer["exists"])
+
+
+@asynccontextmanager
+async def in_snapshot(context: Context, uid: str, point: str) -> AsyncIterator[Path]:
+    """Yield the directory of a claim's snapshot on this node."""
+    local = await node_volumes(context)
+    async with local.snapshots.opened(uid, point):
+        yield await local.copies.path(copy_name(uid, point))
+
+
+async def size_in_backup(context: Context, other: OtherPoint, claim: str, path: str) -> int | None:
+    """Return the bytes of the files at a path of a backup, or None if it has no such path."""
+    rest = b""
+    total: int | None = None
+    wanted = PurePosixPath("/", layout.DATA, path)
+
+    async def count(data: bytes) -> None:
+        nonlocal rest, total
+        *lines, rest = (rest + data).split(b"\n")
+        for node in map(json.loads, lines):
+            if PurePosixPath(node.get("path", "/")).is_relative_to(wanted):
+                total = (total or 0) + node.get("size", 0)
+
+    access = other_points.access_to(context, other.schedule)
+    args = "ls", "--json", "--no-lock", "--recursive", other.parts[claim].snapshot, str(wanted)
+    await sender.run(context.pod_io.start_as_root, access, *args, output=count)
+    return total
+
+
+@asynccontextmanager
+async def in_backup(
+    context: Context, other: OtherPoint, claim: str, path: str, volume: PersistentVolume | None
+) -> AsyncIterator[Path]:
+    """Yield a temporary directory with only that path of a backup. It is on the disk of the claim's
+    snapshots, if the claim's `volume` is on this node."""
+    local = await node_volumes(context)
+    is_here = volume is not None and volume.node() == context.config.node_name
+    directory = local.directory_for(volume) if volume and is_here else ""
+    directory = directory or str(context.config.state_dir / DIRECTORY)
+    size = await size_in_backup(context, other, claim, path)
+    pattern = re.sub(r"[\\*?[]", r"\\\g<0>", str(PurePosixPath("/", layout.DATA, path)))
+    args = "restore", "--no-lock", f"--include={pattern}", other.parts[claim].snapshot
+    access = other_points.access_to(context, other.schedule)
+    async with local.snapshots.staging(directory) as staged:
+        await room.require(local, directory, size or 0, f"fetch {path}")
+        await sender.run(context.pod_io.start_as_root, access, *args, f"--target={staged}")
+        yield staged / layout.DATA

@@ -1,0 +1,173 @@
+"""The program behind `edgek project restore --file`, with the records of `file_access.py`.
+
+It reads a file or a folder of a point, or puts one back into a volume whose pods keep running. It
+runs as root in Podman's namespaces, and uses only the standard library.
+"""
+
+from __future__ import annotations
+
+import filecmp
+import os
+import signal
+import stat
+import time
+from collections import Counter
+from contextlib import ExitStack, suppress
+from pathlib import PurePosixPath
+
+from edgek.storage import file_access
+from edgek.storage.copies.open_files import has_writer
+from edgek.storage.file_access import Owner, Receiver, Record, Records, Refused, located, opened
+
+KEPT_PREFIX = ".edgek-replaced-"  # of the directory at a volume's top that has the replaced files
+_JOURNALS = ("-wal", "-journal")  # SQLite would apply them to the older file.
+_OF_DATABASES = ("PG_VERSION", "ibdata1", "aria_log_control", "WiredTiger")
+_INSTEAD = "restore the whole project, or add --to DIR"
+
+
+def _has(records: Records, job: Record, _request: Record) -> None:
+    """Say whether the point has the path."""
+    exists = False
+    with suppress(FileNotFoundError), located(job["root"], job["path"]) as (directory, name):
+        exists = _status(directory, name) is not None
+    records.send("has", exists=exists)
+
+
+def _read(records: Records, job: Record, _request: Record) -> None:
+    """Send the path's size, and then its tree."""
+    path = job["path"]
+    with located(job["root"], path) as (directory, name):
+        records.send("total", size=file_access.size_of(directory, name, path))
+        file_access.send_tree(records, directory, name, path)
+
+
+def _put(records: Records, job: Record, request: Record) -> None:
+    """Check the present files at the path, and unless `onlyChecks`, receive the point's."""
+    root = job["root"]
+    path = job["path"]
+    with suppress(FileNotFoundError), located(root, path) as (directory, name):
+        _check_replaceable(directory, name, path)
+    records.send("checked", freeBytes=_free_bytes(root))
+    records.flush()
+    if request["onlyChecks"]:
+        return
+    _make_parents(root, path)
+    receiver = _PutBack(records, root)
+    with located(root, path) as (directory, name):
+        receiver.receive(directory, name, path, "")
+    records.send("put", kept=receiver.kept if receiver.counts["replaced"] else "", **receiver.counts)
+
+
+def _free_bytes(root: str) -> int:
+    disk = os.statvfs(root)
+    return disk.f_bavail * disk.f_frsize
+
+
+def _check_replaceable(directory: int, name: str, path: str) -> None:
+    """Raise Refused if older files at the path would damage a database, or miss a writer."""
+    signal.signal(signal.SIGIO, signal.SIG_IGN)  # It is sent if a program opens a leased file.
+    for journal in (name + suffix for suffix in _JOURNALS):
+        status = _status(directory, journal)
+        if status and status.st_size:
+            raise Refused(f"{path} is a database with changes in {journal}; {_INSTEAD}")
+
+    def check(parent: int, child: str, place: str, status: os.stat_result) -> None:
+        if not stat.S_ISREG(status.st_mode):
+            return
+        if has_writer(f"/proc/self/fd/{parent}/{child}"):
+            raise Refused(f"a running program has {place} open for writing; stop it, {_INSTEAD}")
+        if child in _OF_DATABASES or (child.endswith(_JOURNALS) and status.st_size):
+            raise Refused(f"{place} belongs to a database, whose files must agree; {_INSTEAD}")
+
+    for _ in file_access.walk(directory, name, path, check):
+        pass
+
+
+def _make_parents(root: str, path: str) -> None:
+    """Create the missing directories above the path, each with its parent's owner and mode."""
+    for parent in reversed(PurePosixPath(path).parents):
+        with located(root, str(parent)) as (directory, name):
+            if _status(directory, name) is None:
+                above = os.fstat(directory)
+                os.mkdir(name, 0o700, dir_fd=directory)
+                with opened(name, os.O_DIRECTORY | os.O_NOFOLLOW, directory) as made:
+                    os.chown(made, above.st_uid, above.st_gid)
+                    os.chmod(made, stat.S_IMODE(above.st_mode))
+
+
+def _status(directory: int, name: str) -> os.stat_result | None:
+    try:
+        return os.lstat(name, dir_fd=directory)
+    except FileNotFoundError:
+        return None
+
+
+class _PutBack(Receiver):
+    """Writes a tree with its own owners and modes. Files that it does not have stay, and a file
+    that differs first gets a second name below `kept`."""
+
+    def __init__(self, records: Records, root: str) -> None:
+        super().__init__(records, in_volume=True)
+        self._root = root
+        moment = time.strftime("%Y%m%d-%H%M%S", time.gmtime())
+        self.kept = f"{KEPT_PREFIX}{moment}-{os.urandom(2).hex()}"
+        self.counts = Counter(added=0, replaced=0, unchanged=0)
+
+    def _attributes(
+        self, record: Record, parent: os.stat_result, old: os.stat_result | None
+    ) -> tuple[Owner, int]:
+        inherited = parent.st_mode & stat.S_ISGID if record["op"] == "directory" else 0
+        return (record["uid"], record["gid"]), record["mode"] & 0o777 | inherited
+
+    def _tree(self, record: Record, directory: int, name: str, path: str, depth: int) -> None:
+        old = _status(directory, name)
+        if old is None or record["op"] == "directory" or stat.S_ISDIR(old.st_mode):
+            super()._tree(record, directory, name, path, depth)
+            if record["op"] != "directory":
+                self.counts["added"] += 1
+            return
+        draft = f".edgek-{os.urandom(8).hex()}"
+        try:
+            super()._tree(record, directory, draft, path, depth)
+            if _are_equal(directory, draft, name):
+                self.counts["unchanged"] += 1
+                return
+            self._keep(directory, name, path)
+            os.rename(draft, name, src_dir_fd=directory, dst_dir_fd=directory)
+            self.counts["replaced"] += 1
+        finally:
+            with suppress(FileNotFoundError):
+                os.unlink(draft, dir_fd=directory)
+
+    def _keep(self, directory: int, name: str, path: str) -> None:
+        """Link a file into the directory `kept`, which only root can open, and sync that."""
+        *parents, last = PurePosixPath(self.kept, path).parts
+        with ExitStack() as stack:
+            fd = stack.enter_context(opened(self._root, os.O_DIRECTORY))
+            for part in parents:
+                with suppress(FileExistsError):
+                    os.mkdir(part, 0o700, dir_fd=fd)
+                    os.fsync(fd)
+                fd = stack.enter_context(opened(part, os.O_DIRECTORY | os.O_NOFOLLOW, fd))
+            os.link(name, last, src_dir_fd=directory, dst_dir_fd=fd, follow_symlinks=False)
+            os.fsync(fd)
+
+
+def _are_equal(directory: int, one: str, other: str) -> bool:
+    """Return whether two files or links have the same owner, mode and content."""
+    with (
+        opened(one, os.O_PATH | os.O_NOFOLLOW, directory) as left,
+        opened(other, os.O_PATH | os.O_NOFOLLOW, directory) as right,
+    ):
+        ours = os.fstat(left)
+        theirs = os.fstat(right)
+        if (ours.st_mode, ours.st_uid, ours.st_gid) != (theirs.st_mode, theirs.st_uid, theirs.st_gid):
+            return False
+        if stat.S_ISLNK(ours.st_mode):
+            return os.readlink("", dir_fd=left) == os.readlink("", dir_fd=right)
+        filecmp.clear_cache()  # It goes by the paths, which repeat.
+        return filecmp.cmp(f"/proc/self/fd/{left}", f"/proc/self/fd/{right}", shallow=False)
+
+
+def main() -> None:
+    file_access.main({"has": _has, "read": _read, "put": _put})
