@@ -97,7 +97,7 @@ def progress_item(node: str, order: Order, snapshot: Snapshot, now: float) -> Do
         return {**item, "state": SWITCHING if is_tried else STAYS}
     here = _volumes_on(node, order.project, snapshot)
     waiting = {f"{w.KIND.lower()}/{w.key.name}" for w, _ in _waiting(project, order.lost, ())}
-    unready = [u for u in project_reports._unready(project, now) if u["workload"] not in waiting]
+    unready = [u for u in project_reports.unready(project, now) if u["workload"] not in waiting]
     is_arriving = any(FROM_COPY in volume.metadata.annotations for volume in here.values())
     has_left = any(c["folder"] for c in item["claims"]) and not any(
         volume.is_folder() for volume in here.values()

@@ -31,6 +31,7 @@ from edgek.cache.snapshot import Snapshot
 from edgek.classes import evolve, frozen
 from edgek.controllers.runtime.writes import create
 from edgek.controllers.storage import losses, replicas
+from edgek.controllers.storage.known_copies import problem_of
 from edgek.projects.project import Project
 from edgek.store.api import Create, Write
 from edgek.updates import new_points, project_attempts, saved_config, saved_files, versions
@@ -93,10 +94,14 @@ def volumes_of(project: str, snapshot: Snapshot) -> dict[str, PersistentVolume]:
 
 
 def lost_nodes(other: OtherPoint, snapshot: Snapshot) -> list[str]:
-    """Return the unreachable or removed nodes that have one of the point's claims now."""
-    volumes = volumes_of(other.project, snapshot)
-    nodes = {volumes[name].node() for name in other.parts if name in volumes}
-    return sorted(node for node in nodes if replicas.is_lost(node, snapshot))
+    """Return the nodes on which one of the point's claims is lost."""
+    volumes = (v for name, v in volumes_of(other.project, snapshot).items() if name in other.parts)
+    return sorted({volume.node() for volume in volumes if is_lost(volume, snapshot)})
+
+
+def is_lost(volume: PersistentVolume, snapshot: Snapshot) -> bool:
+    """Return whether the volume's node is unreachable or removed, or cannot use it."""
+    return replicas.is_lost(volume.node(), snapshot) or bool(problem_of(volume, snapshot))
 
 
 def planned(other: OtherPoint, contents: Contents, snapshot: Snapshot) -> RestorePoint:
@@ -169,12 +174,16 @@ def placed_versions(
 def _relocated(volume: Volume, old: str, new: str) -> Volume:
     """Return a pod's volume after the project's folder has moved from `old` to `new`."""
     source = volume.host_path
-    if not (source and old and new != old and new):
+    if source is None:
         return volume
-    if not PurePosixPath(source.path).is_relative_to(old):
-        return volume
-    path = PurePosixPath(new) / PurePosixPath(source.path).relative_to(old)
-    return evolve(volume, host_path=evolve(source, path=str(path)))
+    return evolve(volume, host_path=evolve(source, path=relocated(source.path, old, new)))
+
+
+def relocated(path: str, old: str, new: str) -> str:
+    """Return where a host path lies after the project's folder has moved from `old` to `new`."""
+    if not (old and new) or old == new or not PurePosixPath(path).is_relative_to(old):
+        return path
+    return str(new / PurePosixPath(path).relative_to(old))
 
 
 def _gaps(other: OtherPoint, contents: Contents) -> tuple[str, ...]:

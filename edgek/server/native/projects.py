@@ -12,7 +12,8 @@ GET    /NAME/starts                           a stream of how far each service h
 
 A restore also takes a point of a replica or a backup, and then `takenAt`, which that must still
 have. It fetches the point before it answers, and reports a failure of that under "problem". If the
-project's host is lost, it comes back on this node at once; `force` says that its host is off.
+project's host is lost, it comes back at once on `node`, by default this one, on the disk of `path`.
+`force` says that its host is off.
 `server/volumes/point_files.py` and `other_points.py` have further routes.
 """
 
@@ -45,6 +46,7 @@ from edgek.server.http.messages import Answer, Reply, Request, Send, Stream
 from edgek.server.native.insight import DATA_KINDS, caught_up
 from edgek.server.native.slow_answer import slow_answer
 from edgek.server.routes import Route
+from edgek.server.streams import forward
 from edgek.storage.operations.context import is_administrator
 from edgek.store.api import Write
 from edgek.updates import fetched_points, history, point_requests, project_attempts, restore_plan, versions
@@ -202,10 +204,14 @@ async def _restore(context: Context, name: str, request: Request) -> Answer:
 async def _restore_other(context: Context, project: Project, request: Request) -> Answer:
     """Fetch a point of a replica or a backup, and ask for its restore."""
     from edgek.server.volumes import other_points, restore_other
+    from edgek.server.volumes.answers import is_elsewhere
 
     snapshot = project.snapshot
     query = request.query
     project_rights.require_snapshot(project.name, context.rights)
+    node = query.get("node") or context.config.node_name
+    if is_elsewhere(context, request, node, "the restore"):
+        return forward.stream(context, request, node)
     _require_usable(context, project)
     other, contents = await restore_other.source(context, project.name, query.get("point"), query.get("takenAt"))
     if fetched_points.lost_nodes(other, snapshot) or restore_other.is_deleted(other, snapshot):

@@ -67,7 +67,7 @@ async def bring_back(
         )
 
     async def work() -> Doc:
-        await lost_host.run(await stores.own_share(context, other), contents)
+        await lost_host.run(await stores.own_share(context, other), contents, request.query.get("path"))
         return plan
 
     return slow_answer(work)
@@ -78,8 +78,8 @@ def _bring_back_plan(context: Context, project: Project, other: OtherPoint, cont
     snapshot = project.snapshot
     lost = fetched_points.lost_nodes(other, snapshot)
     if other.store != BACKUP:
-        hint = f"to go on from the replica, run: edgek node failover {lost[0]}"
-        raise Conflict(f"nothing was changed: node {lost[0]} has the data, and is lost", hint=hint)
+        message = f"nothing was changed: the data of {project.name} is out of reach"
+        raise Conflict(message, hint=f"to go on from the replica, {_replica_remedy(other, snapshot)}")
     is_gone = is_deleted(other, snapshot)
     claims = lost_host.claims_of(other, snapshot)
     if is_gone:
@@ -106,10 +106,17 @@ def _notes(other: OtherPoint, snapshot: Snapshot) -> Iterator[str]:
     """Say what the project lacks once it is back, and whether its replica is the better copy."""
     project = other.project
     for name, volume in fetched_points.volumes_of(project, snapshot).items():
-        if name not in other.parts and replicas.is_lost(volume.node(), snapshot):
+        if name not in other.parts and fetched_points.is_lost(volume, snapshot):
             command = f"edgek volume recover {project}/{name}"
             yield f"the claim {name} is not in the point, and its services wait for `{command}`"
     replica = replica_points.best(project, snapshot)
     if replica and replica.is_usable and replica.time > other.taken_at:
-        command = f"edgek node failover {fetched_points.lost_nodes(other, snapshot)[0]}"
-        yield f"its replica on node {replica.node} is newer; `{command}` goes on from that"
+        remedy = _replica_remedy(other, snapshot)
+        yield f"its replica on node {replica.node} is newer; to go on from that, {remedy}"
+
+
+def _replica_remedy(other: OtherPoint, snapshot: Snapshot) -> str:
+    for node in fetched_points.lost_nodes(other, snapshot):
+        if replicas.is_lost(node, snapshot):
+            return f"run `edgek node failover {node}`"
+    return "follow `edgek status`"

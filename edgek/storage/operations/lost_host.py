@@ -21,6 +21,7 @@ from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import losses, recovery, replicas
 from edgek.controllers.storage.known_copies import BACKUP, KnownCopy
 from edgek.errors import Conflict
+from edgek.projects.project import Project
 from edgek.storage.copies import restoring
 from edgek.storage.operations import recover
 from edgek.storage.operations.fetch_point import Fetch
@@ -34,7 +35,8 @@ from edgek.updates.fetched_points import Contents, OtherPoint
 def may_be_running(other: OtherPoint, snapshot: Snapshot) -> list[Member]:
     """Return the project's unreachable hosts of which nobody has said that they are off."""
     nodes = fetched_points.lost_nodes(other, snapshot)
-    members = (snapshot.get(Member, "", n) for n in nodes if not replicas.is_removed(n, snapshot))
+    away = (n for n in nodes if n in snapshot.presence.away and not replicas.is_removed(n, snapshot))
+    members = (snapshot.get(Member, "", node) for node in away)
     return [member for member in members if member and not failovers.is_off(member)]
 
 
@@ -46,9 +48,9 @@ def claims_of(other: OtherPoint, snapshot: Snapshot) -> list[PersistentVolumeCla
     for claim in claims:
         recovery.check(claim, snapshot)
         volume = volumes.get(claim.key.name)
-        if volume and not replicas.is_lost(volume.node(), snapshot):
+        if volume and not fetched_points.is_lost(volume, snapshot):
             raise Conflict(
-                f"nothing was changed: a host of {project} is lost, but its claim "
+                f"nothing was changed: some data of {project} is lost, but its claim "
                 f"{claim.key.name} is intact on node {volume.node()}",
                 hint=f"give each lost claim a copy with `edgek volume recover {project}/CLAIM`, "
                 "and then repeat this",
@@ -56,17 +58,21 @@ def claims_of(other: OtherPoint, snapshot: Snapshot) -> list[PersistentVolumeCla
     return claims
 
 
-async def run(fetch: Fetch, contents: Contents) -> None:
-    """Fetch the point, switch the claims, and note that their hosts are off. Raises EdgekError."""
+async def run(fetch: Fetch, contents: Contents, home: str) -> None:
+    """Fetch the point, switch the claims, and note that their hosts are off. Raises EdgekError.
+
+    `home` is the project's future folder, on whose disk the data of its folders is put."""
     context = fetch.context
     local = fetch.local
     snapshot = context.cache.snapshot
     await require_current(context.cache, context.config.node_name)
     claims = {claim.key.name: claim for claim in claims_of(fetch.other, snapshot)}
     lost = fetched_points.lost_nodes(fetch.other, snapshot)
+    record = Project(fetch.other.project, snapshot).own_files()
     directories = {}
     for name, claim in claims.items():
-        beside = local.beside(claim.folder()) if claim.folder() else ""
+        folder = fetched_points.relocated(claim.folder(), record.folder if record else "", home)
+        beside = local.beside(folder) if folder else ""
         directories[name] = beside or await recover.directory_for(context, claim, local)
     await fetch.stage(directories)
     _require_still_lost(fetch.other, lost, snapshot)

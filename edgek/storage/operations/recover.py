@@ -456,7 +456,7 @@ async def _chosen(context: Context, key: ObjectKey, name: str, volumes: NodeVolu
         if not claim.metadata.uid:
             raise NotFound(f"the claim {key.name} does not exist", hint="apply its manifest again")
         copy = KnownCopy(kind=name, name=name, node=me, time=None, epoch=0)
-        return LocalCopy(copy, await _directory_for(context, claim, volumes))
+        return LocalCopy(copy, await directory_for(context, claim, volumes))
     if name.startswith(BACKUP):
         saved, unread = await backups.of(context, claim)
         backup = next((each for each in saved if recovery.short_name(each.copy) == name), None)
@@ -467,7 +467,7 @@ async def _chosen(context: Context, key: ObjectKey, name: str, volumes: NodeVolu
             raise NotFound(f"the claim {key.name} does not exist", hint=hint)
         directory = await _beside_folder(context, claim, volumes)
         if not directory:
-            directory = await _directory_for(context, claim, volumes)
+            directory = await directory_for(context, claim, volumes)
         return LocalCopy(evolve(backup.copy, node=me), directory, backup=backup)
     chosen = next(
         (f for f in await here(context, key) if recovery.short_name(f.copy) == name), None
@@ -493,7 +493,7 @@ async def _beside_folder(
     return ""
 
 
-async def _directory_for(
+async def directory_for(
     context: Context, claim: PersistentVolumeClaim, volumes: NodeVolumes
 ) -> str:
     """Return the class directory for a new volume of the claim on this node. Raises Conflict."""
