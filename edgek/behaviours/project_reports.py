@@ -12,7 +12,13 @@ from edgek.api.kinds.ingress import Ingress
 from edgek.api.kinds.ingressroute import IngressRoute
 from edgek.api.kinds.persistentvolume import FROM_COPY, PLACED
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
-from edgek.api.kinds.restorepoint import FROM_OTHER_CLUSTER, ImageVersion, ProjectHistory, RestorePoint, WorkloadVersion
+from edgek.api.kinds.restorepoint import (
+    FROM_OTHER_CLUSTER,
+    ImageVersion,
+    ProjectHistory,
+    RestorePoint,
+    WorkloadVersion,
+)
 from edgek.api.kinds.service import held_addresses
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey

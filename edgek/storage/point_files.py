@@ -55,7 +55,9 @@ def _put(records: Records, job: Record, request: Record) -> None:
     receiver = _PutBack(records, root)
     with located(root, path) as (directory, name):
         receiver.receive(directory, name, path, "")
-    records.send("put", kept=receiver.kept if receiver.counts["replaced"] else "", **receiver.counts)
+    records.send(
+        "put", kept=receiver.kept if receiver.counts["replaced"] else "", **receiver.counts
+    )
 
 
 def _free_bytes(root: str) -> int:
@@ -161,7 +163,11 @@ def _are_equal(directory: int, one: str, other: str) -> bool:
     ):
         ours = os.fstat(left)
         theirs = os.fstat(right)
-        if (ours.st_mode, ours.st_uid, ours.st_gid) != (theirs.st_mode, theirs.st_uid, theirs.st_gid):
+        if (ours.st_mode, ours.st_uid, ours.st_gid) != (
+            theirs.st_mode,
+            theirs.st_uid,
+            theirs.st_gid,
+        ):
             return False
         if stat.S_ISLNK(ours.st_mode):
             return os.readlink("", dir_fd=left) == os.readlink("", dir_fd=right)

@@ -14,7 +14,7 @@ from edgek.cli.backup import age, common, repository, sending
 from edgek.cli.backup.archive import Backup
 from edgek.cli.backup.repository import Repository
 from edgek.cli.client.http import Client
-from edgek.cli.failure import Failure
+from edgek.cli.failure import Failure, printable
 from edgek.document import Doc
 
 CLAIM = "PersistentVolumeClaim"
@@ -138,10 +138,22 @@ def restore(
             images = {"images": imported + plan["images"]}
             plan = sending.send_objects(found, namespace, staged, moves, dry_run=False) | images
     sending.report(found, plan, namespace, unread, dry_run=dry_run)
+    if namespace and any(name.startswith(f"{CLAIM} ") for name in plan["kept"]):
+        _say_how_to_rewind(namespace)
     if not (dry_run or claim):
         homes.write_files(found, plan, namespace, moves)
     if unread:
         raise SystemExit(common.PARTIAL)
+
+
+def _say_how_to_rewind(namespace: str) -> None:
+    """Name the command that replaces the data of claims which exist."""
+    text = (
+        f"The claims of {namespace} that exist keep their present data. To put that back, choose "
+        f"a point in `edgek project history {namespace}`, and run "
+        f"`edgek project restore {namespace} POINT`."
+    )
+    click.echo(printable(text), err=True)
 
 
 def _only_claim(found: Backup, name: str) -> Backup:

@@ -50,7 +50,11 @@ def history(client: Client, project: str) -> Doc:
 
 def whole_history(client: Client, project: str) -> Doc:
     """Return the history with the points of replicas and backups, and warn of unread stores."""
-    answer = {"otherItems": [], "unread": [], **call(client, "GET", project, "history", stores="all")}
+    answer = {
+        "otherItems": [],
+        "unread": [],
+        **call(client, "GET", project, "history", stores="all"),
+    }
     for problem in answer["unread"]:
         click.echo(f"Warning: {one_line(problem)}", err=True)
     return answer

@@ -24,6 +24,8 @@ from edgek.cli.failure import Failure, printable
 from edgek.cli.projects import agent, common, home, local_time, move
 from edgek.document import Doc
 
+_MOUNTING = ("Deployment", "StatefulSet", "DaemonSet", "Job", "CronJob", "PersistentVolumeClaim")
+
 
 class Wishes(NamedTuple):
     """The options of the command."""
@@ -99,7 +101,7 @@ def _saved(plan: Doc) -> tuple[project_record.ProjectRecord | None, list[Doc]]:
         if (doc["kind"], doc["metadata"].get("namespace"), doc["metadata"]["name"]) == key:
             record = project_record.decode(doc["data"])
     own = (doc for doc in objects if doc["metadata"].get("namespace") == plan["project"])
-    return record, [doc for doc in own if doc["kind"] in home.KINDS]
+    return record, [doc for doc in own if doc["kind"] in _MOUNTING]
 
 
 def _id_of(point: Doc) -> str:
@@ -150,7 +152,7 @@ def _plan_lines(plan: Doc) -> Iterator[str]:
     yield from (f"  {note}" for note in plan["notes"])
     yield from common.cautions(point)
     if not plan["isDeleted"]:
-        yield "Its settings and Compose files are those of the last apply. The lost volumes are kept."
+        yield "Its Compose files are those of the last apply. The lost volumes are kept."
     for node in plan["mayBeRunning"]:
         yield f"Until {node} returns, nothing waits for it, also after a reboot."
 

@@ -56,7 +56,8 @@ def newest(history: Doc, moment: datetime) -> tuple[Doc, list[Doc]]:
         project = history["project"]
         hint = f"`edgek project history {project}` lists its points and snapshots"
         if points:
-            hint = f"another cluster has; for its data, run: edgek project restore {project} {points[-1]['name']}"
+            command = f"edgek project restore {project} {points[-1]['name']}"
+            hint = f"for the data of another cluster's {project}, run: {command}"
         raise Failure(f"{project} has no restore point that is so old", hint)
     chosen = (whole or usable or own)[-1]
     return chosen, [each for each in points if each["takenAt"] > chosen["takenAt"]]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from datetime import UTC, datetime
 
 import click
 
@@ -12,8 +11,6 @@ from edgek.cli.client.http import Client
 from edgek.cli.client.watching import Deadline
 from edgek.cli.cluster import common as cluster
 from edgek.cli.failure import Failure
-from edgek.cli.output.causes import one_line
-from edgek.cli.output.live import Live
 from edgek.cli.projects import agent, choice, common, local_time, naming, own_files
 from edgek.document import Doc
 from edgek.util.humanize import binary_size

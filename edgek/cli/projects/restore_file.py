@@ -1,4 +1,4 @@
-"""`edgek project restore --file`: puts one file or folder of a point back, or writes it elsewhere."""
+"""`edgek project restore --file`: puts a file or a folder back, or writes it elsewhere."""
 
 from __future__ import annotations
 
@@ -49,7 +49,11 @@ class Source(NamedTuple):
 
     def url(self, verb: str) -> str:
         """Return the address of the agent's route that reads it."""
-        query = {"claim": self.claim["name"], "path": self.path, "time": str(self.claim["time"] or "")}
+        query = {
+            "claim": self.claim["name"],
+            "path": self.path,
+            "time": str(self.claim["time"] or ""),
+        }
         return agent.url(self.project, "points", self.point, verb, **query)
 
     def title(self, path: str = "") -> str:
@@ -104,7 +108,9 @@ def _locate(project: str, claims: list[Doc], text: str, paths: list[str]) -> tup
         for folder, claim in sorted(folders, key=lambda pair: -len(pair[0])):
             if path.is_relative_to(folder):
                 return claim, claim["only"] or str(path.relative_to(folder))
-    known = ", ".join(claim["folders"][0] if claim["folders"] else f"{claim['name']}:" for claim in claims)
+    known = ", ".join(
+        claim["folders"][0] if claim["folders"] else f"{claim['name']}:" for claim in claims
+    )
     raise Failure(
         f"{text} is neither in the data of {project}, nor among that point's Compose and env files",
         f"name a path in one of these: {known}; only an administrator gets the Compose files",
@@ -138,7 +144,11 @@ def _data(client: Client, source: Source, taken_at: str, asked: Asked) -> Doc:
     done = _relay(source, target)
     common.say(_result_lines(source, what, done), asked.form)
     counts = {key: done[key] for key in ("added", "replaced", "unchanged")}
-    return {"written": source.title(), "kept": done["kept"] and source.title(done["kept"]), **counts}
+    return {
+        "written": source.title(),
+        "kept": done["kept"] and source.title(done["kept"]),
+        **counts,
+    }
 
 
 def _require_in_point(client: Client, source: Source) -> None:
@@ -154,7 +164,8 @@ def _require_in_point(client: Client, source: Source) -> None:
             claim = next(claim for claim in claims if claim["name"] == source.claim["name"])
             if client.get(source._replace(point=each["name"], claim=claim).url("has"))["exists"]:
                 having.append(f"{each['name']} of {local_time.show(each['takenAt'])}")
-    hint = f"no recent local point or replica has it; `edgek project history {source.project}` lists the backups"
+    command = f"edgek project history {source.project}"
+    hint = f"no recent local point or replica has it; `{command}` lists the backups"
     if having:
         hint = f"these points have it: {', '.join(having)}"
     raise Failure(f"{source.point} does not have {source.title()}", hint)
@@ -164,7 +175,8 @@ def _download(source: Source, directory: int, name: str) -> None:
     umask = os.umask(0o077)
     os.umask(umask)
     with session_at(source.url("read")) as records:
-        with progress_bar("Copying", records.receive()["size"]) as bar:
+        size = records.receive()["size"]
+        with progress_bar("Copying", size) as bar:
             records.on_data = bar.advance
             receiver = file_access.Receiver(records, in_volume=False, umask=umask)
             receiver.receive(directory, name, source.title(), "")
@@ -236,14 +248,22 @@ def _own_file(client: Client, about: Doc, name: str, content: bytes, asked: Aske
             with _draft(directory, last) as draft:
                 _write(directory, draft, content, old or os.fstat(directory))
                 if old:
-                    os.link(last, kept, src_dir_fd=directory, dst_dir_fd=directory, follow_symlinks=False)
+                    os.link(
+                        last,
+                        kept,
+                        src_dir_fd=directory,
+                        dst_dir_fd=directory,
+                        follow_symlinks=False,
+                    )
             common.say([f"{path} is back. To use it, run there: edgek compose up -d"], asked.form)
     return {"written": path, "kept": posixpath.join(parent, kept) if old else ""}
 
 
 def _write(directory: int, name: str, content: bytes, model: os.stat_result | None) -> None:
     """Create a private file. It gets the owner of `model`, and its mode if that is a file."""
-    with open(os.open(name, os.O_CREAT | os.O_EXCL | os.O_WRONLY, 0o600, dir_fd=directory), "wb") as file:
+    with open(
+        os.open(name, os.O_CREAT | os.O_EXCL | os.O_WRONLY, 0o600, dir_fd=directory), "wb"
+    ) as file:
         file.write(content)
         file.flush()
         if model:
@@ -259,12 +279,14 @@ def _write(directory: int, name: str, content: bytes, model: os.stat_result | No
 
 @contextmanager
 def _new_file(asked: Asked, name: str, what: str) -> Iterator[tuple[int, str]]:
-    """Yield where to write what becomes `name` in the folder of --to. Raises Failure if it exists."""
+    """Yield where to write the new file `name` of the folder of --to. Raises Failure."""
     assert asked.to is not None
     path = os.path.join(asked.to, name)
     with _folder(asked.to) as directory:
         if name in os.listdir(directory):
-            raise Failure(f"{path} exists, and is not overwritten", "move it away, or name another folder")
+            raise Failure(
+                f"{path} exists, and is not overwritten", "move it away, or name another folder"
+            )
         if asked.dry_run:
             common.say([f"This writes {what} to {path}."], asked.form)
             yield directory, ""

@@ -49,7 +49,14 @@ from edgek.server.routes import Route
 from edgek.server.streams import forward
 from edgek.storage.operations.context import is_administrator
 from edgek.store.api import Write
-from edgek.updates import fetched_points, history, point_requests, project_attempts, restore_plan, versions
+from edgek.updates import (
+    fetched_points,
+    history,
+    point_requests,
+    project_attempts,
+    restore_plan,
+    versions,
+)
 from edgek.updates.fetched_points import BACKUP, REPLICA, OtherPoint
 from edgek.util.timeslice import pause_after
 
@@ -86,7 +93,9 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
                 context.require("watch", ObjectKey(cls.KIND, name, ""))
             return Stream(partial(_send_starts, context, name))
         case (_, name, "points" | "put" | "replica" | "fetch", *_):
-            return await _serve_data(context, _project(context, name, may_be_deleted=True), route, request)
+            return await _serve_data(
+                context, _project(context, name, may_be_deleted=True), route, request
+            )
         case _:
             raise UnknownRoute()
     return Reply.json(answer)
@@ -213,7 +222,9 @@ async def _restore_other(context: Context, project: Project, request: Request) -
     if is_elsewhere(context, request, node, "the restore"):
         return forward.stream(context, request, node)
     _require_usable(context, project)
-    other, contents = await restore_other.source(context, project.name, query.get("point"), query.get("takenAt"))
+    other, contents = await restore_other.source(
+        context, project.name, query.get("point"), query.get("takenAt")
+    )
     if fetched_points.lost_nodes(other, snapshot) or restore_other.is_deleted(other, snapshot):
         return await restore_other.bring_back(context, project, other, contents, request)
     point = fetched_points.planned(other, contents, snapshot)
@@ -229,7 +240,9 @@ async def _restore_other(context: Context, project: Project, request: Request) -
         await _history(context, project)
         await other_points.fetch(context, other, point)
         await _commit(context, fetched_points.write(point, contents, snapshot))
-        asked = _request_under_way(context, project, point, restore_plan.of(point, snapshot), discards)
+        asked = _request_under_way(
+            context, project, point, restore_plan.of(point, snapshot), discards
+        )
         return {**answer, "request": asked or await _ask_restore(context, project, point, discards)}
 
     return slow_answer(fetch_and_ask)

@@ -10,19 +10,16 @@ POST /fetch?source=&name=[&stage=]  makes this node's snapshots `name`, or only 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from functools import partial
 from typing import Any
 
 import orjson
-import trio
 
 from edgek.access import project_rights
 from edgek.api.codec import structure_lenient, unstructure
 from edgek.api.kinds.restorepoint import RestorePoint, RestorePointSpec
 from edgek.classes import asdict
-from edgek.controllers.storage import replicas
-from edgek.errors import Conflict, Forbidden, NotFound, Unavailable, UnknownRoute
+from edgek.errors import Forbidden, NotFound, Unavailable, UnknownRoute
 from edgek.server.context import Context
 from edgek.server.http.messages import Answer, Call, Query, Reply, Request, Send, Stream
 from edgek.server.native.slow_answer import slow_answer
@@ -34,7 +31,7 @@ from edgek.storage.operations.context import is_administrator, node_volumes
 from edgek.storage.operations.fetch_point import Fetch
 from edgek.storage.operations.snapshots import ARCHIVE
 from edgek.store.api import Document
-from edgek.updates.fetched_points import BACKUP, REPLICA, Contents, OtherPoint, Part
+from edgek.updates.fetched_points import BACKUP, Contents, OtherPoint, Part
 
 PATH = "/apis/edgek.dev/v1/projects"
 ANSWER_BYTES_MAX = 8 << 20
@@ -88,7 +85,9 @@ async def fetch(context: Context, other: OtherPoint, point: RestorePoint) -> Non
             raise Unavailable(f"on node {node}: {answer['problem']}")
 
 
-async def serve_member(context: Context, project: str, rest: Sequence[str], request: Request) -> Answer:
+async def serve_member(
+    context: Context, project: str, rest: Sequence[str], request: Request
+) -> Answer:
     """Answer one of the requests that only members send."""
     if not request.peer.node:
         raise UnknownRoute()

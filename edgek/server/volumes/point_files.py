@@ -22,8 +22,8 @@ from edgek.api.kinds.persistentvolume import ONLY
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import RestorePoint
 from edgek.api.machinery.times import epoch_to_wire
-from edgek.behaviours import project_reports as reports
 from edgek.api.meta import ObjectKey
+from edgek.behaviours import project_reports as reports
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.storage import replicas
 from edgek.errors import BadRequest, EdgekError, NotFound
@@ -76,7 +76,9 @@ async def describe(context: Context, project: Project, name: str) -> Document:
 
 def _claim_item(project: Project, name: str, then: Snapshot) -> Document:
     """Describe a claim with its folders, of which the present one is first."""
-    claims = (each.get(PersistentVolumeClaim, project.name, name) for each in (project.snapshot, then))
+    claims = (
+        each.get(PersistentVolumeClaim, project.name, name) for each in (project.snapshot, then)
+    )
     known = list(filter(None, claims))
     volume = fetched_points.volumes_of(project.name, project.snapshot).get(name)
     return {
@@ -88,7 +90,9 @@ def _claim_item(project: Project, name: str, then: Snapshot) -> Document:
     }
 
 
-async def read(context: Context, project: Project, name: str, verb: str, request: Request) -> Answer:
+async def read(
+    context: Context, project: Project, name: str, verb: str, request: Request
+) -> Answer:
     """Answer `has` or `read`, on the node that has the point's files."""
     claim = request.query.get("claim")
     path = point_files.checked(request.query.get("path"))

@@ -21,7 +21,9 @@ from edgek.updates import fetched_points, restore_plan, takeover, versions
 from edgek.updates.fetched_points import BACKUP, Contents, OtherPoint
 
 
-async def source(context: Context, project: str, name: str, taken_at: str) -> tuple[OtherPoint, Contents]:
+async def source(
+    context: Context, project: str, name: str, taken_at: str
+) -> tuple[OtherPoint, Contents]:
     """Return the named point. Raises Conflict unless it is of `taken_at`, if that is given."""
     other, contents = await stores.read(context, await stores.find(context, project, name))
     if taken_at not in ("", reports.other_item(other, context.cache.snapshot)["takenAt"]):
@@ -37,7 +39,9 @@ def is_deleted(other: OtherPoint, snapshot: Snapshot) -> bool:
     return not any(claim.key.name in other.parts for claim in claims)
 
 
-def fetch_plan(project: Project, other: OtherPoint, point: RestorePoint, plan: restore_plan.Plan) -> Doc:
+def fetch_plan(
+    project: Project, other: OtherPoint, point: RestorePoint, plan: restore_plan.Plan
+) -> Doc:
     """Say what the restore would rewind, once the point has been fetched as `point`."""
     answer = reports.described_plan(project, point, plan)
     local = answer["point"]
@@ -67,19 +71,25 @@ async def bring_back(
         )
 
     async def work() -> Doc:
-        await lost_host.run(await stores.own_share(context, other), contents, request.query.get("path"))
+        await lost_host.run(
+            await stores.own_share(context, other), contents, request.query.get("path")
+        )
         return plan
 
     return slow_answer(work)
 
 
-def _bring_back_plan(context: Context, project: Project, other: OtherPoint, contents: Contents) -> Doc:
+def _bring_back_plan(
+    context: Context, project: Project, other: OtherPoint, contents: Contents
+) -> Doc:
     """Say how the project would come back on this node. Raises Conflict if it cannot."""
     snapshot = project.snapshot
     lost = fetched_points.lost_nodes(other, snapshot)
     if other.store != BACKUP:
         message = f"nothing was changed: the data of {project.name} is out of reach"
-        raise Conflict(message, hint=f"to go on from the replica, {_replica_remedy(other, snapshot)}")
+        raise Conflict(
+            message, hint=f"to go on from the replica, {_replica_remedy(other, snapshot)}"
+        )
     is_gone = is_deleted(other, snapshot)
     claims = lost_host.claims_of(other, snapshot)
     if is_gone:

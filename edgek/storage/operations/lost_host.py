@@ -35,7 +35,9 @@ from edgek.updates.fetched_points import Contents, OtherPoint
 def may_be_running(other: OtherPoint, snapshot: Snapshot) -> list[Member]:
     """Return the project's unreachable hosts of which nobody has said that they are off."""
     nodes = fetched_points.lost_nodes(other, snapshot)
-    away = (n for n in nodes if n in snapshot.presence.away and not replicas.is_removed(n, snapshot))
+    away = (
+        n for n in nodes if n in snapshot.presence.away and not replicas.is_removed(n, snapshot)
+    )
     members = (snapshot.get(Member, "", node) for node in away)
     return [member for member in members if member and not failovers.is_off(member)]
 

@@ -73,7 +73,7 @@ async def in_backups(
     names = {each.spec.repository: each.key.name for each in snapshot.list(BackupSchedule)}
     if not is_administrator(context):
         return [], ([backups.HIDDEN] if names else [])
-    unread = {name: f"its repository did not answer in {limit_s:.0f} s" for name in names.values()}
+    unread = dict.fromkeys(names.values(), f"its repository did not answer in {limit_s:.0f} s")
     points = list[OtherPoint]()
 
     async def read(schedule: str) -> None:
@@ -188,7 +188,9 @@ async def kept_replica(context: Context, project: str) -> AsyncIterator[KeptPoin
 
 
 @asynccontextmanager
-async def replica_files(context: Context, project: str, claim: str, time: int) -> AsyncIterator[Path]:
+async def replica_files(
+    context: Context, project: str, claim: str, time: int
+) -> AsyncIterator[Path]:
     """Yield the directory of this node's copy of a claim, which is not renewed meanwhile. Raises
     Conflict unless the copy is of that time."""
     local = await node_volumes(context)

@@ -594,9 +594,14 @@ async def _commit(context: Context, plan: Callable[[], Sequence[Write]]) -> None
 async def _outcome(
     context: Context, key: ObjectKey, copy: KnownCopy, before: Sequence[PersistentVolume], risk: str
 ) -> Document:
-    """Describe the recovery for the client, after waiting a while for the data to be in place and
-    for the members to acknowledge the switch."""
+    """Describe the recovery for the client, once the data is in place or cannot be written, and
+    after waiting a while for the members to acknowledge the switch."""
     snapshot = context.cache.snapshot
+    with context.cache.changes((PersistentVolume, PersistentVolumeClaim, Node)) as changes:
+        while any(
+            _is_arriving(v, snapshot) for v in claims.volumes_of(_claim(context, key), snapshot)
+        ):
+            await changes.wait()
     has_majority = False
     with trio.move_on_after(SETTLE_S):
         while True:
@@ -630,3 +635,11 @@ async def _outcome(
         "stalled": next(stalls, ""),
         "note": folders.placed_note(before[0], snapshot) if before else "",
     }
+
+
+def _is_arriving(volume: PersistentVolume, snapshot: Snapshot) -> bool:
+    """Return whether a reachable node is putting the volume's data in place, unhindered."""
+    if FROM_COPY not in volume.metadata.annotations or replicas.is_lost(volume.node(), snapshot):
+        return False
+    _, is_stalled = move.state(volume, snapshot)
+    return not is_stalled
