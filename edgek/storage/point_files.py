@@ -6,8 +6,10 @@ runs as root in Podman's namespaces, and uses only the standard library.
 
 from __future__ import annotations
 
+import errno
 import filecmp
 import os
+import posixpath
 import signal
 import stat
 import time
@@ -27,10 +29,17 @@ _INSTEAD = "restore the whole project, or add --to DIR"
 
 def _has(records: Records, job: Record, _request: Record) -> None:
     """Say whether the point has the path."""
-    exists = False
-    with suppress(FileNotFoundError), located(job["root"], job["path"]) as (directory, name):
-        exists = _status(directory, name) is not None
-    records.send("has", exists=exists)
+    records.send("has", exists=_exists(job["root"], job["path"]))
+
+
+def _exists(root: str, path: str) -> bool:
+    try:
+        with located(root, path) as (directory, name):
+            return _status(directory, name) is not None
+    except OSError as error:
+        if error.errno != errno.ENOENT:
+            raise
+        return False
 
 
 def _read(records: Records, job: Record, _request: Record) -> None:
@@ -45,8 +54,9 @@ def _put(records: Records, job: Record, request: Record) -> None:
     """Check the present files at the path, and unless `onlyChecks`, receive the point's."""
     root = job["root"]
     path = job["path"]
-    with suppress(FileNotFoundError), located(root, path) as (directory, name):
-        _check_replaceable(directory, name, path)
+    if _exists(root, posixpath.dirname(path)):
+        with located(root, path) as (directory, name):
+            _check_replaceable(directory, name, path)
     records.send("checked", freeBytes=_free_bytes(root))
     records.flush()
     if request["onlyChecks"]:
@@ -81,8 +91,9 @@ def _check_replaceable(directory: int, name: str, path: str) -> None:
         if child in _OF_DATABASES or (child.endswith(_JOURNALS) and status.st_size):
             raise Refused(f"{place} belongs to a database, whose files must agree; {_INSTEAD}")
 
-    for _ in file_access.walk(directory, name, path, check):
-        pass
+    if _status(directory, name):
+        for _ in file_access.walk(directory, name, path, check):
+            pass
 
 
 def _make_parents(root: str, path: str) -> None:
