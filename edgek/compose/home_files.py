@@ -43,8 +43,8 @@ def at(record: ProjectRecord, path: str, written_name: str) -> HomeFiles:
     env_files = list(record.options.get("env-file", ()))
     holder = env_files[-1] if env_files and env_files[-1] in files else DOTENV
     known = _variables(files, env_files or [DOTENV])
-    settings = _settings(record, path, written_name, known)
-    notes = []
+    settings = _settings(record, path, written_name, known) if files else {}
+    notes = [] if files else ["The project's own files are not recorded, so bring them yourself."]
     if settings:
         files[holder] = _with_settings(files.get(holder, b""), settings)
         notes.append(f"{holder} gains {', '.join(settings)}, as the last apply had them.")

@@ -26,7 +26,7 @@ from edgek.install.grants.idmap import opened
 from edgek.install.grants.refusals import why_not_granted
 from edgek.install.grants.text import plain
 from edgek.install.system import USER, InstallError, has_systemd
-from edgek.mounts.folders import FOLDER, Folders, is_personal
+from edgek.mounts.folders import FOLDER, SNAPSHOTS, Folders, is_personal
 
 ASIDE = ".before-edgek"  # ends the name of a file that was in the way
 SURVEY_S = 10.0  # for each data folder
@@ -105,6 +105,30 @@ def write(request: Request) -> dict[str, str]:
                 if aside:
                     kept[name] = str(file.with_name(aside))
     return kept
+
+
+def examine(paths: Sequence[str]) -> dict[str, Doc]:
+    """Say which of a dead host's data paths have files here, as when its data disk has survived."""
+    return {
+        path: {
+            "exists": os.path.exists(path),
+            "changedAt": _last_change(Path(path)),
+            "hasSnapshots": Path(folder_grant.disk_of(Path(path)), SNAPSHOTS).exists(),
+        }
+        for path in paths
+    }
+
+
+def set_aside(paths: Sequence[str]) -> dict[str, str]:
+    """Rename data folders that are in the way, and return their new paths. Raises OSError."""
+    renamed = {}
+    for path in (Path(each) for each in sorted(paths) if os.path.lexists(each)):
+        if folder_grant.is_mounted(path):
+            raise InstallError(f"{path} is a mount point. Move its files away, and try again.")
+        with opened("/", _DIRECTORY) as root, _entered(root, path.parts[1:-1]) as directory:
+            renamed[str(path)] = str(path.with_name(_rename_aside(directory, path.name)))
+            os.fsync(directory)
+    return renamed
 
 
 def _checked_path(request: Request) -> Path:
@@ -233,14 +257,18 @@ def _put(directory: int, name: str, content: bytes, owner: _Owner, mode: int) ->
         os.fchown(stream.fileno(), *owner)
         os.fchmod(stream.fileno(), mode)
         os.fsync(stream.fileno())
-    present = os.listdir(directory)
-    aside = ""
-    if name in present:
-        numbered = (f"{name}{ASIDE}-{number}" for number in itertools.count(2))
-        aside = next(n for n in itertools.chain([name + ASIDE], numbered) if n not in present)
-        os.rename(name, aside, src_dir_fd=directory, dst_dir_fd=directory)
+    aside = _rename_aside(directory, name) if name in os.listdir(directory) else ""
     os.rename(draft, name, src_dir_fd=directory, dst_dir_fd=directory)
     os.fsync(directory)
+    return aside
+
+
+def _rename_aside(directory: int, name: str) -> str:
+    """Give an entry of a directory a name that nothing has, and return that."""
+    present = os.listdir(directory)
+    numbered = (f"{name}{ASIDE}-{number}" for number in itertools.count(2))
+    aside = next(n for n in itertools.chain([name + ASIDE], numbered) if n not in present)
+    os.rename(name, aside, src_dir_fd=directory, dst_dir_fd=directory)
     return aside
 
 

@@ -220,6 +220,12 @@ def system_with_docker() -> Path:
     return _cached("docker", (str(base), DOCKER), lambda into: _debian(into, DOCKER, base=base))
 
 
+def system_with_ssh() -> Path:
+    """The same with OpenSSH's server and client."""
+    base = system()
+    return _cached("sshd", str(base), lambda into: _debian(into, "openssh-server", base=base))
+
+
 def haproxy() -> Path:
     """Debian 13's HAProxy, made to run on this machine with the libraries of `system`."""
     root = system()
@@ -416,7 +422,7 @@ def fill() -> None:
     if os.environ.get("EDGEK_LONG"):
         from tests.site.images import fill_cache as site  # It imports this module.
 
-        parts += [go_client, haproxy, dnsmasq, system_with_docker, mariadb, site]
+        parts += [go_client, haproxy, dnsmasq, system_with_docker, system_with_ssh, mariadb, site]
     with ThreadPoolExecutor(2) as pool:
         for built in [pool.submit(part) for part in parts]:
             if error := built.exception():

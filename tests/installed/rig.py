@@ -110,6 +110,7 @@ class Rig:
         docker: bool = False,
         debian: int = 0,
         with_edgek: bool = True,
+        ssh: bool = False,
     ) -> None:
         """Boot it, with `wheel` (by default one of the working tree) in /opt/wheels.
 
@@ -120,6 +121,7 @@ class Rig:
         if self.folder.exists():
             raise RigError(f"the rig {self.name} exists: run scripts/rig down --name {self.name}")
         root = cache.system_with_docker if docker else cache.system
+        root = cache.system_with_ssh if ssh else root
         root = partial(bare.system, debian) if debian else root
         with ThreadPoolExecutor() as pool:
             parts = [pool.submit(part) for part in (root, cache.images, cache.dependencies)]

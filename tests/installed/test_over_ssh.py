@@ -26,10 +26,7 @@ def as_pi(line: str) -> str:
 @pytest.fixture
 def released(boot, monkeypatch, tmp_path):
     """Two hosts with sshd and the last release, which was installed from a wheel."""
-    base = cache.system()
-    system = cache._cached(
-        "sshd", str(base), lambda into: cache._debian(into, "openssh-server", base=base)
-    )
+    system = cache.system_with_ssh()
     monkeypatch.setattr(cache, "system", lambda: system)
     cache.sh("git", "-C", cache.ROOT, "archive", "-o", tmp_path / "release.tar", release.LEVEL_4)
     first, shed = boot("first"), boot("shed")

@@ -23,6 +23,7 @@ from edgek.util.humanize import counted
     epilog=options.examples("""
 edgek node add pi@attic                install edgek there, and join it to this cluster
 edgek node add pi@raspberrypi --name attic
+edgek node add pi@new --replace cellar take the place of a dead host
 ./edgek-VERSION-ARCH node upgrade      upgrade every member to that file's version
 edgek node upgrade pi@attic --file ~/Downloads
 edgek node failover cellar             go on without a host that has died
@@ -49,17 +50,49 @@ _file_option = click.option(
 @click.option("--name", default="", help="The node name to use, if the host's name is taken.")
 @click.option("--import", "take", is_flag=True, help="Copy the host's objects into the cluster.")
 @click.option("--discard", is_flag=True, help="Discard the host's objects.")
+@click.option(
+    "--replace",
+    "old",
+    metavar="NODE",
+    shell_complete=complete.nodes,
+    help="The dead node whose projects, labels, taints and vote the host takes over.",
+)
+@click.option("-y", "--yes", is_flag=True, help="With --replace: the dead host is off for good.")
+@click.option("--dry-run", is_flag=True, help="With --replace: only show the plan.")
 @_file_option
-def add(destination: str, name: str, take: bool, discard: bool, file: Path | None) -> None:
+@cluster.form_option
+def add(
+    *,
+    destination: str,
+    name: str,
+    take: bool,
+    discard: bool,
+    old: str | None,
+    yes: bool,
+    dry_run: bool,
+    file: Path | None,
+    form: str,
+) -> None:
     """Install edgek and its system packages on a host, and join it to this cluster.
 
     This uses your own ssh and its configuration, and sudo on that host. It is safe to repeat.
+
+    With --replace, it shows a plan and asks. Then it removes the dead node, and brings that node's
+    projects to the new host. Mount the dead host's data disk there first, if that has survived.
     """
     from edgek.cli.cluster import builds, node_add
 
     if take and discard:
         raise click.UsageError("--import and --discard cannot be used together")
     flags = ["--import"] * take + ["--discard"] * discard
+    if old == "" or (old is None and (dry_run or form != "text")):
+        raise click.UsageError("--dry-run and --output need --replace with the name of a node")
+    if old is not None:
+        from edgek.cli.cluster import node_replace
+
+        chosen = node_replace.Flags(old, name, flags, yes, dry_run, form)
+        node_replace.replace(destination, builds.Builds(file), chosen)
+        return
     name = node_add.add(destination, builds.Builds(file), name, flags)
     output.write(printable(f"node {name} is ready\n"))
 

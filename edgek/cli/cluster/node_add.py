@@ -20,15 +20,10 @@ _PORTS = (
 def add(destination: str, builds: Builds, name: str, flags: list[str]) -> str:
     """Return the node's name once it is ready. `flags` are for `edgek join`."""
     cluster = Cluster()
-    ours, members = cluster.ask("init")["cluster"], cluster.ask("members")["members"]
+    members = cluster.ask("members")["members"]
     with ExitStack() as stack:
         host = Host(stack, destination)
-        found = host.ask("init")
-        if found and found["cluster"] != ours and found["members"] > 1:
-            message = f"{host.name} is a member of another cluster, and was not changed"
-            raise Failure(message, "remove it there, and run on it: sudo edgek uninstall --purge")
-        if not found or (found["cluster"] != ours and _older(found["version"], builds.version)):
-            found = _install(host, builds)
+        found = install_if_needed(cluster, host, host.ask("init"), builds)
         if any(member["nodeID"] == found["nodeID"] for member in members):
             step(f"{host.name} is already a member")
             name = found["node"]
@@ -38,15 +33,32 @@ def add(destination: str, builds: Builds, name: str, flags: list[str]) -> str:
             if any(member["name"] == name and member["state"] != "unheard" for member in members):
                 raise Failure(
                     f"{host.name} cannot join as {name}, because a member has that name",
-                    f"add --name NAME; or, if it replaces that member: edgek node remove {name}",
+                    f"add --name NAME; or, if it replaces that member, add --replace {name}",
                 )
-            _join(cluster, host, [f"--name={name}", *flags])
+            check_ports(host)
+            join(cluster, host, [f"--name={name}", *flags])
+    wait_until_ready(cluster, name)
+    return name
+
+
+def install_if_needed(cluster: Cluster, host: Host, found: Any, builds: Builds) -> Any:
+    """Install or upgrade edgek on a host that is no member. `found` and the result are what its
+    `edgek init` says before and afterwards."""
+    ours = cluster.ask("init")["cluster"]
+    if found and found["cluster"] != ours and found["members"] > 1:
+        message = f"{host.name} is a member of another cluster, and was not changed"
+        raise Failure(message, "remove it there, and run on it: sudo edgek uninstall --purge")
+    if not found or (found["cluster"] != ours and _older(found["version"], builds.version)):
+        return _install(host, builds)
+    return found
+
+
+def wait_until_ready(cluster: Cluster, name: str) -> None:
     if not any(m["name"] == name and m["witness"] for m in cluster.ask("members")["members"]):
         step(f"Waiting until node {name} is ready")
         for state in ("create", "condition=Ready"):
             if cluster.run("wait", f"--for={state}", f"node/{name}", "--timeout=90s").returncode:
                 raise Failure(f"{name} has joined, but is not ready", _PORTS)
-    return name
 
 
 def _older(version: str, than: str) -> bool:
@@ -64,11 +76,14 @@ def _install(host: Host, builds: Builds) -> Any:
     return found
 
 
-def _join(cluster: Cluster, host: Host, flags: list[str]) -> None:
-    # A lone host runs without these ports, but a member's agent would not start.
+def check_ports(host: Host) -> None:
+    """Raise Failure if a port is taken. A lone host runs without it, but a member would not."""
     for finding in host.ask("doctor").get("findings", ()):
         if finding["check"] == "ports" and released_texts.is_about_cluster_port(finding):
             raise Failure(f"edgek is installed on {host.name}, but cannot join", finding["message"])
+
+
+def join(cluster: Cluster, host: Host, flags: list[str]) -> None:
     step(f"Joining {host.name} to the cluster")
     token, joined = cluster.ask("token", "create", "--ttl=10m"), False
     try:

@@ -17,9 +17,9 @@ from edgek.install.project_home import Request
 
 
 @click.command(hidden=True)
-@click.argument("step", type=click.Choice(["survey", "write"]))
+@click.argument("step", type=click.Choice(["survey", "write", "examine", "set-aside"]))
 def home(step: str) -> None:
-    """Survey or write a project's folder, as the JSON on standard input describes it."""
+    """Look at a project's folder or write it, as the JSON on standard input describes it."""
     fields = json.load(sys.stdin)
     fields["files"] = {name: b64decode(text) for name, text in fields["files"].items()}
     request = Request(**{key: fields[key] for key in Request._fields if key in fields})
@@ -37,4 +37,8 @@ def carry_out(step: str, request: Request) -> Doc:
     with common.as_failure():
         if step == "survey":
             return project_home.survey(request)
+        if step == "examine":
+            return project_home.examine(request.data)
+        if step == "set-aside":
+            return project_home.set_aside(request.data)
         return {"keptAside": project_home.write(request)}

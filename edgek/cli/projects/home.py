@@ -200,6 +200,21 @@ def plan(
     return Plan(record.project, target.node, path, lines, given.command, commands, request, found)
 
 
+def examine(target: Target, paths: Sequence[str]) -> Doc:
+    """Return what the target has at these paths: see `project_home.examine`. Raises Failure."""
+    from edgek.install.project_home import Request
+
+    return _ask(target, "examine", Request("", {}, paths)) if paths else {}
+
+
+def set_aside(target: Target, paths: Sequence[str]) -> list[str]:
+    """Rename data folders on the target, and return a line for each. Raises Failure."""
+    from edgek.install.project_home import Request
+
+    renamed = _ask(target, "set-aside", Request("", {}, paths)) if paths else {}
+    return [f"The former {path} on {target.node} is kept as {to}." for path, to in renamed.items()]
+
+
 def _host_paths(docs: Sequence[Doc], home: str) -> tuple[list[str], list[str]]:
     """Return the data folders of the claims, and the other host paths that containers mount."""
     from edgek.api.kinds.persistentvolume import ONLY

@@ -9,6 +9,9 @@
     GET    membership                  members as gossip sees them
     GET    removals/NAME               the data that removing a node would strand
     POST   removals/NAME               {"force": bool} removes a node
+    GET    removals/NAME/successor     what names a dead or removed node
+    POST   removals/NAME/successor     {"node", "volumes", "snapshots"} or {"node", "pins": true}
+                                       hands that to another node
     GET    keys
     POST   keys/rotate
     GET    voters                      the members that grant fencing leases
@@ -25,7 +28,7 @@ from typing import Any
 import trio
 
 from edgek.api.meta import ObjectKey
-from edgek.errors import BadRequest, NotFound, Unavailable, UnknownRoute
+from edgek.errors import BadRequest, Conflict, NotFound, Unavailable, UnknownRoute
 from edgek.server.context import Cluster, Context, admission
 from edgek.server.http.messages import Answer, Reply, Request
 from edgek.server.rest.bodies import read_fields, read_flag, read_number, read_text
@@ -74,6 +77,8 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
             await _check_history(context, name)
             found = _stranded(context, name)
             return Reply.json({**found, **await cluster.remove_node(name, force=force)})
+        case "GET" | "POST", "removals", (name, "successor"):
+            return await _successor(context, method, name, request)
         case "GET", "keys", ():
             return Reply.json(cluster.list_keys())
         case "POST", "keys", ("rotate",):
@@ -106,6 +111,32 @@ def _stranded(context: Context, node: str) -> dict[str, Any]:
     if not any(context.store.get(ObjectKey(kind, "", node)) for kind in ("Member", "Node")):
         raise NotFound(f"remove node {node}: there is no such node", hint="see edgek members")
     return {"node": node, **stranded.by_removal(node, context.cache.snapshot)}
+
+
+async def _successor(context: Context, method: str, old: str, request: Request) -> Reply:
+    """Hand what a removed node has left to another, and say what still names the removed one."""
+    from edgek.controllers.storage.replicas import is_removed
+    from edgek.projects import replacement
+
+    await context.cache.wait_revision(context.store.revision())
+    snapshot = context.cache.snapshot
+    if method == "POST":
+        body = await read_fields(request)
+        new = read_text(body, "node")
+        if not is_removed(old, snapshot):
+            raise Conflict(f"replace node {old}: it has not been removed")
+        if context.store.get(ObjectKey("Node", "", new)) is None:
+            raise NotFound(f"replace node {old}: there is no node {new}", hint="see edgek members")
+        volumes = _names(body, "volumes") if body.get("volumes") else []
+        snapshots = _names(body, "snapshots") if body.get("snapshots") else []
+        if read_flag(body, "pins"):
+            writes = list(replacement.hand_over_pins(old, new, snapshot))
+        else:
+            writes = list(replacement.hand_over_data(old, new, volumes, snapshots, snapshot))
+        if writes:
+            await context.store.commit(writes)
+            await context.cache.wait_revision(context.store.revision())
+    return Reply.json(replacement.left_by(old, snapshot))
 
 
 async def _tokens(cluster: Cluster, method: str, rest: tuple[str, ...], request: Request) -> Reply:

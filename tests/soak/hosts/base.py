@@ -254,14 +254,19 @@ class Hosts(ABC):
 
     def reinstall(self, node: str, token: str) -> None:
         """Replace the host by one with empty disks and the same name, address and version."""
+        self.renew(node)
+        self._join(node, token)
+
+    def renew(self, node: str, *, keeps_data_disk: bool = False) -> None:
+        """Replace the host as `reinstall` does, by one that has not joined."""
         self.cut_power(node)
-        self._data[node].remove()
-        self._data[node].create(DATA_BYTES)
+        if not keeps_data_disk:
+            self._data[node].remove()
+            self._data[node].create(DATA_BYTES)
         self._unmounted.discard(node)
         self._replace(node)
         self._came_on(node)
         self.sync(node)
-        self._join(node, token)
 
     def _join(self, node: str, token: str) -> None:
         run(*self.command(node, "edgek", "join", "-"), stdin=token)

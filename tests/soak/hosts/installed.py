@@ -60,6 +60,19 @@ class InstalledHosts(Hosts):
             return f"{node} is off"
         return self._rigs[node].attempt("journalctl --no-pager -n 60 -u 'edgek*'").stdout
 
+    def login(self, node: str, target: str) -> str:
+        """Let root on a host log in to the other as pi, who may use sudo. Return USER@HOST."""
+        make_key = "test -e .ssh/id_ed25519 || ssh-keygen -q -t ed25519 -N '' -f .ssh/id_ed25519"
+        key = self._run(node, f"mkdir -p .ssh; {make_key}; cat .ssh/id_ed25519.pub")
+        self._run(
+            target,
+            "id pi || useradd -m pi; echo 'pi ALL=(ALL) NOPASSWD: ALL' > /etc/sudoers.d/pi; "
+            f"mkdir -p ~pi/.ssh; echo '{key}' > ~pi/.ssh/authorized_keys",
+        )
+        known = f"{self.address(target)} {self._run(target, 'cat /etc/ssh/*ed25519_key.pub')}"
+        self.path(node, "/root/.ssh/known_hosts").write_text(known)
+        return f"pi@{self.address(target)}"
+
     def _run(self, node: str, script: str) -> str:
         return run(*self._command(node, "sh", "-ec", script))
 
@@ -83,7 +96,7 @@ class InstalledHosts(Hosts):
         else:
             environment = programs.current_environment()
         rig = self._rigs[node]
-        rig.up(switch=self._lan, hostname=node, with_edgek=False)
+        rig.up(switch=self._lan, hostname=node, with_edgek=False, ssh=True)
         self._run(node, f"mkdir -p {PREFIX} /etc/edgek {DATA} {BACKUPS}")
         shutil.copy(restic, rig.path("/usr/bin/restic"))
         run("cp", "-a", environment, rig.path(str(VENV)))
