@@ -47,7 +47,7 @@ def at(record: ProjectRecord, path: str, written_name: str) -> HomeFiles:
     notes = [] if files else ["The project's own files are not recorded, so bring them yourself."]
     if settings:
         files[holder] = _with_settings(files.get(holder, b""), settings)
-        notes.append(f"{holder} gains {', '.join(settings)}, as the last apply had them.")
+        notes.append(f"{holder} gains {', '.join(settings)}, to mean the same project.")
         if env_files and holder not in env_files:
             env_files.append(holder)
     for name in sorted(_OF_LOGINS & record.variables.keys()):

@@ -156,7 +156,8 @@ def test_a_new_name_goes_on_from_the_data_disk_that_survived(site):
     assert "there is nothing to replace" in site.run(SPARE, add)
     site.run(SPARE, f"edgek project restore blog {point['name']} --yes")
     assert site.run(FIRST, f"ls {BLOG}/data") == "starts\n"
-    site.run(SPARE, "edgek project dismiss notes; edgek wait --settled --timeout 120s")
+    site.run(SPARE, "edgek project dismiss blog; edgek project dismiss notes")
+    site.run(SPARE, "edgek wait --settled --timeout 60s")
 
 
 def test_the_old_name_after_a_failover_keeps_what_the_disk_has(site):
@@ -172,7 +173,7 @@ def test_the_old_name_after_a_failover_keeps_what_the_disk_has(site):
     assert site.get("get node shed")["metadata"]["labels"]["room"] == "cellar"
     assert [name for name, _ in site.pods("blog") + site.pods("notes")] == ["shed"] * 2
     site.run(SPARE, "edgek project dismiss blog; edgek project dismiss notes")
-    site.run(SPARE, "edgek wait --settled --timeout 120s")
+    site.run(SPARE, "edgek wait --settled --timeout 60s")
 
 
 def test_the_replicas_go_to_the_host_that_replaces_the_spare(site):

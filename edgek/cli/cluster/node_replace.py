@@ -27,7 +27,7 @@ from edgek.cli.cluster.builds import Builds
 from edgek.cli.cluster.hosts import Cluster, Host, step
 from edgek.cli.cluster.replacement_plan import Handover, Plan
 from edgek.cli.failure import Failure, printable
-from edgek.cli.projects import common, home, move
+from edgek.cli.projects import bring_back, common, home, move
 from edgek.document import Doc
 
 GONE_S = 60.0  # for a removed member's objects to be deleted
@@ -55,7 +55,13 @@ def replace(destination: str, builds: Builds, flags: Flags) -> None:
         cluster.show(result, flags.form)
 
 
+def _dismissal(project: str) -> str:
+    return f"To accept the loss of its later writes, run: edgek project dismiss {project}"
+
+
 class _Replacement:
+    """One run of the command. It reads the members and an earlier run's note once, at its start."""
+
     def __init__(self, flags: Flags) -> None:
         self._flags = flags
         self._old = flags.old
@@ -191,6 +197,8 @@ class _Replacement:
                 if item["problem"]:
                     message = f"{item['project']} has not failed over: {item['problem']}"
                     raise Failure(message, "correct this, and run the command again")
+                if item["state"] != "Stays" and not item["final"]:
+                    common.say([_dismissal(item["project"])])
         if old in self._members:
             step(f"Removing {old}")
             cluster.post(client, f"removals/{quote(old, safe='')}", {"force": True})
@@ -246,15 +254,14 @@ class _Replacement:
         without_copy = handover.lost.get(project, {})
         lost = [v["claim"] for v in volumes if v["isBound"] and v["name"] in without_copy]
         if lost and project in handover.backups:
-            from edgek.cli.projects import bring_back
-
             step(f"Restoring {project} from its backup")
             path = handover.homes.get(project, "")
             bring_back.switch(client, project, handover.backups[project], name, path)
+            common.say([_dismissal(project)])
         elif lost:
             commands = (f"edgek volume recover {project}/{claim}" for claim in lost)
-            hint = f"to list any copies, or to start empty, run: {'; '.join(commands)}"
-            raise Failure("it has no replica and no backup", hint)
+            hint = f"to choose a copy or to start empty, run: {'; '.join(commands)}"
+            raise Failure("some of its data was only on the old host", hint)
         if project in handover.homes:
             step(f"Bringing {project} to {handover.homes[project]}")
             plan = move.plan(client, project, name, handover.homes[project])

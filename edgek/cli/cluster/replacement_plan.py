@@ -148,13 +148,15 @@ def choose(volumes: Sequence[Doc], new: str, replica_at: str, backup: Doc) -> _C
         if other_at and not lost:
             lines.append(f"  Its {other} of {local_time.show(other_at)} is not used.")
     if lost and not replica_at:
-        if backup:
+        if backup and kept:  # A backup is restored as a whole, which would replace newer files.
+            lines.append(f"{project} then waits until you recover {names} from its backup.")
+        elif backup:
             taken = local_time.show(other_at)
-            lines.append(f"{project} goes on from its backup of {taken} for {names}:")
+            lines.append(f"{project} goes on from its backup of {taken}:")
             lines.append("  what was written since then is lost")
         else:
             lines.append(f"{project} has no copy of {names}, and cannot start.")
-    return _Choice(kept, {} if replica_at else lost, backup.get("name", "") if lost else "", lines)
+    return _Choice(kept, {} if replica_at else lost, "" if kept else backup.get("name", ""), lines)
 
 
 def _newest_backup(client: Client, project: str) -> Doc:

@@ -36,7 +36,8 @@ def test_the_disk_is_taken_only_if_it_is_not_an_old_copy(replica_at, backup):
 def test_what_is_not_on_the_disk_comes_from_the_backup_or_is_named():
     volumes = [volume("db", AT + 1), volume("cache", None), volume("inbox", None, exists=True)]
     with_backup = choose(volumes, "shed", "", BACKUP)
-    assert (list(with_backup.lost), with_backup.backup) == (["cache", "inbox"], "backup-1")
+    assert (list(with_backup.lost), with_backup.backup) == (["cache", "inbox"], "")
+    assert choose(volumes[1:], "shed", "", BACKUP).backup == "backup-1"
     without = choose(volumes, "shed", "", {})
     assert (kept(without), list(without.lost)) == (["db", "inbox"], ["cache"])
     assert without.lines[-1] == "blog has no copy of the claim cache, and cannot start."
