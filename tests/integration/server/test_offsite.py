@@ -261,6 +261,7 @@ async def test_a_quiet_project_is_not_frozen_and_an_emptied_volume_is_saved(node
     assert [layout.EMPTY in saved[id_].tags for id_ in ids.values()] == [False, True]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fault", ["no room", "wrong draft"])
 async def test_restic_reads_a_frozen_project_if_nothing_can_be_set_aside(
     node, repository, monkeypatch, fault

@@ -1,8 +1,11 @@
 """Which snapshots of a restic repository expire."""
 
+import json
 from datetime import UTC, datetime
+from pathlib import Path
 from random import Random
 
+from edgek.storage.offsite import layout
 from edgek.storage.offsite.layout import Saved, expired, points
 
 DAY, START = 86400, datetime(2026, 1, 1, 3, tzinfo=UTC).timestamp()
@@ -68,3 +71,15 @@ def test_what_stays_is_whole_and_has_the_new_point():
                 assert new in saved
                 assert all(point.parts for point in points(saved)), seed
                 assert len(points(saved)) <= sum(keep.values()), seed
+
+
+def test_a_stored_point_tells_a_projects_instant_and_versions():
+    stored = json.loads((Path(__file__).parents[3] / "fixtures/backup/projects.json").read_text())
+    saved = layout.parse(json.dumps(stored["snapshots"]).encode())
+    (point,) = layout.project_points(saved, "blog")
+    spec = layout.projects_of(stored["firstLine"])["blog"]
+    assert {name: part.id[-1] for name, part in point.parts.items()} == {"uploads": "a", "db": "c"}
+    assert (point.is_whole, point.is_one_instant, point.spans_hosts()) == (True, True, False)
+    assert point.taken_at == spec.taken_at.timestamp()
+    assert (spec.workloads[0].images[0].digests, spec.lacks) == (("sha256:3d",), ("/mnt/media",))
+    assert layout.project_points(saved, "shop") == []
