@@ -31,7 +31,8 @@ class Order:
     at: float  # when the person asked
     taken_at: float  # the time of the copies' data
     is_final: bool = False  # The copies have all writes.
-    is_done: bool = False
+    is_done: bool = False  # The claims have been switched.
+    has_followed: bool = False  # The workloads are no longer tied to the lost node.
     problem: str = ""  # why the last try has failed
 
     @property
@@ -68,5 +69,6 @@ def orders_of(member: Member) -> Iterator[Order]:
                     taken_at=float(doc["taken_at"]),
                     is_final=bool(doc["is_final"]),
                     is_done=bool(doc["is_done"]),
+                    has_followed=bool(doc["has_followed"]),
                     problem=str(doc["problem"]),
                 )

@@ -25,7 +25,9 @@ from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.storage import places, promotion, replica_points, replicas, rewinds
 from edgek.document import Doc
-from edgek.projects import wording
+from edgek.api.kinds.pod import RESTORED_WITHOUT
+from edgek.api.podspec.devices import is_device
+from edgek.projects import new_home, wording
 from edgek.projects.project import AnyWorkload, Project
 from edgek.updates import project_attempts, takeover, versions
 
@@ -96,7 +98,7 @@ def progress_item(node: str, order: Order, snapshot: Snapshot, now: float) -> Do
         is_tried = promotion.pending(order, snapshot) and not order.problem
         return {**item, "state": SWITCHING if is_tried else STAYS}
     here = _volumes_on(node, order.project, snapshot)
-    waiting = {f"{w.KIND.lower()}/{w.key.name}" for w, _ in _waiting(project, order.lost, ())}
+    waiting = {f"{w.KIND.lower()}/{w.key.name}" for w, _ in _waiting(project, order.lost, order.volumes)}
     unready = [u for u in project_reports.unready(project, now) if u["workload"] not in waiting]
     is_arriving = any(FROM_COPY in volume.metadata.annotations for volume in here.values())
     has_left = any(c["folder"] for c in item["claims"]) and not any(
@@ -104,7 +106,7 @@ def progress_item(node: str, order: Order, snapshot: Snapshot, now: float) -> Do
     )
     return {
         **item,
-        "state": STARTING if unready or is_arriving else DONE,
+        "state": STARTING if unready or is_arriving or not order.has_followed else DONE,
         "unready": unready,
         "command": f"edgek project move {order.project} {node}" if has_left else item["command"],
     }
@@ -140,7 +142,7 @@ def _item(project: Project, lost: str, taken: Collection[str]) -> Doc:
     left = [place for place in left if place.kind != places.IMAGE]
     lines = [f"{place.title()} cannot follow: {_why_left(place)}" for place in left]
     for workload, need in _waiting(project, lost, taken):
-        lines.append(f"{wording.title(workload, project.snapshot)} waits for {lost}: {need}")
+        lines.append(f"{wording.title(workload, project.snapshot)} has to wait: {need}")
     has_backup = not taken and any(place.claim and place.schedules for place in left)
     return {
         "project": project.name,
@@ -178,13 +180,18 @@ def _waiting(
         used = {name for pod in pods for name in pod.claim_names()}
         sources = (volume.persistent_volume_claim for volume in spec.volumes)
         used.update(source.claim_name for source in sources if source)
+        paths = [v.host_path.path for v in spec.volumes if v.host_path]
+        paths = [path for path in paths if not places.is_system(path) or is_device(path)]
+        is_tied = new_home.pin_of(spec) == lost
+        marks = workload.metadata.annotations
         if used & staying:
             yield workload, f"it needs the claim {min(used & staying)}"
-        elif lost in (spec.node_name, spec.node_selector.get("kubernetes.io/hostname")):
-            paths = ", ".join(v.host_path.path for v in spec.volumes if v.host_path)
-            yield workload, f"it needs {paths} there" if paths else "it is tied to that host"
+        elif paths and (is_tied or not used.isdisjoint(taken) or RESTORED_WITHOUT in marks):
+            yield workload, f"it needs {', '.join(paths)}"
+        elif is_tied and (staying or not taken):
+            yield workload, f"it is tied to {lost}"
         elif isinstance(workload, StatefulSet) and pods and used.isdisjoint(taken):
-            yield workload, f"its pod {pods[0].key.name} stays bound to that host"
+            yield workload, f"its pod {pods[0].key.name} stays bound to {lost}"
 
 
 def _version_lines(

@@ -12,7 +12,7 @@ COMMAND = re.compile(r"`edgek ([^`]+)`|: edgek ([^`;,()]+)")
 PLACEHOLDER = re.compile(r"\b[A-Z]{4,}\b")
 # These only show something, or give up data, a host or a version.
 NOT_FOLLOWED = re.compile(
-    "why|logs|describe|edit|delete|volume recover|node remove|rollout (undo|accept)"
+    "why|logs|describe|edit|delete|volume recover|node (remove|failover)|rollout (undo|accept)"
     "|project (history|restore|delete-point)|compose -p [^ ]+ logs"
 )
 DISMISSALS = ("dismiss", "project dismiss")

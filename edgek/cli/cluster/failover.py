@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 import time
 from collections.abc import Iterator, Sequence
+from contextlib import ExitStack
 from urllib.parse import quote, urlencode
 
 import click
@@ -13,6 +14,7 @@ from edgek.cli import options
 from edgek.cli.client.http import Client
 from edgek.cli.client.watching import Deadline
 from edgek.cli.cluster import common as cluster
+from edgek.cli.cluster import failover_homes
 from edgek.cli.failure import INTERRUPTED, Failure, printable
 from edgek.cli.output.causes import one_line
 from edgek.cli.output.live import Live
@@ -27,19 +29,44 @@ def run(node: str, *, yes: bool, dry_run: bool, timeout_s: float, form: str) -> 
     """Carry out the whole command. Raises Failure."""
     client = Client()
     planned = plan(client, node)
-    common.say(plan_lines(planned), form)
-    if dry_run:
-        common.say(["Nothing was changed (dry run)."], form)
-        if form != "text":
-            cluster.show(planned, form)
-        return
-    _confirm(node, yes=yes)
-    client.close()  # The agent may have dropped the connection while the person was asked.
-    result = carry_out(client, node, Deadline(timeout_s))
+    with ExitStack() as stack:
+        homes = failover_homes.plan(stack, client, planned)
+        for item in planned["projects"]:
+            if home := homes.get(item["project"]):
+                item["lines"] += home.lines()
+                item["home"] = home.root.document() if home.root else None
+        common.say(plan_lines(planned), form)
+        if dry_run:
+            common.say(["Nothing was changed (dry run)."], form)
+            if form != "text":
+                cluster.show(planned, form)
+            return
+        _confirm(node, yes=yes)
+        client.close()  # The agent may have dropped the connection while the person was asked.
+        deadline = Deadline(timeout_s)
+        result = carry_out(client, node, deadline)
+        due = [i for i in result["projects"] if i["state"] == "Done" and i["project"] in homes]
+        due = [item for item in due if homes[item["project"]].root]
+        if due:
+            names = ", ".join(item["project"] for item in due)
+            common.say([f"Running again: {names}. The data now goes into the folders."], form)
+        for item in due:
+            item.update(_move_in(client, homes[item["project"]], deadline))
     common.say(result_lines(result), form)
     if form != "text":
         cluster.show(result, form)
     require_done(result)
+
+
+def _move_in(client: Client, home: failover_homes.Home, deadline: Deadline) -> Doc:
+    """Give a project its home, and return what that changes in its item."""
+    try:
+        moved = failover_homes.carry_out(client, home, deadline)
+    except Failure as failure:
+        if failure.code == INTERRUPTED:
+            raise
+        return {"homeProblem": failure.message}
+    return {"home": moved["home"], "notes": moved["notes"], "command": ""}
 
 
 def plan(client: Client, node: str, keep: Sequence[str] = ()) -> Doc:
@@ -137,6 +164,9 @@ def result_lines(result: Doc) -> Iterator[str]:
         taken = local_time.show(item["takenAt"])
         verb = "runs" if item["state"] == "Done" and not item["lines"] else "is"
         yield f"{name} {verb} on {item['node']}, with its data of {taken}."
+        yield from (f"  {note}" for note in item.get("notes", ()))
+        if item.get("home"):
+            yield f"  To change it, edit it there and run: {item['home']['command']}"
         if not item["final"]:
             yield f"  To accept the loss of later writes, run: edgek project dismiss {name}"
         if item["command"]:
@@ -150,6 +180,8 @@ def require_done(result: Doc) -> None:
     for item in result["projects"]:
         if item["problem"]:
             problems.append(f"{item['project']} has not failed over: {item['problem']}")
+        if item.get("homeProblem"):
+            problems.append(f"{item['project']} is not in its folder: {item['homeProblem']}")
         for each in item["unready"]:
             problems.append(f"{item['project']}: {each['workload']} is not ready: {each['reason']}")
     if problems:

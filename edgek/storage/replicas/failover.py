@@ -25,6 +25,8 @@ from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import promotion, replicas, switch
 from edgek.controllers.storage.replica_points import Part
 from edgek.errors import Conflict, EdgekError
+from edgek.projects import new_home
+from edgek.projects.project import Project
 from edgek.storage.context import Context
 from edgek.storage.replicas.keeper import Keeper
 from edgek.storage.replicas.sender import described
@@ -108,6 +110,20 @@ class Failovers:
                 await self._context.store.commit(writes)
             return False
         return True
+
+    async def follow(self, order: Order) -> None:
+        """Tie a switched project's workloads to this node, unless it has data left on the lost one.
+
+        That needs the records of the switch, so it is a commit of its own. Raises EdgekError."""
+        context = self._context
+        snapshot = context.snapshot
+        writes = list(self._recorded(evolve(order, has_followed=True)))
+        left = (p for p in Project(order.project, snapshot).places() if p.node == order.lost)
+        if not any(place.claim for place in left):
+            change = new_home.Change(node=self._me, former_nodes=frozenset({order.lost}))
+            writes += new_home.follow_workloads(order.project, change, order.volumes, snapshot)
+        await context.store.commit(writes)
+        await context.cache.wait_revision(context.store.revision())
 
     async def _switch(
         self, project: str, lost: str, found: Found, done: Order | None = None

@@ -275,6 +275,8 @@ class Replicas:
                 return 0.0
             if promotion.pending(order, snapshot) and not await self._failovers.carry_out(order):
                 again_s = RETRY_S
+            if order.is_done and not order.has_followed:
+                await self._failovers.follow(order)
         return again_s
 
     async def _promote_due(self) -> float:
