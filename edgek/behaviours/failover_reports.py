@@ -15,18 +15,18 @@ from edgek.api.kinds.daemonset import DaemonSet
 from edgek.api.kinds.gitsource import GitSource
 from edgek.api.kinds.persistentvolume import FROM_COPY, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.kinds.pod import RESTORED_WITHOUT
 from edgek.api.kinds.restorepoint import WorkloadVersion
 from edgek.api.kinds.statefulset import StatefulSet
 from edgek.api.machinery import times
 from edgek.api.meta import Object
 from edgek.api.podspec import state as podstate
+from edgek.api.podspec.devices import is_device
 from edgek.behaviours import project_reports
 from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.storage import places, promotion, replica_points, replicas, rewinds
 from edgek.document import Doc
-from edgek.api.kinds.pod import RESTORED_WITHOUT
-from edgek.api.podspec.devices import is_device
 from edgek.projects import new_home, wording
 from edgek.projects.project import AnyWorkload, Project
 from edgek.updates import project_attempts, takeover, versions
@@ -98,7 +98,9 @@ def progress_item(node: str, order: Order, snapshot: Snapshot, now: float) -> Do
         is_tried = promotion.pending(order, snapshot) and not order.problem
         return {**item, "state": SWITCHING if is_tried else STAYS}
     here = _volumes_on(node, order.project, snapshot)
-    waiting = {f"{w.KIND.lower()}/{w.key.name}" for w, _ in _waiting(project, order.lost, order.volumes)}
+    waiting = {
+        f"{w.KIND.lower()}/{w.key.name}" for w, _ in _waiting(project, order.lost, order.volumes)
+    }
     unready = [u for u in project_reports.unready(project, now) if u["workload"] not in waiting]
     is_arriving = any(FROM_COPY in volume.metadata.annotations for volume in here.values())
     has_left = any(c["folder"] for c in item["claims"]) and not any(

@@ -37,7 +37,9 @@ def plan(stack: ExitStack, client: Client, planned: Doc) -> dict[str, Home]:
     targets = dict[str, home.Target]()
     homes = {}
     for item in planned["projects"]:
-        is_new = item["state"] in ("Planned", "Switching") and any(c["folder"] for c in item["claims"])
+        is_new = item["state"] in ("Planned", "Switching") and any(
+            c["folder"] for c in item["claims"]
+        )
         if not is_new and not (item["state"] != "Stays" and item["command"]):
             continue
         try:

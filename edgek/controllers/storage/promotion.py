@@ -232,7 +232,8 @@ def together(held: Iterable[VolumeReplica], snapshot: Snapshot) -> list[list[Vol
         claim, volume = replicas.claim_of(replica, snapshot), replicas.volume_of(replica, snapshot)
         if claim is None or volume is None or claim.metadata.deletion_timestamp:
             continue
-        is_well = replicas.is_intact(volume, snapshot) and not is_given_up(volume, snapshot)
+        is_lost = replicas.is_lost(volume.node(), snapshot) or is_given_up(volume, snapshot)
+        is_well = not (is_lost or known_copies.problem_of(volume, snapshot))
         automatic = (r for r in replicas.replicas_of(claim.key, snapshot) if r.spec.auto_promote)
         if is_well or next(automatic, None) != replica:
             continue
