@@ -95,7 +95,8 @@ def progress_item(node: str, order: Order, snapshot: Snapshot, now: float) -> Do
     if not order.is_done:
         if replicas.is_lost(node, snapshot):
             return {**item, "problem": f"node {node}, which has its copies, is unreachable"}
-        is_tried = promotion.pending(order, snapshot) and not order.problem
+        left = _volumes_on(order.lost, order.project, snapshot).keys() & order.volumes.keys()
+        is_tried = left and replicas.is_lost(order.lost, snapshot) and not order.problem
         return {**item, "state": SWITCHING if is_tried else STAYS}
     here = _volumes_on(node, order.project, snapshot)
     waiting = {

@@ -123,6 +123,7 @@ def carry_out(client: Client, node: str, deadline: Deadline, keep: Sequence[str]
     Raises Failure if it stops waiting. The agents go on."""
     state = _call(client, "POST", node, keep=",".join(keep))
     refused = {item["project"]: item for item in state["projects"] if item["problem"]}
+    ordered = {item["project"]: item for item in state["projects"] if item["state"] == "Switching"}
     hint = f"to follow it, run again: edgek node failover {node}"
     patience = Deadline(FAILING_S)
     live = Live()
@@ -141,9 +142,11 @@ def carry_out(client: Client, node: str, deadline: Deadline, keep: Sequence[str]
         raise Failure("interrupted, but the agent goes on", hint, code=INTERRUPTED) from None
     finally:
         live.clear()
-    if not state["switchedOff"] and not any(item["node"] for item in state["projects"]):
-        _call(client, "POST", node, dryRun="All")  # It fails if the host has returned.
     items = {item["project"]: item for item in state["projects"]} | refused
+    for name, item in ordered.items():
+        if items.get(name, {"state": "Stays"})["state"] == "Stays":
+            problem = items.get(name, item)["problem"] or f"{node} has returned meanwhile"
+            items[name] = {**item, "state": "Stays", "problem": problem}
     return {**state, "projects": list(items.values())}
 
 

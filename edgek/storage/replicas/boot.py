@@ -62,7 +62,8 @@ class BootGate:
             f"the replica of the claim {claim.name} may have been promoted while this node was "
             f"not using it; waiting to hear from {', '.join(holders)} or a majority"
         )
-        away = [name for name in holders if name in self._context.snapshot.presence.away]
+        presence = self._context.snapshot.presence
+        away = [name for name in holders if name in presence.away or presence.unheard]
         if away:
             return f"{why}. If {away[0]} is switched off, run `edgek node failover {away[0]}`"
         resume = f"edgek volume resume {claim.namespace}/{claim.name}"

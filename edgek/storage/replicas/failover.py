@@ -9,7 +9,7 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import AsyncIterator, Callable, Collection, Sequence
-from contextlib import asynccontextmanager, nullcontext
+from contextlib import asynccontextmanager
 from typing import NamedTuple
 
 from edgek.api import failovers
@@ -18,7 +18,6 @@ from edgek.api.failovers import Order
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.restorepoint import WorkloadVersion
-from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.machinery import times
 from edgek.classes import evolve
 from edgek.controllers.runtime.writes import edit, with_annotations
@@ -29,11 +28,10 @@ from edgek.projects import new_home
 from edgek.projects.project import Project
 from edgek.storage.context import Context
 from edgek.storage.replicas.keeper import Keeper
-from edgek.storage.replicas.sender import described
 from edgek.storage.volumes.mover import with_hint
 from edgek.storage.volumes.volumes import NodeVolumes
 from edgek.store.api import Write
-from edgek.updates import takeover
+from edgek.updates import moved_workloads, takeover
 
 log = logging.getLogger(__name__)
 
@@ -64,13 +62,8 @@ class Failovers:
         """Keep the copies of these claims as they are. Raises EdgekError if one is missing, or has
         no room to become a volume."""
         snapshot = self._context.snapshot
-        await self._keeper.list()
-        with nullcontext(self._keeper.copies) as kept:
-            named = {
-                replicas.copy_name(r, snapshot): r for r in snapshot.list(VolumeReplica, project)
-            }
-            parts = [Part(r, described(kept[n])) for n, r in named.items() if n in kept]
-            parts = [part for part in parts if part.claim in names]
+        async with self._keeper.kept_point(project, source=lost) as kept:
+            parts = [part for part in kept.point.parts if part.claim in names] if kept else []
             missing = sorted(set(names).difference(part.claim for part in parts))
             if kept is None or missing:
                 raise Conflict(f"node {self._me} has no complete copy of {', '.join(missing)}")
@@ -78,7 +71,7 @@ class Failovers:
                 name = replicas.copy_name(part.replica, snapshot)
                 await self._volumes.copies.require_room(name, self._successor(part, lost))
             is_final = all(promotion.is_final(p.replica, p.copy, snapshot) for p in parts)
-            yield Found(parts, (), min(part.time for part in parts), is_final)
+            yield Found(parts, kept.workloads, min(part.time for part in parts), is_final)
 
     async def promote(
         self, project: str, lost: str, names: Collection[str], is_due: Callable[[], bool]
@@ -121,7 +114,7 @@ class Failovers:
         left = (p for p in Project(order.project, snapshot).places() if p.node == order.lost)
         if not any(place.claim for place in left):
             change = new_home.Change(node=self._me, former_nodes=frozenset({order.lost}))
-            writes += new_home.follow_workloads(order.project, change, order.volumes, snapshot)
+            writes += moved_workloads.follow(order.project, change, order.volumes, snapshot)
         await context.store.commit(writes)
         await context.cache.wait_revision(context.store.revision())
 

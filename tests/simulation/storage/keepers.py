@@ -20,6 +20,7 @@ from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.machinery import times
 from edgek.behaviours import registry as behaviours
 from edgek.cache import claims
+from edgek.controllers.storage import replicas
 from edgek.controllers.storage.folders import why_unfinished
 from edgek.controllers.storage.losses import Loss
 from edgek.explain.settled import UNSETTLED
@@ -44,6 +45,7 @@ LATE_S = (5.0, 60.0, 400.0)  # until a disk comes up
 LEFT_BYTES = (0, 1 << 29)  # of a disk that fills up: nothing, or less than edgek wants free
 CHECKED_S = 65.0  # A node looks at its disks once a minute.
 OFF_S = (30.0, 120.0)  # until a host that a person has switched off is started again
+NOTICED_S = 10.0  # until the others miss a host
 SNAPSHOTS = ("monday", "friday")
 
 
@@ -220,9 +222,27 @@ class Keepers:
             self._use_snapshot(agent, "restore" if roll < 0.80 else "delete-snapshot")
         elif roll < 0.89:
             self._purge(agent)
+        elif roll < 0.95:
+            self._lose_host(agent)
         elif (item := self._entry(agent)) and item["claim"]:
             which = f"--entry {item['name']} --node {item['node']}"
             terminal.run(agent, f"edgek volume undelete {item['claim']} {which}")
+
+    def _lose_host(self, agent: Agent) -> None:
+        """Another host with a replicated volume dies, and the person follows the advice."""
+        world = self.world
+        volumes = (
+            replicas.volume_of(r, agent.snapshot) for r in agent.snapshot.list(VolumeReplica)
+        )
+        nodes = {volume.node() for volume in volumes if volume} - {agent.name}
+        if dying := [machine for machine in world.staying if machine.name in nodes]:
+            dead = self.rng.choice(dying)
+            world.stop(dead, power=True)
+            world.start_later(dead, self.rng.choice(OFF_S))
+            world.net.run(NOTICED_S)
+            command = f"edgek node failover {dead.name}"
+            if not agent.gone and command in advice(agent):
+                self._fail_over(agent, command)
 
     def _use_snapshot(self, agent: Agent, verb: str) -> None:
         if items := (self._json(agent, "edgek volume snapshots") or {}).get("items"):

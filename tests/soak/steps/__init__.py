@@ -1,6 +1,16 @@
 """The owner's steps, by topic. Importing a topic adds its steps to the catalog."""
 
-from tests.soak.steps import compose, copies, failovers, lifecycle, machines, points, updates
+from tests.soak.steps import compose, copies, failovers, homes, lifecycle, machines, points, updates
 from tests.soak.steps.catalog import STEPS
 
-__all__ = ["STEPS", "compose", "copies", "failovers", "lifecycle", "machines", "points", "updates"]
+__all__ = [
+    "STEPS",
+    "compose",
+    "copies",
+    "failovers",
+    "homes",
+    "lifecycle",
+    "machines",
+    "points",
+    "updates",
+]

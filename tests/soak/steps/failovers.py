@@ -30,11 +30,13 @@ def _fail_over(owner: Owner, node: str) -> None:
     """The replica has the data from before an open update, so the earlier version may come back."""
     result = json.loads(owner.must(f"node failover {node} --yes -o json").out)
     (project,) = (item for item in result["projects"] if item["project"] == "ledger")
+    if project["state"] != "Done":
+        owner.judge([Violation(5, "not-recovered", f"the command has ended with {project}")])
     owner.copy_taken = min(owner.copy_taken, seconds(project["takenAt"]))
     owner.promise.nodes = {owner.terminal.node}
     if owner.update:
         owner.promise.versions.add(owner.update.old)
-    if project.get("home"):
+    if project.get("home") and owner.source == "apply":
         owner.home = owner.terminal.node
     for event in ("data replaced", "failed over", "moved"):
         owner.note(event)
