@@ -83,7 +83,13 @@ def decode(data: bytes, name: str) -> Kit:
         if not values.get(key):
             raise Failure(f"the recovery kit {name} is incomplete: it lacks `{key}`", hint)
     secret = {key: values[key] for key in SECRET_KEYS if key in values}
+    for key in secret.keys() - {PASSWORD}:  # An editor may have added spaces to a key's lines.
+        secret[key] = _without_end_spaces(secret[key])
     return Kit(values["repository"], values["schedule"], values["site"], secret)
+
+
+def _without_end_spaces(text: str) -> str:
+    return "\n".join(line.rstrip() for line in text.splitlines())
 
 
 def read(path: Path) -> Kit:

@@ -1,0 +1,99 @@
+"""The recovery kit's format, and what a restore does about folders that are still there."""
+
+import os
+from pathlib import Path
+
+import pytest
+
+from edgek.backup import new_host
+from edgek.backup import plan as planning
+from edgek.backup.new_host import Data
+from edgek.cli.backup import kit, survivors
+from edgek.cli.failure import Failure
+from tests.support.offsitekit import static_claim
+
+FIXTURE = Path(__file__).parents[3] / "fixtures" / "kit" / "v1.txt"
+TEXT = FIXTURE.read_text()
+TAKEN_AT = 1_000_000
+
+
+def test_format_1_opens():
+    found = kit.read(FIXTURE)
+    assert found[:3] == ("sftp:pi@nas.example:backups", "offsite", "5f" * 32)
+    assert found.secret["RESTIC_PASSWORD"] == "0123-correct_horse"
+    assert found.secret["identity"].splitlines()[1:3] == ["b3BlbnNzaC1rZXk", "bm90IGEga2V5"]
+
+
+@pytest.mark.parametrize("password", ["007", "no", "a: #b", "'", "zwölf\tx\xa0y", "a\n b", "~"])
+def test_any_password_comes_back(password):
+    saved = kit.read(FIXTURE)._replace(secret={"RESTIC_PASSWORD": password})
+    assert kit.decode(kit.encode(saved), "kit") == saved
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_a_copy_from_windows_opens(encoding):
+    assert kit.decode(TEXT.replace("\n", " \r\n").encode(encoding), "kit") == kit.read(FIXTURE)
+
+
+@pytest.mark.parametrize(
+    ("text", "words"),
+    [
+        (TEXT[: TEXT.index("_horse")], "incomplete"),
+        (TEXT.replace("kit: '1'", "kit: '2'"), "unknown format"),
+        (TEXT.replace("_horse", "_horse: ["), "line 16 cannot be read"),
+        ("0123-correct_horse", "no recovery kit"),
+    ],
+)
+def test_a_damaged_kit_is_refused_and_not_quoted(text, words):
+    with pytest.raises(Failure, match=words) as failure:
+        kit.decode(text.encode(), "kit")
+    assert "correct" not in str(failure.value)
+
+
+def folder(top, name, *, age_s, size=1 << 20, read_only=False):
+    """A folder of the project `blog`, whose backup has 1 MiB."""
+    (top / name).mkdir()
+    (top / name / "file").write_bytes(os.urandom(size))
+    os.utime(top / name / "file", (0, TAKEN_AT - age_s))
+    return Data(name, "blog", name, "old", 1 << 20, read_only, str(top / name), "", str(top), "")
+
+
+def kept(*data, wish=None):
+    return [s.data.claim for s in survivors.to_keep(survivors.find(data), TAKEN_AT, wish)]
+
+
+def test_one_newer_folder_keeps_those_beside_it(tmp_path):
+    data = folder(tmp_path, "db", age_s=-60), folder(tmp_path, "uploads", age_s=60)
+    assert (kept(*data), kept(*data, wish="replace")) == (["db", "uploads"], [])
+
+
+def test_a_fresh_clone_does_not_pass_for_newer_data(tmp_path):
+    config = folder(tmp_path, "config", age_s=-60, read_only=True)
+    data = folder(tmp_path, "db", age_s=-60, size=1), folder(tmp_path, "uploads", age_s=60)
+    assert (kept(config, *data), kept(*data, wish="keep")) == (["config"], ["db", "uploads"])
+
+
+def test_setting_aside_replaces_no_earlier_folder(tmp_path):
+    for _ in range(2):
+        survivors.set_aside(*survivors.find([folder(tmp_path, "db", age_s=60)]))
+    assert [path.name for path in tmp_path.glob("db.before-restore-*/*")] == ["file"] * 2
+
+
+@pytest.mark.parametrize("project", [True, False])
+def test_a_claim_goes_on_with_its_surviving_folder(project):
+    docs = static_claim(project=project)
+    item = {"name": "disk", "namespace": "default", "claim": "data", "node": "old"}
+    (data,) = new_host.data_of(docs, [item], {"/srv": "/mnt"})
+    plan = planning.make(
+        new_host.on_surviving_folder(docs, data, "new"),
+        node="new",
+        namespace="",
+        with_data=(),
+        existing=lambda _: None,
+        directory=lambda *_: "/volumes",
+        token="t",
+    )
+    place = {"/mnt/app/data", "new"}
+    (holder,) = (doc for doc in plan.documents() if place <= set(planning.strings(doc)))
+    assert holder["kind"] == ("PersistentVolumeClaim" if project else "PersistentVolume")
+    assert (plan.filled, plan.warnings) == ({}, [])
