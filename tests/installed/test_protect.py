@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import json
 import shlex
 import shutil
@@ -9,8 +10,10 @@ import shutil
 import pytest
 
 from edgek.install import sample
+from edgek.install.system import VENV
 from tests.installed import cache
 from tests.installed.host import Host, eventually
+from tests.soak.hosts.programs import current_environment
 
 pytestmark = [
     pytest.mark.long,
@@ -40,8 +43,19 @@ def say(host: Host, line: str, code: int = 0) -> str:
     return done.stdout
 
 
-def install(host: Host, edgek: str = "v/bin/edgek") -> None:
-    host.run(f"{edgek} install; usermod -aG edgek pi")
+_environment = functools.cache(current_environment)
+
+
+def unpack(host: Host) -> None:
+    """Put an environment that is already built in its place, as the one file does."""
+    host.run(f"mkdir -p {VENV.parent}")
+    if not host.exists(str(VENV)):
+        cache.sh("cp", "-a", _environment(), host.path(str(VENV)))
+
+
+def install(host: Host) -> None:
+    unpack(host)
+    host.run(f"{VENV}/bin/edgek install; usermod -aG edgek pi")
 
 
 @pytest.fixture(scope="module")
@@ -54,15 +68,14 @@ def hosts(boot):
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(cache, "system", lambda: system)
         cellar, attic = boot("cellar"), boot("attic")
-    cellar.fetch_wheel()
-    cache.sh("cp", "-a", cellar.path("/root/v"), attic.path("/root/v"))
     for host in (cellar, attic):
         host.run("useradd -m pi; echo 'pi ALL=(ALL) NOPASSWD: ALL' > /etc/sudoers.d/pi")
         host.run("chmod 700 /home/pi; rm -f /usr/bin/restic")
         install(host)
     shutil.copy(shutil.which("restic"), cellar.path("/usr/bin/restic"))
     attic.run("edgek join -", cellar.run("edgek token create"))
-    key = cellar.run(as_pi("ssh-keygen -q -t ed25519 -N '' -f .ssh/id_ed25519 >&-; cat .ssh/*.pub"))
+    cellar.run(as_pi("mkdir -m 700 .ssh; ssh-keygen -q -t ed25519 -N '' -f .ssh/id_ed25519"))
+    key = cellar.run("cat /home/pi/.ssh/id_ed25519.pub")
     attic.run(as_pi("mkdir -m 700 .ssh; cat > .ssh/authorized_keys"), key)
     cellar.path("/root/image.tar").write_bytes(sample.archive())
     cellar.run("edgek image import image.tar")
@@ -116,7 +129,9 @@ def test_a_bare_host_of_another_name_starts_again(hosts):
     attic.run(as_pi("cat > kit.txt"), cellar.run(f"cat {KIT}"))
     cellar.attempt("systemctl poweroff")
     attic.run("edgek uninstall --purge --yes")
-    assert " install" in attic.attempt("v/bin/edgek restore --kit /home/pi/kit.txt").stderr
+    unpack(attic)
+    too_early = say(attic, f"sudo {VENV}/bin/edgek restore --kit kit.txt", 1)
+    assert f"sudo {VENV}/bin/edgek install" in too_early
     install(attic)
     assert "add --yes" in say(attic, "sudo edgek restore --kit kit.txt", 1)
     assert not attic.exists(FOLDER)

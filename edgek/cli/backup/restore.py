@@ -110,7 +110,7 @@ def restore(
     unread, claim = list[str](), claim and f"{namespace}/{claim}"
     with ExitStack() as stack:
         if path is None:
-            off_site = Repository(bytes_per_s=bytes_per_s, **source)
+            off_site = Repository(bytes_per_s=bytes_per_s, secret=None, **source)
             found = off_site.read(point, claim)
         else:
             passphrase = common.passphrase(passphrase_file)

@@ -625,6 +625,14 @@ async def test_a_claim_cannot_reach_a_static_volume():
         await it.refuses("ed", claim(storageClassName="local"), "volume free")
 
 
+async def test_a_replicapolicy_and_the_trial_of_a_repository_are_closed_to_an_editor():
+    async with cluster() as it:
+        rules = [{"apiGroups": ["*"], "resources": ["replicapolicies"], "verbs": ["*"]}]
+        await it.put(doc("ClusterRole", "all", rules=rules), binding("ed", "all", namespace=""))
+        await it.refuses("ed", doc("ReplicaPolicy", spec={}), "it copies the data")
+        assert await it.code("ed", "POST", f"{NATIVE}/backup/probe") == 403
+
+
 async def test_a_backupschedule_and_its_secret_are_closed_to_an_editor_of_everything():
     async with cluster() as it:
         rules = [{"apiGroups": ["*"], "resources": ["backupschedules", "secrets"], "verbs": ["*"]}]
