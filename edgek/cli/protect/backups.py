@@ -36,6 +36,8 @@ class Backups:
         self.address = self.slot.address
         self.kit_path = kit_file.path_for(self.slot.name, kit)
         given = site.trimmed(repository.given_credentials(credentials))
+        if not self.address.startswith("s3:"):  # The shell may have keys for something else.
+            given = {key: text for key, text in given.items() if not key.startswith("AWS_")}
         known = kit_file.secret_in(self.kit_path, self.address) | self.slot.secret
         self._secret = known | given
         self._passwords = [each[PASSWORD] for each in (known, given) if PASSWORD in each]

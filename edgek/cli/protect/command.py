@@ -71,7 +71,11 @@ def protect(
     if address or replicas:
         setup = _Setup(yes=yes, dry_run=dry_run, form=form)
         kit_path, schedule = setup.run(address, kit, credentials, replicas=replicas)
-        problems = progress.follow(schedule, replicas=replicas, deadline=Deadline(timeout_s))
+        try:
+            problems = progress.follow(schedule, replicas=replicas, deadline=Deadline(timeout_s))
+        except Failure:
+            _name_kit(kit_path, form)
+            raise
     elif kit:
         kit_path = _write_kit_again(kit, form, dry_run=dry_run)
     found = report.gather()
@@ -79,12 +83,16 @@ def protect(
         output.write(printable(report.text(found)))
     else:
         cluster.show({**found, "kit": str(kit_path or ""), "problems": problems}, form)
-    if kit_path:
-        keep = "Copy it to a safe place away from these hosts: no backup opens without it."
-        common.say([f"The recovery kit is {kit_path}.", keep], form)
+    _name_kit(kit_path, form)
     if problems:
         hint = "remove the cause; the agents try again by themselves, and `edgek status` follows it"
         raise Failure("\n  ".join(["it is set up, but not every copy was made", *problems]), hint)
+
+
+def _name_kit(path: Path | None, form: str) -> None:
+    if path:
+        keep = "Copy it to a safe place away from these hosts: no backup opens without it."
+        common.say([f"The recovery kit is {path}.", keep], form)
 
 
 class _Setup:

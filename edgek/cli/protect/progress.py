@@ -51,7 +51,8 @@ def _backup(name: str) -> State:
         return State([], [f"the backup failed: {each}" for each in status["problems"]])
     if progress := status.get("progress"):
         done, total = (binary_size(progress.get(key, 0)) for key in ("doneBytes", "totalBytes"))
-        return State([f"backup: {progress['source']} ({done} of {total})"], [])
+        amount = f" ({done} of {total})" if progress.get("totalBytes") else ""
+        return State([f"backup: {progress['source']}{amount}"], [])
     verdict = site.verdict("backupschedules", "", name)
     if verdict["state"] == "Unsettled" and not site.has_begun(schedule):
         return State([], [_problem("the backup", verdict)])
