@@ -64,7 +64,7 @@ def to_a_disk(node, disk: Path, project: Path) -> Path:
     assert "folder of the project blog" in protect(node, to, f"--kit={project}", "--dry-run")
     assert "add --yes" in protect(node, to, code=1)
     kit = node.projects_dir / "edgek-kit-offsite.txt"
-    assert not (disk.exists() or kit.exists())
+    assert (disk.exists(), kit.exists()) == (False, False)
     assert "dies with it" in protect(node, to, "--yes")
     written = kit.read_text()
     kit.unlink()
