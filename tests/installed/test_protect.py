@@ -141,7 +141,7 @@ def test_a_bare_host_of_another_name_starts_again(hosts):
     assert say(attic, f"{in_project} exec -T app cat /cache/state") == "warm\n"
     say(attic, f"cd {FOLDER}; sed -i s/one/two/ .env; sed -i s/cellar/attic/ compose.yaml")
     say(attic, f"{in_project} up -d --wait")
-    assert say(attic, f"{in_project} exec -T app printenv TITLE") == "two\n"
+    assert say(attic, f"{in_project} exec -T app sh -c 'echo $TITLE'") == "two\n"
     attic.settle()
     assert len({p["cluster"] for p in points(attic)}) == 2
 
@@ -161,7 +161,7 @@ def test_a_folder_that_survives_the_system_is_kept_with_its_edited_files(hosts):
     assert not attic.get("pods -n blog")["items"]
     say(attic, f"cd {FOLDER}; edgek compose up -d --wait")
     assert attic.run(CONTENT) == before
-    said = say(attic, f"cd {FOLDER}; edgek compose exec -T app sh -c 'cat /data/newer; env'")
+    said = say(attic, f"cd {FOLDER}; edgek compose exec -T app sh -c 'cat /data/newer; echo TITLE=$TITLE'")
     assert {"later", "TITLE=three"} <= {*said.split()}
     eventually(lambda: len({p["cluster"] for p in points(attic)}) == 3, "the next backup")
     say(attic, "edgek protect --to /srv/backups --kit new.txt --yes")
