@@ -161,7 +161,8 @@ def test_a_folder_that_survives_the_system_is_kept_with_its_edited_files(hosts):
     assert not attic.get("pods -n blog")["items"]
     say(attic, f"cd {FOLDER}; edgek compose up -d --wait")
     assert attic.run(CONTENT) == before
-    said = say(attic, f"cd {FOLDER}; edgek compose exec -T app sh -c 'cat /data/newer; echo TITLE=$TITLE'")
+    script = "cat /data/newer; echo TITLE=$TITLE"
+    said = say(attic, f"cd {FOLDER}; edgek compose exec -T app sh -c '{script}'")
     assert {"later", "TITLE=three"} <= {*said.split()}
     eventually(lambda: len({p["cluster"] for p in points(attic)}) == 3, "the next backup")
     say(attic, "edgek protect --to /srv/backups --kit new.txt --yes")
