@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import re
 import shlex
+import shutil
 import subprocess
 from pathlib import Path
 
@@ -50,6 +51,7 @@ pytestmark = [
     pytest.mark.long,
     pytest.mark.timeout(300),
     pytest.mark.skipif(not CHROMIUM, reason="needs chromium (scripts/test installs it)"),
+    pytest.mark.skipif(not shutil.which("restic"), reason="needs restic"),
 ]
 
 
@@ -212,14 +214,34 @@ def test_an_editor_restores_a_volume_also_while_the_project_is_down(two, phone, 
     two[0].edgek("delete", "namespace", "notes")
 
 
-def test_the_printed_command_protects_the_project(two, phone):
+def test_the_printed_commands_protect_the_project(two, phone, tmp_path):
+    repository = two[1].projects_dir / "repository"
+    repository.mkdir()
+    shutil.chown(repository, two[1].state_dir.owner())
     page = phone(link_of(two[1]))
-    replica = page.get_by_role("group", name="Replica")
-    command = replica.locator("code").inner_text().removeprefix("sudo ")
-    two[0].run(*shlex.split(command), "--yes")
-    expect(replica).to_contain_text("Protected")
-    expect(replica).to_contain_text("node2 has the data of")
+    for title, flags in (("Backup", ["--kit", str(tmp_path / "kit")]), ("Replica", [])):
+        row = page.get_by_role("group", name=title)
+        command = row.locator("code").inner_text().replace("REPOSITORY", str(repository))
+        two[0].run(*shlex.split(command.removeprefix("sudo ")), *flags, "--yes")
+        expect(row).to_contain_text("Protected")
+        expect(region(page, "Restore points").get_by_text(title, exact=True)).to_be_visible()
     look(page, "protected")
+    page.set_viewport_size({"width": 1280, "height": 800})
+    look(page, "protected-laptop")
+
+
+@pytest.mark.parametrize("store", ["replica", "backup"])
+def test_a_point_of_another_store_is_restored(two, phone, store):
+    page = phone(link_of(two[1]))
+    dialog = page.get_by_role("dialog")
+    press(page.get_by_role("listitem", name=re.compile(f"^{store}-")), "Restore")
+    expect(dialog).to_contain_text("everything written since then is rewound")
+    look(page, f"{store}-plan")
+    in_web(two[0], "echo damaged >/data/page")
+    press(dialog, "Restore")
+    expect(dialog).to_contain_text("Every service that should run is ready")
+    assert in_web(two[0], "cat /data/page") == "second"
+    two[0].edgek("project", "dismiss", "diary")
 
 
 def test_only_an_administrator_fails_over_after_saying_that_the_host_is_off(two, phone, tmp_path):
@@ -234,8 +256,13 @@ def test_only_an_administrator_fails_over_after_saying_that_the_host_is_off(two,
     expect(page.get_by_role("button", name="Fail over")).to_be_in_viewport()
     look(page, "unreachable")
 
-    press(page, "Fail over")
     dialog = page.get_by_role("dialog")
+    press(page.get_by_role("listitem", name=re.compile("^backup-")).first, "Restore")
+    expect(dialog).to_contain_text("Use the command below.")
+    expect(dialog.get_by_role("button", name="Restore")).to_be_disabled()
+    press(dialog, "Cancel")
+
+    press(page, "Fail over")
     expect(dialog).to_contain_text(f"{MARKUP}: what was written since then is lost")
     expect(dialog.get_by_role("button", name="Fail over")).to_be_disabled()
     dialog.get_by_label("node1 is switched off").check()

@@ -56,8 +56,8 @@ export function ProjectData({ project: { name, data }, lists, children }) {
   const [dialog, setDialog] = useState();
   const { points, unread, error, reading } = usePoints(name, [data, ...lists]);
   const open = (Dialog, subject) => () => setDialog({ Dialog, subject });
-  const mayRestore = (point) => data.isAdministrator || data.mayRestore.includes(point);
-  const restorer = (point) => mayRestore(point.name) && open(Restore, point.name);
+  const mayRestore = (point) => data.isAdministrator || (point.store === "replica" ? data.maySnapshot : data.mayRestore.includes(point.name));
+  const restorer = (point) => mayRestore(point) && open(Restore, point.name);
   const { awaited, remedy } = data.activity;
   return html`
     ${data.lostHosts.map(({ node, text }) => html`<div key=${node} class="notice bad row fault">
