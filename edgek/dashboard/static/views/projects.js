@@ -57,7 +57,8 @@ function ProjectState({ project }) {
   const [worst = {}] = verdicts.toSorted((a, b) => WORST_FIRST.indexOf(a.state) - WORST_FIRST.indexOf(b.state));
   const { state, tone } = badgeOf(project.state, worst);
   const stopped = project.members.filter((each) => each.state === "Stopped").length;
-  return html`${state && html`<${Badge} tone=${tone}>${state}<//>`}${state !== "Stopped" && stopped > 0 && html`<${Badge}>${stopped} stopped<//>`}`;
+  const hidesDown = project.state === "Down" && state !== "Down";
+  return html`${hidesDown && html`<${Badge}>Down<//>`}${state && html`<${Badge} tone=${tone}>${state}<//>`}${state !== "Stopped" && stopped > 0 && html`<${Badge}>${stopped} stopped<//>`}`;
 }
 
 const serves = (pod) => pod.status?.hostIP && !isFinished(pod) && podState(pod) !== "Unknown";
