@@ -18,6 +18,7 @@ from playwright.sync_api import expect
 
 from tests.e2e.conftest import cluster, hosts
 from tests.e2e.test_dashboard import MARKUP, Observer, region, visit
+from tests.e2e.test_many_hosts import until
 from tests.support.browser import CHROMIUM, chromium
 
 NAME = "dashphon"
@@ -146,6 +147,17 @@ def test_a_firewall_is_named_and_its_remedy_lets_the_link_through(two, phone):
     expect(region(page, "Protection")).to_contain_text("edgek protect --replicas")
     expect(region(page, "Restore points")).to_contain_text("There is no restore point.")
     look(page, "unprotected")
+
+
+def test_the_page_does_not_poll(two, phone, observer):
+    page = phone(link_of(two[1]))
+
+    def is_quiet():
+        before = len(observer.requests)
+        page.wait_for_timeout(5500)
+        return len(observer.requests) == before
+
+    until(is_quiet, "a time without requests")
 
 
 def test_a_snapshot_is_restored_and_the_restore_is_undone(two, phone):
