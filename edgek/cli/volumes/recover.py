@@ -202,11 +202,13 @@ def _report(done: Item, place: Place, form: str) -> None:
     else:
         source = "an empty volume" if copy["kind"] == EMPTY else one_line(copy["id"] + _whose(copy))
         data = f", with the data of {copy['time']}" if copy["time"] else ""
-        output.write(f"{claim} recovered on node {copy['node']} from {source}{data}\n")
-        if stalled := one_line(done.get("stalled", "")):
-            output.write(f"Its pods wait: {stalled}\n")
+        stalled = one_line(done.get("stalled", ""))
+        verb = "is being recovered" if stalled else "recovered"
+        output.write(f"{claim} {verb} on node {copy['node']} from {source}{data}\n")
+        if stalled:
+            output.write(f"Its data is not in place yet, and its pods wait: {stalled}\n")
         elif folder := one_line(done.get("folder", "")):
-            output.write(f"The data goes into {folder}. Any files there are kept in the trash.\n")
+            output.write(f"The data is in {folder}. What it replaced is kept in the trash.\n")
         if note := one_line(done.get("note", "")):
             output.write(f"{note}\n")
         for kept in done["kept"]:

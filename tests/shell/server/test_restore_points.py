@@ -308,3 +308,20 @@ async def test_nobody_waits_for_a_loss_that_only_a_person_dismisses():
 async def test_the_starts_of_another_project_are_hidden():
     async with project() as it:
         assert await it.code("ed", "GET", f"{NATIVE}/projects/bank/starts") == 403
+
+
+async def test_backups_and_the_files_of_points_need_their_rights():
+    async with project() as it:
+        await as_agent(it, FOLDER_CLAIM)
+        for method, target in (
+            ("POST", "restore?point=backup-12345678&dryRun=All"),
+            ("GET", "points/backup-12345678"),
+            ("GET", "points/backup-12345678/has?claim=a&path=x"),
+            ("GET", f"points/monday/has?claim={key_of(FOLDER_CLAIM).name}&path=x"),
+            ("GET", f"put?claim={key_of(FOLDER_CLAIM).name}&path=x"),
+        ):
+            assert await it.code("ed", method, f"{SHOP}/{target}") == 403, target
+        for target in ("points/monday/has", "put"):
+            assert await it.code("vera", "GET", f"{SHOP}/{target}?claim=a&path=x") == 403
+        assert await it.code("", "GET", f"{SHOP}/put?claim=a&path=../x") == 400
+        assert await it.code("", "GET", f"{SHOP}/replica") == 404

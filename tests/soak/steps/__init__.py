@@ -1,6 +1,16 @@
 """The owner's steps, by topic. Importing a topic adds its steps to the catalog."""
 
-from tests.soak.steps import compose, copies, failovers, homes, lifecycle, machines, points, updates
+from tests.soak.steps import (
+    compose,
+    copies,
+    failovers,
+    homes,
+    lifecycle,
+    machines,
+    points,
+    stores,
+    updates,
+)
 from tests.soak.steps.catalog import STEPS
 
 __all__ = [
@@ -12,5 +22,6 @@ __all__ = [
     "lifecycle",
     "machines",
     "points",
+    "stores",
     "updates",
 ]

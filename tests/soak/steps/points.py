@@ -23,7 +23,7 @@ def history(owner: Owner) -> dict[str, Any]:
     return json.loads(owner.must("project history ledger -o json").out)
 
 
-def _knows_data(owner: Owner) -> bool:
+def knows_data(owner: Owner) -> bool:
     """Return whether the data is undamaged, and was read since it was last replaced."""
     return owner.is_undamaged() and "data replaced" not in owner.events
 
@@ -35,14 +35,14 @@ def _usable(owner: Owner) -> list[Point]:
 
 def _can_undo_restore(owner: Owner) -> bool:
     point = owner.before_restore
-    if not (point and point.node == owner.data_node() and _knows_data(owner)):
+    if not (point and point.node == owner.data_node() and knows_data(owner)):
         return False
     kind = owner.laptop.images.kinds[point.version]
     is_last_update = owner.update is not None and owner.update.new == point.version
     return kind == GOOD or (kind == DAMAGING and is_last_update)
 
 
-@step(12, lambda owner: _knows_data(owner) and not owner.on_release, cut_share=CUT_SHARE)
+@step(12, lambda owner: knows_data(owner) and not owner.on_release, cut_share=CUT_SHARE)
 def take_point(owner: Owner) -> None:
     starts = len(owner.laptop.starts)
     done = owner.must_unless_struck("project snapshot ledger --timeout 4m -o json")
@@ -50,24 +50,24 @@ def take_point(owner: Owner) -> None:
         return
     owner.takes_points = True
     name = json.loads(done.out)["point"]["name"]
-    owner.points.append(_present(owner, name, owner.began, owner.live_version(), _lacking(owner)))
+    owner.points.append(present(owner, name, owner.began, owner.live_version(), lacking(owner)))
     if owner.laptop.starts[starts:] and not owner.strike:
         owner.judge([Violation(5, "restarted", "a snapshot has restarted the application")])
 
 
-@step(20, lambda owner: _knows_data(owner) and _usable(owner), ("name", "at"), cut_share=CUT_SHARE)
+@step(20, lambda owner: knows_data(owner) and _usable(owner), ("name", "at"), cut_share=CUT_SHARE)
 def restore_point(owner: Owner, way: str) -> None:
     """Go back to the owner's oldest point by its name, or to the newest by its time."""
     if way == "name":
-        _go_to(owner, _usable(owner)[0], _usable(owner)[0].name)
+        go_to(owner, _usable(owner)[0], _usable(owner)[0].name)
         return
     point = _usable(owner)[-1]
-    _go_to(owner, point, f"--at {owner.listed[point.name]['takenAt']}")
+    go_to(owner, point, f"--at {owner.listed[point.name]['takenAt']}")
 
 
 @step(20, _can_undo_restore, cut_share=CUT_SHARE)
 def undo_restore(owner: Owner) -> None:
-    _go_to(owner, owner.before_restore, owner.before_restore.name)
+    go_to(owner, owner.before_restore, owner.before_restore.name)
 
 
 @step(8, lambda owner: owner.takes_points and owner.put_off, cut_share=CUT_SHARE)
@@ -100,26 +100,26 @@ def restore(owner: Owner, target: str) -> Done:
     """Run `edgek project restore` without a registry, and remember the point that undoes it."""
     began = time.time()
     version = owner.live_version()
-    lacking = _lacking(owner)
+    lacked = lacking(owner)
     with owner.laptop.images.withdrawn():
         done = owner.edgek(f"project restore ledger {target} --yes --timeout 4m")
     owner.before_restore = None
     if not done.ok or owner.is_struck():  # A repeated restore saves what the first has restored.
         return done
     if printed := UNDO_COMMAND.search(done.out):
-        owner.before_restore = _present(owner, printed[1], began, version, lacking)
+        owner.before_restore = present(owner, printed[1], began, version, lacked)
     else:
         owner.judge([Violation(5, "no-way-back", "the restore has not said how to undo it")])
     return done
 
 
-def _lacking(owner: Owner) -> frozenset[int]:
+def lacking(owner: Owner) -> frozenset[int]:
     """Return the rows that the live data may lack, also if it is unread since its last rewind."""
     unread = excused(owner.client.writes, owner.terminal.reported, owner.copy_taken)
     return unread | owner.written_off
 
 
-def _present(owner: Owner, name: str, began: float, version: int, lacking: frozenset[int]) -> Point:
+def present(owner: Owner, name: str, began: float, version: int, lacked: frozenset[int]) -> Point:
     """Return what a point must hold that edgek has just taken."""
     return Point(
         name,
@@ -127,11 +127,11 @@ def _present(owner: Owner, name: str, began: float, version: int, lacking: froze
         version,
         settings=frozenset(owner.promise.settings),
         node=owner.data_node(),
-        written_off=lacking,
+        written_off=lacked,
     )
 
 
-def _go_to(owner: Owner, point: Point, target: str) -> None:
+def go_to(owner: Owner, point: Point, target: str) -> None:
     """Restore the point, expect its data, version and variable, and have the project run."""
     done = restore(owner, target)
     if not done.ok:

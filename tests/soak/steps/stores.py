@@ -1,0 +1,82 @@
+"""Steps that restore the project, or one of its files, from a replica or a backup."""
+
+import json
+import time
+
+from tests.soak.owner import Owner, Point
+from tests.soak.rules import Violation
+from tests.soak.steps import copies, points
+from tests.soak.steps.catalog import step
+from tests.soak.terminal import seconds
+
+REPLICA_S = 120  # for the next pass
+
+
+def _may_restore(owner: Owner) -> bool:
+    return points.knows_data(owner) and owner.is_well() and not (owner.on_release or owner.put_off)
+
+
+def _newest(owner: Owner, store: str) -> dict | None:
+    """Return the newest point of a store, if that was taken within this step."""
+    items = [item for item in points.history(owner)["otherItems"] if item["store"] == store]
+    return items[-1] if items and seconds(items[-1]["takenAt"]) >= int(owner.began) else None
+
+
+def _remember(owner: Owner, item: dict) -> Point:
+    lacking = points.lacking(owner)
+    return points.present(owner, item["name"], owner.began, owner.live_version(), lacking)
+
+
+@step(6, _may_restore, can_be_struck=False)
+def back_up_project(owner: Owner) -> None:
+    copies.back_up(owner)
+    item = _newest(owner, "backup")
+    if item is None:
+        owner.judge([Violation(5, "no-backup", "the history does not list the last backup")])
+        return
+    owner.backup = _remember(owner, item)
+
+
+@step(
+    30,
+    lambda owner: _may_restore(owner) and isinstance(owner.backup, Point),
+    cut_share=points.CUT_SHARE,
+)
+def restore_from_backup(owner: Owner) -> None:
+    owner.takes_points = True
+    points.go_to(owner, owner.backup, owner.backup.name)
+
+
+@step(5, lambda owner: _may_restore(owner) and "replica" in owner.shape, can_be_struck=False)
+def restore_from_replica(owner: Owner) -> None:
+    """Go back to the replica's next pass, which is then far from being renewed."""
+    deadline = time.monotonic() + REPLICA_S
+    while (item := _newest(owner, "replica")) is None:
+        if time.monotonic() > deadline:
+            owner.judge([Violation(5, "no-replica", "the history lists no new replica")])
+            return
+        time.sleep(3)
+    point = _remember(owner, item)
+    time.sleep(1)  # for some later writes
+    owner.began = time.time()
+    owner.takes_points = True
+    points.go_to(owner, point, point.name)
+
+
+@step(5, _may_restore, ("local", "backup"), can_be_struck=False)
+def restore_file(owner: Owner, store: str) -> None:
+    """Remove an upload, and get it back. The rules then find it, with its owner."""
+    claim = owner.claims()[-1]
+    names = [entry["name"] for entry in owner.must(f"volume ls {claim}:files -o json").items()]
+    name = min((name for name in names if name.startswith(".")), key=len, default="")
+    if not name:
+        return
+    if store == "backup":
+        back_up_project(owner)
+        point = owner.backup.name
+    else:
+        point = json.loads(owner.must("project snapshot ledger -o json").out)["point"]["name"]
+        owner.takes_points = True
+    owner.must(f"volume rm {claim}:files/{name}")
+    path = f"{claim.partition('/')[2]}:files/{name}"
+    owner.must(f"project restore ledger {point} --file {path} --yes")

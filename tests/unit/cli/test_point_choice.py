@@ -1,0 +1,48 @@
+"""Which point `edgek project restore --at` takes, among all stores."""
+
+from datetime import datetime
+
+import pytest
+
+from edgek.cli.failure import Failure
+from edgek.cli.projects import choice
+
+
+def at(hour):
+    return f"2026-06-01T{hour:02}:00:00Z"
+
+
+def point(store, hour, **more):
+    return {"name": f"{store}-{hour}", "store": store, "takenAt": at(hour), "problem": "", **more}
+
+
+def chosen(hour, *points):
+    history = {"project": "blog", "items": [], "otherItems": points}
+    best, passed_over = choice.newest(history, datetime.fromisoformat(at(hour)))
+    return [each["name"] for each in (best, *passed_over)]
+
+
+def test_the_newest_point_wins_and_then_the_cheapest():
+    points = point("local", 1), point("backup", 1), point("replica", 2), point("backup", 2)
+    assert chosen(1, *points) == ["local-1"]
+    assert chosen(2, *points) == ["replica-2"]
+    assert chosen(9, *points, point("backup", 3)) == ["backup-3"]
+
+
+@pytest.mark.parametrize("flaw", [{"foreign": True}, {"partial": True}, {"problem": "away"}])
+def test_a_flawed_point_is_passed_over_and_named(flaw):
+    assert chosen(9, point("backup", 1), point("backup", 2, **flaw)) == ["backup-1", "backup-2"]
+
+
+def test_a_partial_point_is_better_than_none():
+    assert chosen(9, point("backup", 2, partial=True)) == ["backup-2"]
+
+
+def test_no_part_is_newer_than_the_time():
+    assert chosen(3, point("local", 1), point("backup", 2, newestPartAt=at(4))) == ["local-1"]
+
+
+def test_another_clusters_point_is_taken_only_by_name():
+    with pytest.raises(Failure) as refused:
+        chosen(9, point("backup", 2, foreign=True))
+    assert "edgek project restore blog backup-2" in refused.value.hint
