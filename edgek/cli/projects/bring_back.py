@@ -24,6 +24,7 @@ from edgek.cli.failure import Failure, printable
 from edgek.cli.projects import agent, common, home, local_time, move
 from edgek.document import Doc
 
+STALLED_S = 15.0  # The agent may not have taken up the switch or a grant yet.
 _MOUNTING = ("Deployment", "StatefulSet", "DaemonSet", "Job", "CronJob", "PersistentVolumeClaim")
 
 
@@ -188,8 +189,11 @@ def _restore_namespace(plan: Doc, moves: dict[str, str]) -> None:
 def _await_data(client: Client, project: str, deadline: Deadline) -> None:
     """Wait until no data is being written into a folder. Raises Failure."""
     client.close()
+    patience = Deadline(STALLED_S)
     for state in agent.polled(client, deadline, project, "readiness"):
-        if state["remedy"]:
+        if not state["remedy"]:
+            patience = Deadline(STALLED_S)
+        elif not patience.left_s:
             raise Failure(f"{project} waits: {state['awaited']}", state["remedy"])
         if not state["awaited"]:
             return

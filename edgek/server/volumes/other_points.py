@@ -151,7 +151,12 @@ async def _read_replica(context: Context, other: OtherPoint, claim: str, send: S
     answers.require_reachable(context, other.id, "the replica", "")
     query = Query((("time", str(time)),))
     request = Request("GET", f"{PATH}/{other.project}/replica/{claim}", query)
-    await forward.stream(context, request, other.id).produce(send)
+
+    async def send_data(data: bytes) -> None:
+        if data:  # A stream begins with an empty piece.
+            await send(data)
+
+    await forward.stream(context, request, other.id).produce(send_data)
 
 
 async def _own_replica(context: Context, project: str) -> Document:
