@@ -8,8 +8,11 @@ from edgek.api.digests import FIRST
 from edgek.backup import images
 from edgek.backup.plan import Plan
 from edgek.cache.index import Index
+from edgek.cli.host.image import _shown_name
 from edgek.images import adopted
-from edgek.runtime.image_names import BY_DIGEST
+from edgek.images.store import ImageStore
+from edgek.runtime.image_names import BY_DIGEST, meanings
+from edgek.runtime.model import StoredImage
 
 NAME = "docker.io/library/app:1"
 
@@ -74,3 +77,26 @@ async def test_an_adopted_image_is_saved_only_while_something_needs_it():
     assert missing == {}
     names = adopted.true_names(objects)
     assert names[BY_DIGEST + updated] == f"docker.io/library/web@{updated}"
+
+
+async def test_an_adopted_image_is_listed_and_removed_by_its_true_name():
+    digest = f"sha256:{'1' * 64}"
+    stored, removed = [StoredImage(id="a" * 64, names=(BY_DIGEST + digest,))], []
+
+    async def listing():
+        return stored
+
+    async def remove(name):
+        removed.append(name)
+
+    objects = Index()
+    objects.put(adopted_service("db", digest))
+    runtime = SimpleNamespace(images=listing, remove_image=remove)
+    imported = SimpleNamespace(
+        names=[BY_DIGEST + digest], meanings=meanings, change=lambda remove: listing()
+    )
+    store = ImageStore(runtime, imported, list, lambda _: None, snapshot=objects)
+    (item,) = await store.list_cluster()
+    assert _shown_name(item) == f"docker.io/library/db@{digest}"
+    await store.remove(_shown_name(item))
+    assert removed == [BY_DIGEST + digest]
