@@ -2,20 +2,24 @@
 
 import pytest
 
-from edgek.api import levels
+from edgek.api import levels, updates
 from edgek.api.apps import Deployment
 from edgek.api.cluster import Member
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolumeclaim import FOLDER, FOLDER_NODE
 from edgek.api.kinds.pod import RESTORED_WITHOUT
 from edgek.cache import claims
+from edgek.classes import evolve
 from edgek.compose.host import SOURCE
+from edgek.controllers.runtime.naming import template_hash
+from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import folder_restore, move
 from edgek.errors import Conflict
-from edgek.updates import move_plan
+from edgek.updates import move_plan, probation
 from tests.support.storagekit import (
     claim,
     claim_yaml,
+    manifest,
     report,
     state,
     storage,
@@ -124,3 +128,37 @@ def test_a_claim_that_is_added_meanwhile_keeps_the_move_from_switching():
     bench.run_all()
     with pytest.raises(Conflict, match="claims have changed"):
         move_plan.current(asked, bench.snapshot)
+
+
+def record(bench, name, **fields):
+    """Give a Deployment the record of an attempt at its present template."""
+    workload = bench.snapshot.get(Deployment, "default", name)
+    revision = template_hash(updates.wanted(workload))
+    update = updates.Update(number=1, since=0, revision=revision, **fields)
+    marks = {f"{updates.PREFIX}a": update.text()}
+    bench.commit(*edit(workload, with_annotations(workload, marks)))
+
+
+def test_a_rolled_back_service_stays_rolled_back_on_the_new_host():
+    bench = site(workload_yaml("player", (), nodeName="n1"))
+    template = bench.snapshot.get(Deployment, "default", "player").template()
+    older = evolve(template.spec.containers[0], image="img:0")
+    good = evolve(template, spec=evolve(template.spec, containers=(older,)))
+    record(bench, "player", state=updates.ROLLED_BACK, good=good)
+
+    switch(bench, planned(bench))
+    player = bench.snapshot.get(Deployment, "default", "player")
+    runs = updates.as_run(player).template().spec
+    assert (runs.containers[0].image, runs.node_name) == ("img:0", "n2")
+    assert probation.is_current(updates.update_of(player), player)
+
+
+def test_it_is_refused_while_an_update_is_on_probation():
+    rule = {"targets": {"selector": {}}, "rollback": {"data": "Keep", "probation": "2m"}}
+    bench = site(manifest("WorkloadPolicy", "all", "edgek.dev/v1", spec=rule))
+    web = bench.snapshot.get(Deployment, "default", "web")
+    earlier = (key for key in web.metadata.annotations if key.startswith(updates.PREFIX))
+    bench.commit(*edit(web, with_annotations(web, dict.fromkeys(earlier))))
+    record(bench, "web", state=updates.PROBATION, good=web.template())
+    with pytest.raises(Conflict, match="an update of it is under way"):
+        planned(bench)
