@@ -220,5 +220,5 @@ def _state(plan: Plan, snapshot: Snapshot, now: float) -> Doc:
         "failure": failed.failure if failed else "",
         "notes": list(filter(None, (folders.placed_note(v, snapshot) for v in volumes))),
         "oldFolders": list(_old_folders(plan, snapshot)) if is_done else [],
-        "unready": list(reports._unready(Project(plan.project, snapshot), now)) if is_done else [],
+        "unready": list(reports.unready(Project(plan.project, snapshot), now)) if is_done else [],
     }
