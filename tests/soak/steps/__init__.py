@@ -8,6 +8,7 @@ from tests.soak.steps import (
     lifecycle,
     machines,
     points,
+    protect,
     stores,
     updates,
 )
@@ -22,6 +23,7 @@ __all__ = [
     "lifecycle",
     "machines",
     "points",
+    "protect",
     "stores",
     "updates",
 ]
