@@ -76,7 +76,7 @@ class Backups:
             lines.append(f"Make the directory: {probing.shown(self._command)}")
         lines.append(f"Write the recovery kit, with the repository's password, to {self.kit_path}.")
         which = "a new restic repository" if self._is_new else "the restic repository"
-        when = "every night" if self.slot.schedule is None else f"as {self.slot.name} says"
+        when = "every night" if self.slot.schedule is None else "on its schedule"
         lines.append(f"Back up to {which} at {self.address}, now and {when}.")
         for other in site.every("BackupSchedule"):
             if site.name_of(other) != self.slot.name:

@@ -56,9 +56,7 @@ def _backup(name: str) -> State:
     verdict = site.verdict("backupschedules", "", name)
     if verdict["state"] == "Unsettled" and not site.has_begun(schedule):
         return State([], [_problem("the backup", verdict)])
-    return State(
-        [f"backup: {verdict['reason']}" if verdict["state"] == "Settling" else "backup"], []
-    )
+    return State(["backup: a run is in progress"], [])
 
 
 def _replicas() -> State:

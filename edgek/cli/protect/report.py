@@ -97,7 +97,7 @@ def _gaps(project: Doc, report: Doc) -> Iterator[str]:
         if has_backups and not place["scheduled"]:
             lacks.append("backup")
         is_local = place["kind"] != "share" and (place["node"] or not place["claim"])
-        if report["replicas"] and is_local and not place["lastReplica"]:
+        if report["replicas"] and report["hosts"] > 1 and is_local and not place["lastReplica"]:
             lacks.append("replica")
         title = f"{name}: {place['path']}"
         if place["kind"] == "claim" or not place["path"]:
