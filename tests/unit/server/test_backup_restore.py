@@ -82,11 +82,14 @@ async def test_everything_is_admitted_and_settles_on_a_lone_host(docs):
     assert state(bench, replica(bench)).startswith("Unsettled: no node can keep the copy")
 
 
-async def test_an_old_loss_is_a_warning(docs):
-    marks = losses.marks(losses.Loss("its replica was promoted", 0, 60))
+@pytest.mark.parametrize(
+    ("since", "start"), [(30, "from 1970-01-01T00:00:30Z to"), (losses.BEGINNING, "until")]
+)
+async def test_an_old_loss_is_a_warning(docs, since, start):
+    marks = losses.marks(losses.Loss("its replica was promoted", since, 60))
     named(docs, "PersistentVolumeClaim")["metadata"]["annotations"] |= marks
     (warning,) = (await restore(bench := Bench(), docs)).warnings
-    assert "default/data lacks any writes from 1970-01-01T00:00:00Z to" in warning
+    assert f"default/data lacks any writes {start} 1970-01-01T00:01:00Z" in warning
     assert not any(name.startswith(LOSS_PREFIX) for name in claim(bench).metadata.annotations)
 
 

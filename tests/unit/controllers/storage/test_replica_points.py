@@ -1,7 +1,5 @@
 """A project's replicas choose one node, and their statuses say whether they are of one instant."""
 
-import re
-
 import pytest
 from attrs import evolve
 
@@ -11,9 +9,8 @@ from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.controllers.runtime.writes import edit, put_status, with_annotations
 from edgek.controllers.storage import replica_points, replicas
-from tests.support.storagekit import claim_yaml, three_nodes
+from tests.support.storagekit import claim_yaml, three_nodes, workload_yaml
 from tests.unit.controllers.storage.test_replicas import copied, replica, replica_yaml
-from tests.unit.controllers.storage.test_switch import WORKLOADS
 
 pytestmark = pytest.mark.slow
 
@@ -23,9 +20,11 @@ CLAIMS = ("data", "uploads")
 def project(level=5, **spec):
     """Both claims are on n2, and have replicas of their own names. `spec` is for that of `data`."""
     bench = three_nodes(n2=500)
-    other = WORKLOADS["deployment"].replace("web", "files")
-    other = re.sub(r"\bdata\b", "uploads", other)
-    bench.apply(claim_yaml(), claim_yaml("uploads"), WORKLOADS["deployment"], other)
+    mounts = [{"name": name, "mountPath": f"/{name}"} for name in CLAIMS]
+    web = workload_yaml(
+        claims=CLAIMS, containers=[{"name": "c", "image": "i", "volumeMounts": mounts}]
+    )
+    bench.apply(claim_yaml(), claim_yaml("uploads"), web)
     bench.apply(replica_yaml("data", **spec), replica_yaml("uploads", claimName="uploads"))
     bench.run_all()
     for volume in bench.snapshot.list(PersistentVolume):
