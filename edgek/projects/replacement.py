@@ -117,7 +117,7 @@ def _reassigned(volume: PersistentVolume, new: str, snapshot: Snapshot) -> Itera
     claim = claims.claim_of(volume, snapshot)
     if claim is not None:
         renamed = _renamed(volume, volume.node(), new)
-        marks = {pv.NODE: new, pv.CREATED: "true"}
+        marks: dict[str, str | None] = {pv.NODE: new, pv.CREATED: "true"}
         yield from edit(volume, with_annotations(renamed, marks), expected=True)
         if pvc.SELECTED_NODE in claim.metadata.annotations:
             yield from edit(claim, with_annotations(claim, {pvc.SELECTED_NODE: new}))

@@ -30,7 +30,7 @@ from edgek.cli.failure import Failure, printable
 from edgek.cli.projects import bring_back, common, home, move
 from edgek.document import Doc
 
-GONE_S = 60.0  # for a removed member's objects to be deleted
+WAIT_S = 60.0  # for a removed member's objects to go, and for a new one's first report
 POLL_S = 0.3
 _MERGE = "application/merge-patch+json"
 _AWAY = ("dead", "unheard")
@@ -202,7 +202,7 @@ class _Replacement:
         if old in self._members:
             step(f"Removing {old}")
             cluster.post(client, f"removals/{quote(old, safe='')}", {"force": True})
-        deadline = Deadline(GONE_S)
+        deadline = Deadline(WAIT_S)
         while any(self._get(kinds.find(kind).path("", old)) for kind in ("Member", "Node")):
             if not deadline.left_s:
                 hint = "see `edgek status`, and run the command again"
@@ -219,6 +219,8 @@ class _Replacement:
         if name != old:
             body = {"node": name, "volumes": handover.volumes, "snapshots": handover.snapshots}
             cluster.post(client, replacement_plan.route(old), body)
+        if handover.homes or handover.backups:
+            self._await_disks(name)
         problems = list(self._bring_projects(name, handover))
         if name != old:  # A move has seen to the pins of its own project.
             cluster.post(client, replacement_plan.route(old), {"node": name, "pins": True})
@@ -237,6 +239,15 @@ class _Replacement:
         patch: Doc = {"metadata": {"labels": handover.labels}}
         patch |= {"spec": {"taints": own + taints}} if taints else {}
         self._client.request("PATCH", path, json.dumps(patch).encode(), kind=_MERGE)
+
+    def _await_disks(self, name: str) -> None:
+        """Wait until the node has reported its room, which it does some time after it is ready."""
+        deadline = Deadline(WAIT_S)
+        while deadline.left_s:  # Afterwards, the move says what is wrong.
+            status = self._client.get(kinds.find("Node").path("", name)).get("status", {})
+            if status.get("storage"):
+                return
+            time.sleep(POLL_S)
 
     def _bring_projects(self, name: str, handover: Handover) -> Iterator[str]:
         """Bring each project to its home. Yield a problem for each that fails."""

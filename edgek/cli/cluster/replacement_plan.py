@@ -78,7 +78,7 @@ def make(client: Client, target: home.Target, old: str, earlier: Handover | None
     choices = _choices(client, target.node, old, volumes)
     kept = [volume for choice in choices.values() for volume in choice.kept]
     keep = [f"{volume['project']}/{volume['claim']}" for volume in kept]
-    homes = [_home(client, target, old, *each, kept) for each in left["projects"].items()]
+    homes = [_home(client, target, old, name, at, kept) for name, at in left["projects"].items()]
     stale = [
         volume
         for volume in volumes
