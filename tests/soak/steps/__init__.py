@@ -9,6 +9,7 @@ from tests.soak.steps import (
     machines,
     points,
     protect,
+    replacing,
     stores,
     updates,
 )
@@ -24,6 +25,7 @@ __all__ = [
     "machines",
     "points",
     "protect",
+    "replacing",
     "stores",
     "updates",
 ]
