@@ -224,7 +224,7 @@ def test_a_lost_and_a_deleted_project_come_back(pair, outside: Path, tmp_path: P
     assert (diary.folder / "compose.yaml").exists()
     second.edgek("project", "dismiss", "diary")
     diary.write("wednesday")
-    second.edgek("node", "remove", first.name, "--force")
+    second.edgek("node", "remove", first.name, "--force", "--yes")
     diary.runs = 1
     backup = diary.back_up(outside / "repository")
 
