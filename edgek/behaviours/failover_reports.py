@@ -126,7 +126,11 @@ def _order_item(node: str, order: Order, snapshot: Snapshot) -> Doc:
         "final": order.is_final,
         "problem": order.problem,
         "claims": [
-            {"name": place.name, "folder": _folder(place), "readOnly": place.read_only}
+            {
+                "name": place.name,
+                "folder": _folder(place),
+                "readOnly": takeover.is_only_read(place, snapshot),
+            }
             for place in taken
         ],
     }

@@ -29,6 +29,7 @@ from edgek.controllers.nodes import disk_pressure
 from edgek.controllers.nodes.node import make
 from edgek.controllers.partition import switched_off
 from edgek.controllers.runtime.types import Controller
+from edgek.controllers.storage import known_copies
 from edgek.controllers.storage.known_copies import recover_command
 from edgek.controllers.storage.space import room_bytes
 from edgek.explain.settled import (
@@ -126,16 +127,23 @@ def _without(node: str, snapshot: Snapshot) -> str:
     remedy = "bring it back: check its power, its network and its agent"
     if node not in snapshot.presence.off:
         remedy += f"; to go on without it, switch it off and run `edgek node failover {node}`"
-    elif recover := _recover_commands(node, snapshot):
-        remedy += f"; for the data that is still on it, see {recover}"
+    if recover := _recover_commands(node, snapshot):
+        remedy += f"; for the data that a replica does not have, see {recover}"
     replace = f"edgek node add USER@HOST --replace {node}"
     return f"{remedy}; if it is gone for good, run `{replace}` or `edgek node remove {node}`"
 
 
 def _recover_commands(node: str, snapshot: Snapshot) -> str:
-    """Its claims are listed only as what an absent node affects, so its remedy names theirs."""
+    """Its claims are listed only as what an absent node affects, so its remedy names theirs.
+
+    A failover sees to those whose best copy is a replica."""
     here = (volume for volume in snapshot.list(PersistentVolume) if volume.node() == node)
-    keys = sorted({c.key for volume in here if (c := claims.claim_of(volume, snapshot))})
+    keys = []
+    for claim in filter(None, (claims.claim_of(volume, snapshot) for volume in here)):
+        best = known_copies.of(claim, snapshot)[0]
+        if node in snapshot.presence.off or best.kind != known_copies.REPLICA:
+            keys.append(claim.key)
+    keys = sorted(set(keys))
     more = " and likewise for its other claims" if len(keys) > NAMED_MAX else ""
     return ", ".join(f"`{recover_command(key)}`" for key in keys[:NAMED_MAX]) + more
 

@@ -21,6 +21,8 @@ from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import losses, places
 from edgek.controllers.storage import switch as switching
 from edgek.controllers.storage.losses import Gap, Loss
+from edgek.projects import new_home
+from edgek.projects.project import Project
 from edgek.store.api import Write
 from edgek.updates import history, project_attempts, rewind, versions
 from edgek.updates.groups import Attempt
@@ -89,13 +91,25 @@ def older_versions(
     return older
 
 
+def is_only_read(place: places.Place, snapshot: Snapshot) -> bool:
+    """Return whether nothing writes to a claim, and a workload says that it mounts it read-only."""
+    for workload in Project(place.namespace, snapshot).workloads() if place.read_only else ():
+        spec = new_home.template_of(workload).spec
+        sources = {volume.name: volume.persistent_volume_claim for volume in spec.volumes}
+        for mount in (m for container in spec.every_container for m in container.volume_mounts):
+            source = sources.get(mount.name)
+            if source and source.claim_name == place.name:
+                return True
+    return False
+
+
 def _report_losses(
     namespace: str, names: Collection[str], gap: Gap, snapshot: Snapshot
 ) -> Iterator[Write]:
     """Yield the writes that report the gap on those of the claims that the project writes to."""
     for place in places.of(snapshot, namespace=namespace):
         claim = place.claim
-        if claim is None or place.name not in names or place.read_only:
+        if claim is None or place.name not in names or is_only_read(place, snapshot):
             continue
         kept = [(v.node(), v.key.name) for v in claims.volumes_of(claim, snapshot)] or [("", "")]
         lost = (Loss(gap.cause, gap.since, gap.until, *at, reason=gap.reason) for at in kept)

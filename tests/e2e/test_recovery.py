@@ -63,6 +63,8 @@ class Database:
         self.excused = set[int]()  # rows that an earlier fault has accounted for
         # test_lost_host.py has a repository, and recovers from a backup.
         self.unused = {each for each in COMMANDS if "--from backup-" not in each}
+        # The soak test runs the commands for its whole project.
+        self.unused -= {"edgek node failover node1", "edgek project dismiss ledger"}
         self._rows, self._done = itertools.count(1), threading.Event()
 
     @contextmanager

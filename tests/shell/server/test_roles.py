@@ -150,6 +150,8 @@ ADMINISTRATION = [
         "volumes/ls?namespace=shop&claim=x&volume=y", "autoscaling/measurements/x", "members")),
     ("DELETE", f"{NATIVE}/images?name=x"),
     ("POST", f"{NATIVE}/rebalance?namespace=shop"),
+    ("POST", f"{NATIVE}/failovers/n2?dryRun=All"),
+    ("GET", f"{NATIVE}/failovers/n2"),
     ("GET", "/metrics"),
     ("GET", f"{NATIVE}/devices"),
 ]  # fmt: skip

@@ -15,6 +15,7 @@ from edgek.api.cluster import Member
 from edgek.api.kinds.cronjob import CronJob
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.kinds.restorepoint import RestorePoint
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.podspec.options import COMPOSE_PROJECT, COMPOSE_SERVICE
 from edgek.behaviours import registry as behaviours
@@ -103,6 +104,10 @@ class FailoverWorld(UpdateWorld):
     def apply(self, agent: Agent, image: str) -> None:
         self.note(f"a person applies {image} on {agent.name}")
         self.operators.apply(agent, _of_project(self.shape.manifest(image)))
+
+    def point(self) -> str:
+        (point,) = self.spare.agent.snapshot.list(RestorePoint)
+        return point.key.name
 
     def write(self) -> None:
         for machine in self.staying:
@@ -227,6 +232,8 @@ def alone_after_a_boot(world: FailoverWorld) -> None:
     world.net.run(SEEN_S)
     taken = terminal.run(agent, f"edgek project snapshot {PROJECT}")
     expect(not taken.failure, taken.failure)
+    restored = terminal.run(agent, f"edgek project restore {PROJECT} {world.point()} --yes")
+    expect(not restored.failure, restored.failure)
     world.apply(agent, SECOND)
     trials._await_outcome(world, SECOND)
     world.end(SECOND)

@@ -78,7 +78,7 @@ CASES = (
     Case(
         kind="Node", name="n2", field="Its membership", when="It is unreachable.",
         healthy=IN_USE, broken=lambda c: c.away("n2"), mended=lambda c: c.everybody(),
-        words="is away", remedy="`edgek node failover n2`",
+        words="is away", remedy="`edgek volume recover default/data`",
     ),
     Case(
         kind="Node", name="n1", field="Its membership", when=UNWELL, healthy=applied(),
