@@ -12,6 +12,7 @@ from collections.abc import Callable
 
 from edgek.api import failovers
 from edgek.api.cluster import Member
+from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.cronjob import CronJob
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
@@ -61,6 +62,8 @@ class WholeData(Data):
         found = drive.read(agent.machine.drive.real(mount.path))
         if later := {self.writers[n] for n in found if self.writers[n] > image}:
             raise Broken(f"old data: {agent.name} starts {image} on what {later} wrote")
+        if pv.REWOUND in volume.metadata.annotations:  # A person has chosen a restore point.
+            self._expected[mount.volume] &= found
         super().mounted(agent, mount, volume)
 
 
