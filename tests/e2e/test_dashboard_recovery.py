@@ -227,6 +227,7 @@ def test_an_editor_restores_a_volume_also_while_the_project_is_down(two, phone, 
 
 
 def test_the_printed_commands_protect_the_project(two, phone, tmp_path):
+    in_web(two[0], "echo second >/data/page")
     repository = two[1].projects_dir / "repository"
     repository.mkdir()
     shutil.chown(repository, two[1].state_dir.owner())
