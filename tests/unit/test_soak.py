@@ -152,7 +152,10 @@ def owner():
 def test_an_upload_from_before_both_copies_must_be_recovered(owner, rows, is_known):
     owner.note("recovered")
     owner.copy_taken = 25
-    assert bool(known_faults.name_of(rules.Violation(3, "no-upload", "", rows), owner)) == is_known
+    violation = rules.Violation(3, "no-upload", "", rows)
+    assert not known_faults.name_of(violation, owner), "only the release is excused"
+    owner.on_release = True
+    assert bool(known_faults.name_of(violation, owner)) == is_known
 
 
 @pytest.mark.parametrize(("version", "is_known"), [(3, True), (2, False)])
