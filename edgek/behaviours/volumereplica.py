@@ -83,7 +83,7 @@ def _settled(replica: VolumeReplica, snapshot: Snapshot, now: float) -> Settled:
     if volume is None or not is_used:
         return Settled(SETTLED, f"waits until a pod uses the claim {spec.claim_name}", made_s)
     epochs = {volume.epoch(), volume.epoch() - volume.is_folder()}  # Filling a folder adds one.
-    restored = replica.metadata.annotations.get(RESTORED) in map(str, epochs)
+    restored = replica.metadata.annotations.get(RESTORED, "") in map(str, epochs)
     if restored and not replica.status.node and len(snapshot.list(Node)) == 1:
         return Settled(SETTLED, "it was restored, and has no copy until a host joins", made_s)
     failure = _failure(replica, volume, snapshot, now)

@@ -24,7 +24,7 @@ import json
 import os
 import stat
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import PurePosixPath
 from typing import IO, Any, NamedTuple
@@ -753,7 +753,7 @@ def _chown(records: Records, job: Record, request: Record) -> None:
 VERBS = {"ls": _ls, "du": _du, "download": _download, "upload": _upload, "rm": _rm, "chown": _chown}
 
 
-def main(verbs: dict[str, Callable[[Records, Record, Record], None]] = VERBS) -> None:
+def main(verbs: Mapping[str, Callable[[Records, Record, Record], None]] = VERBS) -> None:
     """Carry out the job's verb, and end the answer with "done" or "error"."""
     job = json.loads(sys.argv[1])
     records = Records(sys.stdin.buffer, sys.stdout.buffer)

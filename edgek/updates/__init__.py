@@ -75,6 +75,7 @@ point_steps.py       a node's part in an attempt with a point
 new_points.py        makes an attempt's point, or finds one that an update can use
 rewind.py            the commit that puts the versions back and reports the loss
 replica_holds.py     when a project's replicas must stay as they are
+fetched_points.py    makes a local point of one in a replica or a backup
 takeover.py          the commit in which a project goes on from copies
 move_plan.py         plans the move of a whole project
 moved_workloads.py   ties workloads and their records to a new home

@@ -136,7 +136,7 @@ def write(point: RestorePoint, contents: Contents, snapshot: Snapshot) -> list[W
     project = point.key.namespace
     name = point.key.name
     files = saved_files.capture(project, name, contents.objects)
-    writes = [create(point), *(write for write in files if isinstance(write, Create))]
+    writes: list[Write] = [create(point), *(write for write in files if isinstance(write, Create))]
     room = Room(snapshot)
     for saved, placed in zip(contents.workloads, point.spec.workloads, strict=True):
         key = saved.key_in(project)

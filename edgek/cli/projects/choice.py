@@ -46,7 +46,7 @@ def newest(history: Doc, moment: datetime) -> tuple[Doc, list[Doc]]:
     points = [
         each
         for each in common.every_point(history)
-        if datetime.fromisoformat(each.get("newestPartAt", each["takenAt"])) <= moment
+        if datetime.fromisoformat(each.get("newestPartAt") or each["takenAt"]) <= moment
     ]
     points.sort(key=lambda each: (each["takenAt"], _DEAREST_FIRST.index(common.store(each))))
     own = [each for each in points if not each.get("foreign")]

@@ -129,5 +129,5 @@ def _switch(
 
 def _switched_off(other: OtherPoint, snapshot: Snapshot) -> Iterator[Write]:
     for member in may_be_running(other, snapshot):
-        word = {failovers.SWITCHED_OFF: member.spec.node_id}
+        word: dict[str, str | None] = {failovers.SWITCHED_OFF: member.spec.node_id}
         yield from edit(member, with_annotations(member, word))
