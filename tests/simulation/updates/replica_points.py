@@ -143,8 +143,9 @@ def _go_on_from_the_replicas(world: FailoverWorld) -> None:
             start(machine)
 
     with mock.patch.object(world, "start", start_others):
-        if world.home.agent is not None:
-            world.stop(world.home, power=True)
+        if world.home.agent is None:  # Its containers may have outlived the agent.
+            start(world.home)
+        world.stop(world.home, power=True)
         world.spare.drive.free = drive.FREE_BYTES
         world.net.run(trials.AWAY_S[-1] + SEEN_S)
         world.fail_over(world.home, world.spare)
