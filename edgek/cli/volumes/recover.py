@@ -129,7 +129,7 @@ def _table(items: list[Item]) -> str:
         notes += f"{item['id']}: {one_line(why)}\n" if why else ""
         notes += f"{item['id']} {FAILED}.\n" if item.get("failedUpdate") else ""
         for span in () if why else item["lostWrites"]:
-            start = "until" if span["since"] <= BEGINNING else f"from {span['since']} to"
+            start = "until" if span["since"] == BEGINNING else f"from {span['since']} to"
             notes += f"{item['id']} has the writes {start} {span['until']}, "
             notes += "which the claim lacks.\n"
     return output.table(rows) + notes
