@@ -67,7 +67,7 @@ def _home(project: str, snapshot: Snapshot) -> Doc:
 
 
 def _projects_at_home(node: str, snapshot: Snapshot) -> set[str]:
-    """Return the Compose projects whose folder was on the node.
+    """Return the Compose projects whose folder is on the node, or was until a failover.
 
     One without a data folder counts if it was applied from a folder, and had a volume there."""
     found, with_folders = set(), set()
@@ -78,7 +78,10 @@ def _projects_at_home(node: str, snapshot: Snapshot) -> set[str]:
                 found.add(claim.key.namespace)
     for volume in snapshot.indexed(PersistentVolume, "node", node):
         owner = claims.claim_named_by(volume, snapshot)
-        if owner is not None and owner.key.namespace not in with_folders:
+        if owner is not None and owner.folder() and volume.is_folder():
+            if pv.ACCOUNTED_UNTIL in volume.metadata.annotations:  # A move leaves no such mark.
+                found.add(owner.key.namespace)
+        elif owner is not None and owner.key.namespace not in with_folders:
             record = Project(owner.key.namespace, snapshot).own_files()
             if record is not None and record.folder:
                 found.add(record.project)
