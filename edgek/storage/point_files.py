@@ -22,7 +22,7 @@ from edgek.storage.copies.open_files import has_writer
 from edgek.storage.file_access import Owner, Receiver, Record, Records, Refused, located, opened
 
 KEPT_PREFIX = ".edgek-replaced-"  # of the directory at a volume's top that has the replaced files
-_JOURNALS = ("-wal", "-journal")  # SQLite would apply them to the older file.
+JOURNALS = ("-wal", "-journal")  # SQLite would apply them to the older file.
 _OF_DATABASES = ("PG_VERSION", "ibdata1", "aria_log_control", "WiredTiger")
 _INSTEAD = "restore the whole project, or add --to DIR"
 
@@ -43,10 +43,11 @@ def _exists(root: str, path: str) -> bool:
 
 
 def _read(records: Records, job: Record, _request: Record) -> None:
-    """Send the path's size, and then its tree."""
+    """Send the path's size and the journal that it needs, and then its tree."""
     path = job["path"]
     with located(job["root"], path) as (directory, name):
-        records.send("total", size=file_access.size_of(directory, name, path))
+        size = file_access.size_of(directory, name, path)
+        records.send("total", size=size, journal=_journal_of(directory, name))
         file_access.send_tree(records, directory, name, path)
 
 
@@ -78,22 +79,29 @@ def _free_bytes(root: str) -> int:
 def _check_replaceable(directory: int, name: str, path: str) -> None:
     """Raise Refused if older files at the path would damage a database, or miss a writer."""
     signal.signal(signal.SIGIO, signal.SIG_IGN)  # It is sent if a program opens a leased file.
-    for journal in (name + suffix for suffix in _JOURNALS):
-        status = _status(directory, journal)
-        if status and status.st_size:
-            raise Refused(f"{path} is a database with changes in {journal}; {_INSTEAD}")
+    if journal := _journal_of(directory, name):
+        raise Refused(f"{path} is a database with changes in {journal}; {_INSTEAD}")
 
     def check(parent: int, child: str, place: str, status: os.stat_result) -> None:
         if not stat.S_ISREG(status.st_mode):
             return
         if has_writer(f"/proc/self/fd/{parent}/{child}"):
             raise Refused(f"a running program has {place} open for writing; stop it, {_INSTEAD}")
-        if child in _OF_DATABASES or (child.endswith(_JOURNALS) and status.st_size):
+        if child in _OF_DATABASES or (child.endswith(JOURNALS) and status.st_size):
             raise Refused(f"{place} belongs to a database, whose files must agree; {_INSTEAD}")
 
     if _status(directory, name):
         for _ in file_access.walk(directory, name, path, check):
             pass
+
+
+def _journal_of(directory: int, name: str) -> str:
+    """Return the name of the file that has a part of this SQLite database, or ""."""
+    for journal in (name + suffix for suffix in JOURNALS):
+        with suppress(OSError):  # It is missing, or its name would be too long.
+            if os.lstat(journal, dir_fd=directory).st_size:
+                return journal
+    return ""
 
 
 def _make_parents(root: str, path: str) -> None:

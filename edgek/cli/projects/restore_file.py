@@ -128,7 +128,7 @@ def _data(client: Client, source: Source, taken_at: str, asked: Asked) -> Doc:
         name = PurePosixPath(source.claim["place"] or source.claim["name"], source.path).name
         with _new_file(asked, name, what) as (directory, draft):
             if not asked.dry_run:
-                _download(source, directory, draft)
+                _download(source, directory, draft, asked.form)
         return {"written": os.path.join(asked.to, name)}
     target = agent.url(source.project, "put", claim=source.claim["name"], path=source.path)
     with session_at(target, onlyChecks=True) as checking:
@@ -171,12 +171,14 @@ def _require_in_point(client: Client, source: Source) -> None:
     raise Failure(f"{source.point} does not have {source.title()}", hint)
 
 
-def _download(source: Source, directory: int, name: str) -> None:
+def _download(source: Source, directory: int, name: str, form: str) -> None:
     umask = os.umask(0o077)
     os.umask(umask)
     with session_at(source.url("read")) as records:
-        size = records.receive()["size"]
-        with progress_bar("Copying", size) as bar:
+        total = records.receive()
+        if total["journal"]:
+            common.say([f"Warning: {_needs(source, total)}. Fetch that file too."], form)
+        with progress_bar("Copying", total["size"]) as bar:
             records.on_data = bar.advance
             receiver = file_access.Receiver(records, in_volume=False, umask=umask)
             receiver.receive(directory, name, source.title(), "")
@@ -185,7 +187,11 @@ def _download(source: Source, directory: int, name: str) -> None:
 def _relay(source: Source, target: str) -> Doc:
     """Pass the files from the point's node to the volume's, and return what that has done."""
     with session_at(source.url("read")) as reading:
-        size = reading.receive()["size"]
+        total = reading.receive()
+        if total["journal"]:
+            hint = "restore the whole project, or stop its service and name the folder of both"
+            raise Failure(f"nothing was changed: {_needs(source, total)}", hint)
+        size = total["size"]
         with session_at(target, onlyChecks=False) as writing, progress_bar("Copying", size) as bar:
             free = writing.receive()["freeBytes"]
             if size > free:
@@ -194,6 +200,11 @@ def _relay(source: Source, target: str) -> Doc:
             reading.on_data = bar.advance
             _pass_tree(reading, writing)
             return writing.receive()
+
+
+def _needs(source: Source, total: Doc) -> str:
+    """Say that a database of the point is incomplete without its journal."""
+    return f"{source.title()} is a database, and the point has a part of it in {total['journal']}"
 
 
 def _pass_tree(reading: Records, writing: Records) -> None:

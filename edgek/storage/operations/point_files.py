@@ -17,6 +17,7 @@ from edgek.storage.copies.snapshots import copy_name
 from edgek.storage.offsite import layout, sender
 from edgek.storage.operations import other_points
 from edgek.storage.operations.context import Context, node_volumes
+from edgek.storage.point_files import JOURNALS
 from edgek.storage.programs import PYTHON, Send
 from edgek.storage.volumes import room
 from edgek.updates.fetched_points import OtherPoint
@@ -87,15 +88,16 @@ async def size_in_backup(context: Context, other: OtherPoint, claim: str, path: 
 async def in_backup(
     context: Context, other: OtherPoint, claim: str, path: str, volume: PersistentVolume | None
 ) -> AsyncIterator[Path]:
-    """Yield a temporary directory with only that path of a backup. It is on the disk of the claim's
-    snapshots, if the claim's `volume` is on this node."""
+    """Yield a temporary directory with only that path of a backup, and its journal. It is on the
+    disk of the claim's snapshots, if the claim's `volume` is on this node."""
     local = await node_volumes(context)
     is_here = volume is not None and volume.node() == context.config.node_name
     directory = local.directory_for(volume) if volume and is_here else ""
     directory = directory or str(context.config.state_dir / DIRECTORY)
     size = await size_in_backup(context, other, claim, path)
     pattern = re.sub(r"[\\*?[]", r"\\\g<0>", str(PurePosixPath("/", layout.DATA, path)))
-    args = "restore", "--no-lock", f"--include={pattern}", other.parts[claim].snapshot
+    included = (f"--include={pattern}{suffix}" for suffix in ("", *JOURNALS))
+    args = "restore", "--no-lock", *included, other.parts[claim].snapshot
     access = other_points.access_to(context, other.schedule)
     async with local.snapshots.staging(directory) as staged:
         await room.require(local, directory, size or 0, f"fetch {path}")

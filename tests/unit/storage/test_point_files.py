@@ -3,9 +3,12 @@
 import io
 import json
 import subprocess
+from contextlib import nullcontext
 
 import pytest
 
+from edgek.cli.failure import Failure
+from edgek.cli.projects import restore_file
 from edgek.cli.projects.restore_file import _pass_tree
 from edgek.storage.file_access import Records, Refused
 from edgek.storage.operations.point_files import command
@@ -61,6 +64,20 @@ def test_a_database_is_refused(tmp_path, beside, path):
     with pytest.raises(Refused, match="database"):
         put_back(tree(tmp_path / "point", db="old"), volume, path)
     assert (volume / "db").read_text() == "new"
+
+
+def test_a_database_does_not_leave_the_point_without_its_journal(tmp_path, monkeypatch, capsys):
+    point = tree(tmp_path / "point", **{"db": "old", "db-wal": "rows", "db-journal": ""})
+    monkeypatch.setattr(restore_file, "session_at", lambda _: nullcontext(run("read", point, "db")))
+    source = restore_file.Source("blog", "p", {"name": "data", "place": "", "time": 0}, "db")
+    with pytest.raises(Failure, match=r"nothing was changed.*db-wal"):
+        restore_file._relay(source, "")
+    with restore_file._folder(str(tmp_path)) as directory:
+        restore_file._download(source, directory, "copy", "text")
+    assert "db-wal" in capsys.readouterr().out
+    assert (tmp_path / "copy").read_text() == "old"
+    (point / "db-wal").write_text("")
+    assert run("read", point, "db").receive()["journal"] == ""
 
 
 def test_an_open_file_is_refused(tmp_path):
