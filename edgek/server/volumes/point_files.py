@@ -121,6 +121,7 @@ async def put(context: Context, project: Project, request: Request) -> Answer:
     _require_files(context, "update", project, claim)
     key = ObjectKey(PersistentVolumeClaim.KIND, project.name, claim)
     volume = lookup.volume(project.snapshot, key)
+    lookup.require_writable(volume)
     if volume.only() not in ("", path):
         raise BadRequest(f"the claim {claim} has only the file {volume.only()}")
     node = lookup.node_of(volume, project.snapshot, context.config.node_name)

@@ -92,6 +92,12 @@ def node_of(volume: PersistentVolume, snapshot: Snapshot, me: str) -> str:
     return node
 
 
+def require_writable(volume: PersistentVolume) -> None:
+    """Raise BadRequest if the volume is declared read-only."""
+    if volume.spec.nfs is not None and volume.spec.nfs.read_only:
+        raise BadRequest(f"volume {volume.metadata.name} is read-only")
+
+
 async def root_of(context: Context, volume: PersistentVolume, verb: str) -> Path:
     """Prepare the directory in which `storage/file_access.py` does the verb."""
     writes = verb in WRITING
@@ -101,8 +107,8 @@ async def root_of(context: Context, volume: PersistentVolume, verb: str) -> Path
     if volume.only():  # The rest of its directory is not the claim's.
         where = f"{volume.data_path()} on node {volume.node()}"
         raise BadRequest(f"volume {volume.metadata.name} is the file {where}", hint="open it there")
-    if writes and volume.spec.nfs is not None and volume.spec.nfs.read_only:
-        raise BadRequest(f"volume {volume.metadata.name} is read-only")
+    if writes:
+        require_writable(volume)
     if (writes and HOLD in marks) or (prepares and MOVE in marks):
         raise Conflict(
             f"volume {volume.metadata.name} is being moved or replaced", hint="try again afterwards"

@@ -4,12 +4,17 @@ import io
 import json
 import subprocess
 from contextlib import nullcontext
+from types import SimpleNamespace
 
 import pytest
+import trio
 
+from edgek.api.codec import structure_lenient
 from edgek.cli.failure import Failure
 from edgek.cli.projects import restore_file
 from edgek.cli.projects.restore_file import _pass_tree
+from edgek.errors import BadRequest
+from edgek.server.volumes import point_files as routes
 from edgek.storage.file_access import Records, Refused
 from edgek.storage.operations.point_files import command
 
@@ -78,6 +83,16 @@ def test_a_database_does_not_leave_the_point_without_its_journal(tmp_path, monke
     assert (tmp_path / "copy").read_text() == "old"
     (point / "db-wal").write_text("")
     assert run("read", point, "db").receive()["journal"] == ""
+
+
+def test_nothing_is_put_into_a_read_only_volume(monkeypatch):
+    spec = {"nfs": {"server": "nas", "path": "/media", "readOnly": True}}
+    doc = {"kind": "PersistentVolume", "metadata": {"name": "media"}, "spec": spec}
+    monkeypatch.setattr(routes.lookup, "volume", lambda *_: structure_lenient(doc))
+    project = SimpleNamespace(name="blog", snapshot=None)
+    request = SimpleNamespace(query={"claim": "media", "path": "a"})
+    with pytest.raises(BadRequest, match="read-only"):
+        trio.run(routes.put, SimpleNamespace(rights=None), project, request)
 
 
 def test_an_open_file_is_refused(tmp_path):
