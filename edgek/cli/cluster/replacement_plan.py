@@ -6,7 +6,7 @@ and otherwise a data folder that is in the way is renamed. Planning changes noth
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from datetime import UTC, datetime
 from pathlib import PurePosixPath
 from typing import NamedTuple
@@ -116,20 +116,26 @@ def _choices(client: Client, new: str, old: str, volumes: Sequence[Doc]) -> dict
     """Choose a copy for each project that still has a volume on the old host."""
     bound = [volume for volume in volumes if volume["isBound"]]
     items = failover.plan(client, old)["projects"] if bound else ()
-    replicas = {item["project"]: item["takenAt"] for item in items if item["state"] == "Planned"}
+    replicas = {item["project"]: item for item in items if item["state"] == "Planned"}
     choices = {}
     for project in sorted({volume["project"] for volume in bound}):
         own = [volume for volume in bound if volume["project"] == project]
-        backup = {} if project in replicas else _newest_backup(client, project)
-        choices[project] = choose(own, new, replicas.get(project, ""), backup)
+        if replica := replicas.get(project):
+            lacks = {v["claim"] for v in own} - {claim["name"] for claim in replica["claims"]}
+            choices[project] = choose(own, new, replica["takenAt"], {}, lacks)
+        else:
+            choices[project] = choose(own, new, "", _newest_backup(client, project))
     return choices
 
 
-def choose(volumes: Sequence[Doc], new: str, replica_at: str, backup: Doc) -> _Choice:
+def choose(
+    volumes: Sequence[Doc], new: str, replica_at: str, backup: Doc, lacks: Collection[str] = ()
+) -> _Choice:
     """Choose between a project's files on the new host and its replica, or else its backup.
 
     Files that are older than that copy may be an old copy too. They count as the volumes themselves
-    only if edgek has used their disk before, and the volumes have never been anywhere else."""
+    only if edgek has used their disk before, and the volumes have never been anywhere else.
+    Those of a claim that the replica `lacks` are always taken, since they may be its only copy."""
     project = volumes[0]["project"]
     other = "replica" if replica_at else "backup"
     other_at = replica_at or backup.get("takenAt", "")
@@ -138,7 +144,8 @@ def choose(volumes: Sequence[Doc], new: str, replica_at: str, backup: Doc) -> _C
     is_own_disk = all(volume["hasSnapshots"] and volume["epoch"] <= 1 for volume in kept)
     is_older = bool(other_at) and newest < datetime.fromisoformat(other_at).timestamp()
     if not newest or (is_older and not is_own_disk):
-        kept = []
+        kept = [volume for volume in kept if volume["claim"] in lacks]
+        newest = max((volume["changedAt"] or 0 for volume in kept), default=0)
     lost = {volume["name"]: volume["claim"] for volume in volumes if volume not in kept}
     names = ", ".join(f"the claim {claim}" for claim in lost.values())
     lines = []

@@ -42,3 +42,8 @@ def test_what_is_not_on_the_disk_comes_from_the_backup_or_is_named():
     assert (kept(without), list(without.lost)) == (["db", "inbox"], ["cache"])
     assert without.lines[-1] == "blog has no copy of the claim cache, and cannot start."
     assert kept(choose([volume("db", None, exists=True)], "shed", "", {})) == []
+
+
+def test_the_files_of_a_claim_that_the_replica_lacks_are_taken_however_old():
+    volumes = [volume("db", AT - 1), volume("photos", AT - 99), volume("cache", None)]
+    assert kept(choose(volumes, "shed", COPIED, {}, {"photos", "cache"})) == ["photos"]
