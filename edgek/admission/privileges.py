@@ -18,7 +18,7 @@ from edgek.access.authorizer import (
 )
 from edgek.admission import certificates, host_names
 from edgek.admission.request import Denied, Request
-from edgek.admission.reserved import is_record
+from edgek.admission.reserved import is_record, is_replacement_note
 from edgek.api import saved_config
 from edgek.api.codec import structure_lenient
 from edgek.api.kinds.rbac import Binding, ClusterRole, Role
@@ -71,6 +71,8 @@ def _refusals(request: Request, rights: Rights) -> Refusals:
         yield _reserved("kind", f"write or delete a {kind}", RESERVED[kind])
     if is_record(request.key):
         yield _reserved("metadata.name", "write or delete it", "it lists what the agent may prune")
+    if is_replacement_note(request.key):
+        yield _reserved("metadata.name", "write or delete it", "it says what a new host is given")
     if saved_config.is_copy(request.key):
         yield _reserved("metadata.name", "change or delete it", "it has the values for a rollback")
     if kind == "Node" and request.operation != "update":

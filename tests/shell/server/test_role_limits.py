@@ -51,6 +51,12 @@ async def test_edit_cannot_make_the_file_drop_prune():
         assert (await it.create("ed", doc("ConfigMap", "filedrop-n1-b"))).status == 201
 
 
+async def test_edit_cannot_say_what_a_replacing_host_is_given():
+    async with cluster() as it:
+        await it.put(binding("ed", "edit", ""))
+        await it.refuses("ed", doc("ConfigMap", "edgek-replace-n2", "kube-system"), "a new host")
+
+
 async def test_the_claims_from_a_powerful_objects_templates_are_out_of_reach():
     async with cluster() as it:
         database = workload("StatefulSet", "db", **HOST_PATH)
