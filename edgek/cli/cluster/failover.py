@@ -96,8 +96,12 @@ def project_lines(item: Doc) -> Iterator[str]:
         yield f"{name} goes on from its replica on {item['node']}, taken {taken}:"
         for claim in item["claims"]:
             place = claim["folder"] or f"claim {claim['name']}"
-            is_whole = item["final"] or claim["readOnly"]
-            yield f"  {place}: {'nothing' if is_whole else 'what was written since then'} is lost"
+            if item["final"]:
+                yield f"  {place}: nothing is lost"
+            elif claim["readOnly"]:
+                yield f"  {place}: services only read it; changes on the host since then are lost"
+            else:
+                yield f"  {place}: what was written since then is lost"
     else:
         yield f"{name} has already failed over to {item['node']}."
     yield from (f"  {line}" for line in (item["problem"], *item["lines"]) if line)

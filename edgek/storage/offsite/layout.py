@@ -177,17 +177,16 @@ def project_points(saved: Sequence[Saved], namespace: str) -> list[ProjectPoint]
 
 def emptied(saved: Sequence[Saved], ids: Collection[str]) -> list[tuple[Saved, Saved, Saved]]:
     """Return each new part of these ids that has no files, although its claim's last part had some.
-    That part and its point follow it."""
-    last = {
-        part.get("origin").partition(":")[0]: (part, point.saved)
-        for point in points(saved)
-        for part in point.parts
-    }
+    That part and its point follow it. A claim that was created again continues its name's parts."""
+    earlier = [(part, point.saved) for point in points(saved) for part in point.parts]
+    by_uid = {part.get("origin").partition(":")[0]: (part, point) for part, point in earlier}
+    by_name = {part.get("claim"): (part, point) for part, point in earlier}
     found = []
     for part in (each for each in saved if each.id in ids and EMPTY in each.tags):
         uid = part.get("origin").partition(":")[0]
-        if uid and uid in last and EMPTY not in last[uid][0].tags:
-            found.append((part, *last[uid]))
+        last = by_uid.get(uid) or by_name.get(part.get("claim"))
+        if uid and last and EMPTY not in last[0].tags:
+            found.append((part, *last))
     return found
 
 

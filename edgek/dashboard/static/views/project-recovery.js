@@ -114,7 +114,7 @@ export function Restore({ name, subject: point, openRestore, onClose }) {
 }
 
 function ProjectFailover({ item: { project, state, node, takenAt, final, claims, lines, problem, unready, command } }) {
-  const losses = claims.map((claim) => `${placeOf(claim)}: ${final || claim.readOnly ? "nothing" : "what was written since then"} is lost`);
+  const losses = claims.map((claim) => `${placeOf(claim)}: ${final ? "nothing" : claim.readOnly ? "what was changed on the host since then" : "what was written since then"} is lost`);
   const fate = state === "Stays" ? ["It cannot fail over."] : [`It goes on from its replica on ${node}, taken at ${takenAt}.`, ...losses];
   return html`<h3>${project} <${Badge} tone=${{ Done: "ok", Stays: "bad" }[state] ?? "warn"}>${state}<//></h3>
     <${Lines} lines=${[...fate, problem, ...lines, ...unreadyLines(unready)]} />
