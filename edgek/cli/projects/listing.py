@@ -94,7 +94,7 @@ def _project_row(item: Doc) -> tuple[str, ...]:
 @naming.project_argument
 @cluster.form_option
 def history(name: str | None, namespace: str | None, form: str) -> None:
-    """List a project's restore points, replicas and backups, oldest first.
+    """List restore points, replicas and backups, oldest first.
 
     SIZE is that of a point's files, and WRITTEN is the part that no earlier point had. The
     snapshots of single claims follow.

@@ -79,7 +79,7 @@ def move(
     timeout_s: float,
     form: str,
 ) -> None:
-    """Move a project with its data and its files to another host, disk or path.
+    """Move a project to another host, disk or path.
 
     The data is copied while the services run, and they stop only for the rest. The old folder is
     kept. The agents go on if this command is interrupted; run it again to follow them.

@@ -112,7 +112,7 @@ edgek project dismiss paperless --inbox consume    this folder may become empty 
 def dismiss(
     name: str | None, namespace: str | None, inboxes: tuple[str, ...], dry_run: bool, form: str
 ) -> None:
-    """Accept that a project lacks the writes that were rewound, lost or removed.
+    """Accept that writes were rewound, lost or removed.
 
     `edgek status` no longer reports them, and the point that has them may give way to newer ones.
     """

@@ -66,7 +66,7 @@ def restore(
     timeout_s: float,
     form: str,
 ) -> None:
-    """Put a project, or one of its files, back to a restore point, a replica or a backup.
+    """Put a project or one file back to an earlier time.
 
     It stops the project, saves the present as another point, and returns when the services are
     ready. Your Compose and env files stay as they are. After an interruption, run it again.
