@@ -70,7 +70,7 @@ def elsewhere(context: Context, request: Request, pod: Pod) -> str:
     return node
 
 
-def stream(context: Context, request: Request, node: str) -> Stream:
+def stream(context: Context, request: Request | Call, node: str) -> Stream:
     """Streams a log from the other node."""
 
     async def produce(send: Send) -> None:

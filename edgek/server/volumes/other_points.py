@@ -150,13 +150,13 @@ async def _read_replica(context: Context, other: OtherPoint, claim: str, send: S
         return
     answers.require_reachable(context, other.id, "the replica", "")
     query = Query((("time", str(time)),))
-    request = Request("GET", f"{PATH}/{other.project}/replica/{claim}", query)
+    call = Call("GET", f"{PATH}/{other.project}/replica/{claim}", query)
 
     async def send_data(data: bytes) -> None:
         if data:  # A stream begins with an empty piece.
             await send(data)
 
-    await forward.stream(context, request, other.id).produce(send_data)
+    await forward.stream(context, call, other.id).produce(send_data)
 
 
 async def _own_replica(context: Context, project: str) -> Document:

@@ -129,7 +129,7 @@ def test_an_old_volume_does_not_make_the_former_clusters_backups_foreign(with_da
     _, made = restore(*docs, with_data=with_data)
     made.pop("pvc-t-0-new", None)  # The store dates a filled volume anew.
     context = SimpleNamespace(cache=SimpleNamespace(snapshot=indexed(made)))
-    assert backups._began(made["data"], [], context) == NOW
+    assert backups.began_at(made["data"], [], context) == NOW
 
 
 def test_a_folder_that_the_backup_lacks_can_be_given_to_this_node():

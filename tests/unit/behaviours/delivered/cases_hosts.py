@@ -164,7 +164,7 @@ CASES = (
     Case(
         kind="PersistentVolumeClaim", name="data", field="`volumeName`", when=NO_VOLUME,
         healthy=IN_USE, broken=lambda c: c.away("n2"), mended=lambda c: c.everybody(),
-        words="which is unreachable", remedy="edgek volume recover default/data", causes=("Node",),
+        words="which is unreachable", remedy="edgek node failover n2", causes=("Node",),
     ),
     Case(
         kind="PersistentVolumeClaim", name="data", field="`volumeName`", when=NO_VOLUME,
