@@ -29,7 +29,7 @@ async function post(path) {
 }
 
 /**
- * { plan, state, follow, waiting }. `plan` is the dry run of a POST to `path`, and `waiting` stands in for it until then.
+ * { plan, state, follow, waiting }. `plan` is the dry run of a POST to `path`, and `waiting` is shown until then.
  * `follow` asks for the `state` until `isOver` accepts it, through outages, while the dialog is open.
  */
 function useOperation(path) {
