@@ -72,6 +72,10 @@ class Point(NamedTuple):
     parts: tuple[Saved, ...]  # those that the repository has
     complete: bool
 
+    def parts_in(self, namespace: str) -> list[Saved]:
+        """Return the namespace's volumes, among them the retained ones of deleted claims."""
+        return [part for part in self.parts if part.get("claim").partition("/")[0] == namespace]
+
 
 class ProjectPoint(NamedTuple):
     """One project's share of a point in time."""
@@ -150,14 +154,18 @@ def points(saved: Sequence[Saved]) -> list[Point]:
     return all_points
 
 
-def project_points(saved: Sequence[Saved], namespace: str) -> list[ProjectPoint]:
-    """Return the points that have something of a project, oldest first. A point of an older release
-    counts only if it has one of the project's claims."""
+def project_points(
+    saved: Sequence[Saved], namespace: str, bound: Mapping[str, Collection[str]] = {}
+) -> list[ProjectPoint]:
+    """Return the points that have something of a project, oldest first.
+
+    The retained volume of a deleted claim is no part of the project. It has no instant, but neither
+    has any volume in an older release's point. So such a part counts only if `bound`, which has the
+    volumes that claims used by the point's id, names it."""
     found = []
     for point in points(saved):
-        own = [part for part in point.parts if part.get("claim").partition("/")[0] == namespace]
-        # A retained volume of a deleted claim has no instant, and is no part of the project.
-        own = [part for part in own if part.get("instant")] or own
+        used = bound.get(point.saved.id, ())
+        own = [p for p in point.parts_in(namespace) if p.get("instant") or p.get("volume") in used]
         is_named = namespace in point.saved.all("project")
         if not (own or is_named):
             continue

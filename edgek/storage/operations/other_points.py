@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import logging
 import math
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import asynccontextmanager
@@ -34,6 +35,8 @@ from edgek.updates.fetched_points import BACKUP, REPLICA, Contents, OtherPoint, 
 
 if TYPE_CHECKING:
     from edgek.storage.replicas.keeper import KeptPoint
+
+log = logging.getLogger(__name__)
 
 LISTING_S = 8.0  # for a list of all points. A point that is named gets `backups.LISTING_S`.
 
@@ -101,7 +104,8 @@ async def _in_repository(context: Context, project: str, schedule: str) -> list[
     claims = context.cache.snapshot.list(PersistentVolumeClaim, project)
     moments = [backups.began_at(claim, own_saved, context) for claim in claims]
     began = min((*moments, *(each.time for each in own_saved)), default=math.inf)
-    points = [point for point in layout.project_points(saved, project) if point.parts]
+    bound = await _bound_volumes(context, access, saved, project)
+    points = [point for point in layout.project_points(saved, project, bound) if point.parts]
     last_before = {p.point.get("cluster"): p.point.id for p in points if p.taken_at < began}
     former = set[str]()
     for cluster, point_id in last_before.items():
@@ -129,6 +133,42 @@ async def _in_repository(context: Context, project: str, schedule: str) -> list[
         )
         for point in points
     ]
+
+
+async def _bound_volumes(
+    context: Context, access: Access, saved: Sequence[layout.Saved], project: str
+) -> dict[str, set[str]]:
+    """Return the volumes that the project's claims used, by the id of each point without instants.
+
+    A volume that a claim used later was not retained before, so few points have to be read."""
+    claims = context.cache.snapshot.list(PersistentVolumeClaim, project)
+    used_later = {claim.spec.volume_name for claim in claims}
+    bound = {}
+    for point in reversed(layout.points(saved)):
+        parts = point.parts_in(project)
+        volumes = {part.get("volume") for part in parts if part.get("instant")}
+        if not volumes:
+            volumes = {part.get("volume") for part in parts}
+            has_namesakes = len({part.get("claim") for part in parts}) < len(parts)
+            if has_namesakes or not volumes <= used_later:
+                volumes = await _volumes_of_claims(context, access, point.saved.id)
+            bound[point.saved.id] = volumes
+        used_later |= volumes
+    return bound
+
+
+async def _volumes_of_claims(context: Context, access: Access, point: str) -> set[str]:
+    """Return the volumes that the claims in a point's objects use. A point whose objects cannot be
+    read has none, since it cannot be restored either, and must not hide the others."""
+    dump = "dump", "--no-lock", point, f"/{layout.OBJECTS}"
+    try:
+        text = await sender.run(context.pod_io.start_as_root, access, *dump)
+        docs = map(orjson.loads, text.splitlines())
+        claims = (doc for doc in docs if doc.get("kind") == PersistentVolumeClaim.KIND)
+        return {claim["spec"].get("volumeName", "") for claim in claims}
+    except (Unavailable, ValueError) as error:
+        log.warning("offsite.unreadable_point point=%s error=%s", point, error)
+        return set()
 
 
 async def measured(context: Context, other: OtherPoint) -> OtherPoint:
