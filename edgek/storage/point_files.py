@@ -28,8 +28,14 @@ _INSTEAD = "restore the whole project, or add --to DIR"
 
 
 def _has(records: Records, job: Record, _request: Record) -> None:
-    """Say whether the point has the path."""
-    records.send("has", exists=_exists(job["root"], job["path"]))
+    """Say whether the point has the path, with its size and the journal that it needs."""
+    path = job["path"]
+    if not _exists(job["root"], path):
+        records.send("has", exists=False)
+        return
+    with located(job["root"], path) as (directory, name):
+        size = file_access.size_of(directory, name, path)
+        records.send("has", exists=True, size=size, journal=_journal_of(directory, name))
 
 
 def _exists(root: str, path: str) -> bool:
@@ -43,11 +49,10 @@ def _exists(root: str, path: str) -> bool:
 
 
 def _read(records: Records, job: Record, _request: Record) -> None:
-    """Send the path's size and the journal that it needs, and then its tree."""
+    """Say whether the path is a folder, and then send its tree."""
     path = job["path"]
     with located(job["root"], path) as (directory, name):
-        size = file_access.size_of(directory, name, path)
-        records.send("total", size=size, journal=_journal_of(directory, name))
+        records.send("found", isFolder=name == ".")
         file_access.send_tree(records, directory, name, path)
 
 
@@ -55,15 +60,17 @@ def _put(records: Records, job: Record, request: Record) -> None:
     """Check the present files at the path, and unless `onlyChecks`, receive the point's."""
     root = job["root"]
     path = job["path"]
+    _check_outside_databases(root, path)
     if _exists(root, posixpath.dirname(path)):
         with located(root, path) as (directory, name):
             _check_replaceable(directory, name, path)
-    records.send("checked", freeBytes=_free_bytes(root))
+    receiver = _PutBack(records, root)
+    mounts = [mount for mount in job["mounts"] if not _is_folder(root, mount["path"])]
+    records.send("checked", freeBytes=_free_bytes(root), kept=receiver.kept, fileMounts=mounts)
     records.flush()
     if request["onlyChecks"]:
         return
     _make_parents(root, path)
-    receiver = _PutBack(records, root)
     with located(root, path) as (directory, name):
         receiver.receive(directory, name, path, "")
     records.send(
@@ -71,9 +78,30 @@ def _put(records: Records, job: Record, request: Record) -> None:
     )
 
 
+def _is_folder(root: str, path: str) -> bool:
+    with suppress(OSError, Refused), located(root, path) as (_, name):
+        return name == "."
+    return False
+
+
 def _free_bytes(root: str) -> int:
     disk = os.statvfs(root)
     return disk.f_bavail * disk.f_frsize
+
+
+def _check_outside_databases(root: str, path: str) -> None:
+    """Raise Refused if the path is in a database's folder, whether or not its server runs."""
+    nearest = next(str(p) for p in PurePosixPath(path, "_").parents if _exists(root, str(p)))
+    top = os.stat(root)
+    with located(root, nearest) as (directory, _), ExitStack() as stack:
+        while not any(_status(directory, marker) for marker in _OF_DATABASES):
+            if os.path.samestat(os.fstat(directory), top):
+                return
+            above = stack.enter_context(opened("..", os.O_PATH, directory))
+            if os.path.samestat(os.fstat(directory), os.fstat(above)):
+                raise Refused(f"{path} was moved meanwhile; try again")
+            directory = above
+    raise Refused(f"{path} belongs to a database, whose files must agree; {_INSTEAD}")
 
 
 def _check_replaceable(directory: int, name: str, path: str) -> None:
@@ -81,6 +109,8 @@ def _check_replaceable(directory: int, name: str, path: str) -> None:
     signal.signal(signal.SIGIO, signal.SIG_IGN)  # It is sent if a program opens a leased file.
     if journal := _journal_of(directory, name):
         raise Refused(f"{path} is a database with changes in {journal}; {_INSTEAD}")
+    if name.endswith(JOURNALS) and _status(directory, name.rpartition("-")[0] or name):
+        raise Refused(f"{path} is the journal of a database, whose files must agree; {_INSTEAD}")
 
     def check(parent: int, child: str, place: str, status: os.stat_result) -> None:
         if not stat.S_ISREG(status.st_mode):

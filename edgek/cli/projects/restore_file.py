@@ -15,7 +15,7 @@ from typing import NamedTuple
 from edgek.api import project_record
 from edgek.cli.client.http import Client
 from edgek.cli.cluster import common as cluster
-from edgek.cli.failure import Failure
+from edgek.cli.failure import INTERRUPTED, Failure
 from edgek.cli.output.bar import progress_bar
 from edgek.cli.projects import agent, common, local_time
 from edgek.cli.volumes import places
@@ -122,39 +122,48 @@ def _locate(project: str, claims: list[Doc], text: str, paths: list[str]) -> tup
 
 def _data(client: Client, source: Source, taken_at: str, asked: Asked) -> Doc:
     """Put a claim's file back, or write it into a folder."""
-    _require_in_point(client, source)
+    found = _find_in_point(client, source)
     what = f"{source.title()} of {local_time.show(taken_at)}"
-    if asked.to is not None:
-        name = PurePosixPath(source.claim["place"] or source.claim["name"], source.path).name
-        with _new_file(asked, name, what) as (directory, draft):
-            if not asked.dry_run:
-                _download(source, directory, draft, asked.form)
-        return {"written": os.path.join(asked.to, name)}
+    if asked.to is None:
+        return _put_back(source, found, what, asked)
+    if found["journal"]:
+        common.say([f"Warning: {_needs(source, found)}. Fetch that file too."], asked.form)
+    name = PurePosixPath(source.claim["place"] or source.claim["name"], source.path).name
+    with _new_file(asked, name, what) as (directory, draft):
+        if not asked.dry_run:
+            _download(source, found["size"], directory, draft)
+    return {"written": os.path.join(asked.to, name)}
+
+
+def _put_back(source: Source, found: Doc, what: str, asked: Asked) -> Doc:
+    """Check that the path can be replaced, ask, and replace it."""
+    if found["journal"]:
+        hint = "restore the whole project, or add --to DIR and fetch both files"
+        raise Failure(f"nothing was changed: {_needs(source, found)}", hint)
     target = agent.url(source.project, "put", claim=source.claim["name"], path=source.path)
     with session_at(target, onlyChecks=True) as checking:
-        checking.receive()
-    plan = [
-        f"This puts back {what}, while {source.project} keeps running.",
-        "What it replaces is kept, and files that were added since then stay.",
-    ]
-    common.say(plan, asked.form)
+        checked = checking.receive()
+    _require_room(found["size"], checked["freeBytes"])
+    mounts = checked["fileMounts"]
+    common.say(_plan_lines(source, what, mounts), asked.form)
+    restarts = list(dict.fromkeys(mount["restart"] for mount in mounts))
+    result = {"written": source.title(), "restartCommands": restarts}
     if asked.dry_run:
-        return {"written": source.title()}
+        return result
     common.confirm(yes=asked.yes)
-    done = _relay(source, target)
-    common.say(_result_lines(source, what, done), asked.form)
+    done = _relay(source, target, found["size"])
+    common.say(_result_lines(source, what, done, restarts), asked.form)
     counts = {key: done[key] for key in ("added", "replaced", "unchanged")}
-    return {
-        "written": source.title(),
-        "kept": done["kept"] and source.title(done["kept"]),
-        **counts,
-    }
+    return {**result, "kept": done["kept"] and source.title(done["kept"]), **counts}
 
 
-def _require_in_point(client: Client, source: Source) -> None:
-    """Raise Failure if the point lacks the path, and name the nearby points that have it."""
-    if source.claim["time"] is not None and client.get(source.url("has"))["exists"]:
-        return
+def _find_in_point(client: Client, source: Source) -> Doc:
+    """Return the path's size and journal in the point. Raises Failure if the point lacks the path,
+    and names the nearby points that have it."""
+    if source.claim["time"] is not None:
+        found = client.get(source.url("has"))
+        if found["exists"]:
+            return found
     history = agent.call(client, "GET", source.project, "history", stores="replica")
     others = [each for each in common.every_point(history) if each["name"] != source.point]
     having = []
@@ -171,40 +180,51 @@ def _require_in_point(client: Client, source: Source) -> None:
     raise Failure(f"{source.point} does not have {source.title()}", hint)
 
 
-def _download(source: Source, directory: int, name: str, form: str) -> None:
+def _download(source: Source, size: int, directory: int, name: str) -> None:
     umask = os.umask(0o077)
     os.umask(umask)
-    with session_at(source.url("read")) as records:
-        total = records.receive()
-        if total["journal"]:
-            common.say([f"Warning: {_needs(source, total)}. Fetch that file too."], form)
-        with progress_bar("Copying", total["size"]) as bar:
-            records.on_data = bar.advance
-            receiver = file_access.Receiver(records, in_volume=False, umask=umask)
-            receiver.receive(directory, name, source.title(), "")
+    with session_at(source.url("read")) as records, progress_bar("Copying", size) as bar:
+        records.receive()
+        records.on_data = bar.advance
+        receiver = file_access.Receiver(records, in_volume=False, umask=umask)
+        receiver.receive(directory, name, source.title(), "")
 
 
-def _relay(source: Source, target: str) -> Doc:
+def _relay(source: Source, target: str, size: int) -> Doc:
     """Pass the files from the point's node to the volume's, and return what that has done."""
-    with session_at(source.url("read")) as reading:
-        total = reading.receive()
-        if total["journal"]:
-            hint = "restore the whole project, or stop its service and name the folder of both"
-            raise Failure(f"nothing was changed: {_needs(source, total)}", hint)
-        size = total["size"]
-        with session_at(target, onlyChecks=False) as writing, progress_bar("Copying", size) as bar:
-            free = writing.receive()["freeBytes"]
-            if size > free:
-                message = f"it needs {binary_size(size)}, and its disk has {binary_size(free)} free"
-                raise Failure(f"nothing was changed: {message}", "make room, or add --to DIR")
-            reading.on_data = bar.advance
-            _pass_tree(reading, writing)
-            return writing.receive()
+    kept = ""  # It is set once a folder may be partly back.
+    try:
+        with session_at(source.url("read")) as reading:
+            is_folder = reading.receive()["isFolder"]
+            with session_at(target, onlyChecks=False) as writing:
+                checked = writing.receive()
+                _require_room(size, checked["freeBytes"])
+                kept = checked["kept"] if is_folder else ""
+                with progress_bar("Copying", size) as bar:
+                    reading.on_data = bar.advance
+                    _pass_tree(reading, writing)
+                    return writing.receive()
+    except (Failure, Refused, OSError, KeyboardInterrupt) as error:
+        if not kept:
+            raise
+        is_interrupted = isinstance(error, KeyboardInterrupt)
+        why = error.message if isinstance(error, Failure) else str(error) or "interrupted"
+        raise Failure(
+            f"{source.title()} may be only partly back: {why}",
+            f"run this again to finish; files replaced so far are kept in {source.title(kept)}",
+            code=INTERRUPTED if is_interrupted else 1,
+        ) from None
 
 
-def _needs(source: Source, total: Doc) -> str:
+def _require_room(size: int, free: int) -> None:
+    if size > free:
+        message = f"it needs {binary_size(size)}, and its disk has {binary_size(free)} free"
+        raise Failure(f"nothing was changed: {message}", "make room, or add --to DIR")
+
+
+def _needs(source: Source, found: Doc) -> str:
     """Say that a database of the point is incomplete without its journal."""
-    return f"{source.title()} is a database, and the point has a part of it in {total['journal']}"
+    return f"{source.title()} is a database, and the point has a part of it in {found['journal']}"
 
 
 def _pass_tree(reading: Records, writing: Records) -> None:
@@ -218,17 +238,29 @@ def _pass_tree(reading: Records, writing: Records) -> None:
     writing.flush()
 
 
-def _result_lines(source: Source, what: str, done: Doc) -> Iterator[str]:
+def _plan_lines(source: Source, what: str, mounts: list[Doc]) -> Iterator[str]:
+    yield f"This puts back {what}, while {source.project} keeps running."
+    yield "What it replaces is kept, and files that were added since then stay."
+    for mount in mounts:
+        yield (
+            f"{mount['service']} mounts {source.title(mount['path'])} by name, so it reads and "
+            "writes the present file until you restart it."
+        )
+
+
+def _result_lines(source: Source, what: str, done: Doc, restarts: list[str]) -> Iterator[str]:
     counts = f"{counted(done['added'], 'file')} added, {done['replaced']} replaced"
     yield f"{what} is back: {counts}, {done['unchanged']} unchanged."
-    if not done["kept"]:
-        return
-    yield f"What it replaced is kept in {source.title(done['kept'])}."
-    if not source.claim["only"]:
+    if done["kept"]:
+        yield f"What it replaced is kept in {source.title(done['kept'])}."
+    if done["kept"] and not source.claim["only"]:
         kept = f"{source.project}/{source.claim['name']}:{done['kept']}"
         yield f"To copy that out, run: edgek volume cp {shlex.quote(kept)} replaced"
         yield f"To remove it, run: edgek volume rm -r {shlex.quote(kept)}"
-    yield "A service that has read a replaced file, or mounts it by name, sees it after a restart."
+    if restarts and (done["added"] or done["replaced"]):
+        yield from (f"To make the service use it, run: {restart}" for restart in restarts)
+    elif done["kept"]:
+        yield "A service that has already read a replaced file may need a restart."
 
 
 # --- a Compose or env file -----------------------------------------------------------------------

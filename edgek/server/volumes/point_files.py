@@ -10,24 +10,25 @@ A replica's point also needs the `time` of the claim's copy.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from functools import partial
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 
 from edgek.access import powers
 from edgek.access.authorizer import Access
-from edgek.api import project_record
+from edgek.api import advice, project_record
 from edgek.api.kinds.persistentvolume import ONLY
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import RestorePoint
 from edgek.api.machinery.times import epoch_to_wire
 from edgek.api.meta import ObjectKey
+from edgek.api.podspec import state as podstate
 from edgek.behaviours import project_reports as reports
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.storage import replicas
 from edgek.errors import BadRequest, EdgekError, NotFound
-from edgek.projects.project import Project
+from edgek.projects.project import Project, updatable
 from edgek.server.context import Context
 from edgek.server.http.messages import Answer, Reply, Request, Socket, Upgrade
 from edgek.server.streams import forward
@@ -108,10 +109,9 @@ async def read(
     if verb == "read":
         return _session(context, request, prepare)
     if isinstance(point, OtherPoint) and point.store == BACKUP:
-        size = await point_files.size_in_backup(context, point, claim, path)
-        return Reply.json({"exists": size is not None})
+        return Reply.json(await point_files.has_in_backup(context, point, claim, path))
     async with prepare() as argv:
-        return Reply.json({"exists": await point_files.has(context, argv)})
+        return Reply.json(await point_files.has(context, argv))
 
 
 async def put(context: Context, project: Project, request: Request) -> Answer:
@@ -135,9 +135,25 @@ async def put(context: Context, project: Project, request: Request) -> Answer:
             root = await local.ensure(volume)
             if not volume.is_provisioned():
                 root = Path(await local.as_pods_see(str(root)))
-            yield point_files.command("put", root, path)
+            yield point_files.command("put", root, path, list(_mounts(project, claim, path)))
 
     return _session(context, request, writing)
+
+
+def _mounts(project: Project, claim: str, path: str) -> Iterator[Document]:
+    """Yield the sub-paths at or below `path` that a service's pods mount, and how to restart it."""
+    for workload in updatable(project.snapshot, project.name):
+        mounted = set[str]()
+        for pod in filter(podstate.is_active, project.pods(workload)):
+            sources = {volume.name: volume.persistent_volume_claim for volume in pod.spec.volumes}
+            for mount in (m for each in pod.spec.containers for m in each.volume_mounts):
+                source = sources.get(mount.name)
+                if source and source.claim_name == claim and mount.sub_path:
+                    mounted.add(mount.sub_path)
+        restart = advice.command("rollout restart", workload.key)
+        for sub_path in sorted(mounted):
+            if PurePosixPath(sub_path).is_relative_to(path):
+                yield {"path": sub_path, "service": workload.key.name, "restart": restart}
 
 
 def _require_files(context: Context, verb: str, project: Project, claim: str) -> None:

@@ -20,6 +20,7 @@ from edgek.storage.operations.context import Context, node_volumes
 from edgek.storage.point_files import JOURNALS
 from edgek.storage.programs import PYTHON, Send
 from edgek.storage.volumes import room
+from edgek.store.api import Document
 from edgek.updates.fetched_points import OtherPoint
 
 _START = (
@@ -36,13 +37,13 @@ def checked(path: str) -> str:
     return "/".join(parts) or "."
 
 
-def command(verb: str, root: Path, path: str) -> list[str]:
-    """Return the command line of the program."""
-    job = json.dumps({"verb": verb, "root": str(root), "path": path})
+def command(verb: str, root: Path, path: str, mounts: Sequence[Document] = ()) -> list[str]:
+    """Return the command line of the program. `put` says which of the `mounts` are of a file."""
+    job = json.dumps({"verb": verb, "root": str(root), "path": path, "mounts": mounts})
     return [*PYTHON, "-c", _START, str(Path(edgek.__file__).parents[1]), job]
 
 
-async def has(context: Context, argv: Sequence[str]) -> bool:
+async def has(context: Context, argv: Sequence[str]) -> Document:
     """Run the program's verb `has`, and return its answer."""
 
     async def request(send: Send) -> None:
@@ -52,9 +53,9 @@ async def has(context: Context, argv: Sequence[str]) -> bool:
     if code:
         raise Unavailable(f"read the point: {errors or code}")
     answer = json.loads(output.splitlines()[0])
-    if answer["op"] == "error":
+    if answer.pop("op") == "error":
         raise BadRequest(answer["message"])
-    return bool(answer["exists"])
+    return dict(answer)
 
 
 @asynccontextmanager
@@ -65,41 +66,44 @@ async def in_snapshot(context: Context, uid: str, point: str) -> AsyncIterator[P
         yield await local.copies.path(copy_name(uid, point))
 
 
-async def size_in_backup(context: Context, other: OtherPoint, claim: str, path: str) -> int | None:
-    """Return the bytes of the files at a path of a backup, or None if it has no such path."""
+async def has_in_backup(context: Context, other: OtherPoint, claim: str, path: str) -> Document:
+    """Return what `has` would, from the repository's list of files."""
     rest = b""
-    total: int | None = None
+    found: Document = {"exists": False, "size": 0, "journal": ""}
     wanted = PurePosixPath("/", layout.DATA, path)
+    journals = [f"{wanted}{suffix}" for suffix in JOURNALS]
 
     async def count(data: bytes) -> None:
-        nonlocal rest, total
+        nonlocal rest
         *lines, rest = (rest + data).split(b"\n")
         for node in map(json.loads, lines):
-            if PurePosixPath(node.get("path", "/")).is_relative_to(wanted):
-                total = (total or 0) + node.get("size", 0)
+            place = PurePosixPath(node.get("path", "/"))
+            if place.is_relative_to(wanted):
+                found.update(exists=True, size=found["size"] + node.get("size", 0))
+            elif str(place) in journals and node.get("size"):
+                found["journal"] = place.name
 
     access = other_points.access_to(context, other.schedule)
     args = "ls", "--json", "--no-lock", "--recursive", other.parts[claim].snapshot, str(wanted)
-    await sender.run(context.pod_io.start_as_root, access, *args, output=count)
-    return total
+    await sender.run(context.pod_io.start_as_root, access, *args, *journals, output=count)
+    return found
 
 
 @asynccontextmanager
 async def in_backup(
     context: Context, other: OtherPoint, claim: str, path: str, volume: PersistentVolume | None
 ) -> AsyncIterator[Path]:
-    """Yield a temporary directory with only that path of a backup, and its journal. It is on the
-    disk of the claim's snapshots, if the claim's `volume` is on this node."""
+    """Yield a temporary directory with only that path of a backup. It is on the disk of
+    the claim's snapshots, if the claim's `volume` is on this node."""
     local = await node_volumes(context)
     is_here = volume is not None and volume.node() == context.config.node_name
     directory = local.directory_for(volume) if volume and is_here else ""
     directory = directory or str(context.config.state_dir / DIRECTORY)
-    size = await size_in_backup(context, other, claim, path)
+    found = await has_in_backup(context, other, claim, path)
     pattern = re.sub(r"[\\*?[]", r"\\\g<0>", str(PurePosixPath("/", layout.DATA, path)))
-    included = (f"--include={pattern}{suffix}" for suffix in ("", *JOURNALS))
-    args = "restore", "--no-lock", *included, other.parts[claim].snapshot
+    args = "restore", "--no-lock", f"--include={pattern}", other.parts[claim].snapshot
     access = other_points.access_to(context, other.schedule)
     async with local.snapshots.staging(directory) as staged:
-        await room.require(local, directory, size or 0, f"fetch {path}")
+        await room.require(local, directory, found["size"], f"fetch {path}")
         await sender.run(context.pod_io.start_as_root, access, *args, f"--target={staged}")
         yield staged / layout.DATA

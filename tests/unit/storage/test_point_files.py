@@ -18,10 +18,12 @@ from edgek.server.volumes import point_files as routes
 from edgek.storage.file_access import Records, Refused
 from edgek.storage.operations.point_files import command
 
+TAKEN_AT = "2026-01-01T00:00:00Z"
 
-def run(verb, root, path, tree=b""):
+
+def run(verb, root, path, tree=b"", mounts=()):
     request = json.dumps({"op": "request", "onlyChecks": False}).encode() + b"\n"
-    argv = command(verb, root, path)
+    argv = command(verb, root, path, mounts)
     done = subprocess.run(argv, input=request + tree, capture_output=True, check=True)
     return Records(io.BytesIO(done.stdout), io.BytesIO())
 
@@ -34,6 +36,10 @@ def put_back(point, volume, path):
     answer = run("put", volume, path, tree.getvalue())
     answer.receive()
     return answer.receive()
+
+
+def source_of(path):
+    return restore_file.Source("blog", "p", {"name": "data", "place": "", "time": 0}, path)
 
 
 def tree(root, **files):
@@ -63,26 +69,60 @@ def test_a_folder_keeps_later_files_and_what_it_replaces(tmp_path):
     assert texts == {"same": "1", "edited": "old", "removed": "old", "later": "new", **kept}
 
 
-@pytest.mark.parametrize(("beside", "path"), [("db-wal", "db"), ("PG_VERSION", ".")])
+@pytest.mark.parametrize(
+    ("beside", "path"),
+    [("db-wal", "db"), ("PG_VERSION", "."), ("ibdata1", "db"), ("other", "db-wal")],
+)
 def test_a_database_is_refused(tmp_path, beside, path):
     volume = tree(tmp_path / "volume", db="new", **{beside: "1"})
     with pytest.raises(Refused, match="database"):
-        put_back(tree(tmp_path / "point", db="old"), volume, path)
+        put_back(tree(tmp_path / "point", **{"db": "old", "db-wal": ""}), volume, path)
     assert (volume / "db").read_text() == "new"
+
+
+@pytest.mark.parametrize("path", ["pg/base/1/2", "pg/base", "pg/base/gone/3", "link/1/2"])
+def test_a_part_of_a_stopped_database_is_refused(tmp_path, path):
+    volume = tree(tmp_path / "volume", **{"pg/PG_VERSION": "17", "pg/base/1/2": "new"})
+    (volume / "link").symlink_to("pg/base")
+    with pytest.raises(Refused, match="belongs to a database"):
+        run("put", volume, path).receive()
+    assert put_back(tree(tmp_path / "point", dump="old"), volume, "dump")["added"] == 1
 
 
 def test_a_database_does_not_leave_the_point_without_its_journal(tmp_path, monkeypatch, capsys):
     point = tree(tmp_path / "point", **{"db": "old", "db-wal": "rows", "db-journal": ""})
     monkeypatch.setattr(restore_file, "session_at", lambda _: nullcontext(run("read", point, "db")))
-    source = restore_file.Source("blog", "p", {"name": "data", "place": "", "time": 0}, "db")
+    client = SimpleNamespace(get=lambda _: run("has", point, "db").receive())
+    asked = restore_file.Asked("db", None, yes=False, dry_run=True, form="text")
     with pytest.raises(Failure, match=r"nothing was changed.*db-wal"):
-        restore_file._relay(source, "")
-    with restore_file._folder(str(tmp_path)) as directory:
-        restore_file._download(source, directory, "copy", "text")
+        restore_file._data(client, source_of("db"), TAKEN_AT, asked)
+    asked = asked._replace(to=str(tmp_path), dry_run=False)
+    restore_file._data(client, source_of("db"), TAKEN_AT, asked)
     assert "db-wal" in capsys.readouterr().out
-    assert (tmp_path / "copy").read_text() == "old"
+    assert (tmp_path / "db").read_text() == "old"
     (point / "db-wal").write_text("")
-    assert run("read", point, "db").receive()["journal"] == ""
+    assert run("has", point, "db").receive()["journal"] == ""
+
+
+def test_a_folder_that_is_partly_back_names_what_it_has_replaced(tmp_path, monkeypatch):
+    point = tree(tmp_path / "point", a="old", b="old")
+    volume = tree(tmp_path / "volume", **{"a": "new", "b/c": "new"})
+    sent = io.BytesIO()
+    reading = run("read", point, ".")
+    reading.receive()
+    _pass_tree(reading, Records(io.BytesIO(), sent))
+    sessions = [run("put", volume, ".", sent.getvalue()), run("read", point, ".")]
+    monkeypatch.setattr(restore_file, "session_at", lambda *_, **__: nullcontext(sessions.pop()))
+    with pytest.raises(Failure, match="only partly back") as failure:
+        restore_file._relay(source_of("."), "", 6)
+    kept = failure.value.hint.rpartition("data:")[2]
+    assert [(volume / name).read_text() for name in ("a", f"{kept}/a")] == ["old", "new"]
+
+
+def test_only_the_mounts_of_files_need_a_restart(tmp_path):
+    volume = tree(tmp_path / "volume", **{"conf/app.ini": "new"})
+    mounts = [{"path": path} for path in ("conf", "conf/app.ini", "conf/deleted.ini")]
+    assert run("put", volume, "conf", mounts=mounts).receive()["fileMounts"] == mounts[1:]
 
 
 def test_nothing_is_put_into_a_read_only_volume(monkeypatch):
