@@ -82,6 +82,11 @@ def recover(claim: str, source: str, node: str, force: bool, namespace: str, for
         *_, done = snapshots.records("POST", snapshots.url("recover", place, **query), bar.show)
     del done["op"]
     _report(done, place, form)
+    if done["changed"] and done.get("stalled"):
+        raise Failure(
+            f"the data is not in place yet, and the claim's pods wait: {one_line(done['stalled'])}",
+            f"the agent keeps trying; see: edgek why pvc/{place.name} -n {place.namespace}",
+        )
 
 
 def _listing(place: Place, backups: bool) -> Item:
@@ -202,12 +207,11 @@ def _report(done: Item, place: Place, form: str) -> None:
     else:
         source = "an empty volume" if copy["kind"] == EMPTY else one_line(copy["id"] + _whose(copy))
         data = f", with the data of {copy['time']}" if copy["time"] else ""
-        stalled = one_line(done.get("stalled", ""))
+        stalled = done.get("stalled")
         verb = "is being recovered" if stalled else "recovered"
         output.write(f"{claim} {verb} on node {copy['node']} from {source}{data}\n")
-        if stalled:
-            output.write(f"Its data is not in place yet, and its pods wait: {stalled}\n")
-        elif folder := one_line(done.get("folder", "")):
+        folder = one_line(done.get("folder", ""))
+        if folder and not stalled:
             output.write(f"The data is in {folder}. What it replaced is kept in the trash.\n")
         if note := one_line(done.get("note", "")):
             output.write(f"{note}\n")

@@ -1,7 +1,9 @@
 """What `edgek volume recover` shows and asks."""
 
 import click
+import pytest
 
+from edgek.cli.failure import Failure
 from edgek.cli.volumes import recover
 
 
@@ -15,3 +17,17 @@ def test_the_copy_with_the_lost_writes_is_named_and_a_pasted_name_is_taken(monke
     place = recover.snapshots.parse_claim("data", "default")
     assert recover._offer({"items": [item]}, place, asks=True) == "trash-6a70b7"
     assert "trash-6a70b7 has the writes from 01:00 to 03:00" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize("form", ["text", "json"])
+def test_it_fails_while_the_data_cannot_be_put_in_place(monkeypatch, capsys, form):
+    copy = {"id": "empty", "kind": "empty", "node": "attic", "time": None}
+    done = {"op": "done", "from": copy, "risk": "", "changed": True, "majority": True, "kept": []}
+    done |= {"folder": "/srv/data", "stalled": "the disk is full"}
+    monkeypatch.setattr(recover, "_listing", lambda *_: {"risk": "", "silent": []})
+    monkeypatch.setattr(recover.snapshots, "records", lambda *_: [done])
+    with pytest.raises(Failure, match=r"not in place yet.*the disk is full"):
+        recover.recover.callback("data", "empty", "", False, "default", form)
+    said = capsys.readouterr().out
+    assert "attic" in said
+    assert "The data is in" not in said
