@@ -15,6 +15,7 @@ Entry = dict[str, Any]
 SHOWN_MAX = 25  # causes of one state
 AFFECTED_MAX = 4  # objects named for one cause
 INDENT = " " * 11
+_SPAN = re.compile(r"\dZ to \d")
 _POD = re.compile(r"\bPod ([^ /]+/[^ :]+)")
 
 
@@ -72,7 +73,11 @@ def object_lines(unsettled: Sequence[Entry]) -> list[str]:
 
 def age(entry: Entry) -> str:
     """How long it has lasted, in brackets. The agent gives 0 if it does not know."""
-    return f" ({ago(entry['sinceSeconds'])})" if entry.get("sinceSeconds") else ""
+    if not entry.get("sinceSeconds"):
+        return ""
+    if _SPAN.search(entry["reason"]):  # A bare duration would pass for the length of that span.
+        return f" (reported {ago(entry['sinceSeconds'])} ago)"
+    return f" ({ago(entry['sinceSeconds'])})"
 
 
 def named(entry: Entry) -> str:

@@ -9,6 +9,7 @@ from edgek.api.groups import REVERTING, STOPPING
 from edgek.api.kinds.restorepoint import RestorePoint
 from edgek.behaviours import project_reports
 from edgek.behaviours.project_reports import activity
+from edgek.cli.output import causes
 from edgek.cli.projects import restore
 from edgek.errors import Conflict
 from edgek.explain import rewinds
@@ -73,6 +74,14 @@ def test_a_rewind_is_to_be_accepted_only_after_it_has_finished():
     bench.fails_in = ""
     bench.work()
     assert rewinds.remedy("default", bench.snapshot).startswith("accept the rewind")
+
+
+def test_the_age_of_a_rewind_does_not_pass_for_its_length():
+    bench = WithHistory()
+    bench.restore(bench.take())
+    (reason,) = (cause.reason for cause in bench.summary().causes if "rewound" in cause.reason)
+    assert causes.age({"reason": reason, "sinceSeconds": 30}) == " (reported 30s ago)"
+    assert causes.age({"reason": "it crashes", "sinceSeconds": 30}) == " (30s)"
 
 
 def test_the_question_says_that_a_stuck_restore_has_already_saved_the_present():
