@@ -109,8 +109,9 @@ def _workload_notes(point: RestorePoint, snapshot: Snapshot) -> Iterator[str]:
 
 def _refusals(namespace: str, rewound: list[ClaimSnapshot], snapshot: Snapshot) -> Iterator[Wait]:
     """Yield each reason why the restore could not be completed, with its remedy."""
+    spans_hosts = len({claim.node for claim in rewound}) > 1
     for claim in rewound:
-        yield from _claim_refusals(namespace, claim, snapshot)
+        yield from _claim_refusals(namespace, claim, snapshot, spans_hosts=spans_hosts)
     for workload in groups.workloads(namespace, snapshot):
         part = groups.part_of(workload, snapshot)
         if isinstance(workload, Deployment) and workload.spec.paused:
@@ -124,7 +125,9 @@ def _refusals(namespace: str, rewound: list[ClaimSnapshot], snapshot: Snapshot) 
     yield from group_waits.for_majority(namespace, snapshot)
 
 
-def _claim_refusals(namespace: str, claim: ClaimSnapshot, snapshot: Snapshot) -> Iterator[Wait]:
+def _claim_refusals(
+    namespace: str, claim: ClaimSnapshot, snapshot: Snapshot, *, spans_hosts: bool
+) -> Iterator[Wait]:
     """Yield why the claim cannot get its snapshot back, if there is a reason."""
     subject = f"the claim {claim.name}"
     volume = update_marks.volume_named(namespace, claim.name, snapshot.find)
@@ -132,19 +135,25 @@ def _claim_refusals(namespace: str, claim: ClaimSnapshot, snapshot: Snapshot) ->
         "to run the earlier versions on that claim as it is, first run "
         f"`edgek data -n {namespace} --leave-out {claim.name}`"
     )
+    another = f"choose another point in `edgek project history {namespace}`"
     if volume is None:
         yield Wait(f"{subject} has no volume", f"see `edgek why pvc/{claim.name} -n {namespace}`")
     elif volume.claim_uid() != claim.uid:
         yield Wait(f"{subject} was deleted and created again since the point", without)
     elif snapshot.get(Node, "", claim.node) is None:
-        yield Wait(f"the snapshot of {subject} was on the removed node {claim.node}", without)
+        remedy = f"{another}, or {without}" if spans_hosts else another
+        yield Wait(f"the snapshot of {subject} was on the removed node {claim.node}", remedy)
+    elif volume.node() != claim.node:
+        apart = f"{subject} is on node {volume.node()} now, and its snapshot on node {claim.node}"
+        move = f"edgek project move {namespace} {claim.node}"
+        if spans_hosts:
+            move = move_checks.command(move_checks.with_companions([volume], snapshot), claim.node)
+        if claim.node in snapshot.presence.away:
+            remedy = f"{another}, or bring that node back and run `{move}`"
+            yield Wait(f"{apart}, which is unreachable", remedy)
+        else:
+            yield Wait(apart, f"first run `{move}`, or {another}")
     elif claim.node in snapshot.presence.away:
         yield project_attempts.unreachable(claim.node)
-    elif volume.node() != claim.node:
-        move = move_checks.command(move_checks.with_companions([volume], snapshot), claim.node)
-        yield Wait(
-            f"{subject} is on node {volume.node()} now, and its snapshot on node {claim.node}",
-            f"first run `{move}`",
-        )
     elif why := snapshots.why_fixed(volume, snapshot):
         yield Wait(f"edgek cannot restore {subject}, because {why}", without)

@@ -64,15 +64,11 @@ def run(client: Client, plan: Doc, wishes: Wishes) -> None:
             _restore_namespace(plan, {record.folder: path} if record and wishes.path else {})
         else:
             switch(client, project, plan["point"]["name"], plan["node"], path)
-        taken = local_time.show(plan["point"]["takenAt"])
-        common.say([f"{project} is back at {taken}, on {plan['node']}."], form)
         try:
             _await_data(client, project, deadline)
             moved = _make_home(client, plan, path, target, deadline, form)
         finally:
-            if not plan["isDeleted"]:
-                dismiss = f"edgek project dismiss {project}"
-                common.say([f"To accept the loss of later writes, run: {dismiss}"], form)
+            common.say(_result_lines(plan), form)
     if form != "text":
         cluster.show({**plan, "home": moved}, form)
     move.require_ready(moved)
@@ -144,11 +140,14 @@ def _plan_lines(plan: Doc) -> Iterator[str]:
     if plan["isDeleted"]:
         yield f"{project} has been deleted."
     else:
-        yield f"The data of {project} on {' and '.join(plan['lostNodes'])} is out of reach."
+        what = "Some data" if plan["intactClaims"] else "The data"
+        yield f"{what} of {project} on {' and '.join(plan['lostNodes'])} is out of reach."
     yield f"This brings it back on {plan['node']} from {common.title(point)}:"
     for claim in plan["claims"]:
         place = claim["folder"] or f"claim {claim['name']}"
         yield f"  {place}: everything written since then is lost"
+    for name in plan["intactClaims"]:
+        yield f"  claim {name}: it is intact, and keeps its present data, which is newer"
     yield from (f"  {common.change_line(change)}" for change in plan["changes"])
     yield from (f"  {note}" for note in plan["notes"])
     yield from common.cautions(point)
@@ -156,6 +155,18 @@ def _plan_lines(plan: Doc) -> Iterator[str]:
         yield "Its Compose files are those of the last apply. The lost volumes are kept."
     for node in plan["mayBeRunning"]:
         yield f"Until {node} returns, nothing waits for it, also after a reboot."
+
+
+def _result_lines(plan: Doc) -> Iterator[str]:
+    project = plan["project"]
+    point = plan["point"]
+    what = f"The lost data of {project}" if plan["intactClaims"] else project
+    yield f"{what} is back at {local_time.show(point['takenAt'])}, on {plan['node']}."
+    if plan["intactClaims"]:
+        command = f"edgek project restore {project} {point['name']}"
+        yield f"To put {', '.join(plan['intactClaims'])} back to that time too, run: {command}"
+    if not plan["isDeleted"]:
+        yield f"To accept the loss of later writes, run: edgek project dismiss {project}"
 
 
 def _confirm(plan: Doc, wishes: Wishes) -> None:

@@ -91,7 +91,7 @@ def _bring_back_plan(
             message, hint=f"to go on from the replica, {_replica_remedy(other, snapshot)}"
         )
     is_gone = is_deleted(other, snapshot)
-    claims = lost_host.claims_of(other, snapshot)
+    claims = lost_host.claims_of(other, context.config.node_name, snapshot)
     if is_gone:
         saved = contents.objects.list(PersistentVolumeClaim, project.name)
         claims = [claim for claim in saved if claim.key.name in other.parts]
@@ -106,6 +106,7 @@ def _bring_back_plan(
         "lostNodes": lost,
         "mayBeRunning": [member.key.name for member in lost_host.may_be_running(other, snapshot)],
         "claims": [{"name": claim.key.name, "folder": claim.folder()} for claim in claims],
+        "intactClaims": sorted(lost_host.intact(other, snapshot)),
         "changes": [reports.change(key, present[key], older[key]) for key in older],
         "notes": [] if is_gone else list(_notes(other, snapshot)),
         "request": "",

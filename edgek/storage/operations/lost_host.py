@@ -1,4 +1,4 @@
-"""Gives a project whose host is lost the volumes of a backup, on this node and in one commit.
+"""Gives a project's lost claims the volumes of a backup, on this node and in one commit.
 
 The files are staged first, so an interrupted fetch resumes. A crash between their placing and the
 commit leaves only orphaned directories.
@@ -18,7 +18,7 @@ from edgek.api.kinds.persistentvolume import EPOCH, ONLY, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.runtime.writes import edit, with_annotations
-from edgek.controllers.storage import losses, recovery, replicas
+from edgek.controllers.storage import known_copies, losses, recovery, replicas
 from edgek.controllers.storage.known_copies import BACKUP, KnownCopy
 from edgek.errors import Conflict
 from edgek.projects.project import Project
@@ -42,20 +42,34 @@ def may_be_running(other: OtherPoint, snapshot: Snapshot) -> list[Member]:
     return [member for member in members if member and not failovers.is_off(member)]
 
 
-def claims_of(other: OtherPoint, snapshot: Snapshot) -> list[PersistentVolumeClaim]:
-    """Return the claims that the point replaces. Raises Conflict unless all of them are lost."""
+def intact(other: OtherPoint, snapshot: Snapshot) -> dict[str, str]:
+    """Return the nodes of those claims of the point that are not lost, by the claims' names."""
+    return {
+        name: volume.node()
+        for name, volume in fetched_points.volumes_of(other.project, snapshot).items()
+        if name in other.parts and not fetched_points.is_lost(volume, snapshot)
+    }
+
+
+def claims_of(other: OtherPoint, node: str, snapshot: Snapshot) -> list[PersistentVolumeClaim]:
+    """Return the lost claims, which the point replaces on `node`. Raises Conflict if an intact one
+    is on another node, since a pod may need both."""
     project = other.project
-    volumes = fetched_points.volumes_of(project, snapshot)
-    claims = [c for c in snapshot.list(PersistentVolumeClaim, project) if c.key.name in other.parts]
+    staying = intact(other, snapshot)
+    every = snapshot.list(PersistentVolumeClaim, project)
+    claims = [c for c in every if c.key.name in other.parts and c.key.name not in staying]
     for claim in claims:
         recovery.check(claim, snapshot)
-        volume = volumes.get(claim.key.name)
-        if volume and not fetched_points.is_lost(volume, snapshot):
+    for name, host in staying.items():
+        if host not in ("", node):
+            hint = f"run this on {host}"
+            if len({*staying.values()} - {""}) > 1:
+                commands = (f"`{known_copies.recover_command(claim.key)}`" for claim in claims)
+                hint = f"give each lost claim a copy with {', '.join(commands)}, and repeat this"
             raise Conflict(
-                f"nothing was changed: some data of {project} is lost, but its claim "
-                f"{claim.key.name} is intact on node {volume.node()}",
-                hint=f"give each lost claim a copy with `edgek volume recover {project}/CLAIM`, "
-                "and then repeat this",
+                f"nothing was changed: some data of {project} is lost, but its claim {name} is "
+                f"intact on node {host}",
+                hint=hint,
             )
     return claims
 
@@ -67,9 +81,10 @@ async def run(fetch: Fetch, contents: Contents, home: str) -> None:
     context = fetch.context
     local = fetch.local
     snapshot = context.cache.snapshot
-    await require_current(context.cache, context.config.node_name)
-    claims = {claim.key.name: claim for claim in claims_of(fetch.other, snapshot)}
-    lost = fetched_points.lost_nodes(fetch.other, snapshot)
+    me = context.config.node_name
+    await require_current(context.cache, me)
+    claims = {claim.key.name: claim for claim in claims_of(fetch.other, me, snapshot)}
+    lost = list(claims)
     record = Project(fetch.other.project, snapshot).own_files()
     directories = {}
     for name, claim in claims.items():
@@ -92,9 +107,9 @@ async def run(fetch: Fetch, contents: Contents, home: str) -> None:
 
 
 def _require_still_lost(other: OtherPoint, lost: Sequence[str], snapshot: Snapshot) -> None:
-    if fetched_points.lost_nodes(other, snapshot) != lost:
+    if not intact(other, snapshot).keys().isdisjoint(lost):
         hint = f"`edgek project history {other.project}` lists its points"
-        raise Conflict(f"nothing was changed: {other.project} has its host again", hint=hint)
+        raise Conflict(f"nothing was changed: {other.project} has its data again", hint=hint)
 
 
 def _successor(fetch: Fetch, claim: PersistentVolumeClaim, directory: str) -> PersistentVolume:
