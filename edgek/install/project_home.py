@@ -31,6 +31,7 @@ from edgek.mounts.folders import FOLDER, SNAPSHOTS, Folders, is_personal
 ASIDE = ".before-edgek"  # ends the name of a file that was in the way
 SURVEY_S = 10.0  # for each data folder
 _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
+_COPIES = Path(".edgek/copies")  # in a directory of volumes: see `storage/copies/stored.py`
 _FOR_DISKS = tuple(map(Path, ("/mnt", "/media", "/run/media")))
 _OF_THE_SYSTEM = ("/", "/home", "/var")
 
@@ -72,7 +73,7 @@ def survey(request: Request) -> Doc:
         "owner": _name_of(_owner(nearest).uid),
         "files": states,
         "freeBytes": space.f_bavail * space.f_frsize,
-        "changedAt": {name: _last_change(path / name) for name in request.data},
+        "changedAt": {name: _contents(path / name)[0] for name in request.data},
         "absent": [name for name in request.used if not os.path.exists(path / name)],
         "givesGrants": gives_grants(),
         "granted": {str(grant): dict(grant.options) for grant in granted},
@@ -109,13 +110,19 @@ def write(request: Request) -> dict[str, str]:
 
 def examine(paths: Sequence[str]) -> dict[str, Doc]:
     """Say which of a dead host's data paths have files here, as when its data disk has survived."""
+    return {path: _examined(Path(path)) for path in paths}
+
+
+def _examined(path: Path) -> Doc:
+    """Snapshots are in the directory of a folder's disk, or in that of a volume's class."""
+    of_disk = Path(folder_grant.disk_of(path), SNAPSHOTS)
+    changed_at, size_bytes = _contents(path)
+    kept = (copy for top in (of_disk, path.parent) for copy in (top / _COPIES).glob("*"))
     return {
-        path: {
-            "exists": os.path.exists(path),
-            "changedAt": _last_change(Path(path)),
-            "hasSnapshots": Path(folder_grant.disk_of(Path(path)), SNAPSHOTS).exists(),
-        }
-        for path in paths
+        "changedAt": changed_at,
+        "foundBytes": size_bytes,
+        "isKnownDisk": of_disk.exists() or (path.parent / _COPIES.parent).exists(),
+        "snapshots": sorted(copy.name for copy in kept),
     }
 
 
@@ -276,16 +283,19 @@ def _draft_of(name: str) -> str:
     return f".{name[:50]}.edgek-new"
 
 
-def _last_change(path: Path) -> float | None:
-    """Return when the newest file at or below a path was written, or None if there is no file.
+def _contents(path: Path) -> tuple[float | None, int | None]:
+    """Return when the newest file at or below a path was written, if there is one, and their size.
 
-    In a very large folder, the true time may be later."""
-    newest = None
-    with suppress(FileNotFoundError, NotADirectoryError, PermissionError, TimeoutError):
+    In a very large folder, the true time may be later, and the size is None."""
+    newest, size_bytes = None, 0
+    try:
         for _, found in folder_files.survey(path, time.monotonic() + SURVEY_S):
+            size_bytes += found.st_blocks * 512
             if not stat.S_ISDIR(found.st_mode):
                 newest = max(newest or 0.0, found.st_mtime)
-    return newest
+    except (FileNotFoundError, NotADirectoryError, PermissionError, TimeoutError):
+        return newest, None
+    return newest, size_bytes
 
 
 def _folder_grants(path: Path, request: Request, granted: list[Grant]) -> list[Doc]:

@@ -20,7 +20,8 @@ from edgek.api.meta import Object
 from edgek.api.registry import KINDS
 from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
-from edgek.controllers.runtime.writes import edit, with_annotations
+from edgek.controllers.runtime.writes import delete, edit, with_annotations
+from edgek.controllers.storage import places, superseded
 from edgek.controllers.storage.space import data_bytes
 from edgek.document import Doc
 from edgek.projects import new_home
@@ -33,17 +34,22 @@ _PINNING = ("Deployment", "StatefulSet", "DaemonSet", "CronJob", "VolumeReplica"
 def left_by(node: str, snapshot: Snapshot) -> Doc:
     """Describe the volumes that a node had, the objects that name it, and its projects."""
     volumes = []
+    by_volume = {place.volume: place for place in places.of(snapshot)}
     for volume in sorted(snapshot.indexed(PersistentVolume, "node", node), key=lambda v: v.key):
         claim = claims.claim_named_by(volume, snapshot)
+        place = by_volume.get(volume.key.name)
         if claim is not None and volume.path():
             volumes.append(
                 {
                     "name": volume.key.name,
                     "project": claim.key.namespace,
                     "claim": claim.key.name,
+                    "claimUID": claim.metadata.uid,
                     "path": volume.data_path(),
                     "isFolder": volume.is_folder(),
                     "isBound": volume in claims.volumes_of(claim, snapshot),
+                    "isReadOnly": bool(place and place.read_only),
+                    "sizeBytes": place.size_bytes if place else None,
                     "epoch": volume.epoch(),
                 }
             )
@@ -67,7 +73,8 @@ def _home(project: str, snapshot: Snapshot) -> Doc:
 
 
 def _projects_at_home(node: str, snapshot: Snapshot) -> set[str]:
-    """Return the Compose projects whose folder is on the node, or was until a failover.
+    """Return the Compose projects whose folder is on the node, or was until a failover after which
+    the node has not returned.
 
     One without a data folder counts if it was applied from a folder, and had a volume there."""
     found, with_folders = set(), set()
@@ -78,14 +85,23 @@ def _projects_at_home(node: str, snapshot: Snapshot) -> set[str]:
                 found.add(claim.key.namespace)
     for volume in snapshot.indexed(PersistentVolume, "node", node):
         owner = claims.claim_named_by(volume, snapshot)
-        if owner is not None and owner.folder() and volume.is_folder():
-            if pv.ACCOUNTED_UNTIL in volume.metadata.annotations:  # A move leaves no such mark.
+        if owner is None:
+            continue
+        if owner.folder() and volume.is_folder():
+            if _has_failed_over(volume, snapshot):
                 found.add(owner.key.namespace)
-        elif owner is not None and owner.key.namespace not in with_folders:
+        elif owner.key.namespace not in with_folders and (
+            volume in claims.volumes_of(owner, snapshot) or _has_failed_over(volume, snapshot)
+        ):
             record = Project(owner.key.namespace, snapshot).own_files()
             if record is not None and record.folder:
                 found.add(record.project)
     return found
+
+
+def _has_failed_over(volume: PersistentVolume, snapshot: Snapshot) -> bool:
+    has_mark = pv.ACCOUNTED_UNTIL in volume.metadata.annotations  # A move leaves none.
+    return has_mark and superseded.is_unexamined(volume, snapshot)
 
 
 def hand_over_data(
@@ -113,6 +129,13 @@ def hand_over_pins(old: str, new: str, snapshot: Snapshot) -> Iterator[Write]:
     templates that a restore would bring back."""
     for obj in (*_pinning(snapshot), *snapshot.list(ProjectHistory), *snapshot.list(RestorePoint)):
         yield from edit(obj, _renamed(obj, old, new))
+
+
+def forget_left_volumes(old: str, snapshot: Snapshot) -> Iterator[Write]:
+    """Yield the deletions of the volumes that claims have left on a removed node. No file goes."""
+    for volume in snapshot.indexed(PersistentVolume, "node", old):
+        if claims.is_superseded(volume, snapshot) and not volume.metadata.deletion_timestamp:
+            yield delete(volume)
 
 
 def _reassigned(volume: PersistentVolume, new: str, snapshot: Snapshot) -> Iterator[Write]:

@@ -21,10 +21,10 @@ class Survivor(NamedTuple):
     size_bytes: int
     written_at: float
 
-    def is_much_smaller(self) -> bool:
-        """A fresh clone of the project, or a first start without data, leaves such a folder."""
-        saved = self.data.size_bytes or 0
-        return self.size_bytes < min(saved / 2, saved - SMALL_BYTES)
+
+def is_much_smaller(size_bytes: int, former_bytes: int) -> bool:
+    """A fresh clone of the project, or a first start without data, leaves such a folder."""
+    return size_bytes < min(former_bytes / 2, former_bytes - SMALL_BYTES)
 
 
 def find(data: Sequence[Data]) -> list[Survivor]:
@@ -54,7 +54,7 @@ def to_keep(found: Sequence[Survivor], taken_at: float, wish: str | None) -> lis
     disk has survived, and the folders beside it belong to the same moment."""
     if wish:
         return list(found) if wish == "keep" else []
-    whole = [each for each in found if not each.is_much_smaller()]
+    whole = [s for s in found if not is_much_smaller(s.size_bytes, s.data.size_bytes or 0)]
     newer = [each for each in whole if each.written_at > taken_at]
     alive = {each.data.project for each in newer if not each.data.is_read_only}
     return [each for each in whole if each in newer or each.data.project in alive]

@@ -88,10 +88,10 @@ def add(
     if old == "" or (old is None and (dry_run or form != "text")):
         raise click.UsageError("--dry-run and --output need --replace with the name of a node")
     if old is not None:
-        from edgek.cli.cluster import node_replace
+        from edgek.cli.cluster.replacing import command
 
-        chosen = node_replace.Flags(old, name, flags, yes, dry_run, form)
-        node_replace.replace(destination, builds.Builds(file), chosen)
+        chosen = command.Flags(old, name, flags, yes, dry_run, form)
+        command.replace(destination, builds.Builds(file), chosen)
         return
     name = node_add.add(destination, builds.Builds(file), name, flags)
     output.write(printable(f"node {name} is ready\n"))

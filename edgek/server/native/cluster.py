@@ -131,6 +131,7 @@ async def _successor(context: Context, method: str, old: str, request: Request) 
         snapshots = _names(body, "snapshots") if body.get("snapshots") else []
         if read_flag(body, "pins"):
             writes = list(replacement.hand_over_pins(old, new, snapshot))
+            writes += replacement.forget_left_volumes(old, snapshot)
         else:
             writes = list(replacement.hand_over_data(old, new, volumes, snapshots, snapshot))
         if writes:

@@ -15,6 +15,7 @@ from edgek.compose.reading import loading
 from edgek.install import project_home
 from edgek.install.grants import folder as folder_grant
 from edgek.sources.tree import Tree
+from edgek.storage.layout import on_disk
 
 HERE = home.Target("attic", None)
 COMPOSE = b"services:\n  web: {image: 'web:${TAG}'}\n  tool: {image: tool, profiles: [tools]}\n"
@@ -141,6 +142,17 @@ def test_a_disk_that_is_not_mounted_and_a_lack_of_room_are_refused(tmp_path, mon
     monkeypatch.setattr(folder_grant, "FSTAB", tmp_path / "fstab")
     with pytest.raises(Failure, match="which is not mounted"):
         home.plan(HERE, RECORD, path, [])
+
+
+def test_a_surviving_volume_is_found_with_its_size_and_its_snapshots(tmp_path):
+    (tmp_path / on_disk.COPIES / "snapshot-uid-monday").mkdir(parents=True)
+    (tmp_path / "db").mkdir()
+    (tmp_path / "db" / "rows").write_bytes(os.urandom(1 << 20))
+    os.utime(tmp_path / "db" / "rows", (0, 1000))
+    db, gone = home.examine(HERE, [str(tmp_path / "db"), str(tmp_path / "gone")]).values()
+    assert (db["changedAt"], db["foundBytes"] >> 20, db["isKnownDisk"]) == (1000, 1, True)
+    assert (gone["changedAt"], gone["foundBytes"]) == (None, None)
+    assert "snapshot-uid-monday" in gone["snapshots"]
 
 
 def test_the_plan_dates_the_data_that_is_already_there(tmp_path):

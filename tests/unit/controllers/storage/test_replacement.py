@@ -24,6 +24,14 @@ def test_a_volume_that_its_claim_has_left_meanwhile_stays():
     assert places(bench) == ["n1"]
 
 
+def test_only_the_volumes_that_claims_have_left_are_forgotten():
+    bench = running()
+    name = current(bench).key.name
+    assert not list(replacement.forget_left_volumes("n2", bench.snapshot))
+    switch_to(bench, "n1", keep=True)
+    assert [w.key.name for w in replacement.forget_left_volumes("n2", bench.snapshot)] == [name]
+
+
 def test_pins_by_name_are_listed_and_renamed():
     bench = running()
     term = {"key": "kubernetes.io/hostname", "operator": "In", "values": ["n1", "n2"]}

@@ -1,8 +1,7 @@
 """The steps of `edgek node add --replace`. Each is skipped if an earlier run has done it.
 
 The homes are prepared before the new host joins, so that no pod finds a folder without its grant.
-The old member is removed before that too, so that the steps are the same under any name. What the
-later steps need is kept in a ConfigMap until all have succeeded.
+The old member is removed before that too, so that the steps are the same under any name.
 """
 
 from __future__ import annotations
@@ -17,17 +16,21 @@ from urllib.parse import quote
 
 import click
 
+from edgek.api.kinds.persistentvolume import RESTORED_WITHOUT_DATA
 from edgek.cli import options
 from edgek.cli.client import kinds
 from edgek.cli.client.http import Client
 from edgek.cli.client.watching import Deadline
 from edgek.cli.cluster import common as cluster
-from edgek.cli.cluster import failover, node_add, replacement_plan
+from edgek.cli.cluster import failover, node_add
 from edgek.cli.cluster.builds import Builds
 from edgek.cli.cluster.hosts import Cluster, Host, step
-from edgek.cli.cluster.replacement_plan import Handover, Plan
+from edgek.cli.cluster.replacing import backups, planning
+from edgek.cli.cluster.replacing import handover as notes
+from edgek.cli.cluster.replacing.handover import Handover
+from edgek.cli.cluster.replacing.planning import Plan
 from edgek.cli.failure import Failure, printable
-from edgek.cli.projects import bring_back, common, home, move
+from edgek.cli.projects import common, home, move
 from edgek.document import Doc
 
 WAIT_S = 60.0  # for a removed member's objects to go, and for a new one's first report
@@ -56,7 +59,7 @@ def replace(destination: str, builds: Builds, flags: Flags) -> None:
 
 
 def _dismissal(project: str) -> str:
-    return f"To accept the loss of its later writes, run: edgek project dismiss {project}"
+    return f"To accept the loss of later writes, run: edgek project dismiss {project}"
 
 
 class _Replacement:
@@ -67,7 +70,7 @@ class _Replacement:
         self._old = flags.old
         self._client = Client()
         self._members = {m["name"]: m for m in cluster.get(self._client, "membership")["members"]}
-        self._note = kinds.find("ConfigMap").path("kube-system", f"edgek-replace-{flags.old}")
+        self._note = kinds.find("ConfigMap").path("kube-system", notes.name_for(flags.old))
         self._earlier = self._read_note()
 
     def run(self, destination: str, builds: Builds) -> Doc:
@@ -103,12 +106,14 @@ class _Replacement:
     def _make_way(self, target: home.Target) -> Handover:
         """Show the plan, ask, and take the steps before the join."""
         step(f"Planning how {target.node} replaces {self._old}")
-        plan = replacement_plan.make(self._client, target, self._old, self._earlier)
+        plan = planning.make(self._client, target, self._old, self._earlier)
         common.say(plan.lines)
         if not self._flags.dry_run:
             self._confirm()
             self._prepare_homes(target, plan)
             self._remove_old(plan)
+            for volume in plan.lost_folders if target.node == self._old else ():
+                self._keep_from_starting_empty(volume)
         return plan.handover
 
     def _document(self, name: str, handover: Handover) -> Doc:
@@ -119,7 +124,7 @@ class _Replacement:
     # --- before any change -----------------------------------------------------------------------
 
     def _has_left_something(self) -> bool:
-        left = replacement_plan.left_by(self._client, self._old)
+        left = planning.left_by(self._client, self._old)
         return bool(left["projects"] or left["pins"] or any(v["isBound"] for v in left["volumes"]))
 
     def _check_old(self, host: Host, member_name: str) -> None:
@@ -131,7 +136,7 @@ class _Replacement:
         if member is not None and member["witness"]:
             raise Failure(f"{old} is a witness", "see `edgek help failures` for setting one up")
         if member is not None and member["state"] not in _AWAY:
-            projects = replacement_plan.left_by(self._client, old)["projects"]
+            projects = planning.left_by(self._client, old)["projects"]
             steps = [
                 f"edgek node add {host.name} --name NEW",
                 *(f"edgek project move {project} NEW --ssh {host.name}" for project in projects),
@@ -141,7 +146,7 @@ class _Replacement:
             hint = "\n    ".join(["a move loses nothing, so choose a name NEW and run:", *steps])
             raise Failure(f"nothing was changed: {old} still answers", hint)
         if member_name and self._earlier is None:
-            volumes = replacement_plan.left_by(self._client, member_name)["volumes"]
+            volumes = planning.left_by(self._client, member_name)["volumes"]
             if any(volume["isFolder"] for volume in volumes):
                 raise Failure(
                     f"{host.name} is the member {member_name}, and has folders of its own",
@@ -209,6 +214,12 @@ class _Replacement:
                 raise Failure(f"the removal of {old} has not finished", hint)
             time.sleep(POLL_S)
 
+    def _keep_from_starting_empty(self, volume: str) -> None:
+        """Under the old name, an empty directory at a lost folder's path would pass for it."""
+        patch = {"metadata": {"annotations": {RESTORED_WITHOUT_DATA: "true"}}}
+        path = kinds.find("PersistentVolume").path("", volume)
+        self._client.request("PATCH", path, json.dumps(patch).encode(), kind=_MERGE)
+
     # --- after the join --------------------------------------------------------------------------
 
     def _take_over(self, name: str, handover: Handover) -> None:
@@ -218,12 +229,12 @@ class _Replacement:
         self._mark_node(name, handover)
         if name != old:
             body = {"node": name, "volumes": handover.volumes, "snapshots": handover.snapshots}
-            cluster.post(client, replacement_plan.route(old), body)
-        if handover.homes or handover.backups:
-            self._await_disks(name)
+            cluster.post(client, planning.route(old), body)
+        if handover.homes or handover.lost:
+            self._await_disks(name, handover)
         problems = list(self._bring_projects(name, handover))
         if name != old:  # A move has seen to the pins of its own project.
-            cluster.post(client, replacement_plan.route(old), {"node": name, "pins": True})
+            cluster.post(client, planning.route(old), {"node": name, "pins": True})
         self._hand_over_vote(name, handover.voters)
         if problems:
             message = "\n".join([f"{name} has replaced {old}, but not everything runs:", *problems])
@@ -240,14 +251,22 @@ class _Replacement:
         patch |= {"spec": {"taints": own + taints}} if taints else {}
         self._client.request("PATCH", path, json.dumps(patch).encode(), kind=_MERGE)
 
-    def _await_disks(self, name: str) -> None:
-        """Wait until the node has reported its room, which it does some time after it is ready."""
+    def _await_disks(self, name: str, handover: Handover) -> None:
+        """Wait until the node has reported its room, which it does some time after it is ready, and
+        under the old name also that it lacks the lost volumes."""
+        lost = {volume["name"] for volume in self._still_lost(handover)}
         deadline = Deadline(WAIT_S)
         while deadline.left_s:  # Afterwards, the move says what is wrong.
             status = self._client.get(kinds.find("Node").path("", name)).get("status", {})
-            if status.get("storage"):
+            missed = {each["name"] for each in status.get("volumes", ()) if each.get("problem")}
+            if status.get("storage") and (name != self._old or lost <= missed):
                 return
             time.sleep(POLL_S)
+
+    def _still_lost(self, handover: Handover) -> list[Doc]:
+        volumes = planning.left_by(self._client, self._old)["volumes"]
+        bound = (volume for volume in volumes if volume["isBound"])
+        return [v for v in bound if v["name"] in handover.lost.get(v["project"], ())]
 
     def _bring_projects(self, name: str, handover: Handover) -> Iterator[str]:
         """Bring each project to its home. Yield a problem for each that fails."""
@@ -261,18 +280,10 @@ class _Replacement:
 
     def _bring(self, project: str, name: str, handover: Handover) -> None:
         client = self._client
-        volumes = replacement_plan.left_by(client, self._old)["volumes"]
-        without_copy = handover.lost.get(project, {})
-        lost = [v["claim"] for v in volumes if v["isBound"] and v["name"] in without_copy]
-        if lost and project in handover.backups:
-            step(f"Restoring {project} from its backup")
-            path = handover.homes.get(project, "")
-            bring_back.switch(client, project, handover.backups[project], name, path)
+        lost = [v["claim"] for v in self._still_lost(handover) if v["project"] == project]
+        if lost:
+            backups.restore(client, project, lost, name, handover.homes.get(project, ""))
             common.say([_dismissal(project)])
-        elif lost:
-            commands = (f"edgek volume recover {project}/{claim}" for claim in lost)
-            hint = f"to choose a copy or to start empty, run: {'; '.join(commands)}"
-            raise Failure("some of its data was only on the old host", hint)
         if project in handover.homes:
             step(f"Bringing {project} to {handover.homes[project]}")
             plan = move.plan(client, project, name, handover.homes[project])
@@ -299,11 +310,10 @@ class _Replacement:
 
     def _read_note(self) -> Handover | None:
         note = self._get(self._note)
-        return Handover(**json.loads(note["data"]["handover"])) if note else None
+        return notes.decode(note) if note else None
 
     def _write_note(self, handover: Handover) -> None:
-        folder, _, name = self._note.rpartition("/")
-        data = {"handover": json.dumps(handover._asdict(), indent=1)}
-        note = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}, "data": data}
+        folder = self._note.rpartition("/")[0]
+        note = notes.encode(self._old, handover)
         method, path = ("PUT", self._note) if self._earlier else ("POST", folder)
         self._client.request(method, path, json.dumps(note).encode())

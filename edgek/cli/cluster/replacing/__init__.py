@@ -1,0 +1,1 @@
+"""`edgek node add --replace`: puts a new host in the place of a dead one."""

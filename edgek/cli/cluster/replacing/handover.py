@@ -1,0 +1,46 @@
+"""What the steps after the join need. It is kept in the ConfigMap kube-system/edgek-replace-NAME
+until all have succeeded, because the removal deletes the old Node."""
+
+from __future__ import annotations
+
+import json
+from typing import NamedTuple
+
+from edgek.cli.failure import Failure
+from edgek.document import Doc
+
+FORMAT = "1"
+
+
+class Handover(NamedTuple):
+    labels: dict[str, str]
+    taints: list[Doc]
+    voters: list[str]  # the list of voters, if the old host was in it
+    homes: dict[str, str]  # the path of each project that the new host becomes the home of
+    volumes: list[str]  # those that go on from their files on the new host
+    snapshots: list[str]  # the volumes whose snapshots are on the new host
+    lost: dict[str, list[str]]  # by project, the volumes that go on from a backup, if there is one
+
+
+def name_for(old: str) -> str:
+    return f"edgek-replace-{old}"
+
+
+def encode(old: str, handover: Handover) -> Doc:
+    """Return the ConfigMap."""
+    data = {"format": FORMAT, "handover": json.dumps(handover._asdict(), indent=1)}
+    meta = {"name": name_for(old), "namespace": "kube-system"}
+    return {"apiVersion": "v1", "kind": "ConfigMap", "metadata": meta, "data": data}
+
+
+def decode(note: Doc) -> Handover:
+    """Raises Failure."""
+    name, data = note["metadata"]["name"], note.get("data") or {}
+    if data.get("format", FORMAT) != FORMAT:
+        raise Failure("a newer edgek has begun this replacement", "run the command with that one")
+    try:
+        fields = json.loads(data["handover"])
+        return Handover(*(fields[key] for key in Handover._fields))
+    except (ValueError, KeyError, TypeError):
+        hint = f"to plan anew, run: edgek delete configmap {name} -n kube-system"
+        raise Failure("the note of an earlier run is damaged", hint) from None

@@ -1,0 +1,199 @@
+"""Plans what each project goes on from, and what is handed over. Planning changes nothing."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from pathlib import PurePosixPath
+from typing import NamedTuple
+from urllib.parse import quote
+
+from edgek.api.project_record import ProjectRecord
+from edgek.classes import evolve
+from edgek.cli.client import kinds, projects
+from edgek.cli.client.http import Client
+from edgek.cli.cluster import common as cluster
+from edgek.cli.cluster import failover
+from edgek.cli.cluster.replacing import backups, copies
+from edgek.cli.cluster.replacing.copies import Choice
+from edgek.cli.cluster.replacing.handover import Handover
+from edgek.cli.failure import Failure
+from edgek.cli.projects import home, local_time
+from edgek.document import Doc
+
+_OWN_PREFIXES = ("kubernetes.io/", "beta.kubernetes.io/", "node.kubernetes.io/", "edgek.dev/")
+
+
+class Plan(NamedTuple):
+    handover: Handover
+    homes: list[home.Plan]
+    stale: list[str]  # the folders on the new host that are renamed
+    keep: list[str]  # the claims that do not fail over, as NAMESPACE/NAME
+    lost_folders: list[str]  # those of `handover.lost` that are folders
+    fails_over: bool
+    lines: list[str]
+
+
+def route(old: str) -> str:
+    return f"removals/{quote(old, safe='', errors='replace')}/successor"
+
+
+def left_by(client: Client, old: str) -> Doc:
+    """Return what names the old host: its volumes, its projects and pins. Raises Failure."""
+    try:
+        return cluster.get(client, route(old))
+    except Failure as failure:
+        if not failure.is_unknown_route():
+            raise
+        raise Failure("this agent cannot replace a host", "upgrade edgek on its host") from None
+
+
+def make(client: Client, target: home.Target, old: str, earlier: Handover | None) -> Plan:
+    """Plan the replacement of `old`, which an `earlier` run may have removed. Raises Failure."""
+    left = left_by(client, old)
+    found = home.examine(target, [volume["path"] for volume in left["volumes"]])
+    volumes = [volume | found[volume["path"]] for volume in left["volumes"]]
+    choices, lines = _choices(client, target.node, old, [v for v in volumes if v["isBound"]])
+    kept = [volume for choice in choices.values() for volume in choice.kept]
+    lost = [volume for choice in choices.values() for volume in choice.lost]
+    homes = [_home(client, target, old, name, at, kept) for name, at in left["projects"].items()]
+    arriving = {folder for each in left["projects"].values() for folder in each["folders"]}
+    stale = copies.in_the_way((v for v in volumes if v["path"] in arriving), kept)
+    lines += map(_stale_line, stale)
+    for each in homes:
+        lines.append(f"{each.project} gets its home at {each.path} on {target.node}.")
+        lines += (f"  {line}" for line in each.lines)
+    labels, taints, voters = earlier[:3] if earlier else _of_node(client, old)
+    handover = Handover(
+        labels,
+        taints,
+        voters,
+        homes={each.project: each.path for each in homes},
+        volumes=[volume["name"] for volume in kept],
+        snapshots=[volume["name"] for volume in volumes if copies.has_snapshots(volume)],
+        lost={name: [v["name"] for v in each.lost] for name, each in choices.items() if each.lost},
+    )
+    return Plan(
+        handover,
+        homes,
+        stale=[volume["path"] for volume in stale],
+        keep=list(map(_claim_name, (*kept, *lost))),
+        lost_folders=[volume["name"] for volume in lost if volume["isFolder"]],
+        fails_over=_node(client, old) is not None or bool(choices),
+        lines=[*lines, *_handover_lines(handover, left["pins"], old, target.node)],
+    )
+
+
+def _claim_name(volume: Doc) -> str:
+    return f"{volume['project']}/{volume['claim']}"
+
+
+def _choices(
+    client: Client, new: str, old: str, bound: Sequence[Doc]
+) -> tuple[dict[str, Choice], list[str]]:
+    """Choose the copies of each project that still has a volume on the old host, and say which."""
+    replicas = _replicas(client, old) if bound else {}
+    choices, lines = {}, []
+    for project in sorted({volume["project"] for volume in bound}):
+        history = backups.history_of(client, project)
+        points = backups.in_history(history)
+        if replica := replicas.get(project):
+            claims = [claim["name"] for claim in replica["claims"]]
+            points.insert(0, {**replica, "store": copies.REPLICA, "claims": claims})
+        choice = copies.choose([volume for volume in bound if volume["project"] == project], points)
+        choices[project] = choice
+        lines += copies.lines(project, new, choice)
+        if choice.replicated:
+            lines += _replica_lines(client, old, replicas[project], choice)
+        lines += _cautions(project, new, choice, history)
+    return choices, lines
+
+
+def _replicas(client: Client, old: str, keep: Sequence[str] = ()) -> dict[str, Doc]:
+    """Return the failover's plan for each project that has a usable replica."""
+    items = failover.plan(client, old, keep)["projects"]
+    return {item["project"]: item for item in items if item["state"] == "Planned"}
+
+
+def _replica_lines(client: Client, old: str, item: Doc, choice: Choice) -> Iterator[str]:
+    """The failover's remarks are about what stays behind, so they fit only if it takes all."""
+    if keep := list(map(_claim_name, (*choice.kept, *choice.lost))):
+        item = {**_replicas(client, old, keep).get(item["project"], item), "lines": []}
+    return failover.project_lines(item)
+
+
+def _cautions(project: str, new: str, choice: Choice, history: Doc) -> Iterator[str]:
+    if copies.has_several_moments(choice):
+        yield f"The data of {project} is then of different moments, which may not fit each other."
+    if point := copies.surviving_point(choice, history["items"]):
+        yield f"{project} has a newer point on {new}, of {local_time.show(point['takenAt'])}."
+        command = f"edgek project restore {project} {point['name']}"
+        yield f"  To go on from that, run afterwards: {command}"
+    if choice.replicated or choice.lost:
+        yield from (f"Warning: {project} may have a newer backup; {s}" for s in history["unread"])
+
+
+def _home(
+    client: Client, target: home.Target, old: str, project: str, left: Doc, kept: Sequence[Doc]
+) -> home.Plan:
+    """Plan the project's home at the path that it had. Raises Failure."""
+    path, folders = left["path"], left["folders"]
+    if not path:
+        hint = f"after `edgek node failover {old}`, name one with `edgek project move`"
+        raise Failure(f"the folder of the project {project} is not known", hint)
+    here = {volume["path"] for volume in kept}
+    arriving = sum(size for folder, size in folders.items() if folder not in here)
+    blank = ProjectRecord(project, "", {}, {}, (), {}, {}, by_administrator=True)
+    record = projects.named(client, project).own_files() or blank
+
+    def is_outside_data(name: str, _state: str) -> bool:
+        return not any(PurePosixPath(path, name).is_relative_to(folder) for folder in folders)
+
+    return home.plan(
+        target,
+        evolve(record, folder=path),
+        path,
+        home.objects(client, project),
+        needs_bytes=2 * arriving,  # as it arrives, and in its place
+        former_disk=home.disk_of(client, old, path),
+        writes=is_outside_data,
+    )
+
+
+def _node(client: Client, name: str) -> Doc | None:
+    nodes = client.get(kinds.find("Node").path(""))["items"]
+    return next((node for node in nodes if node["metadata"]["name"] == name), None)
+
+
+def _of_node(client: Client, old: str) -> tuple[dict[str, str], list[Doc], list[str]]:
+    """Return the labels and taints that people gave a node, and the voters if it is one."""
+    node = _node(client, old) or {"metadata": {}}
+    labels = node["metadata"].get("labels") or {}
+    taints = node.get("spec", {}).get("taints") or ()
+    voters = cluster.get(client, "voters")["voters"]
+    return (
+        {key: value for key, value in labels.items() if not key.startswith(_OWN_PREFIXES)},
+        [taint for taint in taints if not taint["key"].startswith(_OWN_PREFIXES)],
+        voters if old in voters else [],
+    )
+
+
+def _stale_line(volume: Doc) -> str:
+    why = f"is older or much smaller than that copy of {volume['project']}"
+    if not volume["isBound"]:
+        why = f"is from before {volume['project']} went on elsewhere"
+    return (
+        f"{volume['path']} on the new host, last written {copies.when(volume['changedAt'])}, "
+        f"{why}. It is kept under another name."
+    )
+
+
+def _handover_lines(handover: Handover, pins: Sequence[str], old: str, new: str) -> Iterator[str]:
+    given = [f"the label {key}={value}" for key, value in handover.labels.items()]
+    given += (f"the taint {taint['key']}:{taint['effect']}" for taint in handover.taints)
+    given += ["its vote"] if handover.voters else []
+    yield f"{old} is removed from the cluster for good, and the new host joins as {new}."
+    if given:
+        yield f"It gets {', '.join(given)}."
+    if pins and new != old:
+        yield f"These then name {new}. If your files name {old} for them, change that there too:"
+        yield from (f"  {pin}" for pin in pins)
