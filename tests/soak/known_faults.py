@@ -25,7 +25,7 @@ class KnownFault:
     replay: str
     shape: str
     is_mended: bool
-    by_points: bool  # It remains in a project that takes no restore points yet.
+    by_points: bool  # It remains after an upgrade, for the last update that the release made.
     tries: int  # more than one if the replay shows it only by chance
 
 
@@ -36,7 +36,7 @@ def name_of(violation: Violation, owner: "Owner") -> str:
     """Return the name of the known fault that explains the violation, or ""."""
     for name, fault in KNOWN.items():
         is_present = not fault.is_mended or owner.on_release or "upgrade" in owner.events
-        if fault.by_points and not owner.has_points_for_updates():
+        if fault.by_points and owner.update and not owner.update.has_point:
             is_present = True
         if is_present and violation.kind in fault.kinds and fault.matches(violation, owner):
             return name

@@ -80,6 +80,7 @@ class Owner:
     snapshot: Copy | None = None
     backup: Copy | None = None
     has_schedule: bool = False
+    has_record: bool = False  # edgek has its files, since they were applied on upgraded hosts.
 
     # Its restore points
     takes_points: bool = False  # It begins with an apply or a snapshot on upgraded hosts.
@@ -189,6 +190,11 @@ class Owner:
             if start.version > serving:
                 self.undone.setdefault(start.version, time.time())
 
+    def lose_points(self, node: str) -> None:
+        """Expect no more of the restore points on a host whose disks were replaced."""
+        self.wiped_points |= {name for name, item in self.listed.items() if node in item["nodes"]}
+        self.points = [point for point in self.points if point.node != node]
+
     def claims(self) -> list[str]:
         return [f"ledger/folder-{name}" for name in project.folders(self.shape)]
 
@@ -214,9 +220,10 @@ class Owner:
     def is_well(self) -> bool:
         return self.runs() and self.is_undamaged()
 
-    def has_points_for_updates(self) -> bool:
-        """Return whether the project takes restore points, and did so at its last update."""
-        return self.update.has_point if self.update else self.takes_points
+    def can_be_rehomed(self) -> bool:
+        """Return whether edgek has the applied Compose file, with the version that runs."""
+        is_current = self.is_undamaged() and self.tag == self.tag_of[self.live_version()]
+        return is_current and self.source == "apply" and self.has_record and self.state != "down"
 
     def may_upgrade(self) -> bool:
         return self.on_release and not self.stays_on_release

@@ -43,6 +43,7 @@ def deliver(owner: Owner) -> None:
         if "the earlier image and settings keep running" in owner.must(f"apply -f {folder}").err:
             settings = owner.promise.settings
         owner.takes_points |= is_upgraded
+        owner.has_record |= is_upgraded
     owner.promise.settings = settings
 
 

@@ -21,6 +21,7 @@ COMMAND_S = 300.0
 TIME = r"\d{4}-\d\d-\d\dT[\d:]{8}Z"
 LOSS = re.compile(rf"(?:any writes|(?<=Z) and) from ({TIME}) to ({TIME})")
 REWIND = re.compile(rf"(?:restored from snapshot \S+|with the data) of ({TIME})")
+KIT_LOSS = re.compile(r"All that was written since ([\d: -]{19}) UTC \(.*\) is lost\.")
 
 
 @dataclass(frozen=True)
@@ -106,6 +107,7 @@ class Terminal:
     def _note_spans(self, text: str) -> None:
         self.reported |= {Span(seconds(a), seconds(b)) for a, b in LOSS.findall(text)}
         self.reported |= {Span(seconds(since), time.time()) for since in REWIND.findall(text)}
+        self.reported |= {Span(seconds(f"{at}Z"), time.time()) for at in KIT_LOSS.findall(text)}
 
     def _start(self, arguments: str) -> subprocess.Popen[str]:
         argv = self._hosts.command(self.node, "edgek", *shlex.split(arguments))

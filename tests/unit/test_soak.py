@@ -169,6 +169,7 @@ def test_a_restart_does_not_excuse_an_undo_to_a_third_version(owner, version, is
 @pytest.mark.parametrize(("version", "is_known"), [(3, True), (2, False)])
 def test_only_the_tag_in_the_file_is_known_to_return(owner, event, version, is_known):
     owner.note(event)
+    owner.on_release = True
     owner.tag = "v3"
     owner.tag_of = {1: "v1", 2: "v2", 3: "v3"}
     (violation,) = rules.versions_keep_order([Start(15, version, found=1)], {version: 10})
@@ -236,7 +237,7 @@ def test_shortening_keeps_only_what_the_failure_needs():
 
 
 @pytest.mark.parametrize(("has_point", "name"), [(False, "down-forfeits-undo"), (True, "")])
-def test_a_fault_is_excused_only_until_the_project_takes_points(owner, has_point, name):
+def test_a_mended_fault_is_excused_only_for_an_update_by_the_release(owner, has_point, name):
     owner.update = Update(0, 1, 2, is_edit=False, has_point=has_point, since={"recreated"})
     assert known_faults.name_of(rules.Violation(5, "undo-refused", ""), owner) == name
 

@@ -5,6 +5,7 @@ import random
 import yaml
 
 PORT = 8080
+REPLICA_INTERVAL_S = 90
 # What a project may have, and the share of the seeds that have it.
 FEATURES = {
     "two-folders": 0.3,  # ./uploads beside ./data
@@ -46,5 +47,5 @@ def compose_file(shape: Shape, laptop: str, tag: str, setting: int) -> str:
     if "policy" in shape:
         extension["update"] = {"follow": "tell", "probation": "5s"}
     if "replica" in shape:
-        extension["replica"] = {"interval": "90s"}
+        extension["replica"] = {"interval": f"{REPLICA_INTERVAL_S}s"}
     return yaml.safe_dump({"name": "ledger", "services": {"app": service}})

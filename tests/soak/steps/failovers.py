@@ -1,9 +1,7 @@
 """Steps in which a host dies, the owner runs `edgek node failover`, and the host returns."""
 
 import json
-import time
 
-from tests.soak import waiting
 from tests.soak.owner import Owner
 from tests.soak.rules import Violation
 from tests.soak.steps import machines
@@ -18,7 +16,7 @@ def _is_replicated(owner: Owner) -> bool:
 @step(14, _is_replicated, can_be_struck=False)
 def host_dies(owner: Owner) -> None:
     node = owner.data_node()
-    with machines._without(owner, node):
+    with machines.without(owner, node):
         plan = json.loads(owner.must(f"node failover {node} --dry-run -o json").out)
         (project,) = (item for item in plan["projects"] if item["project"] == "ledger")
         if len(project["claims"]) == len(owner.claims()):  # Otherwise a first pass is under way.
@@ -36,11 +34,11 @@ def _fail_over(owner: Owner, node: str) -> None:
     owner.promise.nodes = {owner.terminal.node}
     if owner.update:
         owner.promise.versions.add(owner.update.old)
-    if project.get("home") and owner.source == "apply":
+    if project.get("home") and owner.source != "folder":
         owner.home = owner.terminal.node
     for event in ("data replaced", "failed over", "moved"):
         owner.note(event)
-    _expect_answer(owner, "the application does not run on the replica")
+    machines.expect_answer(owner, "the application does not run on the replica")
 
 
 @step(6, _is_replicated, can_be_struck=False)
@@ -48,21 +46,12 @@ def spare_dies(owner: Owner) -> None:
     """The project's host then boots alone, before and after the owner has named the spare."""
     node = owner.data_node()
     spare = owner.spare_node()
-    with machines._without(owner, spare):
+    with machines.without(owner, spare):
         owner.hosts.reboot(node)
-        command = f"node failover {spare}"
-        if not waiting.until(lambda: command in owner.edgek("status").out):
-            owner.judge([Violation(4, "no-remedy", f"the status does not name {command}")])
-        owner.must(f"{command} --yes")
-        _expect_answer(owner, "the application waits for the spare")
+        machines.await_advice(owner, spare)
+        owner.must(f"node failover {spare} --yes")
+        machines.expect_answer(owner, "the application waits for the spare")
         owner.hosts.reboot(node)
-        _expect_answer(owner, "the application waits for the spare after another boot")
+        machines.expect_answer(owner, "the application waits for the spare after another boot")
         owner.hosts.boot(spare)
     owner.note("restarted")
-
-
-def _expect_answer(owner: Owner, otherwise: str) -> None:
-    since = time.time()
-    if not waiting.until(lambda: owner.client.answer_since(since)):
-        owner.edgek("status")
-        owner.judge([Violation(5, "not-recovered", otherwise)])

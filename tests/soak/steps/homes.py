@@ -8,18 +8,16 @@ from tests.soak.steps.catalog import step
 CUT_SHARE = 0.25
 
 
-def _can_move(owner: Owner) -> bool:
-    """Return whether the project was applied by hand, from a file with the version that runs."""
-    is_current = owner.is_undamaged() and owner.tag == owner.tag_of[owner.live_version()]
-    return is_current and owner.source == "apply" and owner.takes_points and owner.state != "down"
+def _is_away(owner: Owner) -> bool:
+    return owner.can_be_rehomed() and owner.data_node() != owner.home
 
 
-@step(9, _can_move, cut_share=CUT_SHARE)
+@step(9, Owner.can_be_rehomed, cut_share=CUT_SHARE)
 def move_project(owner: Owner) -> None:
     _make_home(owner, owner.spare_node())
 
 
-@step(20, lambda owner: _can_move(owner) and owner.data_node() != owner.home, cut_share=CUT_SHARE)
+@step(20, _is_away, cut_share=CUT_SHARE)
 def settle_in(owner: Owner) -> None:
     """Make the host that has the data the project's home, as after a failover."""
     _make_home(owner, owner.data_node())

@@ -37,7 +37,7 @@ def upgrade(owner: Owner) -> None:
 @step(10, lambda owner: owner.is_well() and "replica" in owner.shape, can_be_struck=False)
 def fail_over(owner: Owner) -> None:
     node = owner.data_node()
-    with _without(owner, node):
+    with without(owner, node):
         _recover(owner)
         owner.hosts.boot(node)
 
@@ -50,7 +50,7 @@ def replace_host(owner: Owner, node: str) -> None:
         else:
             copies.move_home(owner)
         waiting.at_rest(owner)
-    with _without(owner, node):
+    with without(owner, node):
         if node == owner.data_node() and not _recover(owner):
             owner.hosts.boot(node)
             return
@@ -59,26 +59,37 @@ def replace_host(owner: Owner, node: str) -> None:
             owner.judge([Violation(4, "removal-refused", done.err.strip())])
             owner.must(f"node remove {node} --force")
         owner.hosts.reinstall(node, owner.must("token create").out.strip())
-    owner.wiped_points |= {name for name, item in owner.listed.items() if node in item["nodes"]}
-    owner.points = [point for point in owner.points if point.node != node]
+    owner.lose_points(node)
     if node == owner.home:
         sources.create_folder(owner)
 
 
 @contextmanager
-def _without(owner: Owner, node: str) -> Iterator[None]:
+def without(owner: Owner, node: str) -> Iterator[None]:
     """Cut a host's power, and work at the other one once its status says so."""
     terminal = owner.terminal
     terminal.commands.append(f"# {node} dies")
     owner.log(terminal.commands[-1])
     owner.hosts.cut_power(node)
     terminal.node = next(other for other in NODES if other != node)
-    with terminal.watching():
-        advice = f"edgek node remove {node}"
-        if not waiting.until(lambda: advice in str(terminal.status)):
-            owner.judge([Violation(4, "death-unnoticed", f"the status does not miss {node}")])
+    await_advice(owner, node)
     yield
     terminal.node = owner.home
+
+
+def await_advice(owner: Owner, node: str) -> None:
+    """Wait until the status names the command for a dead host."""
+    advice = f"edgek node {'remove' if owner.on_release else 'failover'} {node}"
+    with owner.terminal.watching():
+        if not waiting.until(lambda: advice in str(owner.terminal.status)):
+            owner.judge([Violation(4, "death-unnoticed", f"the status does not name {advice}")])
+
+
+def expect_answer(owner: Owner, otherwise: str) -> None:
+    since = time.time()
+    if not waiting.until(lambda: owner.client.answer_since(since)):
+        owner.edgek("status")
+        owner.judge([Violation(5, "not-recovered", otherwise)])
 
 
 def _recover(owner: Owner) -> bool:
@@ -93,8 +104,5 @@ def _recover(owner: Owner) -> bool:
     owner.note("data replaced")
     owner.note("recovered")
     owner.note("moved")
-    recovered = time.time()
-    if not waiting.until(lambda: owner.client.answer_since(recovered)):
-        owner.edgek("status")
-        owner.judge([Violation(5, "not-recovered", "the application does not run on the replica")])
+    expect_answer(owner, "the application does not run on the replica")
     return True

@@ -1,23 +1,23 @@
-"""A step in which a host dies, and `edgek node add --replace` puts a new one in its place.
+"""Steps in which new hosts take the place of dead ones.
 
-That takes SSH and sudo, which only installed hosts have.
+`edgek node add --replace` takes SSH and sudo, which only installed hosts have.
 """
 
 import time
 
-from tests.soak import waiting
+from tests.soak.hosts.base import DATA, NODES
 from tests.soak.hosts.installed import InstalledHosts
 from tests.soak.owner import Owner
-from tests.soak.rules import Violation
-from tests.soak.steps import copies, machines
+from tests.soak.steps import copies, machines, stores
 from tests.soak.steps.catalog import step
 from tests.soak.terminal import seconds
 
+KIT = f"{DATA}/kit.txt"
+
 
 def _is_possible(owner: Owner) -> bool:
-    is_at_home = owner.source == "apply" and owner.data_node() == owner.home
-    is_current = isinstance(owner.hosts, InstalledHosts) and not owner.on_release
-    return is_current and is_at_home and owner.is_well()
+    is_at_home = owner.can_be_rehomed() and owner.data_node() == owner.home
+    return isinstance(owner.hosts, InstalledHosts) and is_at_home and owner.runs()
 
 
 @step(8, _is_possible, ("card", "card", "host", "spare"), can_be_struck=False)
@@ -26,7 +26,7 @@ def add_replacement(owner: Owner, dead: str) -> None:
     hosts = owner.hosts
     assert isinstance(hosts, InstalledHosts)
     node = owner.spare_node() if dead == "spare" else owner.home
-    with machines._without(owner, node):
+    with machines.without(owner, node):
         replicas = [copies.newest_copy(owner, claim, "replica") for claim in owner.claims()]
         loses_data = dead == "host" and all(replicas)
         hosts.renew(node, keeps_data_disk=dead != "spare" and not loses_data)
@@ -38,9 +38,38 @@ def add_replacement(owner: Owner, dead: str) -> None:
         for event in ("data replaced", "failed over", "moved"):
             owner.note(event)
     if loses_data or dead == "spare":
-        owner.wiped_points |= {name for name, item in owner.listed.items() if node in item["nodes"]}
-        owner.points = [point for point in owner.points if point.node != node]
+        owner.lose_points(node)
     owner.note("restarted")
-    replaced = time.time()
-    if not waiting.until(lambda: owner.client.answer_since(replaced)):
-        owner.judge([Violation(5, "not-recovered", "the application does not run afterwards")])
+    machines.expect_answer(owner, "the application does not run afterwards")
+
+
+def _has_kit(owner: Owner) -> bool:
+    return stores.may_restore(owner) and owner.can_be_rehomed() and owner.data_node() == owner.home
+
+
+@step(3, _has_kit, ("bare", "disk"), can_be_struck=False)
+def restore_kit(owner: Owner, left: str) -> None:
+    """Both hosts die. The owner has the kit, and a `bare` host or one with the old data `disk`."""
+    hosts = owner.hosts
+    stores.back_up_project(owner)
+    owner.must(f"protect --kit {KIT}")
+    kit = hosts.path(owner.home, KIT).read_text()
+    hosts.path(owner.home, KIT).unlink()
+    owner.terminal.commands.append("# both hosts die")
+    owner.began = time.time()
+    for node in NODES:
+        hosts.cut_power(node)
+        owner.lose_points(node)
+    if left == "bare":
+        owner.home = owner.spare_node()
+        owner.goes_back_to(owner.backup.taken)
+    hosts.renew(owner.home, keeps_data_disk=left == "disk")
+    owner.terminal.node = owner.home
+    hosts.path(owner.home, KIT).write_text(kit)
+    owner.must(f"restore --kit {KIT} --yes")
+    hosts.path(owner.home, KIT).unlink()
+    owner.promise.nodes = {owner.home}
+    owner.update = owner.snapshot = owner.backup = None
+    owner.note("data replaced")
+    machines.expect_answer(owner, "the application does not run on the new host")
+    hosts.reinstall(owner.spare_node(), owner.must("token create").out.strip())

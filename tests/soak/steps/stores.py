@@ -3,23 +3,26 @@
 import json
 import time
 
+from tests.soak.ledger import project
 from tests.soak.owner import Owner, Point
 from tests.soak.rules import Violation
 from tests.soak.steps import copies, points
 from tests.soak.steps.catalog import step
 from tests.soak.terminal import seconds
 
-REPLICA_S = 120  # for the next pass
 
-
-def _may_restore(owner: Owner) -> bool:
+def may_restore(owner: Owner) -> bool:
     return points.knows_data(owner) and owner.is_well() and not (owner.on_release or owner.put_off)
 
 
 def _newest(owner: Owner, store: str) -> dict | None:
-    """Return the newest point of a store, if that was taken within this step."""
     items = [item for item in points.history(owner)["otherItems"] if item["store"] == store]
-    return items[-1] if items and seconds(items[-1]["takenAt"]) >= int(owner.began) else None
+    return items[-1] if items else None
+
+
+def _is_new(owner: Owner, item: dict) -> bool:
+    """Return whether a point was taken within this step."""
+    return seconds(item["takenAt"]) >= int(owner.began)
 
 
 def _remember(owner: Owner, item: dict) -> Point:
@@ -27,11 +30,11 @@ def _remember(owner: Owner, item: dict) -> Point:
     return points.present(owner, item["name"], owner.began, owner.live_version(), lacking)
 
 
-@step(6, _may_restore, can_be_struck=False)
+@step(6, may_restore, can_be_struck=False)
 def back_up_project(owner: Owner) -> None:
     copies.back_up(owner)
     item = _newest(owner, "backup")
-    if item is None:
+    if item is None or not _is_new(owner, item):
         owner.judge([Violation(5, "no-backup", "the history does not list the last backup")])
         return
     owner.backup = _remember(owner, item)
@@ -39,7 +42,7 @@ def back_up_project(owner: Owner) -> None:
 
 @step(
     30,
-    lambda owner: _may_restore(owner) and isinstance(owner.backup, Point),
+    lambda owner: may_restore(owner) and isinstance(owner.backup, Point),
     cut_share=points.CUT_SHARE,
 )
 def restore_from_backup(owner: Owner) -> None:
@@ -47,15 +50,16 @@ def restore_from_backup(owner: Owner) -> None:
     points.go_to(owner, owner.backup, owner.backup.name)
 
 
-@step(5, lambda owner: _may_restore(owner) and "replica" in owner.shape, can_be_struck=False)
+@step(5, lambda owner: may_restore(owner) and "replica" in owner.shape, can_be_struck=False)
 def restore_from_replica(owner: Owner) -> None:
     """Go back to the replica's next pass, which is then far from being renewed."""
-    deadline = time.monotonic() + REPLICA_S
-    while (item := _newest(owner, "replica")) is None:
+    deadline = time.monotonic() + 2 * project.REPLICA_INTERVAL_S
+    while (item := _newest(owner, "replica")) is None or not _is_new(owner, item):
         if time.monotonic() > deadline:
             owner.judge([Violation(5, "no-replica", "the history lists no new replica")])
             return
-        time.sleep(3)
+        due = seconds(item["takenAt"]) + project.REPLICA_INTERVAL_S if item else 0
+        time.sleep(max(due - time.time(), 0) + 3)
     point = _remember(owner, item)
     time.sleep(1)  # for some later writes
     owner.began = time.time()
@@ -63,7 +67,7 @@ def restore_from_replica(owner: Owner) -> None:
     points.go_to(owner, point, point.name)
 
 
-@step(5, _may_restore, ("local", "backup"), can_be_struck=False)
+@step(5, may_restore, ("local", "backup"), can_be_struck=False)
 def restore_file(owner: Owner, store: str) -> None:
     """Remove an upload, and get it back. The rules then find it, with its owner."""
     claim = owner.claims()[-1]
