@@ -3,6 +3,7 @@
 import json
 import time
 
+from tests.soak import waiting
 from tests.soak.ledger import project
 from tests.soak.owner import Owner, Point
 from tests.soak.rules import Violation
@@ -16,7 +17,12 @@ def may_restore(owner: Owner) -> bool:
 
 
 def _newest(owner: Owner, store: str) -> dict | None:
-    items = [item for item in points.history(owner)["otherItems"] if item["store"] == store]
+    history = points.history(owner)
+    deadline = time.monotonic() + waiting.PATIENCE_S
+    # On a busy machine, the repository may answer later than the command waits for it.
+    while store == "backup" and history["unread"] and time.monotonic() < deadline:
+        history = points.history(owner)
+    items = [item for item in history["otherItems"] if item["store"] == store]
     return items[-1] if items else None
 
 
@@ -26,8 +32,9 @@ def _is_new(owner: Owner, item: dict) -> bool:
 
 
 def _remember(owner: Owner, item: dict) -> Point:
+    taken_at = seconds(item["takenAt"])
     lacking = points.lacking(owner)
-    return points.present(owner, item["name"], owner.began, owner.live_version(), lacking)
+    return points.present(owner, item["name"], taken_at, owner.live_version(), lacking)
 
 
 @step(6, may_restore, can_be_struck=False)
