@@ -87,12 +87,12 @@ def restore(file: str, address: str | None, credentials: str | None, wishes: Wis
             _carry_out(target, plan, source, unread if wishes.partial else None)
             plans = plan.homes
     problems = _await_projects()
-    say(_resume_backups(choice.backup, kit, is_changed=kit != original))
+    is_ready = not (problems or unread)
+    say(resume_backups(choice.backup, kit, is_changed=kit != original, is_ready=is_ready))
     say(_last_lines(plans))
     if problems:
-        raise Failure(
-            "\n  ".join(["it is restored, but not ready", *problems]), "see: edgek status"
-        )
+        message = "\n  ".join(["it is restored, but not ready", *problems])
+        raise Failure(message, "follow `edgek status`, and then run this command again")
     if unread:
         raise SystemExit(common.PARTIAL)
 
@@ -198,26 +198,41 @@ def _await_projects() -> list[str]:
         live.clear()
 
 
-def _resume_backups(found: Backup, kit: Kit, *, is_changed: bool) -> list[str]:
+def resume_backups(found: Backup, kit: Kit, *, is_changed: bool, is_ready: bool) -> list[str]:
     """Create the backup's schedules. They remove only points of this cluster, which has a new id,
-    so they harm neither the old points nor old hosts that still write to the repository."""
-    present = set(map(site.name_of, site.every(kit_plan.SCHEDULE)))
+    so they harm neither the old points nor old hosts that still write to the repository.
+
+    They are suspended until the site `is_ready`, because the kit takes the newest point."""
+    present = {site.name_of(doc): doc for doc in site.every(kit_plan.SCHEDULE)}
     lines = []
     for doc in _schedules(found):
-        name, spec, meta = site.name_of(doc), dict(doc["spec"]), doc["metadata"]
-        if name == kit.schedule and is_changed and name not in present:
+        name, spec = site.name_of(doc), dict(doc["spec"])
+        is_wanted = not spec.get("suspend")
+        if name == kit.schedule and is_changed:
             spec["repository"] = kit.repository
-            slot = site.Slot(kit.repository, name, None, spec["secretRef"]["name"], {})
-            site.store_secret(slot, kit.secret)
             lines.append("The kit is out of date. For a new one, run: edgek protect --kit FILE")
+            if name not in present:
+                slot = site.Slot(kit.repository, name, None, spec["secretRef"]["name"], {})
+                site.store_secret(slot, kit.secret)
         if name not in present:
-            marks = {FOLDERS: meta.get("annotations", {}).get(FOLDERS, "false")}
-            meta = {"name": name, "labels": meta.get("labels", {}), "annotations": marks}
-            head = {"apiVersion": doc["apiVersion"], "kind": doc["kind"]}
-            site.create({**head, "metadata": meta, "spec": spec})
-        state = "stay suspended" if spec.get("suspend") else "go on, and keep the old site's points"
+            _create_schedule(doc, spec if is_ready else spec | {"suspend": True})
+        elif is_ready and is_wanted:
+            site.patch(kit_plan.SCHEDULE, "", name, {"spec": {"suspend": None}})
+        was_running = name in present and not present[name]["spec"].get("suspend")
+        if was_running or (is_ready and is_wanted):
+            state = "go on, and keep the old site's points"
+        else:
+            state = "stay suspended" + " until the restore is complete" * is_wanted
         lines.append(f"The backups to {spec['repository']} {state}.")
     return lines
+
+
+def _create_schedule(saved: Doc, spec: Doc) -> None:
+    meta = saved["metadata"]
+    marks = {FOLDERS: meta.get("annotations", {}).get(FOLDERS, "false")}
+    meta = {"name": meta["name"], "labels": meta.get("labels", {}), "annotations": marks}
+    head = {"apiVersion": saved["apiVersion"], "kind": saved["kind"]}
+    site.create({**head, "metadata": meta, "spec": spec})
 
 
 def _last_lines(plans: Sequence[home.Plan]) -> list[str]:

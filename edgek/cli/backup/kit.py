@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import codecs
 import os
+import re
 import textwrap
 from collections.abc import Mapping
 from contextlib import suppress
@@ -24,6 +25,8 @@ from edgek.util.atomic import draft
 FORMAT = "1"
 PASSWORD = "RESTIC_PASSWORD"
 _MARK = "edgek-recovery-kit"
+_KEY = re.compile(r"[\w.-]+:( |$)")
+_CURLY_QUOTES = "\u2018\u2019"
 _HEAD = """\
 # The recovery kit of an edgek site. Keep it away from the site's hosts, as in a password manager.
 # Nobody can open the backups without it. Whoever has it can read all their data and Secrets.
@@ -68,15 +71,15 @@ def decode(data: bytes, name: str) -> Kit:
     hint = "expected the unchanged file that `edgek protect` wrote"
     is_wide = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
     try:
-        text = data.decode("utf-16" if is_wide else "utf-8-sig").replace("\xa0", " ")
-        fields = yaml.load(text.expandtabs(2), yaml.BaseLoader)
-    except (UnicodeError, yaml.YAMLError, RecursionError) as error:
+        text = data.decode("utf-16" if is_wide else "utf-8-sig", errors="replace")
+        fields = yaml.load(_entries_in(text.replace("\xa0", " ").expandtabs(2)), yaml.BaseLoader)
+    except (yaml.YAMLError, RecursionError) as error:
         mark = getattr(error, "problem_mark", None)
         where = f": line {mark.line + 1} cannot be read" if mark else ""
         raise Failure(f"{name} is no recovery kit{where}", hint) from None
     if not isinstance(fields, dict) or _MARK not in fields:
         raise Failure(f"{name} is no recovery kit", hint)
-    if fields[_MARK] != FORMAT:
+    if str(fields[_MARK]).strip(_CURLY_QUOTES) != FORMAT:
         raise Failure(f"{name} is a recovery kit of an unknown format", "install a newer edgek")
     values = {key: value.strip() for key, value in fields.items() if isinstance(value, str)}
     for key in ("repository", "schedule", "site", PASSWORD, "end"):
@@ -86,6 +89,24 @@ def decode(data: bytes, name: str) -> Kit:
     for key in secret.keys() - {PASSWORD}:  # An editor may have added spaces to a key's lines.
         secret[key] = _without_end_spaces(secret[key])
     return Kit(values["repository"], values["schedule"], values["site"], secret)
+
+
+def _entries_in(text: str) -> str:
+    """Undo what mail does: it adds text around the kit, quotes it, wraps long lines, and drops
+    indentation. Each line keeps its number."""
+    lines = text.splitlines()
+    start = next((n for n, line in enumerate(lines) if re.match(rf"[> ]*{_MARK}:", line)), None)
+    if start is None:
+        return text
+    quoting = lines[start].partition(_MARK)[0]
+    entries = [""] * start
+    for line in lines[start:]:
+        line = "" if line.strip() == quoting.strip() else line.removeprefix(quoting)
+        is_in_place = not line or line.startswith((" ", "#")) or _KEY.match(line)
+        entries.append(line if is_in_place else f"  {line}")
+        if line.startswith("end:"):
+            break
+    return "\n".join(entries)
 
 
 def _without_end_spaces(text: str) -> str:

@@ -1,14 +1,16 @@
 """The recovery kit's format, and what a restore does about folders that are still there."""
 
 import os
+import textwrap
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from edgek.backup import new_host
 from edgek.backup import plan as planning
 from edgek.backup.new_host import Data
-from edgek.cli.backup import kit, survivors
+from edgek.cli.backup import from_kit, kit, site, survivors
 from edgek.cli.failure import Failure
 from tests.support.offsitekit import static_claim
 
@@ -36,6 +38,22 @@ def test_a_copy_from_windows_opens(encoding):
 
 
 @pytest.mark.parametrize(
+    "text",
+    [
+        f"Hello Ann,\nthe kit: [keep it\n\n{TEXT}\n-- \nBob, from my café: a phone",
+        textwrap.indent(TEXT, "> ", lambda _: True),
+        textwrap.indent(TEXT, "    "),
+        "\n".join(textwrap.fill(line, 40, break_long_words=False) for line in TEXT.splitlines()),
+        "\n".join(map(str.strip, TEXT.splitlines())),
+        TEXT.replace("'1'", "‘1’"),
+    ],
+    ids=["letter", "quoted", "indented", "wrapped", "unindented", "curly"],
+)
+def test_a_copy_from_a_mail_opens(text):
+    assert kit.decode(text.encode(), "kit") == kit.read(FIXTURE)
+
+
+@pytest.mark.parametrize(
     ("text", "words"),
     [
         (TEXT[: TEXT.index("_horse")], "incomplete"),
@@ -48,6 +66,25 @@ def test_a_damaged_kit_is_refused_and_not_quoted(text, words):
     with pytest.raises(Failure, match=words) as failure:
         kit.decode(text.encode(), "kit")
     assert "correct" not in str(failure.value)
+
+
+@pytest.mark.parametrize("was_suspended", [False, True])
+def test_backups_wait_until_the_restored_site_is_ready(monkeypatch, was_suspended):
+    stored = []
+    monkeypatch.setattr(site, "every", lambda _: stored)
+    monkeypatch.setattr(site, "create", stored.append)
+    monkeypatch.setattr(site, "patch", lambda *words: stored[0]["spec"].update(words[-1]["spec"]))
+    head = {"apiVersion": "edgek.dev/v1", "kind": "BackupSchedule", "metadata": {"name": "offsite"}}
+    found = SimpleNamespace(
+        objects=[head | {"spec": {"repository": "/r", "suspend": was_suspended}}]
+    )
+    for is_ready in (False, False, True):
+        (line,) = from_kit.resume_backups(
+            found, kit.read(FIXTURE), is_changed=False, is_ready=is_ready
+        )
+        (schedule,) = stored
+        is_suspended = was_suspended or not is_ready
+        assert (bool(schedule["spec"]["suspend"]), "suspended" in line) == (is_suspended,) * 2
 
 
 def folder(top, name, *, age_s, size=1 << 20, read_only=False):
