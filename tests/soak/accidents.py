@@ -35,15 +35,17 @@ def cut_cable(owner: "Owner", _: str) -> None:
 
 
 def fill_disk(owner: "Owner", _: str) -> None:
-    owner.hosts.fill_disk(owner.home)
+    home = owner.home  # A move may change it meanwhile.
+    owner.hosts.fill_disk(home)
     time.sleep(LASTS_S)
-    owner.hosts.free_disk(owner.home)
+    owner.hosts.free_disk(home)
 
 
 def unmount_disk(owner: "Owner", _: str) -> None:
-    owner.hosts.unmount_disk(owner.home)
+    home = owner.home
+    owner.hosts.unmount_disk(home)
     time.sleep(LASTS_S)
-    owner.hosts.mount_disk(owner.home)
+    owner.hosts.mount_disk(home)
 
 
 def ctrl_c(owner: "Owner", _: str) -> None:

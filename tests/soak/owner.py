@@ -80,7 +80,7 @@ class Owner:
     snapshot: Copy | None = None
     backup: Copy | None = None
     has_schedule: bool = False
-    has_record: bool = False  # edgek has its files, since they were applied on upgraded hosts.
+    recorded: tuple[str, int] | None = None  # the tag and setting in edgek's copy of the file
 
     # Its restore points
     takes_points: bool = False  # It begins with an apply or a snapshot on upgraded hosts.
@@ -221,9 +221,10 @@ class Owner:
         return self.runs() and self.is_undamaged()
 
     def can_be_rehomed(self) -> bool:
-        """Return whether edgek has the applied Compose file, with the version that runs."""
+        """Return whether edgek has the owner's Compose file, with the version that runs."""
         is_current = self.is_undamaged() and self.tag == self.tag_of[self.live_version()]
-        return is_current and self.source == "apply" and self.has_record and self.state != "down"
+        is_recorded = self.source == "apply" and self.recorded == (self.tag, self.setting)
+        return is_current and is_recorded and self.state != "down"
 
     def may_upgrade(self) -> bool:
         return self.on_release and not self.stays_on_release

@@ -42,8 +42,9 @@ def deliver(owner: Owner) -> None:
         is_upgraded = not owner.on_release
         if "the earlier image and settings keep running" in owner.must(f"apply -f {folder}").err:
             settings = owner.promise.settings
-        owner.takes_points |= is_upgraded
-        owner.has_record |= is_upgraded
+        if is_upgraded:
+            owner.takes_points = True
+            owner.recorded = owner.tag, owner.setting
     owner.promise.settings = settings
 
 

@@ -134,7 +134,7 @@ def _take_down(owner: Owner, way: str) -> None:
 def _up(owner: Owner, flags: str = "-d") -> Done:
     done = owner.edgek(_compose(owner, f"up {flags}"))
     owner.takes_points = True
-    owner.has_record = True
+    owner.recorded = owner.tag, owner.setting
     owner.promise.settings.add(owner.setting)
     return done
 

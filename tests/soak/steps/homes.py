@@ -1,6 +1,6 @@
 """Steps that give the whole project another home."""
 
-from tests.soak import sources, waiting
+from tests.soak import waiting
 from tests.soak.owner import Owner
 from tests.soak.rules import Violation
 from tests.soak.steps.catalog import step
@@ -37,7 +37,8 @@ def _make_home(owner: Owner, node: str) -> None:
     owner.promise.nodes = {node}
     owner.note("data replaced")
     owner.note("moved")
-    if owner.runs() and not owner.strike and not owner.put_off:
+    is_as_in_file = owner.promise.settings == {owner.setting}  # A restore may have changed that.
+    if owner.runs() and is_as_in_file and not owner.strike and not owner.put_off:
         _apply_there(owner)
 
 
@@ -49,4 +50,3 @@ def _apply_there(owner: Owner) -> None:
     waiting.at_rest(owner)
     if "files here are not used" in done.err or owner.laptop.starts[starts:]:
         owner.judge([Violation(5, "not-at-home", f"an apply in the new folder: {done.err}")])
-    sources.save(owner)
