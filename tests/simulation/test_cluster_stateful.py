@@ -32,11 +32,20 @@ def test_a_single_accident_ends_well(trial):
         ("a majority takes over an unbound pod", trials.binding_lost, "identity"),
         ("a home node decides on a minority", trials.clock_set_back, "identity"),
         ("a claim's second volume is not reported", trials.claim_on_both_sides, "volumes"),
-        ("a directory without a volume goes into the trash", trials.store_lost, "data"),
+        (
+            "a directory without a volume goes into the trash",
+            trials.claim_lost_with_a_store,
+            "data",
+        ),
         ("a schedule time is forgotten with its Job", trials.paused_home, "run"),
         ("a completion is forgotten", trials.power_cut_everywhere, "completion"),
     ],
 )
 def test_the_right_checker_finds_a_planted_bug(name, trial, checker):
     with planted(name):
-        assert trials.run(0, [trial]).startswith(f"{trial.__name__}: {checker}: ")
+        for seed in range(4):  # A bug may break two rules, and the seed decides which comes first.
+            violation = trials.run(seed, [trial])
+            assert violation, seed
+            if violation.startswith(f"{trial.__name__}: {checker}: "):
+                return
+    pytest.fail(f"another checker found it in each seed: {violation}")
