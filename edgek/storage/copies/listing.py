@@ -30,6 +30,10 @@ SNAPSHOTS = ".edgek-snapshots"  # At the top of a folder that is a whole disk, i
 PATH_BYTES_MAX = 4060  # below ROOT; the rest of PATH_MAX is for the generation's directory
 HEAD = struct.Struct(">HIIIQqqQ??Q")
 _SECOND_NS = 10**9
+_TICK_NS = _SECOND_NS // 20
+_ROUNDING_NS_MAX = 2 * _SECOND_NS
+_TIME_NS_MIN, _TIME_NS_MAX = -(2**63), 2**63 - 1
+_new_tuple = tuple.__new__  # Pods are frozen during a walk, and `Entry(...)` takes twice as long.
 
 
 class Entry(NamedTuple):
@@ -66,6 +70,7 @@ def walk(
     `only` limits it to one name in its root, and the paths in `left_out` are not entered."""
     skipped = {*left_out, root + b"/" + SNAPSHOTS.encode()}
     began = time.time_ns()
+    long_ago = began - _TICK_NS - _ROUNDING_NS_MAX
     writable = _open_for_writing()
     waiting = [root]
     while waiting:
@@ -76,36 +81,45 @@ def walk(
             status = os.lstat(path)
             if stat.S_ISDIR(status.st_mode):
                 names = [only] if only and path == root else os.listdir(path)
-                waiting += (path + b"/" + name for name in sorted(names, reverse=True))
+                prefix = path + b"/"
+                waiting += [prefix + name for name in sorted(names, reverse=True)]
         except OSError as error:
             if path != root and (is_gone(error) or path == root + b"/lost+found"):
                 continue
             raise
         ctime = status.st_ctime_ns
-        margin = _SECOND_NS // 20 + _rounding_ns(ctime)
-        recent = began - margin <= ctime <= time.time_ns() + margin
+        recent = ctime >= long_ago and _is_recent(ctime, began)
         yield entry(path, status, recent or status.st_ino in writable)
+
+
+def _is_recent(ctime_ns: int, began_ns: int) -> bool:
+    """Return whether a change since `began_ns` could have left this ctime as it is."""
+    margin = _TICK_NS + _rounding_ns(ctime_ns)
+    return began_ns - margin <= ctime_ns <= time.time_ns() + margin
 
 
 def entry(path: bytes, status: os.stat_result, unstable: bool = False) -> Entry:
     """Return the listing's entry for a file with this status."""
     mode = status.st_mode
+    size = status.st_size
     mtime_ns = status.st_mtime_ns
-    if not -(2**63) <= mtime_ns < 2**63:
-        mtime_ns = 2**63 - 1 if mtime_ns > 0 else -(2**63)
-    return Entry(
+    if not _TIME_NS_MIN <= mtime_ns <= _TIME_NS_MAX:
+        mtime_ns = _TIME_NS_MAX if mtime_ns > 0 else _TIME_NS_MIN
+    allocated = status.st_blocks * 512 if stat.S_ISREG(mode) else 0
+    fields = (
         path,
         mode,
         status.st_uid,
         status.st_gid,
-        status.st_size,
+        size,
         mtime_ns,
         status.st_ctime_ns,
         status.st_ino,
         status.st_nlink > 1 and not stat.S_ISDIR(mode),
         unstable,
-        min(status.st_size, status.st_blocks * 512) if stat.S_ISREG(mode) else 0,
+        size if size < allocated else allocated,
     )
+    return _new_tuple(Entry, fields)
 
 
 def path_of(name: str) -> bytes:
@@ -180,23 +194,28 @@ def decompress(chunks: Iterable[bytes]) -> Iterator[Entry]:
 
 def pack(entry: Entry) -> bytes:
     """Encode an entry as it is stored and sent."""
-    return HEAD.pack(len(entry.path), *entry[1:]) + entry.path
+    path, mode, uid, gid, size, mtime, ctime, inode, linked, unstable, used = entry
+    head = HEAD.pack(len(path), mode, uid, gid, size, mtime, ctime, inode, linked, unstable, used)
+    return head + path
 
 
 def unpack(chunks: Iterable[bytes]) -> Iterator[Entry]:
     """Decode the entries that `pack` has encoded, from chunks that may end anywhere."""
     data = b""
     at = 0
+    head_size = HEAD.size
     for chunk in chunks:
         data = data[at:] + chunk
         at = 0
-        while at + HEAD.size <= len(data):
-            path_length, *fields = HEAD.unpack_from(data, at)
-            start = at + HEAD.size
-            if start + path_length > len(data):
+        size = len(data)
+        while at + head_size <= size:
+            head = HEAD.unpack_from(data, at)
+            start = at + head_size
+            end = start + head[0]
+            if end > size:
                 break
-            at = start + path_length
-            yield Entry._make((data[start:at], *fields))
+            at = end
+            yield _new_tuple(Entry, (data[start:end],) + head[1:])  # noqa: RUF005
 
 
 def pairs(
@@ -223,7 +242,7 @@ def sort_key(entry: Entry) -> bytes:
 
 def _rounding_ns(time_ns: int) -> int:
     """Return how far a file system that keeps no nanoseconds may have rounded this time."""
-    return 0 if time_ns % 100_000 else 2 * _SECOND_NS
+    return 0 if time_ns % 100_000 else _ROUNDING_NS_MAX
 
 
 def _open_for_writing() -> set[int]:

@@ -104,7 +104,16 @@ def _version(path: bytes) -> str:
 
 
 def _children(top: bytes, directory: bytes) -> dict[bytes, int]:
-    """Return the inodes of a directory's children by path, with 0 for a subdirectory."""
-    paths = (directory + b"/" + name for name in os.listdir(top + directory))
-    children = ((path, os.lstat(top + path)) for path in paths)
-    return {path: 0 if stat.S_ISDIR(status.st_mode) else status.st_ino for path, status in children}
+    """Return the inodes of a directory's children by path, with 0 for a subdirectory.
+
+    This may run while pods are frozen, so the inodes come from the directory itself, unless its
+    first file shows that the file system does not tell the real ones there, as FUSE may not."""
+    with os.scandir(top + directory) as scan:
+        children = list(scan)
+    files = [child for child in children if not child.is_dir(follow_symlinks=False)]
+    is_told = not files or files[0].inode() == os.lstat(files[0]).st_ino
+    prefix = directory + b"/"
+    inodes = dict.fromkeys((prefix + child.name for child in children), 0)
+    for file in files:
+        inodes[prefix + file.name] = file.inode() if is_told else os.lstat(file).st_ino
+    return inodes
