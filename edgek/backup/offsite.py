@@ -118,7 +118,10 @@ class _Work:
         _, namespace, name = volume.claim_key() or ("", "", "")
         claim = f"{namespace}/{name}"
         task |= {"do": do, "aside": part.aside, "only": volume.only()}
-        task |= {"draft": part.snapshot} if do == "view" else {"source": part.source}
+        if do != "view":
+            task["source"] = part.source
+        if do in ("view", "copy"):
+            task["draft"] = part.snapshot
         if do == "record":
             task["spare_bytes"] = part.spare_bytes
         else:

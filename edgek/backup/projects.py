@@ -8,7 +8,6 @@ compares them with its own at the instant. If they differ, the leader takes the 
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from contextlib import suppress
 
 from edgek.api import levels
 from edgek.api.cluster import Member
@@ -17,6 +16,7 @@ from edgek.api.groups import REVERTING
 from edgek.api.kinds import restorepoint
 from edgek.api.kinds.restorepoint import ClaimSnapshot, RestorePointSpec
 from edgek.api.machinery import times
+from edgek.api.meta import ObjectKey
 from edgek.api.updates import group_of, update_of
 from edgek.api.workload import Workload
 from edgek.cache import update_marks
@@ -39,13 +39,21 @@ def are_points(snapshot: Snapshot) -> bool:
     return not levels.lacking(restorepoint.LEVEL, snapshot.list(Member))
 
 
-def objects_of(docs: Iterable[Document]) -> Snapshot:
-    """Return those of a backup's objects that say which versions run."""
+def objects_of(docs: Iterable[Document]) -> tuple[Snapshot, list[str]]:
+    """Return those of a backup's objects that say which versions run, and a warning for each that
+    this version cannot read. The backup has such an object too, as it is stored."""
     objects = Index()
+    warnings = []
     for doc in (doc for doc in docs if doc["kind"] not in _NOT_NEEDED):
-        with suppress(Exception):  # An object that this version cannot read must stop no backup.
+        try:
             objects.put(structure_lenient(doc))
-    return objects
+        except Exception:  # As in the cache, which logs it, one bad object stops nothing.
+            meta = doc["metadata"]
+            key = ObjectKey(doc["kind"], meta.get("namespace", ""), meta["name"])
+            warnings.append(
+                f"{key} cannot be read, so it is saved but restores of projects lack it"
+            )
+    return objects, warnings
 
 
 def names(objects: Snapshot) -> set[str]:

@@ -48,7 +48,7 @@ class Run:
         self._own = f"cluster={self._about['header']['cluster']}", f"schedule={schedule.key.name}"
         self.tags = ("edgek", *self._own, f"run={os.urandom(6).hex()}")
         self.sources = list(_sources(schedule, self._about, self._docs))
-        self._objects = projects.objects_of(self._docs)
+        self._objects, self._unreadable = projects.objects_of(self._docs)
         self._projects = list[str]()  # of which the point is a restore point
         self.versions = dict[str, str]()  # of those of them that have data
         if projects.are_points(snapshot):
@@ -114,6 +114,7 @@ class Run:
         if more := len(self._gaps[GAPS_MAX:]):
             warnings.append(f"{more} more have no consistent copy; see `edgek data -A`")
         warned_of = {place.volume for place, _ in self._gaps}
+        warnings += self._unreadable
         warnings += (*self._about["warnings"], *layout.other_notes(self._about, warned_of))
         if schedule.spec.selector is not None and not _claims(schedule, self._docs):
             warnings.insert(0, "no claim matches spec.selector")

@@ -140,7 +140,8 @@ class FakeHosts:
                 raise error.with_facts(volume=volume) from None
         if not self.reaches(node):
             raise Unavailable("it is unreachable")
-        projects.check(job.project, job.versions, projects.objects_of(it.docs))
+        objects, _ = projects.objects_of(it.docs)
+        projects.check(job.project, job.versions, objects)
         ids = {}
         for volume in job.parents:
             claim = volume.removeprefix("pvc-")

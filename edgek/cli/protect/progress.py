@@ -12,7 +12,7 @@ from edgek.cli.output.live import Live
 from edgek.document import Doc
 from edgek.util.humanize import binary_size
 
-POLL_S = 0.5
+POLL_S = 1.0  # Each look has the agent judge every replica that lacks its copy.
 PATIENCE_S = 20.0  # A new replica may be Unsettled until the hosts have heard from each other.
 _AGAIN = "`edgek status` follows it, and so does this command if you run it again"
 
@@ -50,13 +50,23 @@ def _backup(name: str) -> State:
     if site.has_begun(schedule) and status.get("phase") == "Failed":
         return State([], [f"the backup failed: {each}" for each in status["problems"]])
     if progress := status.get("progress"):
-        done, total = (binary_size(progress.get(key, 0)) for key in ("doneBytes", "totalBytes"))
-        amount = f" ({done} of {total})" if progress.get("totalBytes") else ""
-        return State([f"backup: {progress['source']}{amount}"], [])
+        return State([f"backup: {progress['source']}{_amount(progress)}"], [])
+    if site.has_begun(schedule) and status.get("point"):
+        return State(["backup: checking the repository"], [])
     verdict = site.verdict("backupschedules", "", name)
     if verdict["state"] == "Unsettled" and not site.has_begun(schedule):
         return State([], [_problem("the backup", verdict)])
     return State(["backup: a run is in progress"], [])
+
+
+def _amount(progress: Doc) -> str:
+    """Return the bytes that are done in parentheses, with their total once that is known."""
+    done = progress.get("doneBytes")
+    total = progress.get("totalBytes")
+    if not done:
+        return ""
+    rest = f"of {binary_size(max(done, total))}" if total else "so far"
+    return f" ({binary_size(done)} {rest})"
 
 
 def _replicas() -> State:

@@ -25,14 +25,21 @@ class LastPasses:
         self._may_run = trio.Event()
         self._finished = trio.Event()
         self._may_commit = trio.Event()
+        if not count:
+            self.ready.set()
+            self._finished.set()
 
     def is_stale(self) -> bool:
         """Return whether the quickest transfer has waited so long that much may have changed."""
         return trio.current_time() - self._first_ready_at > STALE_S
 
+    def begin(self) -> None:
+        """Let the last passes run."""
+        self._may_run.set()
+
     async def run(self) -> None:
         """Let the last passes run, and wait for their end. A cancellation does not stop them."""
-        self._may_run.set()
+        self.begin()
         await self._finished.wait()
 
     def release(self) -> None:

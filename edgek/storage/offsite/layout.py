@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from edgek.api.kinds.restorepoint import RestorePointSpec
 
 NO_REPOSITORY_CODE = 10  # The worker ends with it if there is no repository at the address.
-CONFINED = ("volume", "record", "view")  # The worker needs a mount namespace for these jobs.
+CONFINED = ("volume", "record", "view", "copy")  # These jobs of the worker need a mount namespace.
 FORMAT = 1
 OBJECTS, IMAGE, DATA = "cluster.jsonl", "image.tar", "data"
 POINT, PARTIAL, EMPTY = "point", "partial", "empty"

@@ -135,7 +135,7 @@ class Restic:
         return self.call(*args, limit_s=limit_s, stdout=stdout, allowed=allowed, unlock=False)
 
     def back_up(self, *args: str, show: Callable[[int, int], None]) -> Backup:
-        """Run `restic backup`. About once a second, `show` gets the bytes done and all bytes."""
+        """Run `restic backup`. About once a second, `show` gets the bytes done, and all or 0."""
         reader, writer = os.pipe()
         summary = b""
 
@@ -148,7 +148,9 @@ class Restic:
                         summary = line
                     elif line.startswith(b'{"message_type":"status"'):
                         status = json.loads(line)
-                        show(status.get("bytes_done", 0), status.get("total_bytes", 0))
+                        # The total grows until all is listed. Only then has restic an estimate.
+                        total = status.get("total_bytes", 0) if "seconds_remaining" in status else 0
+                        show(status.get("bytes_done", 0), total)
 
         thread = threading.Thread(target=read)
         thread.start()

@@ -1,8 +1,12 @@
 """Saves some volumes of this node as snapshots of one instant. All failures are EdgekErrors.
 
 restic first reads each volume into a draft while its pods run. A draft is the result if its volume
-stays unchanged. Otherwise the containers are frozen, only to list the volumes and to set their
-changed files aside (`set_aside.py`). If that is impossible, restic reads them during the freeze.
+stays unchanged. Otherwise the containers are frozen once, and each volume is kept in the first of
+these ways that is possible for it:
+
+    ASIDE    it is listed, and its changed files are set aside (`set_aside.py`)
+    COPY     a temporary copy gets its last pass; only if restic would be too slow for a freeze
+    DIRECT   restic reads it during the freeze
 """
 
 from __future__ import annotations
@@ -11,6 +15,7 @@ import logging
 import time
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import AsyncExitStack, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -20,8 +25,10 @@ from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.classes import define
 from edgek.errors import EdgekError, Unavailable, first_of
 from edgek.node.disk import Room, short_below
+from edgek.storage.copies import together
 from edgek.storage.copies.interface import Pause
 from edgek.storage.layout.on_disk import SPARE_BYTES
+from edgek.storage.volumes import room
 from edgek.storage.volumes.volumes import NodeVolumes
 
 log = logging.getLogger(__name__)
@@ -30,6 +37,7 @@ PASSES_AHEAD_MAX = 3
 LITTLE_BYTES = 128 << 20  # If more has changed during a long pass, restic makes another.
 WORKERS_MAX = 2  # at a time, since restic needs much memory
 STALE_S = 5.0  # If copying ahead takes longer, it is done once more.
+ASIDE, COPY, DIRECT = "aside", "copy", "direct"
 
 
 @define
@@ -39,10 +47,15 @@ class Part:
     volume: PersistentVolume
     snapshot: str  # the parent at first, then the latest draft, and at last the result
     source: str = ""
+    way: str = ASIDE
     aside: str = ""  # the directory for `set_aside.py`, if there is one
     spare_bytes: int = 0  # that must stay free there
     differs: bool = True  # from `snapshot`
     is_slow: bool = False  # Its last pass would not fit into a freeze with certainty.
+
+    def copy_name(self) -> str:
+        """Return the name of its temporary copy."""
+        return f"offsite-{self.snapshot}"
 
 
 # Runs the worker's job of this name for a part, with further arguments, and returns its answer.
@@ -50,7 +63,11 @@ Work = Callable[..., Awaitable[Any]]
 
 
 class _NotSetAside(Exception):
-    """The instant could not be kept or saved in that way."""
+    """These parts could not be kept or saved in that way."""
+
+    def __init__(self, parts: Sequence[Part], error: EdgekError) -> None:
+        super().__init__(error.message)
+        self.parts = parts
 
 
 class Sender:
@@ -71,6 +88,8 @@ class Sender:
         self._freeze = freeze
         self._limit_s = limit_s
         self._check_versions = check
+        self._instant = 0.0
+        self._unfinished = list[Part]()  # those that the freeze has yet to set aside
 
     async def send(self, *, keeps_drafts: bool) -> None:
         """Set each part's `snapshot` to its result.
@@ -78,26 +97,35 @@ class Sender:
         Unless the schedule's leader `keeps_drafts` as parents, the next run must read all files
         again after some were set aside. So that is then only done for a slow volume."""
         self._check()
-        is_stale = False  # whether a failure has followed the drafts
-        async with AsyncExitStack() as stack:
-            for part in self._parts:
-                with _blaming(part):
-                    await self._open(part, stack)
-            await self._draft()
-            is_worthwhile = keeps_drafts or any(part.is_slow for part in self._parts)
-            if is_worthwhile and not self._is_done() and all(part.aside for part in self._parts):
-                try:
-                    return await self._save_set_aside()
-                except _NotSetAside as error:
-                    log.warning("offsite.read_while_frozen error=%s", error)
-                is_stale = True
+        while True:  # Each failure leaves fewer parts to set aside.
+            try:
+                async with AsyncExitStack() as stack:
+                    return await self._attempt(stack, keeps_drafts)
+            except _NotSetAside as error:
+                names = ",".join(part.volume.key.name for part in error.parts)
+                log.warning("offsite.not_set_aside volume=%s error=%s", names, error)
+                for part in error.parts:
+                    part.way = DIRECT
+
+    async def _attempt(self, stack: AsyncExitStack, keeps_drafts: bool) -> None:
+        """Make the drafts, keep one instant, and save it. Raises _NotSetAside."""
         for part in self._parts:
-            part.aside = ""
-        if is_stale:
-            await self._draft()
-        if not self._is_done():
-            await self._save_frozen()
-        return None
+            with _blaming(part):
+                await self._open(part, stack)
+        await self._draft()
+        if len(self._parts) == 1 and not self._parts[0].differs:
+            return
+        for part in self._parts:
+            part.way = await self._choose_way(part, keeps_drafts)
+            if part.way == COPY:
+                await stack.enter_async_context(self._local.snapshots.temporary(part.copy_name()))
+        transfers = [partial(self._copy, part) for part in self._by_way(COPY)]
+        if await together.copy(transfers, self._keep_instant):
+            await self._save_instant()
+
+    def _by_way(self, way: str) -> list[Part]:
+        """Return the parts that are kept in this way."""
+        return [part for part in self._parts if part.way == way]
 
     async def _open(self, part: Part, stack: AsyncExitStack) -> None:
         """Find the part's files, and reserve a directory on their disk until `stack` closes."""
@@ -105,9 +133,10 @@ class Sender:
         part.source = str(await local.ensure(part.volume))
         if part.volume.is_folder():
             part.source = await local.as_pods_see(part.source)
+        part.aside = ""
         with suppress(EdgekError):  # A host whose disk is full still needs its backup.
             directory = local.directory_for(part.volume)
-            if directory:
+            if directory and part.way == ASIDE:
                 aside: Path = await stack.enter_async_context(local.snapshots.staging(directory))
                 disk = await local.disks.inspect(directory)
                 part.spare_bytes = max(SPARE_BYTES, int(short_below(Room(disk.size, disk.free))))
@@ -119,11 +148,15 @@ class Sender:
             for _ in range(PASSES_AHEAD_MAX):
                 began = trio.current_time()
                 result = await self._pass(part)
-                part.is_slow = trio.current_time() - began > self._limit_s / 2
+                part.is_slow = trio.current_time() - began > self._share_s() / 2
                 is_little = bool(part.aside) and result["changed_bytes"] <= LITTLE_BYTES
                 if is_little or not (part.differs and part.is_slow):
                     break
         self._check()
+
+    def _share_s(self) -> float:
+        """Return how much of the freeze one part may take, since not all are read at once."""
+        return self._limit_s * min(1.0, WORKERS_MAX / len(self._parts))
 
     async def _pass(self, part: Part, **more: Any) -> Any:
         """Have restic read a volume once, and return the worker's answer."""
@@ -134,56 +167,96 @@ class Sender:
         part.differs = result["changed"] or result["unstable"]
         return result
 
-    def _is_done(self) -> bool:
-        """Return whether there is only one volume, and its draft is exact."""
-        return len(self._parts) == 1 and not self._parts[0].differs
+    async def _choose_way(self, part: Part, keeps_drafts: bool) -> str:
+        """Return the way in which the part is kept at the instant."""
+        if part.aside and (keeps_drafts or part.is_slow):
+            return ASIDE
+        return COPY if part.is_slow and await self._has_room_for_copy(part) else DIRECT
 
-    async def _save_set_aside(self) -> None:
-        """Keep the state of one instant, and save it after the thaw. Raises _NotSetAside."""
+    async def _has_room_for_copy(self, part: Part) -> bool:
+        """Return whether a copy of the whole volume would not make its disk short of space."""
+        directory = self._local.directory_for(part.volume)
+        data = Path(part.source, part.volume.only())
+        with suppress(EdgekError):
+            if directory:
+                await room.require(self._local, directory, data, "copy it", trashes=True)
+                return True
+        return False
+
+    async def _copy(self, part: Part, pause: Pause) -> None:
+        """Make the part's temporary copy, whose last pass runs during `pause`."""
+        volume = part.volume
+        with _blaming(part):
+            copy = await self._local.copies.send(
+                volume, volume.node(), part.copy_name(), pause=pause
+            )
+            if not copy.atomic:
+                raise _written_outside()
+
+    async def _keep_instant(self, last_passes: together.LastPasses) -> bool:
+        """Freeze the containers, and keep each part as it is then. Return False if no freeze is
+        needed, because the drafts are of one instant. Raises _NotSetAside."""
+        await self._record_ahead()
+        if all(part.way == ASIDE and not part.differs for part in self._parts):
+            self._check()  # Each volume was as in its draft when the last draft was begun.
+            return False
+        self._unfinished = []
+        try:
+            async with self._freeze():
+                self._instant = time.time()
+                self._unfinished = [part for part in self._by_way(ASIDE) if part.differs]
+                last_passes.begin()
+                await self._for_all([*self._by_way(ASIDE), *self._by_way(DIRECT)], self._keep)
+                await last_passes.run()
+                self._check()
+        except Unavailable as error:
+            # Setting aside reads a large open file and its copy, where a copy's pass reads one.
+            is_late = time.time() - self._instant >= self._limit_s * 0.9
+            late = [p for p in self._unfinished if is_late and await self._has_room_for_copy(p)]
+            if late:
+                raise _NotSetAside(late, error) from error
+            raise
+        return True
+
+    async def _record_ahead(self) -> None:
+        """Set the changed files aside while the pods run, so that the freeze has little to do."""
         for _ in range(2):
             began = trio.current_time()
-            for part in self._parts:
+            for part in self._by_way(ASIDE):
                 await self._record(part, None)
-            if not any(part.differs for part in self._parts):
-                self._check()  # Each volume was as in its draft when the last draft was begun.
+            is_changing = any(part.differs for part in self._parts)
+            if trio.current_time() - began < STALE_S or not is_changing:
                 return
-            if trio.current_time() - began < STALE_S:
-                break
-        async with self._freeze():
-            instant = time.time()
-            await self._for_all(lambda part: self._record(part, instant))
-            self._check()
-        changed = [part for part in self._parts if part.differs]
-        results = []
-        for part in changed:
-            with _setting_aside(part):
-                results.append(await self._work("view", part, instant=instant))
-        for part, result in zip(changed, results, strict=True):  # A failure needs the drafts.
-            part.snapshot = str(result["snapshot"])
+
+    async def _keep(self, part: Part) -> None:
+        """Set a frozen volume aside, or have restic read it."""
+        if part.way == ASIDE:
+            await self._record(part, self._instant)
+            self._unfinished = [other for other in self._unfinished if other is not part]
+        elif (await self._pass(part, is_frozen=True))["changed"]:
+            with _blaming(part):
+                raise _written_outside()
 
     async def _record(self, part: Part, frozen_at: float | None) -> None:
         """List a volume, and copy the files that its draft lacks."""
         with _setting_aside(part):
             part.differs = (await self._work("record", part, frozen_at=frozen_at))["differs"]
 
-    async def _save_frozen(self) -> None:
-        """Have restic read all volumes during one freeze."""
+    async def _save_instant(self) -> None:
+        """Have restic save what was set aside or copied. Raises _NotSetAside."""
+        results = []
+        for part in (part for part in self._by_way(ASIDE) if part.differs):
+            with _setting_aside(part):
+                results.append((part, await self._work("view", part, instant=self._instant)))
+        for part in self._by_way(COPY):
+            with _blaming(part):
+                part.source = str(await self._local.copies.path(part.copy_name()))
+                results.append((part, await self._work("copy", part, instant=self._instant)))
+        for part, result in results:  # Another attempt would have needed the drafts.
+            part.snapshot = str(result["snapshot"])
 
-        async def save(part: Part) -> None:
-            """Make the volume's last pass."""
-            if (await self._pass(part, is_frozen=True))["changed"]:
-                with _blaming(part):
-                    raise Unavailable(
-                        "its files changed while its containers were frozen",
-                        hint="stop whatever writes to it outside of its pods",
-                    )
-
-        async with self._freeze():
-            await self._for_all(save)
-            self._check()
-
-    async def _for_all(self, do: Callable[[Part], Awaitable[None]]) -> None:
-        """Do something for all parts at the same time."""
+    async def _for_all(self, parts: Sequence[Part], do: Callable[[Part], Awaitable[None]]) -> None:
+        """Do something for these parts at the same time."""
         slots = trio.CapacityLimiter(WORKERS_MAX)
 
         async def limited(part: Part) -> None:
@@ -193,7 +266,7 @@ class Sender:
 
         try:
             async with trio.open_nursery() as nursery:
-                for part in self._parts:
+                for part in parts:
                     nursery.start_soon(limited, part)
         except ExceptionGroup as errors:
             raise first_of(errors) from None
@@ -222,4 +295,12 @@ def _setting_aside(part: Part) -> Iterator[None]:
     try:
         yield
     except Unavailable as error:
-        raise _NotSetAside(f"volume {part.volume.key.name}: {error.message}") from error
+        raise _NotSetAside([part], error) from error
+
+
+def _written_outside() -> Unavailable:
+    """Return the error for a volume that the freeze has not kept still."""
+    return Unavailable(
+        "its files changed while its containers were frozen",
+        hint="stop whatever writes to it outside of its pods",
+    )

@@ -150,14 +150,28 @@ def _view(
     """Save the instant that `set_aside.record` has kept. `args` make the draft its parent."""
     os.chdir(set_aside.PLACE)
     changed = set_aside.build()
-    args = [*args, "--ignore-inode", "--ignore-ctime", f"--tag=draft={draft}"]
-    args.append(time.strftime("--time=%F %T", time.gmtime(instant)))
+    args = [*args, "--ignore-inode", "--ignore-ctime", *_of_instant(draft, instant)]
     snapshot, gone = _save(program, args, _source(only), set_aside.has_files(), had_files)
     diff = program.call("diff", "--json", "--quiet=false", "--no-lock", draft, snapshot)
     if gone or re.search(rb"^error", diff.stderr, re.MULTILINE):
         raise Failed("restic could not compare the snapshot with its draft", "")
     set_aside.check(diff.stdout, changed)
     return {"snapshot": snapshot}
+
+
+def _copy(
+    program: Restic, args: Sequence[str], had_files: bool, only: str, draft: str, instant: float
+) -> dict[str, Any]:
+    """Save a temporary copy of a volume, which was completed at the instant."""
+    has_files = any(not stat.S_ISDIR(entry.mode) for entry in listing.walk())
+    args = [*args, *_of_instant(draft, instant)]
+    return {"snapshot": _save(program, args, _source(only), has_files, had_files).snapshot}
+
+
+def _of_instant(draft: str, instant: float) -> list[str]:
+    """Return restic's flags for a snapshot of an earlier instant, which is not read from the volume
+    and so is no use as a parent."""
+    return [f"--tag=draft={draft}", time.strftime("--time=%F %T", time.gmtime(instant))]
 
 
 def _source(only: str) -> str:
@@ -225,5 +239,6 @@ def _was_replaced(path: str, since: float) -> bool:
 _BACKUPS: dict[str, Callable[..., dict[str, Any]]] = {
     "volume": _volume,
     "view": _view,
+    "copy": _copy,
     "path": _path,
 }

@@ -6,6 +6,7 @@ import os
 import shutil
 import subprocess
 import sys
+import time
 from contextlib import asynccontextmanager, contextmanager
 from functools import partial
 from types import SimpleNamespace
@@ -287,6 +288,57 @@ async def test_restic_reads_a_frozen_project_if_nothing_can_be_set_aside(
     assert dumped == [b"photo", b"ROW"]
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("fault", ["refused", "late"])
+async def test_a_slow_volume_is_copied_in_the_same_freeze_if_it_cannot_be_set_aside(
+    node, repository, monkeypatch, fault
+):
+    uploads = await node.add_volume("uploads")
+    files = node.source / "table", uploads / "photo"
+    watch = sender.watch
+    frozen_at = []
+
+    def write(text):
+        for file in files:
+            file.write_text(text)
+
+    async def with_fault(start, access, job, show):
+        if job["do"] == "record" and job["source"] == str(node.source):
+            if fault == "refused":
+                raise Unavailable("it has a device file")
+            if job["frozen_at"]:
+                await trio.sleep_forever()
+        return await watch(start, access, job, show)
+
+    @asynccontextmanager
+    async def freeze(_project, limit_s):
+        write("frozen")
+        await trio.sleep(0.1)
+        frozen_at.append(time.time())
+        is_late = fault == "late" and len(frozen_at) == 1
+        async with node.freeze(None, limit_s):
+            with trio.move_on_after(limit_s if is_late else 600) as limit:
+                yield
+        if limit.cancelled_caught:
+            raise Unavailable("it could not be copied in time")
+        write("thawed")
+        await trio.sleep(2)
+
+    monkeypatch.setattr(sender, "watch", with_fault)
+    monkeypatch.setattr(offsite, "_limit_s", lambda _: 0.01)  # Every pass of restic is then slow.
+    node.volumes.freeze_project = freeze
+    write("before")
+    await trio.sleep(0.1)
+    with node.held_open(files[0]):
+        ids = await node.send_project("pvc-data", "pvc-uploads")
+    assert node.restic_runs_frozen == 0
+    saved = {each.id: each for each in layout.parse(run(repository, "snapshots", "--json"))}
+    for id_, file in zip(ids.values(), files, strict=True):
+        assert run(repository, "dump", id_, f"/data/{file.name}") == b"frozen"
+        assert abs(saved[id_].time - frozen_at[-1]) < 1.5
+    assert await node.volumes.copies.list() == []
+
+
 async def test_a_writer_that_the_freeze_does_not_stop_fails_the_volume(node):
     async def work(do, _part, **_):
         if do == "record":
@@ -403,6 +455,16 @@ def test_each_failure_of_a_repository_is_named(repository, tmp_path, monkeypatch
     assert failure(repository, "check") == "Damaged"
     saved = layout.parse(run(repository, "snapshots", "--json", "--no-lock"))
     assert [each.id for each in saved] == [first]
+
+
+def test_a_total_is_shown_only_once_restic_has_listed_all_files(tmp_path):
+    status = {"message_type": "status", "bytes_done": 5, "total_bytes": 261}
+    lines = status, {**status, "total_bytes": 900, "seconds_remaining": 3}
+    script = "".join(f"echo '{json.dumps(line, separators=(',', ':'))}';" for line in lines)
+    shown = []
+    program = restic.Restic("fake", ["/bin/sh", "-c", script], {}, tmp_path)
+    program.back_up(show=lambda *sizes: shown.append(sizes))
+    assert shown == [(5, 0), (5, 900)]
 
 
 def test_a_full_disk_is_named(empty, tmp_path):

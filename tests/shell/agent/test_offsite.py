@@ -304,6 +304,16 @@ async def test_the_objects_have_the_versions_that_ran_at_the_instant(project, wh
     assert [image.image for image in spec.workloads[0].images] == ["web:2"]
 
 
+async def test_an_unreadable_object_is_saved_and_named(project):
+    unreadable = {**web("web:1"), "spec": {"template": 5}}
+    unreadable["metadata"] = {"name": "odd", "namespace": "default"}
+    project.repository.docs.append(unreadable)
+    await project.apply()
+    status = project.cache.snapshot.find(KEY).status
+    assert unreadable in project.repository.files[status.point]
+    assert ["odd cannot be read" in warning for warning in status.warnings] == [True]
+
+
 async def test_a_run_shows_its_progress(project):
     await project.apply(wait_s=2.5)
     progress = project.cache.snapshot.find(KEY).status.progress
