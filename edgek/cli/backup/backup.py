@@ -118,12 +118,25 @@ def backup(
     notes = list(about["warnings"])
     if volumes:
         notes += layout.other_notes(about, {place["volume"] for place in left_out})
+    notes += _moments_note(found)
     for gap in (*notes, *(place["message"] for place in left_out), *common.gaps(found).values()):
         sys.stderr.write(printable(f"Warning: {gap}\n"))
     for problem in found.missing:
         sys.stderr.write(printable(f"edgek: the backup lacks {problem}\n"))
     if found.missing:
         raise SystemExit(common.PARTIAL)
+
+
+def _moments_note(found: Backup) -> list[str]:
+    """Return a warning if a project has several volumes in the file, which saves each by itself."""
+    counts = Counter(volume["namespace"] for volume in found.volumes)
+    projects = ", ".join(sorted(name for name, count in counts.items() if name and count > 1))
+    if not projects:
+        return []
+    return [
+        f"the volumes of {projects} are from different moments, so a database may not fit its "
+        "uploads; the backups of `edgek protect --to REPOSITORY` are of one instant"
+    ]
 
 
 def _create(

@@ -167,6 +167,16 @@ def test_a_weak_passphrase_draws_a_warning(tmp_path, monkeypatch, text, warned):
     assert (done.exit_code, "easy to guess" in done.output) == (0, warned)
 
 
+def test_a_project_with_several_volumes_is_said_to_be_of_different_moments(tmp_path, monkeypatch):
+    claims = ("blog", "db"), ("blog", "uploads"), ("shop", "db")
+    volumes = [{"name": "-".join(c), "namespace": c[0], "claim": c[1]} for c in claims]
+    found = archive.Backup({"withVolumes": True}, {}, [], [], volumes, [])
+    monkeypatch.setattr(backup, "_create", lambda *_: found)
+    (tmp_path / "pass").write_bytes(PASSPHRASE)
+    done = CliRunner().invoke(backup.backup, ["FILE", f"--passphrase-file={tmp_path}/pass"])
+    assert "Warning: the volumes of blog are from different moments" in done.output
+
+
 @pytest.mark.parametrize("unnamed", [True, False])
 def test_a_file_is_replaced_only_by_a_finished_one(tmp_path, monkeypatch, unnamed):
     if not unnamed:  # as on FAT or NFS
