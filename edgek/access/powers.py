@@ -424,6 +424,8 @@ def _of_reserved(
 
 
 def _of_claim(claim: PersistentVolumeClaim, rights: Rights) -> Powers:
+    """These also guard the marks that let its copies expire: a dismissal, and INBOX, which is a
+    dismissal for good. Neither is a power in itself, as its writer may delete the claim's files."""
     snapshot = rights.snapshot
     yield from of_folder(claim, snapshot)
     yield from _of_input(claim.key, rights)

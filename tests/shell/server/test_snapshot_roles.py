@@ -4,8 +4,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from edgek.api.kinds.persistentvolumeclaim import FOLDER, FOLDER_NODE
-from edgek.api.meta import ObjectKey
+from edgek.api.kinds.persistentvolumeclaim import FOLDER, FOLDER_NODE, INBOX
+from edgek.api.meta import DISMISSED, ObjectKey
 from edgek.errors import Forbidden
 from edgek.server.http.messages import Reply
 from edgek.server.volumes import sessions
@@ -82,3 +82,24 @@ async def test_only_an_administrator_has_a_claim_on_a_folder():
         for method, action in (*ROUTES[3:], ("POST", "move")):
             path = f"{NATIVE}/volumes/{action}?claim=x&namespace=shop"
             assert await it.code("ed", method, path) == 403, (method, action)
+
+
+async def test_only_who_may_dismiss_a_claims_losses_marks_it_as_an_inbox():
+    merge = {"content-type": "application/merge-patch+json"}
+    folder = doc("PersistentVolumeClaim", "folder", "shop", spec=SIZE)
+    folder["metadata"]["annotations"] = {FOLDER: "/srv/shop", FOLDER_NODE: "pi"}
+    mount = {"name": "v", "persistentVolumeClaim": {"claimName": "scripts"}}
+    async with cluster() as it:
+        plain = (doc("PersistentVolumeClaim", name, "shop", spec=SIZE) for name in ("x", "scripts"))
+        await it.put(folder, *plain, pod("agent", hostNetwork=True, volumes=[mount]))
+        for user, name, code in (
+            ("ed", "x", 200),
+            ("vera", "x", 403),
+            ("ed", "folder", 403),
+            ("ed", "scripts", 403),
+            ("", "folder", 200),
+        ):
+            path = f"/api/v1/namespaces/shop/persistentvolumeclaims/{name}"
+            for marks in ({INBOX: "true"}, {DISMISSED: "2026-01-01T00:00:00Z"}):
+                change = {"metadata": {"annotations": marks}}
+                assert await it.code(user, "PATCH", path, change, **merge) == code, (user, name)
