@@ -20,6 +20,8 @@ pytestmark = pytest.mark.slow
         trials.half_a_switch,
         trials.failing_claim,
         pytest.param(trials.shutdown, marks=pytest.mark.long),
+        pytest.param(trials.shutdown_on_probation, marks=pytest.mark.long),
+        pytest.param(trials.shutdown_with_a_busy_claim, marks=pytest.mark.long),
         pytest.param(trials.long_probation, marks=pytest.mark.long),
     ],
     ids=name_of,

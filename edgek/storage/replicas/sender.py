@@ -209,13 +209,28 @@ class Sender:
         """Return the batches that can renew the copies of these volumes at a shutdown."""
         names = {volume.key.name for volume in volumes}
         batches, _ = self._batches()
-        return [
-            batch
-            for batch in sorted(batches, key=lambda batch: batch.members[0].uid in self._new)
-            if all(m.volume.key.name in names for m in batch.members)
-            and all(m.replica.status.node == batch.node for m in batch.members)
-            and not (self._is_held(batch) or self._is_busy(batch))
-        ]
+        chosen = []
+        for batch in sorted(batches, key=lambda batch: batch.members[0].uid in self._new):
+            if names.isdisjoint(volume.key.name for volume in batch.volumes):
+                continue
+            if reason := self._why_no_last_pass(batch, names):
+                log.warning("replicas.no_last_pass project=%s reason=%s", batch.namespace, reason)
+            else:
+                chosen.append(batch)
+        return chosen
+
+    def _why_no_last_pass(self, batch: Batch, names: Collection[str]) -> str:
+        """Return why the batch's copies stay as they are at a shutdown, or "". They are then not
+        final, so a failover reports the later writes as lost."""
+        if self._is_held(batch):
+            return "an update or a restore is under way"
+        if self._is_busy(batch):
+            return "a volume is being filled or moved, or may be outdated"
+        if any(volume.key.name not in names for volume in batch.volumes):
+            return "a volume is unusable"
+        if any(member.replica.status.node != batch.node for member in batch.members):
+            return f"node {batch.node} has no copy yet"
+        return ""
 
     async def last_pass(self, batch: Batch) -> Sequence[Copy]:
         """Renew the copies of volumes that nothing writes to. Return none if that fails."""

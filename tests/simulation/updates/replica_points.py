@@ -7,13 +7,16 @@ from __future__ import annotations
 from collections.abc import Callable
 from unittest import mock
 
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.behaviours import registry as behaviours
-from edgek.controllers.storage import replica_points
+from edgek.controllers.storage import losses, replica_points
 from edgek.errors import Unavailable
 from edgek.explain.settled import SETTLED, UNSETTLED, Settled
 from edgek.storage.copies.node import NodeCopies
 from edgek.storage.layout import on_disk
+from edgek.storage.replicas.passes import Batch
+from edgek.storage.replicas.sender import Sender
 from edgek.updates import replica_holds
 from tests.simulation import cluster_manifests as manifests
 from tests.simulation.cluster_agent import Machine
@@ -73,6 +76,38 @@ def shutdown(world: FailoverWorld) -> None:
     expect(written <= found, "the last pass lacks writes")
 
 
+def shutdown_on_probation(world: FailoverWorld) -> None:
+    """The copies stay those from before the update, and the later writes are reported."""
+    _begin_long_probation(world)
+    _shut_down_without_a_pass(world)
+    _expect_reported_losses(world)
+
+
+def shutdown_with_a_busy_claim(world: FailoverWorld) -> None:
+    """The other claim does not pass alone, and the later writes to both are reported."""
+
+    def is_busy(_: Sender, batch: Batch) -> bool:
+        return any(volume.claim_key().name == CLAIMS[0] for volume in batch.volumes)
+
+    with mock.patch.object(Sender, "_is_busy", is_busy):
+        _shut_down_without_a_pass(world)
+    _expect_reported_losses(world)
+
+
+def _shut_down_without_a_pass(world: FailoverWorld) -> None:
+    before = _point(world)
+    world.write()
+    world.shut_down(world.home, 3600.0)
+    world.await_(lambda: world.home.agent is None, "it does not shut down")
+    expect(_point(world) == before, "a last pass has replaced the point")
+
+
+def _expect_reported_losses(world: FailoverWorld) -> None:
+    _go_on_from_the_replicas(world)
+    for claim in world.spare.agent.snapshot.list(PersistentVolumeClaim):
+        expect(bool(losses.of(claim)), f"{claim.key.name} reports no loss")
+
+
 def failing_claim(world: FailoverWorld) -> None:
     """The other claim's copy stays and says why. Its remedy lets it go on alone."""
     sound, failing = CLAIMS
@@ -98,8 +133,7 @@ def failing_claim(world: FailoverWorld) -> None:
     expect(point.lacks == (failing,) and _point(world) != before, f"the point is {point}")
 
 
-def long_probation(world: FailoverWorld) -> None:
-    """A pass precedes the update, and none follows until a person accepts it."""
+def _begin_long_probation(world: FailoverWorld) -> None:
     slow = {"probation": "2h", "deadline": "3h", "data": "Restore"}
     policy = manifests.policy(APP, together=True, rollback=slow)
     policy["metadata"]["name"] = "a-slow"
@@ -109,8 +143,13 @@ def long_probation(world: FailoverWorld) -> None:
     last = _point(world)
     world.apply(world.home.agent, SECOND)
     world.await_running(SECOND)
+    expect(_point(world) != last, "no pass precedes the update")
+
+
+def long_probation(world: FailoverWorld) -> None:
+    """A pass precedes the update, and none follows until a person accepts it."""
+    _begin_long_probation(world)
     kept = _point(world)
-    expect(kept != last, "no pass precedes the update")
     world.net.run(replica_holds.PATIENCE_S)
     expect(_verdict(world, CLAIMS[0]).state == SETTLED, "it is stale too soon")
     world.net.run(5 * 60.0)
