@@ -93,6 +93,8 @@ def _settled(replica: VolumeReplica, snapshot: Snapshot, now: float) -> Settled:
             nodes = set(snapshot.presence.away)
         causes = tuple(ObjectKey(Node.KIND, "", node) for node in sorted(nodes))
         remedy = f"give it a second host with room for the copy, or change it: {edit}"
+        if failure == replica.status.problem:
+            remedy = f"remove the cause, and the pass is repeated by itself; or change it: {edit}"
         return Settled(UNSETTLED, f"{failure}; {line}", since_s, remedy=remedy, causes=causes)
     waiting = _waiting(replica, volume, snapshot, now, since_s)
     if waiting:

@@ -33,6 +33,7 @@ from edgek.storage.volumes.directories import Directories, directory_of
 from edgek.util import pacing
 
 OFFER_TIMEOUT_S = 30.0
+STARTING_S = 30.0  # for which an offer waits for a host that has just booted
 _NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9._-]{0,254}")
 _START = (
     "import sys; sys.path.append(sys.argv.pop(1)); "
@@ -309,6 +310,8 @@ class NodeCopies:
                 offer = await relay.Frames(sender, "receive a volume").message()
             if waiting.cancelled_caught:
                 return
+            with trio.move_on_after(STARTING_S):
+                await self._context.pods.adopted.wait()  # Podman's namespaces exist by then.
             if "successor" in offer:
                 await self._prepare_folder(offer)
                 await relay.confirm(sender)

@@ -4,6 +4,7 @@ import json
 import shutil
 from contextlib import nullcontext
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from attrs import evolve
@@ -71,6 +72,20 @@ async def test_the_previous_point_stays_until_the_next_is_whole(project):
     assert await project.held() == ["one", "one"]
     await project.renew("three")
     assert await project.held() == ["three", "three"]
+
+
+async def test_a_pass_waits_for_a_keeper_that_has_just_booted(project, monkeypatch):
+    context = project.far._context
+    pause = context.config.state_dir.parent / "libpod/tmp/pause.pid"
+    hidden = pause.rename(pause.with_name("hidden"))
+
+    async def start_podman():
+        hidden.rename(pause)
+
+    booting = SimpleNamespace(adopted=SimpleNamespace(wait=start_podman))
+    monkeypatch.setattr(project.far, "_context", evolve(context, pods=booting))
+    (copy,) = await project.stage("one", NAMES[:1])
+    assert copy.point == "one"
 
 
 @pytest.mark.long
