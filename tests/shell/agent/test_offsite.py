@@ -340,6 +340,7 @@ async def test_an_emptied_claim_keeps_its_preceding_point_until_that_is_dismisse
     assert project.verdict().state == "Settled"
     assert emptied.is_emptied(claim) is not is_inbox
     assert [loss.point for loss in losses.of(claim)] == ([] if is_inbox else [full.saved.id])
+    assert "1970" not in "".join(map(losses.span, losses.of(claim)))
     assert (full in project.repository.points()) is not is_inbox
     stored = project.store.get(key)
     dismissed = {**stored, "metadata": {**stored["metadata"], "annotations": {}}}
