@@ -2,17 +2,19 @@
 
 While the pods still run, `make` duplicates the copy that has arrived into a draft beside the
 folder. After the switch, `put` brings the draft up to date and renames it. A copy never changes a
-file that it has completed, so a file with the same inode still has the same content.
+file that it has completed, but replaces it. So a file with the same inode and the same time of
+birth still has the same content and attributes. The inode alone may have been used again.
 
     DRAFT/data       the files
-    DRAFT/listing    the source that they were made from; it is written last
+    DRAFT/listing    the source that they were made from, as `versions` lists it; it is written last
 """
 
 from __future__ import annotations
 
 import os
 import stat
-from collections.abc import Iterable, Sequence
+import struct
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
 from edgek.storage.copies import attributes, host, in_place, listing
@@ -22,6 +24,9 @@ from edgek.storage.copies.wire import Failed
 
 _PARENT = f"{host.SCRATCH}/parent"
 _PATHS_MAX = 200  # in one command
+# See statx(2).
+_AT_FDCWD, _AT_SYMLINK_NOFOLLOW, _STATX_BTIME = -100, 0x100, 0x800
+_STATX = struct.Struct("=I76xqI164x")  # the mask, and the seconds and nanoseconds of the birth
 
 
 def make(folder: str, source: str, draft: str) -> None:
@@ -38,7 +43,7 @@ def make(folder: str, source: str, draft: str) -> None:
     host.remove(place)
     os.mkdir(place, 0o700)
     host.run("cp", "--archive", "--reflink=auto", "-t", place, "--", "data")
-    listing.write(listing.walk(), f"{place}/unfinished")
+    listing.write(versions(), f"{place}/unfinished")
     host.sync_file_system(place)
     os.rename(f"{place}/unfinished", f"{place}/listing")
 
@@ -78,7 +83,7 @@ def update(place: str, before: Iterable[Entry]) -> None:
     directories = list[Entry]()
     wanted = list[Entry]()
     first_names = dict[int, bytes]()  # by inode, of the files that have several names
-    for old, new in listing.pairs(iter(before), listing.walk()):
+    for old, new in listing.pairs(iter(before), versions()):
         if new is None:
             assert old is not None
             listing.delete(top + old.path)
@@ -88,7 +93,7 @@ def update(place: str, before: Iterable[Entry]) -> None:
                 listing.delete(top + new.path)
                 os.mkdir(top + new.path, 0o700)
             directories.append(new)
-        elif old is None or _version(old) != _version(new):
+        elif old is None or not old.is_same_version(new):
             listing.delete(top + new.path)
             wanted.append(new)
         elif new.linked:
@@ -98,9 +103,20 @@ def update(place: str, before: Iterable[Entry]) -> None:
         attributes.apply(top + entry.path, entry, attributes.extended(entry.path))
 
 
-def _version(entry: Entry) -> tuple[int, ...]:
-    """The ctime is left out, because it changes whenever another generation shares the file."""
-    return entry.inode, entry.mode, entry.uid, entry.gid, entry.size, entry.mtime_ns
+def versions() -> Iterator[Entry]:
+    """List ./data with each file's time of birth in place of its ctime, which changes whenever
+    another generation shares the file. Without such a time the ctime stays, and more is copied."""
+    import ctypes  # The other jobs of a worker start faster without it.
+
+    statx = getattr(ctypes.CDLL(None), "statx", None)
+    found = ctypes.create_string_buffer(_STATX.size)
+    for entry in listing.walk():
+        if statx and statx(_AT_FDCWD, entry.path, _AT_SYMLINK_NOFOLLOW, _STATX_BTIME, found) == 0:
+            mask, seconds, nanoseconds = _STATX.unpack(found.raw)
+            if mask & _STATX_BTIME and seconds:
+                yield entry._replace(ctime_ns=seconds * 10**9 + nanoseconds)
+                continue
+        yield entry
 
 
 def _copy(place: str, wanted: Sequence[Entry], first_names: dict[int, bytes]) -> None:

@@ -3,11 +3,12 @@
 import os
 import shutil
 import subprocess
+import time
 from pathlib import Path
 
 import pytest
 
-from edgek.storage.copies import draft, listing
+from edgek.storage.copies import draft
 
 
 def described(top: Path) -> dict[str, tuple]:
@@ -36,7 +37,7 @@ def before(tmp_path, monkeypatch):
         Path("data", name).write_text("old")
     os.mkdir("place")
     subprocess.run(["cp", "-a", "data", "place"], check=True)
-    return list(listing.walk())
+    return list(draft.versions())
 
 
 def replace(name: str, text: str) -> None:
@@ -67,3 +68,14 @@ def test_it_gets_every_change_and_keeps_the_other_files(before, times):
 
     assert described(Path("place/data")) == described(Path("data"))
     assert os.stat("place/data/same").st_ino == kept
+
+
+def test_a_new_file_with_a_former_inode_size_and_time_is_copied(before):
+    time.sleep(0.02)  # The times of files advance in ticks.
+    replace("data/pages", "new")
+    inode = os.stat("data/pages").st_ino
+    reused = [e._replace(inode=inode) if e.path == b"data/pages" else e for e in before]
+
+    draft.update("place", reused)
+
+    assert Path("place/data/pages").read_text() == "new"
