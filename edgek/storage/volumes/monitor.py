@@ -72,6 +72,7 @@ class Monitor:
         self._again: set[tuple[str, str]] = set()  # those that were asked for meanwhile
         self._waiting: set[str] = set()  # directories with a deleted volume that is still mounted
         self._searched: set[str] = set()  # directories whose inherited snapshots are noted
+        self._deleted: dict[str, PersistentVolume] = {}  # folders that await a last look, by name
         self._woken = trio.Event()
         self._nursery: trio.Nursery
         self._wake_mover: Callable[[], None] | None = None
@@ -107,6 +108,10 @@ class Monitor:
             self._wake_mover()
         if isinstance(obj, PersistentVolume) and isinstance(before, PersistentVolume):
             self._note_use(obj, before)
+        elif isinstance(obj, PersistentVolume) and obj.is_folder():
+            is_gone = self._context.snapshot.find(obj.key) is None
+            if is_gone and obj.metadata.uid in self._volumes.state.static:
+                self._deleted[obj.key.name] = obj
 
     def _note_use(self, volume: PersistentVolume, before: PersistentVolume) -> None:
         """Remember whether pods used a local volume when the news came that it was replaced. The
@@ -174,6 +179,8 @@ class Monitor:
                 self._start(self._check_static, volume.metadata.name)
         for volume in filter(self._is_reassigned, self._context.snapshot.list(PersistentVolume)):
             self._start(self._report_reassigned, volume.metadata.name)
+        for name in self._deleted:
+            self._start(self._report_deleted, name)
         for grant in self._context.shares():
             self._start(self._check_share, grant.name)
 
@@ -371,6 +378,20 @@ class Monitor:
             await context.store.commit(writes)
             state.static.pop(volume.metadata.uid or "", None)
             await state.save()
+
+    async def _report_deleted(self, name: str) -> None:
+        """Report the late writes to a stale folder whose volume was deleted before this node could
+        look at it, as when it was cut off. `trash.py` does so for the other volumes."""
+        context = self._context
+        volume = self._deleted.pop(name, None)
+        if volume is None or volume.node() != context.config.node_name:
+            return
+        if superseded.was_deleted_unexamined(volume, context.snapshot):
+            with trio.move_on_after(CHECK_S):  # The claim may be in use here again.
+                await self._volumes.wait_stopped(volume)
+            at = await self._volumes.disks.written_at(await self._volumes.data_of(volume))
+            if writes := superseded.account_deleted(volume, at, context.snapshot):
+                await context.store.commit(writes)
 
     def _report(
         self,
