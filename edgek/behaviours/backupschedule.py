@@ -11,11 +11,10 @@ from edgek.api.machinery import times
 from edgek.behaviours.base import Behaviour
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.partition import home
+from edgek.explain import remedies
 from edgek.explain.loops import Action, ControlLoop
 from edgek.explain.settled import PATIENCE_S, SETTLED, SETTLING, UNSETTLED, Caution, Settled
 from edgek.printers.tables import AGE, NAME, Column, at
-
-_BRING_BACK = "bring its home node back"
 
 
 def _settled(schedule: BackupSchedule, snapshot: Snapshot, now: float) -> Settled:
@@ -36,7 +35,7 @@ def _settled(schedule: BackupSchedule, snapshot: Snapshot, now: float) -> Settle
     if (left_s := due + PATIENCE_S - now) <= 0:
         cause = "the one before has not ended" if status.phase == RUNNING else "no node began it"
         reason = f"the run of {times.epoch_to_wire(due)} was missed: {waiting or cause}"
-        remedy = _BRING_BACK if waiting else "run it less often, or save less"
+        remedy = _way_on(schedule, snapshot) if waiting else "run it less often, or save less"
         return Settled(UNSETTLED, reason, -left_s, remedy=remedy)
     if is_stopped or schedule.is_requested() or (status.phase == RUNNING and status.requested):
         return Settled(SETTLING, waiting or "a run is in progress", changes_in_s=left_s)
@@ -49,10 +48,19 @@ def _settled(schedule: BackupSchedule, snapshot: Snapshot, now: float) -> Settle
         return Settled(UNSETTLED, reason, remedy=remedy)
     remedy = "mount its disk; if it is meant to be empty, create any file in it"
     cautions = [Caution(f"path {path} {NO_FILES}", remedy) for path in status.empty_paths()]
-    cautions += [Caution(f"its next run is {waiting}", _BRING_BACK)] * bool(waiting)
+    if waiting:
+        cautions.append(Caution(f"its next run is {waiting}", _way_on(schedule, snapshot)))
     if FOLDERS not in schedule.metadata.annotations:
         cautions += _without_folders(schedule, snapshot)
     return Settled(SETTLED, changes_in_s=left_s, warnings=tuple(cautions))
+
+
+def _way_on(schedule: BackupSchedule, snapshot: Snapshot) -> str:
+    """Return the remedy for a schedule whose runs no node can lead."""
+    node = home.home_of(schedule, snapshot)
+    if node in snapshot.presence.away:
+        return remedies.of_absence(node, snapshot)
+    return "bring its home node back"
 
 
 def _without_folders(schedule: BackupSchedule, snapshot: Snapshot) -> Iterator[Caution]:

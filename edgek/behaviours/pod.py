@@ -225,7 +225,12 @@ def _verdict(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
         from edgek.behaviours import lan
 
         return lan.lacking(pod, on_lan, snapshot, now)
-    return _share_away(pod, snapshot) or _active(pod, snapshot, now)
+    verdict = _share_away(pod, snapshot) or _active(pod, snapshot, now)
+    if verdict.state == UNSETTLED and snapshot.presence.away:
+        from edgek.explain import failovers
+
+        return failovers.of_dependent(pod, verdict, snapshot)
+    return verdict
 
 
 def _share_away(pod: Pod, snapshot: Snapshot) -> Settled | None:
@@ -245,7 +250,7 @@ def _out_of_reach(pod: Pod, snapshot: Snapshot, now: float) -> Settled | None:
     if (away := away_since(pod, snapshot.presence)) is not None:
         node = ObjectKey(Node.KIND, "", pod.spec.node_name or "")
         message, since_s = away_message(pod, snapshot, now) or "", max(0.0, now - away.since)
-        remedy = f"bring node {node.name} back"
+        remedy = remedies.of_absence(node.name, snapshot)
         return Settled(UNSETTLED, message, since_s, remedy=remedy, causes=(node,))
     stopped, cut_off = cut_off_message(pod, snapshot, now), snapshot.presence.cut_off
     if stopped is None or cut_off is None:

@@ -129,6 +129,7 @@ def activity(project: Project) -> Doc:
     wait = min(_data_changes(project), key=lambda wait: not wait.remedy, default=Wait("", ""))
     return {
         "unreachable": sorted(host for host in hosts if host in project.snapshot.presence.away),
+        "agentStopped": sorted(hosts & project.snapshot.presence.restarting),
         "awaited": wait.awaited,
         "remedy": wait.remedy,
     }

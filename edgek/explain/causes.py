@@ -26,15 +26,21 @@ _ORDER = (UNSETTLED, WARNING, SETTLING)
 
 
 def summary_of(answers: Iterable[tuple[ObjectKey, Settled]], snapshot: Snapshot) -> Summary:
-    """Summarise the answers, with their causes. Causes of one state keep the answers' order."""
+    """Summarise the answers, with their causes. Those of one rank keep the answers' order."""
     verdicts = {key: v for key, v in answers if v.state != SETTLED or v.warnings}
     graph = _Graph(verdicts, snapshot)
     problems = (_with_rollback(cause, snapshot) for cause in graph.causes())
-    causes = sorted((*problems, *graph.warnings()), key=lambda c: _ORDER.index(c.state))
+    causes = sorted((*problems, *graph.warnings()), key=lambda cause: _rank(cause, snapshot))
     summary = evolve(summarise(verdicts.items()), causes=tuple(causes))
     if snapshot.presence.behind and summary.state == SETTLED:
         return evolve(summary, state=SETTLING, reason="this host is catching up")
     return summary
+
+
+def _rank(cause: Cause, snapshot: Snapshot) -> tuple[int, bool]:
+    """An absent node comes first, since its remedy may end the other problems too."""
+    is_absent = cause.key.kind == "Node" and cause.key.name in snapshot.presence.away
+    return _ORDER.index(cause.state), not is_absent
 
 
 def _with_rollback(cause: Cause, snapshot: Snapshot) -> Cause:

@@ -1,15 +1,42 @@
-"""The verdicts after a project has gone on without its volumes. They make one cause."""
+"""The verdicts of a project whose volumes are on a lost host, or that has gone on without them."""
 
 from __future__ import annotations
 
 from edgek.api.kinds.persistentvolume import ACCOUNTED_UNTIL, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.machinery import times
+from edgek.api.meta import ObjectKey
+from edgek.api.pod import Pod
+from edgek.api.podspec import state as podstate
+from edgek.api.podspec.options import COMPOSE_SERVICE
 from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
+from edgek.classes import evolve
 from edgek.controllers.storage import folders, known_copies, losses
 from edgek.controllers.storage.losses import Loss
+from edgek.explain import remedies
 from edgek.explain.settled import UNSETTLED, Caution, Settled
+
+
+def of_dependent(pod: Pod, verdict: Settled, snapshot: Snapshot) -> Settled:
+    """Blame an absent node with a project's data for a Compose service that crashes or is not ready
+    elsewhere. That is how an application behaves without its database."""
+    statuses = pod.status.container_statuses
+    waits = {c.state.waiting.reason for c in statuses if c.state.waiting}
+    is_own_fault = verdict.causes or verdict.topic or waits - {"CrashLoopBackOff", podstate.AWAITS}
+    if is_own_fault or COMPOSE_SERVICE not in pod.metadata.labels:
+        return verdict
+    own = snapshot.list(PersistentVolumeClaim, pod.key.namespace)
+    used = (claim for claim in own if claims.users_of(claim, snapshot))
+    nodes = {volume.node() for claim in used for volume in claims.volumes_of(claim, snapshot)}
+    if not (absent := sorted(nodes & snapshot.presence.away.keys())):
+        return verdict
+    return evolve(
+        verdict,
+        reason=f"{verdict.reason}; its project's data is on node {absent[0]}, which is unreachable",
+        remedy=remedies.of_absence(absent[0], snapshot),
+        causes=(ObjectKey("Node", "", absent[0]),),
+    )
 
 
 def of_claim(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled | None:
@@ -58,6 +85,8 @@ def left_folders(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Caution | 
     paths = ", ".join(sorted(stale.data_path() for stale in left.values()))
     text = f"what {project} has left on node {old.node()} is stale, and pods do not use it: {paths}"
     back = f"`edgek project move {project} {old.node()}`"
+    if not volume.is_folder() and volume.node() == old.node():
+        return Caution(text, f"put its present data there with {back}", cause=first.key)
     if not volume.is_folder():
         here = f"`edgek project move {project} {volume.node()}`"
         remedy = f"give it a folder where it runs with {here}, or move it back with {back}"

@@ -250,6 +250,13 @@ def of_failure(pod: Pod, snapshot: Snapshot) -> str:
     return f"{''.join(first)}remove the failed pod: {command('delete', pod.key)}"
 
 
+def of_absence(node: str, snapshot: Snapshot) -> str:
+    """Return the remedy for whatever waits for an unreachable node."""
+    if node in snapshot.presence.off:
+        return f"bring node {node} back"
+    return f"bring node {node} back, or switch it off and run `edgek node failover {node}`"
+
+
 def of_stopped_dependency(pod: Pod, snapshot: Snapshot) -> str:
     """Return "" unless the pod waits for a Compose service that is stopped."""
     statuses = pod.status.container_statuses

@@ -12,7 +12,6 @@ from typing import NamedTuple
 import click
 
 from edgek.api.pruning import PROJECT
-from edgek.cli.client.http import warn
 from edgek.cli.compose import locating
 from edgek.cli.compose.context import Context
 from edgek.cli.failure import Failure
@@ -169,12 +168,9 @@ def running(context: Context, name: str, index: int | None = None) -> Container:
 
 def warn_of_unreachable(context: Context) -> list[str]:
     """Warn of each unreachable host that has containers of the project, and return those hosts."""
-    from edgek.cli.objects.ending import unreachable_hosts
+    from edgek.cli.objects.ending import warn_of_silent_hosts
 
-    nodes = unreachable_hosts(context.client, context.namespace)
-    for node in nodes:
-        warn(f"node {node} is unreachable, so the state of {context.name} there is out of date")
-    return nodes
+    return warn_of_silent_hosts(context.client, context.namespace, context.name)
 
 
 def one_offs(context: Context) -> list[Container]:

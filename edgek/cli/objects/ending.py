@@ -90,6 +90,19 @@ def unreachable_hosts(client: Client, namespace: str) -> list[str]:
     return list(_activity(client, namespace).get("unreachable", ()))
 
 
+def warn_of_silent_hosts(client: Client, namespace: str, project: str) -> list[str]:
+    """Warn of each host that tells nothing of its pods of the project. Return the unreachable ones.
+
+    A host whose agent was stopped cleanly counts as reachable for a minute."""
+    activity = _activity(client, namespace)
+    unreachable = list(activity.get("unreachable", ()))
+    for node in unreachable:
+        warn(f"node {node} is unreachable, so the state of {project} there is out of date")
+    for node in activity.get("agentStopped", ()):
+        warn(f"the agent of {node} is stopped, so the state of {project} there may be out of date")
+    return unreachable
+
+
 def _with_owners(pod: Doc) -> set[str]:
     """Return the uids of a pod and of its owners."""
     meta = pod["metadata"]

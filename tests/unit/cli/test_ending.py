@@ -1,9 +1,15 @@
 """A long wait for pods says what it waits for."""
 
+from types import SimpleNamespace
+
 import pytest
 
+from edgek.behaviours.project_reports import activity
+from edgek.cache.node_liveness import NodeLiveness
 from edgek.cli.client.watching import Deadline
 from edgek.cli.objects import ending
+from edgek.projects.project import Project
+from tests.unit.controllers.storage.test_replicas import running
 
 POD = {"metadata": {"name": "db-1"}, "spec": {"nodeName": "attic"}}
 
@@ -16,3 +22,12 @@ def test_a_long_wait_names_the_pod_and_its_host_once(monkeypatch, capsys, silenc
     answers = iter([[POD], [POD], [POD], []])
     ending.wait_for_pods(None, "shop", lambda: next(answers), Deadline(0))
     assert capsys.readouterr().err.count("waiting for pod/db-1 to stop on node attic") == lines
+
+
+def test_a_stopped_agent_is_warned_of_before_its_host_counts_as_unreachable(capsys):
+    bench = running()
+    bench.cache.present(NodeLiveness(restarting=frozenset({"n2", "n3"})))
+    client = SimpleNamespace(get=lambda _: activity(Project("default", bench.snapshot)))
+    assert ending.warn_of_silent_hosts(client, "default", "shop") == []
+    (line,) = capsys.readouterr().err.splitlines()
+    assert "the agent of n2 is stopped" in line
