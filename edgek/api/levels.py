@@ -79,13 +79,14 @@ KIND_FIELDS: Mapping[str, Mapping[str, int]] = {
     },
 }
 # By kind, the annotations that an older agent stores but does not honour. Those of "Pod" also count
-# in pod templates.
+# in pod templates. A name that ends with "*" stands for all that begin so.
 ANNOTATIONS: Mapping[str, Mapping[str, int]] = {
     "Autoscaler": {"autoscaling.keda.sh/paused": 3},
     **{kind: {ACCEPT: 5, EXTEND: 5} for kind in ("DaemonSet", "Deployment", "StatefulSet")},
     "GatewayClass": {"edgek.dev/serve": 4},
     "HorizontalPodAutoscaler": {"autoscaling.keda.sh/paused": 3},
     "Ingress": dict.fromkeys(RESTRICTING, 3),
+    "Member": {"edgek.dev/failover-*": 5, "edgek.dev/switched-off": 5},
     "PersistentVolume": {
         "edgek.dev/rewinding": 5,
         "edgek.dev/rewound": 5,
@@ -114,7 +115,8 @@ def features(kind: str, doc: Mapping[str, Any]) -> Iterator[tuple[str, int]]:
     for place, owner in (("metadata.annotations", kind), *in_templates):
         for stated in _values(doc, place):
             for name, level in ANNOTATIONS.get(owner, {}).items():
-                if name in stated:
+                is_prefix = name.endswith("*")
+                if any(k.startswith(name[:-1]) for k in stated) if is_prefix else name in stated:
                     yield f"{place}[{name}]", level
 
 

@@ -16,7 +16,7 @@ from edgek.api.kinds.gitsource import GitSource
 from edgek.api.kinds.persistentvolume import FROM_COPY, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.pod import RESTORED_WITHOUT
-from edgek.api.kinds.restorepoint import WorkloadVersion
+from edgek.api.kinds.restorepoint import RestorePoint, WorkloadVersion
 from edgek.api.kinds.statefulset import StatefulSet
 from edgek.api.machinery import times
 from edgek.api.meta import Object
@@ -85,6 +85,7 @@ def plan_item(node: str, order: Order, ran: Sequence[WorkloadVersion], snapshot:
     """Describe an order that is not recorded yet. `ran` has the versions of its copies."""
     item = _order_item(node, order, snapshot)
     lines = [*_version_lines(order, ran, snapshot), *_cautions(order, snapshot), *item["lines"]]
+    lines += _point_lines(order, snapshot)
     return {**item, "state": STAYS if order.problem else PLANNED, "lines": lines}
 
 
@@ -226,6 +227,14 @@ def _cautions(order: Order, snapshot: Snapshot) -> Iterator[str]:
     parts = (part for part in point.parts if part.claim in order.volumes)
     if any(rewinds.why_outdated(volumes[part.claim], part.copy.epoch) for part in parts):
         yield "its copies were made before its last restore, which is therefore undone"
+
+
+def _point_lines(order: Order, snapshot: Snapshot) -> Iterator[str]:
+    """Say how many of the project's restore points the lost node has."""
+    points = snapshot.list(RestorePoint, order.project)
+    if count := sum(any(claim.node == order.lost for claim in p.spec.claims) for p in points):
+        what = "its restore point stays" if count == 1 else f"its {count} restore points stay"
+        yield f"{what} on {order.lost}, and cannot be used until the project has moved back"
 
 
 def _volumes_on(node: str, namespace: str, snapshot: Snapshot) -> dict[str, PersistentVolume]:

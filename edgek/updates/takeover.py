@@ -9,10 +9,12 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Sequence
 
 from edgek.api.groups import PROJECT, RESTORE, ROLLED_BACK, Group
-from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.kinds.persistentvolume import ACCOUNTED_UNTIL, PersistentVolume
 from edgek.api.kinds.restorepoint import RestorePoint, RestorePointSpec, WorkloadVersion
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey, ObjectMeta
+from edgek.api.pod import Pod
+from edgek.api.podspec.options import COMPOSE_SERVICE
 from edgek.api.point_requests import REFUSED, open_requests
 from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
@@ -54,6 +56,7 @@ def switch(
         gap = Gap(cause, since, until, reason=losses.FAILOVER)
         writes += _report_losses(namespace, names, gap, snapshot)
     writes += _end_requests(namespace, snapshot, now, me)
+    writes += switching.replace(_backing_off(namespace, snapshot))
     older = older_versions(namespace, names, ran, snapshot)
     updates = project_attempts.open_updates(namespace, snapshot)
     if older or any(set(names).intersection(update.group.claims) for update in updates):
@@ -106,14 +109,32 @@ def is_only_read(place: places.Place, snapshot: Snapshot) -> bool:
 def _report_losses(
     namespace: str, names: Collection[str], gap: Gap, snapshot: Snapshot
 ) -> Iterator[Write]:
-    """Yield the writes that report the gap on those of the claims that the project writes to."""
+    """Yield the writes that report the gap on those of the claims that the project writes to.
+
+    A person may have edited the others. Their node reports that when it returns, because their
+    volumes say that only the changes up to the copy are accounted for."""
     for place in places.of(snapshot, namespace=namespace):
         claim = place.claim
-        if claim is None or place.name not in names or is_only_read(place, snapshot):
+        if claim is None or place.name not in names:
             continue
-        kept = [(v.node(), v.key.name) for v in claims.volumes_of(claim, snapshot)] or [("", "")]
+        left = claims.volumes_of(claim, snapshot)
+        if is_only_read(place, snapshot):
+            marks = {ACCOUNTED_UNTIL: str(int(gap.since))}
+            yield from (write for v in left for write in edit(v, with_annotations(v, marks)))
+            continue
+        kept = [(volume.node(), volume.key.name) for volume in left] or [("", "")]
         lost = (Loss(gap.cause, gap.since, gap.until, *at, reason=gap.reason) for at in kept)
         yield from edit(claim, with_annotations(claim, losses.marks(*lost)))
+
+
+def _backing_off(namespace: str, snapshot: Snapshot) -> Iterator[Pod]:
+    """Yield the Compose services' pods that have crashed, as without their database, and may wait
+    minutes for their next start. The switch itself sees to those that mount a claim."""
+    for pod in snapshot.list(Pod, namespace):
+        waits = [c.state.waiting for c in pod.status.container_statuses]
+        is_waiting = waits and all(wait and wait.reason == "CrashLoopBackOff" for wait in waits)
+        if is_waiting and COMPOSE_SERVICE in pod.metadata.labels and not pod.claim_names():
+            yield pod
 
 
 def _end_requests(namespace: str, snapshot: Snapshot, now: float, me: str) -> Iterator[Write]:

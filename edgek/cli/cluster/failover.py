@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from urllib.parse import quote, urlencode
 
@@ -15,6 +15,7 @@ from edgek.cli.client.http import Client
 from edgek.cli.client.watching import Deadline
 from edgek.cli.cluster import common as cluster
 from edgek.cli.cluster import failover_homes
+from edgek.cli.cluster.failover_homes import Home
 from edgek.cli.failure import INTERRUPTED, Failure, printable
 from edgek.cli.output.causes import one_line
 from edgek.cli.output.live import Live
@@ -45,28 +46,23 @@ def run(node: str, *, yes: bool, dry_run: bool, timeout_s: float, form: str) -> 
         client.close()  # The agent may have dropped the connection while the person was asked.
         deadline = Deadline(timeout_s)
         result = carry_out(client, node, deadline)
-        due = [i for i in result["projects"] if i["state"] == "Done" and i["project"] in homes]
-        due = [item for item in due if homes[item["project"]].root]
-        if due:
-            names = ", ".join(item["project"] for item in due)
-            common.say([f"Running again: {names}. The data now goes into the folders."], form)
-        for item in due:
-            item.update(_move_in(client, homes[item["project"]], deadline))
+        _move_in(client, result, homes, deadline, form)
     common.say(result_lines(result), form)
     if form != "text":
         cluster.show(result, form)
     require_done(result)
 
 
-def _move_in(client: Client, home: failover_homes.Home, deadline: Deadline) -> Doc:
-    """Give a project its home, and return what that changes in its item."""
-    try:
-        moved = failover_homes.carry_out(client, home, deadline)
-    except Failure as failure:
-        if failure.code == INTERRUPTED:
-            raise
-        return {"homeProblem": failure.message}
-    return {"home": moved["home"], "notes": moved["notes"], "command": ""}
+def _move_in(
+    client: Client, result: Doc, homes: Mapping[str, Home], deadline: Deadline, form: str
+) -> None:
+    """Give the projects that run their homes, and update their items in the result."""
+    running = {item["project"]: item for item in result["projects"] if item["state"] == "Done"}
+    due = {name: home for name, home in homes.items() if home.root and name in running}
+    if due:
+        common.say([f"Running again: {', '.join(due)}. The data now goes into the folders."], form)
+    for name, change in failover_homes.carry_out(client, due, deadline).items():
+        running[name].update(change)
 
 
 def plan(client: Client, node: str, keep: Sequence[str] = ()) -> Doc:
@@ -155,8 +151,10 @@ def carry_out(client: Client, node: str, deadline: Deadline, keep: Sequence[str]
 
 
 def _awaited(item: Doc) -> str:
+    if item["state"] == "Switching":
+        return "switching its data"
     names = ", ".join(each["workload"] for each in item["unready"])
-    return f"waiting for {names}" if item["state"] == "Starting" and names else "switching its data"
+    return f"waiting for {names or 'its services'}"
 
 
 def result_lines(result: Doc) -> Iterator[str]:

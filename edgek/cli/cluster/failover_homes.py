@@ -6,13 +6,13 @@ A project for which it is not possible keeps its data in ordinary volumes.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import ExitStack
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
 from typing import NamedTuple
 
 from edgek.cli.client.http import Client
 from edgek.cli.client.watching import Deadline
-from edgek.cli.failure import Failure
+from edgek.cli.failure import INTERRUPTED, Failure
 from edgek.cli.projects import home, move
 from edgek.document import Doc
 
@@ -63,14 +63,45 @@ def plan(stack: ExitStack, client: Client, planned: Doc) -> dict[str, Home]:
     return homes
 
 
-def carry_out(client: Client, shown: Home, deadline: Deadline) -> Doc:
-    """Move a project's data into its planned home, and return the move's result. Raises Failure."""
+def carry_out(client: Client, homes: Mapping[str, Home], deadline: Deadline) -> dict[str, Doc]:
+    """Move the projects into their homes, and return what that changes in the item of each.
+
+    The agents move them side by side, so their restarts overlap. Raises Failure if interrupted."""
+    changes = dict[str, Doc]()
+    started = dict[str, tuple[move.Plan, list[str]]]()
+    for name, shown in homes.items():
+        with _noting_failure(name, changes):
+            planned = _plan_move(client, shown, [other for other, _ in started.values()])
+            started[name] = planned, move.start(client, planned)
+    for name, (planned, notes) in started.items():
+        with _noting_failure(name, changes):
+            moved = move.finish(client, planned, notes, deadline)
+            changes[name] = {"home": moved["home"], "notes": moved["notes"], "command": ""}
+            changes[name]["unready"] = move.unexpected(moved)
+    return changes
+
+
+@contextmanager
+def _noting_failure(name: str, changes: dict[str, Doc]) -> Iterator[None]:
+    """Keep one project's failure from ending the others' moves."""
+    try:
+        yield
+    except Failure as failure:
+        if failure.code == INTERRUPTED:
+            raise
+        changes[name] = {"home": None, "homeProblem": failure.message}
+
+
+def _plan_move(client: Client, shown: Home, others: Sequence[move.Plan]) -> move.Plan:
+    """Plan the move into a home, beside the `others` that are under way. Raises Failure."""
     assert shown.root is not None
     root = shown.root
     planned = move.plan(client, root.project, root.node, root.path, shown.target)
-    needed = planned.root.root_commands if planned.root else []
-    if any(words not in root.root_commands for words in needed):
+    if planned.root is None:  # It is under way already.
+        return planned
+    if any(words not in root.root_commands for words in planned.root.root_commands):
         raise Failure("it needs a grant that the plan did not show")
-    result = move.carry_out(client, planned, deadline)
-    move.require_ready(result)
-    return result
+    answers = (each.answer for each in (planned, *others) if each.answer["node"] == root.node)
+    if planned.root.found["freeBytes"] < sum(map(move.room_needed, answers)):
+        raise Failure(f"{root.node} lacks the room to move it together with the other projects")
+    return planned

@@ -150,10 +150,15 @@ def plan(
     return Plan(answer, target, root, lines)
 
 
-def _plan_home(client: Client, answer: Doc, target: home.Target) -> home.Plan:
-    """A folder needs its room twice for a moment: as it arrives, and in its place."""
-    former = next(iter(answer["formerNodes"]), answer["node"])
+def room_needed(answer: Doc) -> int:
+    """Return the bytes that the new home needs. For a moment it has each folder twice: as that
+    arrives, and in its place."""
     inside = (c for c in answer["claims"] if _is_in(c["folder"], answer["path"]))
+    return 2 * sum(int(claim["sizeBytes"]) for claim in inside)
+
+
+def _plan_home(client: Client, answer: Doc, target: home.Target) -> home.Plan:
+    former = next(iter(answer["formerNodes"]), answer["node"])
     path, former_path = PurePosixPath(answer["path"]), PurePosixPath(answer["formerPath"])
     if str(path) in answer["folders"] and path.name != former_path.name:
         raise Failure(
@@ -170,7 +175,7 @@ def _plan_home(client: Client, answer: Doc, target: home.Target) -> home.Plan:
         evolve(recorded_files(client, answer["project"]), folder=answer["formerPath"]),
         answer["path"],
         home.objects(client, answer["project"]),
-        needs_bytes=2 * sum(claim["sizeBytes"] for claim in inside),
+        needs_bytes=room_needed(answer),
         former_disk=home.disk_of(client, former, answer["formerPath"]),
         writes=is_written,
     )
@@ -212,19 +217,29 @@ def carry_out(
 ) -> Doc:
     """Prepare the home, move the project, and wait for its services. Raises Failure unless it has
     moved. `require_ready` judges the result's `unready`. It can be repeated."""
+    notes = start(client, planned, bandwidth=bandwidth)
+    return finish(client, planned, notes, deadline or Deadline(0))
+
+
+def start(client: Client, planned: Plan, *, bandwidth: str = "") -> list[str]:
+    """Prepare the home and ask for the move. Return the notes for `finish`. Raises Failure."""
     answer = planned.answer
-    deadline = deadline or Deadline(0)
     notes = []
     if planned.root and planned.target:
         notes = home.prepare(planned.target, planned.root, client)
     query = {"node": answer["node"], "path": answer["path"]}
     if answer["state"] != UNDER_WAY:
         agent.call(client, "POST", answer["project"], "move", bandwidth=bandwidth, **query)
+    return notes
+
+
+def finish(client: Client, planned: Plan, notes: list[str], deadline: Deadline) -> Doc:
+    """Follow a move that has started, and return its result. Raises Failure unless it has moved."""
+    answer = planned.answer
     state = _follow(client, answer, deadline)
-    notes += state["notes"] if answer["state"] != DONE else ()
     return {
         **planned.document(),
-        "notes": notes,
+        "notes": notes if answer["state"] == DONE else [*notes, *state["notes"]],
         "oldFolders": state["oldFolders"] if answer["state"] != DONE else [],
         "unready": _await_services(client, answer, deadline),
     }
@@ -237,11 +252,18 @@ def result_lines(result: Doc) -> Iterator[str]:
 
 def require_ready(result: Doc) -> None:
     """Raise Failure for the services that are not ready, unless the plan said that they wait."""
-    expected = _waiting(result)
-    if unready := [s for s in result["unready"] if s["workload"].partition("/")[2] not in expected]:
+    if unready := unexpected(result):
         reasons = "".join(f"\n  {s['workload']}: {one_line(s['reason'])}" for s in unready)
         message = f"{result['project']} has moved, but it is not ready{reasons}"
         raise Failure(message, "see: edgek status")
+
+
+def unexpected(result: Doc) -> list[Doc]:
+    """Return the services that are not ready, without those that the plan said would wait."""
+    expected = _waiting(result)
+    return [
+        each for each in result["unready"] if each["workload"].partition("/")[2] not in expected
+    ]
 
 
 def _waiting(answer: Doc) -> set[str]:

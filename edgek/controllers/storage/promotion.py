@@ -223,7 +223,7 @@ def pending(order: Order, snapshot: Snapshot) -> list[str]:
 
 
 def together(held: Iterable[VolumeReplica], snapshot: Snapshot) -> list[list[VolumeReplica]]:
-    """Group those of a node's replicas that have `autoPromote` and whose volumes are in trouble.
+    """Group those of the replicas that have `autoPromote` and whose volumes are in trouble.
 
     A group is promoted whole or not at all. It has the claims that a Compose project has on one
     node, or else those that the same pods use."""
@@ -249,6 +249,15 @@ def deciding(group: list[VolumeReplica], snapshot: Snapshot) -> list[VolumeRepli
     return used or group
 
 
+def _copy_apart(replica: VolumeReplica, node: str, snapshot: Snapshot) -> VolumeReplica | None:
+    """Return a replica that must be promoted with this one, but has its copy on another node."""
+    for group in together(snapshot.list(VolumeReplica, replica.key.namespace), snapshot):
+        if replica.key in (each.key for each in group):
+            others = (each for each in deciding(group, snapshot) if each.key != replica.key)
+            return next((r for r in others if r.status.copy and r.status.copy.node != node), None)
+    return None
+
+
 def automatic_in_s(
     replica: VolumeReplica, copy: ReplicaCopy, snapshot: Snapshot, now: float, lease_s: float | None
 ) -> float | str:
@@ -260,6 +269,8 @@ def automatic_in_s(
     first = next(r for r in replicas.replicas_of(claim.key, snapshot) if r.spec.auto_promote)
     if first.key != replica.key:  # Two nodes must not promote their copies at the same time.
         return f"only {first.metadata.name}, the claim's first with spec.autoPromote, is promoted"
+    if apart := _copy_apart(replica, copy.node, snapshot):
+        return f"it belongs with the claim {apart.spec.claim_name}, whose copy is on another node"
     if copy.epoch != volume.epoch():
         return "the copy is from an earlier volume of the claim"
     age_s = 0.0 if is_final(replica, copy, snapshot) else replicas.age_s(copy, now)

@@ -9,6 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+import orjson
+
 from edgek.api import failovers, levels
 from edgek.api.cluster import Member
 from edgek.api.failovers import Order
@@ -20,11 +22,14 @@ from edgek.controllers.storage import replicas
 from edgek.document import Doc
 from edgek.errors import Conflict, EdgekError, NotFound
 from edgek.server.context import Context, dry_run
-from edgek.server.http.messages import Answer, Reply, Request
+from edgek.server.http.messages import Answer, Call, Query, Reply, Request
 from edgek.server.native.insight import caught_up
 from edgek.server.routes import Route
+from edgek.server.streams import forward
 from edgek.storage.operations.replicas import require_current
 from edgek.store.api import Write
+
+PLAN_BYTES = 4 << 20  # at most, in the answer of another node
 
 
 async def serve(context: Context, route: Route, request: Request) -> Answer:
@@ -41,7 +46,7 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
     items = []
     keep = request.query.get("keep").split(",")
     for node, order in list(reports.planned(lost, snapshot, context.now(), keep)):
-        items.append(await _checked(context, node, order))
+        items.append(await _checked(context, request, node, order))
         if not items[-1]["problem"]:
             orders.append((node, order))
     if dry_run(request):
@@ -75,10 +80,12 @@ def _require_lost(context: Context, lost: str) -> None:
         raise Conflict(f"a failover needs feature level {failovers.LEVEL}", hint=hint)
 
 
-async def _checked(context: Context, node: str, order: Order) -> Doc:
-    """Return the order's item in the plan. If the copies are on this node, look at them first."""
+async def _checked(context: Context, request: Request, node: str, order: Order) -> Doc:
+    """Return the order's item in the plan, after the node with the copies has looked at them."""
     snapshot = context.cache.snapshot
     task = context.replicas()
+    if node != context.config.node_name and (item := await _asked(context, request, node, order)):
+        return item
     if node != context.config.node_name or task is None:
         return reports.plan_item(node, order, (), snapshot)
     try:
@@ -86,6 +93,20 @@ async def _checked(context: Context, node: str, order: Order) -> Doc:
     except EdgekError as error:
         return reports.plan_item(node, evolve(order, problem=error.message), (), snapshot)
     return reports.plan_item(node, evolve(order, taken_at=found.taken_at), found.ran, snapshot)
+
+
+async def _asked(context: Context, request: Request, node: str, order: Order) -> Doc | None:
+    """Return the order's item in the plan of the node with the copies. Without an answer, that node
+    still checks the order when it gets it."""
+    if request.peer.node or context.remote is None:
+        return None
+    query = Query((("dryRun", "All"), ("keep", request.query.get("keep"))))
+    try:
+        answer = await forward.fetch(context, Call("POST", request.path, query), node, PLAN_BYTES)
+    except EdgekError:
+        return None
+    items = orjson.loads(answer)["projects"]
+    return next((i for i in items if (i["project"], i["node"]) == (order.project, node)), None)
 
 
 def _record(lost: str, orders: Sequence[tuple[str, Order]], snapshot: Snapshot) -> list[Write]:

@@ -10,6 +10,7 @@ import logging
 import time
 from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from contextlib import asynccontextmanager
+from pathlib import Path
 from typing import NamedTuple
 
 from edgek.api import failovers
@@ -27,7 +28,9 @@ from edgek.errors import Conflict, EdgekError
 from edgek.projects import new_home
 from edgek.projects.project import Project
 from edgek.storage.context import Context
+from edgek.storage.layout import on_disk
 from edgek.storage.replicas.keeper import Keeper
+from edgek.storage.volumes.directories import directory_of
 from edgek.storage.volumes.mover import with_hint
 from edgek.storage.volumes.volumes import NodeVolumes
 from edgek.store.api import Write
@@ -67,11 +70,21 @@ class Failovers:
             missing = sorted(set(names).difference(part.claim for part in parts))
             if kept is None or missing:
                 raise Conflict(f"node {self._me} has no complete copy of {', '.join(missing)}")
-            for part in parts:
-                name = replicas.copy_name(part.replica, snapshot)
-                await self._volumes.copies.require_room(name, self._successor(part, lost))
+            await self._require_room(parts, lost)
             is_final = all(promotion.is_final(p.replica, p.copy, snapshot) for p in parts)
             yield Found(parts, kept.workloads, min(part.time for part in parts), is_final)
+
+    async def _require_room(self, parts: Sequence[Part], lost: str) -> None:
+        """Raise Unavailable if a copy must go to another disk, and does not fit there. The others
+        are only renamed, and one listing shows that for all of them."""
+        copies = self._volumes.copies
+        located = await copies.located()
+        for part in parts:
+            name = replicas.copy_name(part.replica, self._context.snapshot)
+            new = self._successor(part, lost)
+            beside = Path(directory_of(new), on_disk.COPIES)
+            if name not in located or not Path(located[name].generation).is_relative_to(beside):
+                await copies.require_room(name, new)
 
     async def promote(
         self, project: str, lost: str, names: Collection[str], is_due: Callable[[], bool]
@@ -82,32 +95,37 @@ class Failovers:
                 await self._switch(project, lost, found)
 
     async def carry_out(self, order: Order) -> bool:
-        """Switch the order's claims, or note why that has failed. Return whether it succeeded."""
+        """Do what is left of an order, or note why that has failed. Return whether it succeeded."""
         snapshot = self._context.snapshot
-        names = promotion.pending(order, snapshot)
         try:
-            async with self.found(order.project, order.lost, names) as found:
-                if promotion.pending(order, snapshot) != names:
-                    return False  # The host has returned meanwhile.
-                done = evolve(
-                    order,
-                    taken_at=found.taken_at,
-                    is_final=found.is_final,
-                    is_done=True,
-                    problem="",
-                )
-                await self._switch(order.project, order.lost, found, done)
+            if names := promotion.pending(order, snapshot):
+                async with self.found(order.project, order.lost, names) as found:
+                    if promotion.pending(order, snapshot) != names:
+                        return False  # The host has returned meanwhile.
+                    done = evolve(
+                        order,
+                        taken_at=found.taken_at,
+                        is_final=found.is_final,
+                        is_done=True,
+                        problem="",
+                    )
+                    await self._switch(order.project, order.lost, found, done)
+                    order = done
+            if order.is_done and not order.has_followed:
+                await self._follow(order)
         except (EdgekError, OSError) as error:
             log.warning("replicas.not_failed_over project=%s error=%s", order.project, error)
-            if writes := self._recorded(evolve(order, problem=with_hint(error))):
+            failed = evolve(order, problem=with_hint(error))
+            if not order.is_done and (writes := self._recorded(failed)):
                 await self._context.store.commit(writes)
             return False
         return True
 
-    async def follow(self, order: Order) -> None:
+    async def _follow(self, order: Order) -> None:
         """Tie a switched project's workloads to this node, unless it has data left on the lost one.
 
-        That needs the records of the switch, so it is a commit of its own. Raises EdgekError."""
+        That needs the records of the switch, so it is a commit of its own. It comes at once, before
+        pods of the former templates have started."""
         context = self._context
         snapshot = context.snapshot
         writes = list(self._recorded(evolve(order, has_followed=True)))

@@ -25,7 +25,7 @@ from edgek.api.policies import WorkloadPolicy
 from edgek.cache import claims
 from edgek.controllers.partition.lease_slots import identity
 from edgek.controllers.storage import known_copies, promotion, replicas, stops, switch
-from edgek.errors import Conflict, EdgekError, Unavailable
+from edgek.errors import Conflict, EdgekError
 from edgek.printers.ages import human
 from edgek.storage.context import Context
 from edgek.storage.replicas.boot import POLL_S, BootGate
@@ -273,10 +273,8 @@ class Replicas:
         for order in failovers.orders_of(member) if member else ():
             if snapshot.presence.behind:
                 return 0.0
-            if promotion.pending(order, snapshot) and not await self._failovers.carry_out(order):
+            if not await self._failovers.carry_out(order):
                 again_s = RETRY_S
-            if order.is_done and not order.has_followed:
-                await self._failovers.follow(order)
         return again_s
 
     async def _promote_due(self) -> float:
@@ -318,7 +316,7 @@ class Replicas:
                     lambda: self._group_due_in_s(group, unwanted) == 0,
                 )
             again_s = inf
-        except Unavailable as error:  # The other projects must not wait for this one.
+        except (EdgekError, OSError) as error:  # The other projects must not wait for this one.
             log.warning("replicas.not_promoted replica=%s error=%s", first.key, error)
             again_s = RETRY_S
         unwanted.update(replica.metadata.uid or "" for replica in group)

@@ -247,10 +247,11 @@ class FolderRestore:
         await self._check_disk(volume, path, used)
         plan = await self._plan(volume, path, source, used)
         await self._check_plan(volume, plan, used)
-        if plan.scope.parts and not folder_restore.has_begun(volume):
-            await self._check_closed(plan)
-            await self._begin(volume, plan)
         await self._check_closed(plan)
+        if plan.scope.parts and not folder_restore.has_begun(volume):
+            await self._begin(volume, plan)
+            if plan.saved:  # Its copy for the trash has taken time.
+                await self._check_closed(plan)
         await self._write_files(volume, plan, former)
         await self._snapshots.commit(
             lambda: folder_restore.end(self._latest(volume), target, snapshot)

@@ -207,6 +207,8 @@ class Mover:
 
             def progress(now: Progress) -> None:
                 """Keep the copy's progress for the next report."""
+                if pause is None:  # Its last pass is not the move's last one.
+                    now = evolve(now, phase="Copying")
                 attempt.text = _progress_text(now, volume if len(volumes) > 1 else None)
                 attempt.done_bytes = now.done_bytes
                 attempt.total_bytes = now.total_bytes

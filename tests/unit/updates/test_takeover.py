@@ -7,13 +7,35 @@ import pytest
 
 from edgek.api import failovers
 from edgek.api.cluster import Member, MemberSpec
+from edgek.api.kinds import persistentvolume as pv
+from edgek.api.kinds.restorepoint import ClaimSnapshot, RestorePoint, RestorePointSpec
 from edgek.api.meta import ObjectMeta
+from edgek.api.podspec.options import COMPOSE_SERVICE
 from edgek.behaviours import failover_reports as reports
+from edgek.behaviours.registry import summary
 from edgek.cache.node_liveness import Away, NodeLiveness
-from edgek.controllers.storage import losses, promotion, switch
+from edgek.controllers.runtime.writes import create, edit, with_annotations
+from edgek.controllers.storage import losses, promotion, superseded, switch
+from edgek.explain.settled import UNSETTLED
+from edgek.store.api import PutStatus
 from edgek.updates import takeover
-from tests.support.storagekit import claim, claim_yaml, manifest, three_nodes
-from tests.unit.controllers.storage.test_replicas import copied, current, replica_yaml, running
+from tests.support.storagekit import (
+    claim,
+    claim_yaml,
+    manifest,
+    pod,
+    pod_spec,
+    three_nodes,
+    volume,
+    workload_yaml,
+)
+from tests.unit.controllers.storage.test_replicas import (
+    copied,
+    current,
+    replica,
+    replica_yaml,
+    running,
+)
 
 FIXTURE = Path(__file__).parents[3] / "fixtures/failover/member-annotations.json"
 
@@ -103,3 +125,72 @@ def test_the_word_belongs_to_the_key_and_a_stored_order_stays_readable():
     assert (failovers.is_off(old), failovers.is_off(new)) == (True, False)
     (order,) = failovers.orders_of(old)
     assert (order.project, order.volumes, order.is_done) == ("blog", {"db": "folder-1"}, True)
+
+
+def fail_over(bench, since):
+    new = switch.successor(current(bench), "n3", bench.snapshot, from_copy="replica-1")
+    arguments = ("it failed over", bench.snapshot, bench.now, "n3")
+    bench.commit(*takeover.switch("default", [new], (), since, *arguments))
+
+
+@pytest.mark.parametrize(("edited_s", "is_lost"), [(-20, False), (-5, True)])
+def test_the_returning_host_reports_an_edit_of_read_only_files_after_the_copy(edited_s, is_lost):
+    bench = mounting(read_only=True)
+    bench.commit(*edit(current(bench), with_annotations(current(bench), {pv.CREATED: "true"})))
+    name = current(bench).key.name
+    fail_over(bench, bench.now - 10)
+    bench.commit(*superseded.account(volume(bench, name), bench.now + edited_s, bench.snapshot))
+    assert [loss.copy for loss in losses.of(claim(bench))] == [name] * is_lost
+
+
+def test_the_plan_counts_the_restore_points_on_the_lost_host():
+    bench = mounting()
+    for name, node in (("monday", "n2"), ("friday", "n1")):
+        spec = RestorePointSpec(claims=(ClaimSnapshot(name="data", node=node),))
+        point = RestorePoint(metadata=ObjectMeta(name=name, namespace="default"), spec=spec)
+        bench.commit(create(point))
+    (line,) = plan(bench)["lines"]
+    assert line.startswith("its restore point stays on n2")
+
+
+def with_dependent(reason):
+    """A Compose service on n1 waits for this reason, while the claim's host is away."""
+    bench = mounting()
+    meta = {"labels": {COMPOSE_SERVICE: "app"}}
+    bench.apply(manifest("Pod", "app", meta=meta, spec=pod_spec(nodeName="n1")))
+    waiting = {"name": "c", "image": "img:1", "state": {"waiting": {"reason": reason}}}
+    status = {"phase": "Running", "containerStatuses": [{**waiting, "restartCount": 3}]}
+    bench.commit(PutStatus(pod(bench).key, status))
+    return bench
+
+
+@pytest.mark.parametrize(
+    ("reason", "kinds"), [("CrashLoopBackOff", ["Node"]), ("ImagePullBackOff", ["Node", "Pod"])]
+)
+def test_the_dead_host_is_the_cause_of_a_dependent_s_crashes(reason, kinds):
+    bench = with_dependent(reason)
+    causes = [c for c in summary(bench.snapshot, bench.now).causes if c.state == UNSETTLED]
+    assert [cause.key.kind for cause in causes] == kinds
+    assert "`edgek node failover n2`" in causes[0].remedy
+
+
+@pytest.mark.parametrize(("reason", "is_new"), [("CrashLoopBackOff", True), ("Awaits", False)])
+def test_a_dependent_does_not_wait_out_its_back_off(reason, is_new):
+    bench = with_dependent(reason)
+    uid = pod(bench).metadata.uid
+    fail_over(bench, bench.now - 10)
+    assert (pod(bench).metadata.uid != uid) == is_new
+
+
+def test_claims_that_belong_together_are_not_promoted_on_different_nodes():
+    bench = three_nodes(n2=500)
+    rule = {"autoPromote": {"maxAge": "10m"}}
+    bench.apply(claim_yaml(), claim_yaml("more"), workload_yaml(claims=("data", "more")))
+    bench.apply(replica_yaml(**rule), replica_yaml("other", claimName="more", **rule))
+    bench.run_all()
+    copy = copied(bench)
+    bench.away("n2", since=bench.now - 60)
+    for node, is_apart in (("n1", True), ("n3", False)):
+        copied(bench, node, name="other")
+        due = promotion.automatic_in_s(replica(bench), copy, bench.snapshot, bench.now, 0.0)
+        assert ("the claim more, whose copy is on another node" in due) == is_apart
