@@ -14,6 +14,7 @@ import trio
 
 from edgek.runtime.exec.nsexec import STDERR, STDOUT
 from edgek.storage.offsite import layout, restic
+from edgek.storage.operations.snapshots import ARCHIVE
 from tests.simulation.storage.drive import WRITE_BYTES, Drive, fill, modified_at, read
 from tests.simulation.storage.workers import COPY_S
 
@@ -27,6 +28,7 @@ class Repository:
     def __init__(self, world: ClusterWorld) -> None:
         self.world, self.directory = world, f"{world.directory}/repository"
         self.snapshots: dict[str, dict[str, Any]] = {}  # as restic lists them, by id
+        self.texts: dict[str, str] = {}  # the one file of a snapshot that is not of a volume
         self.exists = self.is_down = False
 
     def add(self, args: Sequence[str], at: float) -> str:
@@ -75,7 +77,12 @@ class Restic:
             case ["snapshots", *_]:
                 return [*repository.snapshots.values()]
             case ["backup", *_]:
-                return {"snapshot_id": repository.add(args, drive.wall())}
+                id_ = repository.add(args, drive.wall())
+                repository.texts[id_] = job.get("text", "")
+                return {"snapshot_id": id_}
+            case ["dump", "--no-lock", id_, _]:
+                self._saved(id_)
+                return repository.texts[id_].encode()
             case ["stats", *_, id_]:
                 return {"total_size": len(read(self._saved(id_))) * WRITE_BYTES}
             case ["restore", "--no-lock", target, id_]:
@@ -85,6 +92,20 @@ class Restic:
             case ["check", *_] | ["restore", "--help"]:
                 return None
         raise NotImplementedError(f"the simulation does not know `restic {' '.join(args)}`")
+
+    async def archive(self, verb: str, root: str, data: bytes) -> bytes:
+        """As `storage/archive.py`. Raises OSError."""
+        directory = self.drive.real(root)
+        if verb == "pack":
+            os.stat(directory)
+            self.drive.world.data.check_whole(directory, "a fetch")
+            return json.dumps([sorted(read(directory)), modified_at(directory)]).encode()
+        if not data.endswith(b"]"):
+            raise OSError("the archive is cut short")
+        writes, modified = json.loads(data)
+        os.makedirs(directory, exist_ok=True)
+        await self._write(directory, writes, modified)
+        return b"0"
 
     def _saved(self, id_: str) -> str:
         if id_ not in self.repository.snapshots:
@@ -127,23 +148,29 @@ class Restic:
 
     async def _restore(self, id_: str, target: str) -> None:
         writes, modified = sorted(read(self._saved(id_))), modified_at(self._saved(id_))
-        os.mkdir(target := self.drive.real(target))
+        os.makedirs(target := self.drive.real(target), exist_ok=True)
         os.mkdir(data := f"{target}/{layout.DATA}")
+        await self._write(data, writes, modified, needs_repository=True)
+
+    async def _write(
+        self, data: str, writes: list[int], modified: float, *, needs_repository: bool = False
+    ) -> None:
         fill(data, writes[: len(writes) // 2], modified)
         await self._transfer()
         if not self.drive.free:
             raise OSError("no space left on device")
-        if self.repository.is_down:
+        if needs_repository and self.repository.is_down:
             raise OSError("the repository does not answer")
         fill(data, writes, modified)
 
 
 class _Session:
-    """The worker's process, or that of `sync`."""
+    """The worker's process, or that of `sync` or of `storage/archive.py`."""
 
     def __init__(self, program: Restic, argv: Sequence[str]) -> None:
         self._program, self._input, self._closed = program, b"", trio.Event()
         self._has_answered, self._code = argv[0] == "sync", 0
+        self._argv = argv
 
     async def __aenter__(self) -> _Session:
         return self
@@ -163,9 +190,12 @@ class _Session:
             return None
         self._has_answered = True
         try:
-            return STDOUT, json.dumps(
-                await self._program.answer(json.loads(self._input))
-            ).encode() + b"\n"
+            if tuple(self._argv[:-2]) == ARCHIVE:
+                return STDOUT, await self._program.archive(*self._argv[-2:], self._input)
+            answer = await self._program.answer(json.loads(self._input))
+            if isinstance(answer, bytes):
+                return STDOUT, answer
+            return STDOUT, json.dumps(answer).encode() + b"\n"
         except OSError as error:
             self._code = layout.NO_REPOSITORY_CODE if error.args == (restic.MISSING,) else 1
             return STDERR, (error.strerror or str(error)).encode()

@@ -64,12 +64,17 @@ class Owners(Operators):
         return docs
 
 
-class Site(ClusterWorld):
-    def __init__(self, seed: int | str, *, in_folder: bool) -> None:
-        self.on_step: Callable[[str], None] | None = None  # It gets each line of the trace.
-        self._repository: Repository | None = None
-        super().__init__(seed, 3, stateful=True)
-        self.net.weather, self.operators = self.fair, Owners(self, in_folder=in_folder)
+class WithBackups(ClusterWorld):
+    """Its hosts run the BackupSchedule that `schedule_backups` makes."""
+
+    _repository: Repository | None = None
+
+    @property
+    def repository(self) -> Repository:
+        self._repository = self._repository or Repository(self)
+        return self._repository
+
+    def schedule_backups(self) -> None:
         agent, meta = self.rng.choice(self.agents), {"name": "backup", "namespace": "kube-system"}
         secret = {"apiVersion": "v1", "kind": "Secret", "metadata": meta}
         schedule = backup_schedule(schedule="@every 24h", keep=ONLY_ONE | {"last": 2})
@@ -79,27 +84,6 @@ class Site(ClusterWorld):
             (SCHEDULE, schedule),
         ):
             agent.commit(Apply(key, _admit(agent, doc, None, apply=True)), who="person")
-
-    @property
-    def repository(self) -> Repository:
-        self._repository = self._repository or Repository(self)
-        return self._repository
-
-    def note(self, line: str) -> None:
-        super().note(line)
-        if self.on_step is not None:
-            self.on_step(line)
-
-    def machine(self) -> Machine:
-        made = super().machine()
-        made.drive.work = partial(self._work, made, made.drive.work)
-        return made
-
-    async def _work(self, machine: Machine, work: Callable) -> None:
-        """Each operation on files is a step too."""
-        if self.on_step is not None:
-            self.note(f"{machine.name} works on its disk")
-        await work()
 
     def start(self, machine: Machine) -> None:
         """As the daemon's `run_backup_schedules`."""
@@ -117,3 +101,27 @@ class Site(ClusterWorld):
     def calm(self) -> None:
         self.repository.is_down = False
         super().calm()
+
+
+class Site(WithBackups):
+    def __init__(self, seed: int | str, *, in_folder: bool) -> None:
+        self.on_step: Callable[[str], None] | None = None  # It gets each line of the trace.
+        super().__init__(seed, 3, stateful=True)
+        self.net.weather, self.operators = self.fair, Owners(self, in_folder=in_folder)
+        self.schedule_backups()
+
+    def note(self, line: str) -> None:
+        super().note(line)
+        if self.on_step is not None:
+            self.on_step(line)
+
+    def machine(self) -> Machine:
+        made = super().machine()
+        made.drive.work = partial(self._work, made, made.drive.work)
+        return made
+
+    async def _work(self, machine: Machine, work: Callable) -> None:
+        """Each operation on files is a step too."""
+        if self.on_step is not None:
+            self.note(f"{machine.name} works on its disk")
+        await work()

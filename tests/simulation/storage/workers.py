@@ -62,6 +62,19 @@ def _cost(folder: str) -> rewind.Cost:
     return rewind.Cost(written_bytes=size, size_bytes=size, growth_bytes=size, open_bytes=0)
 
 
+def _keep(directory: str, name: str, source: str, only: str, record: dict[str, Any]) -> None:
+    """As `fetched.keep`, without the list of files."""
+    place = stored.lock(directory, name)
+    if on_disk.read_copy(place):
+        return
+    stored.keep_only(place)
+    on_disk.make_directories(f"{place}/1", 0o700)
+    size = len(read(source)) * WRITE_BYTES
+    on_disk.move(source, f"{place}/1/data")
+    sizes = {"size_bytes": size, "written_bytes": size}
+    on_disk.write(f"{place}/{on_disk.COPY_RECORD}", {**record, **sizes, "generation": 1})
+
+
 class _Worker:
     """A process, as its `Session` shows it."""
 
@@ -100,6 +113,8 @@ class _Worker:
             elif do == "rewind":
                 await self._put(job["folder"], [], f"{job['target']}/data")
                 self._say("done")
+            elif do == "keep":
+                _keep(**job)
             elif do in ("snapshot_cost", "rewind_cost"):
                 self._stdout.send_nowait(json.dumps(_cost(job["folder"])).encode())
             elif do in QUERIES:
