@@ -11,6 +11,7 @@ import re
 import shlex
 import shutil
 import subprocess
+import tempfile
 from pathlib import Path
 
 import pytest
@@ -66,6 +67,14 @@ def two():
         (folder / "compose.yaml").write_text(COMPOSE)
         nodes[0].edgek("apply", "-f", str(folder), "--wait")
         yield nodes
+
+
+@pytest.fixture(scope="module")
+def repository(two):
+    """A folder that both hosts reach."""
+    with tempfile.TemporaryDirectory(dir="/var/tmp") as folder:
+        shutil.chown(folder, two[1].state_dir.owner())
+        yield Path(folder)
 
 
 @pytest.fixture(scope="module")
@@ -226,11 +235,8 @@ def test_an_editor_restores_a_volume_also_while_the_project_is_down(two, phone, 
     two[0].edgek("delete", "namespace", "notes")
 
 
-def test_the_printed_commands_protect_the_project(two, phone, tmp_path):
+def test_the_printed_commands_protect_the_project(two, phone, repository, tmp_path):
     in_web(two[0], "echo second >/data/page")
-    repository = two[1].projects_dir / "repository"
-    repository.mkdir()
-    shutil.chown(repository, two[1].state_dir.owner())
     page = phone(link_of(two[1]))
     for title, flags in (("Backup", ["--kit", str(tmp_path / "kit")]), ("Replica", [])):
         row = page.get_by_role("group", name=title)

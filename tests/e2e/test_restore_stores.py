@@ -234,3 +234,35 @@ def test_a_lost_and_a_deleted_project_come_back(pair, outside: Path, tmp_path: P
     diary.restore("--at", "now", "--yes")
     assert diary.state() == ["1", "secret-1", "wednesday", "wednesday"]
     assert (diary.folder / "compose.yaml").exists()
+
+
+def test_a_mounted_file_and_a_lost_claim_beside_an_intact_one(pair, outside, tmp_path) -> None:
+    first = pair[0]
+    diary = Diary(first, tmp_path)
+    diary.apply("1")
+    diary.write("monday")
+    diary.sh("cd /data; mkdir -p pg/base; touch pg/PG_VERSION pg/base/1 lite; echo 1 >lite-wal")
+    mounts = '"db:/db", "./data/page:/page"'
+    (diary.folder / "compose.yaml").write_text(COMPOSE.replace('"db:/db"', mounts))
+    first.edgek("apply", "-f", str(diary.folder), "--wait", timeout=300)
+    backup = diary.back_up(outside / "repository")
+    diary.write("tuesday")
+    diary.sh("rm /data/lite-wal")
+
+    for path in ("data/pg/base/1", "data/lite"):
+        assert "database" in diary.restore(backup, "--file", path, "--dry-run", check=False)
+    said = diary.restore(backup, "--file", "data/page", "--yes")
+    assert diary.sh("cat /page") == "tuesday\n"
+    first.run(*shlex.split(re.search(r"use it, run: (.*)", said)[1]))
+    first.edgek("rollout", "status", "deploy/web", "-n", "diary")
+    assert diary.sh("cat /page") == "monday\n"
+
+    diary.write("wednesday")
+    volume = first.json("get", "pvc/db", "-n", "diary")["spec"]["volumeName"]
+    first.run("rm", "-r", first.json("get", "pv", volume)["spec"]["hostPath"]["path"])
+    until(lambda: "is intact" in diary.restore(backup, "--dry-run"), True, 120)
+    assert f"run this on {first.name}" in Diary(pair[1], tmp_path).restore(backup, check=False)
+    said = diary.restore(backup, "--yes")
+    assert diary.state()[2:] == ["wednesday", "monday"]
+    first.run(*shlex.split(re.search(r"too, run: (.*)", said)[1]), "--yes", timeout=400)
+    assert diary.state()[2:] == ["monday", "monday"]

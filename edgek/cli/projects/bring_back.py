@@ -9,7 +9,6 @@ import shlex
 import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, redirect_stdout
-from typing import NamedTuple
 
 import click
 
@@ -22,21 +21,11 @@ from edgek.cli.client.watching import Deadline
 from edgek.cli.cluster import common as cluster
 from edgek.cli.failure import Failure, printable
 from edgek.cli.projects import agent, common, home, local_time, move
+from edgek.cli.projects.choice import Wishes
 from edgek.document import Doc
 
 STALLED_S = 15.0  # The agent may not have taken up the switch or a grant yet.
 _MOUNTING = ("Deployment", "StatefulSet", "DaemonSet", "Job", "CronJob", "PersistentVolumeClaim")
-
-
-class Wishes(NamedTuple):
-    """The options of the command."""
-
-    path: str  # the project's new folder, or ""
-    force: bool
-    yes: bool
-    dry_run: bool
-    timeout_s: float
-    form: str
 
 
 def run(client: Client, plan: Doc, wishes: Wishes) -> None:
@@ -45,6 +34,9 @@ def run(client: Client, plan: Doc, wishes: Wishes) -> None:
     form = wishes.form
     if wishes.path and not wishes.path.startswith("/"):
         raise Failure("the project's new folder must be an absolute path")
+    if "needsHomeOn" in plan:
+        _finish_earlier(project, plan["needsHomeOn"], wishes)
+        return
     record, docs = _saved(plan) if plan["isDeleted"] else _present(client, project)
     with ExitStack() as stack:
         target = home.reach(stack, client, plan["node"]) if record and record.folder else None
@@ -72,6 +64,19 @@ def run(client: Client, plan: Doc, wishes: Wishes) -> None:
     if form != "text":
         cluster.show({**plan, "home": moved}, form)
     move.require_ready(moved)
+
+
+def _finish_earlier(project: str, node: str, wishes: Wishes) -> None:
+    """Take the last step of a command that was interrupted."""
+    common.say([f"{project} is back from that backup already, but has no home yet."], wishes.form)
+    click.get_current_context().invoke(
+        move.move,
+        words=(project, f"{node}:{wishes.path}" if wishes.path else node),
+        yes=wishes.yes,
+        dry_run=wishes.dry_run,
+        timeout_s=wishes.timeout_s,
+        form=wishes.form,
+    )
 
 
 def switch(client: Client, project: str, point: str, node: str, path: str = "") -> None:

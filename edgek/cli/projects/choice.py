@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from datetime import UTC, datetime
+from typing import NamedTuple
 
 from edgek.cli.client.http import Client
 from edgek.cli.failure import Failure
@@ -12,6 +13,17 @@ from edgek.document import Doc
 
 _DEAREST_FIRST = ("backup", "replica", "local")
 PASSED_OVER_MAX = 3  # that are named
+
+
+class Wishes(NamedTuple):
+    """The options of a restore of the whole project."""
+
+    path: str  # the project's new folder, or ""
+    force: bool
+    yes: bool
+    dry_run: bool
+    timeout_s: float
+    form: str
 
 
 def point(client: Client, project: str, name: str, at: str | None, form: str) -> str:

@@ -12,6 +12,7 @@ from edgek.cli.client.watching import Deadline
 from edgek.cli.cluster import common as cluster
 from edgek.cli.failure import Failure
 from edgek.cli.projects import agent, choice, common, local_time, naming, own_files
+from edgek.cli.projects.choice import Wishes
 from edgek.document import Doc
 from edgek.util.humanize import binary_size
 
@@ -89,12 +90,14 @@ def restore(
         asked = restore_file.Asked(path, to, yes=yes, dry_run=dry_run, form=form)
         restore_file.run(client, project, point, asked)
         return
-    query = {"discard": "true" if discard_present else ""}
-    plan = agent.call(client, "POST", project, "restore", dryRun="All", point=point, **query)
-    if "lostNodes" in plan:
+    wishes = Wishes(to or "", force, yes, dry_run, timeout_s, form)
+    discard = "true" if discard_present else ""
+    plan = agent.call(
+        client, "POST", project, "restore", dryRun="All", point=point, discard=discard
+    )
+    if "lostNodes" in plan or "needsHomeOn" in plan:
         from edgek.cli.projects import bring_back
 
-        wishes = bring_back.Wishes(to or "", force, yes, dry_run, timeout_s, form)
         bring_back.run(client, plan, wishes)
         return
     if to is not None:
@@ -102,6 +105,16 @@ def restore(
         raise Failure("--to is only for --file, or for a project whose host is lost", hint)
     # Whoever repeats --before-update wants the update undone, and not to lose the writes since.
     is_repeated = before_update and _is_done(plan)
+    _rewind(client, plan, wishes, discards=discard_present, is_repeated=is_repeated)
+
+
+def _rewind(
+    client: Client, plan: Doc, wishes: Wishes, *, discards: bool, is_repeated: bool
+) -> None:
+    """Show the plan, ask, and restore a project whose data is within reach. Raises Failure."""
+    project = plan["project"]
+    point = plan["point"]["name"]
+    form = wishes.form
     request = plan["doneRequest"] if is_repeated else plan["request"]
     if is_repeated:
         again = f"To rewind its data once more, run: {_command(project, point)}"
@@ -109,21 +122,21 @@ def restore(
     elif request:
         common.say([f"The restore of {project} to {point} is already under way."], form)
     else:
-        common.say(_plan_lines(plan, discards=discard_present), form)
-    if dry_run:
+        common.say(_plan_lines(plan, discards=discards), form)
+    if wishes.dry_run:
         common.say(["Nothing was changed (dry run)."], form)
         if form != "text":
             cluster.show(plan, form)
         return
     if not request:
-        common.confirm(yes=yes)
-        if plan.get("replaces"):  # The question's promise holds even if that restore has ended.
-            query["discard"] = ""
-        request = agent.begin_restore(client, plan, **query)["request"]
+        common.confirm(yes=wishes.yes)
+        # The question's promise holds even if the restore that this one replaces has ended.
+        discard = "true" if discards and not plan.get("replaces") else ""
+        request = agent.begin_restore(client, plan, discard=discard)["request"]
     result = {"project": project, "point": plan["point"], "alreadyRestored": is_repeated}
     if "fetch" in plan:
         result["fetchedAs"] = plan["fetch"]["point"]
-    _finish(client, result, request, Deadline(timeout_s), form)
+    _finish(client, result, request, Deadline(wishes.timeout_s), form)
 
 
 def _arguments(

@@ -80,6 +80,8 @@ def _lost_host(project: Project, node: str) -> Doc:
         text += f" If it has died, an administrator can fail over to the replica on {point.node}."
     else:
         text += f" {project.name} has no replica to go on from, but other projects may."
+        if any(place.schedules for place in project.places()):
+            text += " To bring it back on another host, restore one of its backups below."
     return {"node": node, "text": text}
 
 

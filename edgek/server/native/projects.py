@@ -227,6 +227,8 @@ async def _restore_other(context: Context, project: Project, request: Request) -
     )
     if fetched_points.lost_nodes(other, snapshot) or restore_other.is_deleted(other, snapshot):
         return await restore_other.bring_back(context, project, other, contents, request)
+    if unfinished := restore_other.only_home(context, other, request):
+        return unfinished
     point = fetched_points.planned(other, contents, snapshot)
     project_rights.require_restore(point, context.rights)
     discards = query.flag("discard")

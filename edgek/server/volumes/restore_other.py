@@ -54,6 +54,19 @@ def fetch_plan(
     return {**answer, "point": {**item, "lacks": local["lacks"]}, "fetch": fetch}
 
 
+def only_home(context: Context, other: OtherPoint, request: Request) -> Answer | None:
+    """Answer for a project that was brought back by a command which did not finish, or return None.
+
+    To restore it once more would rewind what it has written since."""
+    node = context.config.node_name
+    if not lost_host.lacks_only_home(other, node, context.cache.snapshot):
+        return None
+    if not dry_run(request):
+        hint = f"run: edgek project move {other.project} {node}"
+        raise Conflict(f"{other.project} is back already, but has no home yet", hint=hint)
+    return Reply.json({"project": other.project, "needsHomeOn": node})
+
+
 async def bring_back(
     context: Context, project: Project, other: OtherPoint, contents: Contents, request: Request
 ) -> Answer:

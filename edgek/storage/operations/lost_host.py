@@ -28,7 +28,7 @@ from edgek.storage.operations.fetch_point import Fetch
 from edgek.storage.operations.replicas import require_current
 from edgek.storage.replicas.failover import EPOCHS_AHEAD
 from edgek.store.api import Write
-from edgek.updates import fetched_points, takeover
+from edgek.updates import fetched_points, move_plan, takeover
 from edgek.updates.fetched_points import Contents, OtherPoint
 
 
@@ -72,6 +72,22 @@ def claims_of(other: OtherPoint, node: str, snapshot: Snapshot) -> list[Persiste
                 hint=hint,
             )
     return claims
+
+
+def lacks_only_home(other: OtherPoint, node: str, snapshot: Snapshot) -> bool:
+    """Return whether `run` has put the point on this node, and the project has not moved there."""
+    project = other.project
+    claims = snapshot.list(PersistentVolumeClaim, project)
+    since = int(_lost_since(other))
+    every_loss = (loss for claim in claims for loss in losses.of(claim))
+    is_back = any((loss.reason, int(loss.since)) == (losses.FAILOVER, since) for loss in every_loss)
+    if other.store != BACKUP or not is_back or {*intact(other, snapshot).values()} - {"", node}:
+        return False
+    return not move_plan.of(project, node, "", snapshot).is_done(snapshot)
+
+
+def _lost_since(other: OtherPoint) -> float:
+    return losses.BEGINNING if other.is_foreign else other.taken_at
 
 
 async def run(fetch: Fetch, contents: Contents, home: str) -> None:
@@ -135,7 +151,7 @@ def _switch(
     me = fetch.context.config.node_name
     _require_still_lost(other, lost, snapshot)
     ran = list(fetched_points.placed_versions(other.project, contents, snapshot))
-    since = losses.BEGINNING if other.is_foreign else other.taken_at
+    since = _lost_since(other)
     cause = f"it was restored from {other.name} on node {me}"
     now = fetch.context.now()
     writes = takeover.switch(other.project, successors, ran, since, cause, snapshot, now, me)

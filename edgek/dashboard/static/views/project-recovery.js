@@ -93,7 +93,7 @@ function RestorePlan({ plan: { project, point, claims, changes, notes, replaces,
 export function Restore({ name, subject: point, openRestore, onClose }) {
   const path = `${NATIVE}/projects/${name}/restore?point=${encodeURIComponent(point)}&`;
   const { plan, state, follow, waiting } = useOperation(path);
-  const needsTerminal = plan?.lostNodes?.length > 0 || plan?.isDeleted;
+  const needsTerminal = plan?.lostNodes || plan?.needsHomeOn;
   const isDone = state?.outcome === "Done";
   async function act() {
     // With `takenAt`, the agent refuses a replica that was renewed after the plan was shown.
@@ -107,7 +107,7 @@ export function Restore({ name, subject: point, openRestore, onClose }) {
     more=${isDone && state.point && html`<button type="button" class="other" onClick=${openRestore(state.point)}>Undo</button>`}>
     ${waiting || (isDone ? html`<${Lines} lines=${[...state.notes, ...(state.unready.length ? unreadyLines(state.unready) : ["Every service that should run is ready."]),
       state.point && `${state.point} has what was rewound.`, `To keep this, run \`edgek project dismiss ${name}\`.`]} />`
-      : needsTerminal ? html`<p class="notice warn">The project's host is lost, or its data was deleted. Use the command below.</p>`
+      : needsTerminal ? html`<p class="notice warn">The project needs a new home, which takes root on a host. Use the command below.</p>`
       : html`<${RestorePlan} plan=${plan} />`)}
     <${Progress} state=${state} />
   <//>`;
