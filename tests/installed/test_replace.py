@@ -12,6 +12,8 @@ import os
 import re
 import shutil
 import subprocess
+import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -62,7 +64,7 @@ class Site:
     def attempt(self, host: str, script: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
         command = self.hosts.command(host, "bash", "-eo", "pipefail", "-c", script)
         done = subprocess.run(command, input=stdin, capture_output=True, text=True, timeout=400)
-        print(f"{host}$ {script}\n{done.stdout[-4000:]}{done.stderr}")
+        print(f"{time.strftime('%X')} {host}$ {script}\n{done.stdout[-4000:]}{done.stderr}")
         return done
 
     def run(self, host: str, script: str, stdin: str = "") -> str:
@@ -93,7 +95,7 @@ class Site:
             project = {"services": {"app": service}, "volumes": {"cache": {}}}
         files = f"mkdir -p {folder}/data; cd {folder}; echo WORD=hello > .env; cat > compose.yaml"
         self.run(FIRST, files, json.dumps(project))
-        self.run(FIRST, f"edgek host folder {folder} --keep-owners --trust-edgek")
+        self.run(FIRST, f"flock /root edgek host folder {folder} --keep-owners --trust-edgek")
         self.run(FIRST, f"cd {folder}; edgek compose {flags} up -d --wait")
 
     def in_wiki(self, script: str) -> str:
@@ -130,13 +132,18 @@ def site():
             hosts.path(host, "/root/image.tar").write_bytes(sample.archive())
             site.run(host, "edgek image import image.tar")
         site.run(FIRST, "useradd -m owner; chmod 700 ~owner")
-        site.deploy(BLOG)
-        site.deploy(WIKI, has_cache=True)
-        site.deploy(NOTES, "-p notes")
+        with ThreadPoolExecutor() as pool:
+            begun = [
+                pool.submit(site.deploy, BLOG),
+                pool.submit(site.deploy, WIKI, has_cache=True),
+                pool.submit(site.deploy, NOTES, "-p notes"),
+                pool.submit(site.run, FIRST, "edgek apply -f -", json.dumps(PINNED)),
+                pool.submit(site.run, FIRST, f"edgek label node {FIRST} room=cellar"),
+                pool.submit(site.run, FIRST, f"edgek taint node {FIRST} damp=yes:PreferNoSchedule"),
+            ]
+        for each in begun:
+            each.result()
         site.in_wiki("echo warm > /cache/state")
-        site.run(FIRST, "edgek apply -f -", json.dumps(PINNED))
-        site.run(FIRST, f"edgek label node {FIRST} room=cellar")
-        site.run(FIRST, f"edgek taint node {FIRST} damp=yes:PreferNoSchedule")
         site.run(FIRST, "edgek project snapshot blog")
         site.run(FIRST, "edgek protect --replicas --yes")
         site.await_replicas()
