@@ -114,16 +114,23 @@ def examine(paths: Sequence[str]) -> dict[str, Doc]:
 
 
 def _examined(path: Path) -> Doc:
-    """Snapshots are in the directory of a folder's disk, or in that of a volume's class."""
-    of_disk = Path(folder_grant.disk_of(path), SNAPSHOTS)
     changed_at, size_bytes = _contents(path)
-    kept = (copy for top in (of_disk, path.parent) for copy in (top / _COPIES).glob("*"))
     return {
         "changedAt": changed_at,
         "foundBytes": size_bytes,
-        "isKnownDisk": of_disk.exists() or (path.parent / _COPIES.parent).exists(),
-        "snapshots": sorted(copy.name for copy in kept),
+        "isKnownDisk": any(copies.parent.exists() for copies in _copy_directories(path)),
+        "snapshots": sorted(copy.name for copy in copies_beside(path)),
     }
+
+
+def copies_beside(path: Path) -> list[Path]:
+    """Return the snapshots and other copies that an installation has kept on a volume's disk."""
+    return [copy for copies in _copy_directories(path) for copy in copies.glob("*")]
+
+
+def _copy_directories(path: Path) -> tuple[Path, Path]:
+    """Return that of a folder's disk, and that of an ordinary volume's class."""
+    return Path(folder_grant.disk_of(path), SNAPSHOTS, _COPIES), path.parent / _COPIES
 
 
 def set_aside(paths: Sequence[str]) -> dict[str, str]:

@@ -6,7 +6,7 @@ import os
 import shutil
 import time
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
@@ -47,7 +47,8 @@ def make(
     kept = survivors.to_keep(present, taken_at, surviving)
     aside = [each for each in present if each not in kept]
     alive = {each.data.project for each in kept if not each.data.is_read_only}
-    stopped = sorted(name for name in alive if _was_edited(found, name))
+    reasons = {name: _why_stopped(found, name, kept, taken_at) for name in sorted(alive)}
+    stopped = {name: reason for name, reason in reasons.items() if reason}
     sent = _for_this_host(found, target.node, data, kept, stopped)
     used_moves = _used(moves, choice.backup, sent)
     answer = sending.send_objects(sent, None, {}, used_moves, dry_run=True)
@@ -66,6 +67,21 @@ def make(
     return Plan(sent, used_moves, plans, aside, lines)
 
 
+def _why_stopped(found: Backup, project: str, kept: Sequence[Survivor], taken_at: float) -> str:
+    """Say why the backup's versions may be older than the surviving data, or return ""."""
+    if _was_edited(found, project):
+        return "Its files were edited after the backup, so it stays stopped for you."
+    claims = (doc["metadata"] for doc in found.objects if doc["kind"] == "PersistentVolumeClaim")
+    uids = {meta["name"]: meta["uid"] for meta in claims if meta["namespace"] == project}
+    own = (each for each in kept if each.data.project == project)
+    if any(survivors.has_point_since(each, uids[each.data.claim], taken_at) for each in own):
+        return (
+            "It has a restore point from after the backup, so it stays stopped for you. If that "
+            "was an update, run `edgek compose pull` before you start it."
+        )
+    return ""
+
+
 def _was_edited(found: Backup, project: str) -> bool:
     """Return whether a surviving Compose or env file is not that of the backup."""
     record = homes.records(found).get(project)
@@ -79,7 +95,11 @@ def _was_edited(found: Backup, project: str) -> bool:
 
 
 def _for_this_host(
-    found: Backup, node: str, data: Sequence[Data], kept: Sequence[Survivor], stopped: Sequence[str]
+    found: Backup,
+    node: str,
+    data: Sequence[Data],
+    kept: Sequence[Survivor],
+    stopped: Collection[str],
 ) -> Backup:
     """Pin the workloads here, and leave out the volumes that survive. The BackupSchedules are left
     out too, and are created once the data is in place."""
@@ -142,7 +162,7 @@ def _project_lines(
     plans: Sequence[home.Plan],
     kept: Sequence[Survivor],
     aside: Sequence[Survivor],
-    stopped: Sequence[str],
+    stopped: Mapping[str, str],
 ) -> Iterator[str]:
     running = (doc for doc in found.objects if doc["kind"] in ("Deployment", "StatefulSet"))
     names = {doc["metadata"]["namespace"] for doc in running}
@@ -158,7 +178,7 @@ def _project_lines(
         if len({each in surviving for each in written}) > 1:
             lines.append("Its data is then from two moments, which may not fit each other.")
         if name in stopped:
-            lines.append("Its files were edited after the backup, so it stays stopped for you.")
+            lines.append(stopped[name])
         elif any(each in surviving for each in written):
             lines.append("It starts with the backup's versions, even if it was updated later.")
         yield f"{name}:"

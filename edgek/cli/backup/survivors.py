@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from edgek.backup.new_host import Data
 from edgek.cli.failure import Failure
+from edgek.install import project_home
 from edgek.util.atomic import sync_directory
 
 SMALL_BYTES = 64 << 10  # A smaller difference in size says nothing.
@@ -58,6 +59,13 @@ def to_keep(found: Sequence[Survivor], taken_at: float, wish: str | None) -> lis
     newer = [each for each in whole if each.written_at > taken_at]
     alive = {each.data.project for each in newer if not each.data.is_read_only}
     return [each for each in whole if each in newer or each.data.project in alive]
+
+
+def has_point_since(survivor: Survivor, claim_uid: str, moment: float) -> bool:
+    """Return whether the folder's disk has a later snapshot of it, as each update leaves one."""
+    kept = project_home.copies_beside(Path(survivor.data.path()))
+    own = (copy for copy in kept if copy.name.startswith(f"snapshot-{claim_uid}-"))
+    return any(copy.stat().st_mtime > moment for copy in own)
 
 
 def aside_name(survivor: Survivor) -> str:

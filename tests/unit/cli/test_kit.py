@@ -12,6 +12,7 @@ from edgek.backup import plan as planning
 from edgek.backup.new_host import Data
 from edgek.cli.backup import from_kit, kit, site, survivors
 from edgek.cli.failure import Failure
+from edgek.storage.layout.on_disk import COPIES
 from tests.support.offsitekit import static_claim
 
 FIXTURE = Path(__file__).parents[3] / "fixtures" / "kit" / "v1.txt"
@@ -108,6 +109,15 @@ def test_a_fresh_clone_does_not_pass_for_newer_data(tmp_path):
     config = folder(tmp_path, "config", age_s=-60, read_only=True)
     data = folder(tmp_path, "db", age_s=-60, size=1), folder(tmp_path, "uploads", age_s=60)
     assert (kept(config, *data), kept(*data, wish="keep")) == (["config"], ["db", "uploads"])
+
+
+def test_a_later_point_of_the_claim_shows_that_it_may_have_been_updated(tmp_path):
+    (survivor,) = survivors.find([folder(tmp_path, "db", age_s=-60)])
+    for name, age_s in (("own-old", 60), ("other-new", -60), ("own-new", -60)):
+        assert not survivors.has_point_since(survivor, "own", TAKEN_AT)
+        (tmp_path / COPIES / f"snapshot-{name}").mkdir(parents=True)
+        os.utime(tmp_path / COPIES / f"snapshot-{name}", (0, TAKEN_AT - age_s))
+    assert survivors.has_point_since(survivor, "own", TAKEN_AT)
 
 
 def test_setting_aside_replaces_no_earlier_folder(tmp_path):
