@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import hashlib
 import os
-from contextlib import ExitStack
+from collections.abc import Callable
 from dataclasses import replace
+from typing import NamedTuple
 
 import click
 
@@ -18,6 +19,15 @@ from edgek.cli.failure import Failure, printable
 from edgek.document import Doc
 
 CLAIM = "PersistentVolumeClaim"
+
+
+class _Selection(NamedTuple):
+    """What of a backup is restored, and how."""
+
+    namespace: str | None
+    claim: str | None  # as NAMESPACE/NAME
+    moves: dict[str, str]
+    dry_run: bool
 
 
 def _moves(_context: click.Context, _option: click.Parameter, words: list[str]) -> dict[str, str]:
@@ -86,8 +96,6 @@ def restore(
     The restored volumes are on this host, and other hosts then join it. With --namespace, that
     namespace's missing objects and volumes are added to a running cluster, and nothing is replaced.
     """
-    from edgek.cli.backup import homes  # It is slow to import.
-
     if kit is not None:
         from edgek.cli.backup import from_kit
 
@@ -107,43 +115,73 @@ def restore(
     is_off_site = partial or any(value is not None for value in (point, *source.values()))
     if is_off_site == (path is not None) or (is_off_site and passphrase_file):
         raise click.UsageError("expected either FILE, or a --schedule or --repository")
-    unread, claim = list[str](), claim and f"{namespace}/{claim}"
-    with ExitStack() as stack:
-        if path is None:
-            off_site = Repository(bytes_per_s=bytes_per_s, secret=None, **source)
-            found = off_site.read(point, claim)
-        else:
-            passphrase = common.passphrase(passphrase_file)
-            file = stack.enter_context(common.opened(path))
-            found = common.verified(file, passphrase, path)
-            # The header of an age file is random, so it tells the file from all others.
-            header = hashlib.sha256(os.pread(file.fileno(), 256, 0)).hexdigest()
-            found = replace(found, volumes=[item | {"snapshot": header} for item in found.volumes])
-        found = _only_claim(found, claim) if claim else homes.with_moved_records(found, moves)
-        plan = sending.send_objects(found, namespace, {}, moves, dry_run=True)
-        if moves and "moves" not in plan:
-            raise Failure("restore: the agent does not know --folder", "upgrade edgek on its host")
-        if claim and f"{CLAIM} {claim}" in plan["kept"]:
-            hint = f"`edgek volume recover {claim}` gives it the data of a copy"
-            raise Failure(f"the claim {claim} exists, and is left as it is", hint)
-        if not dry_run:
-            if namespace is None:
-                sending.send_authority(found)
-            staged, imported = sending.take_finished(found, plan, is_off_site)
-            if path is None:
-                staged |= sending.fetch_data(found, plan, off_site, unread if partial else None)
-            else:
-                with age.decrypting(file, passphrase, path) as plain:
-                    staged |= sending.send_data(found, plan, plain, bytes_per_s)
-            images = {"images": imported + plan["images"]}
-            plan = sending.send_objects(found, namespace, staged, moves, dry_run=False) | images
+    selection = _Selection(namespace, claim and f"{namespace}/{claim}", moves, dry_run)
+    if path is None:
+        off_site = Repository(bytes_per_s=bytes_per_s, secret=None, **source)
+        _from_repository(off_site, point, selection, partial=partial)
+    else:
+        _from_file(path, common.passphrase(passphrase_file), selection, bytes_per_s)
+
+
+def _from_repository(
+    off_site: Repository, point: str | None, selection: _Selection, *, partial: bool
+) -> None:
+    unread = list[str]()
+
+    def fetch(found: Backup, plan: Doc) -> Doc:
+        return sending.fetch_data(found, plan, off_site, unread if partial else None)
+
+    _restore(off_site.read(point, selection.claim), selection, fetch, unread, is_off_site=True)
+    if unread:
+        raise SystemExit(common.PARTIAL)
+
+
+def _from_file(path: str, passphrase: bytes, selection: _Selection, bytes_per_s: int) -> None:
+    def send(found: Backup, plan: Doc) -> Doc:
+        with age.decrypting(file, passphrase, path) as plain:
+            return sending.send_data(found, plan, plain, bytes_per_s)
+
+    with common.opened(path) as file:
+        found = common.verified(file, passphrase, path)
+        # The header of an age file is random, so it tells the file from all others.
+        header = hashlib.sha256(os.pread(file.fileno(), 256, 0)).hexdigest()
+        found = replace(found, volumes=[item | {"snapshot": header} for item in found.volumes])
+        _restore(found, selection, send, [], is_off_site=False)
+
+
+def _restore(
+    found: Backup,
+    selection: _Selection,
+    stage: Callable[[Backup, Doc], Doc],
+    unread: list[str],
+    *,
+    is_off_site: bool,
+) -> None:
+    """Plan, have `stage` bring the data, create the objects, and report. Raises Failure.
+
+    `stage` adds to `unread` what it goes on without."""
+    from edgek.cli.backup import homes  # It is slow to import.
+
+    namespace, claim, moves, dry_run = selection
+    found = _only_claim(found, claim) if claim else homes.with_moved_records(found, moves)
+    plan = sending.send_objects(found, namespace, {}, moves, dry_run=True)
+    if moves and "moves" not in plan:
+        raise Failure("restore: the agent does not know --folder", "upgrade edgek on its host")
+    if claim and f"{CLAIM} {claim}" in plan["kept"]:
+        hint = f"`edgek volume recover {claim}` gives it the data of a copy"
+        raise Failure(f"the claim {claim} exists, and is left as it is", hint)
+    if not dry_run:
+        if namespace is None:
+            sending.send_authority(found)
+        staged, imported = sending.take_finished(found, plan, is_off_site)
+        staged |= stage(found, plan)
+        images = {"images": imported + plan["images"]}
+        plan = sending.send_objects(found, namespace, staged, moves, dry_run=False) | images
     sending.report(found, plan, namespace, unread, dry_run=dry_run)
     if namespace and any(name.startswith(f"{CLAIM} ") for name in plan["kept"]):
         _say_how_to_rewind(namespace)
     if not (dry_run or claim):
         homes.write_files(found, plan, namespace, moves)
-    if unread:
-        raise SystemExit(common.PARTIAL)
 
 
 def _say_how_to_rewind(namespace: str) -> None:
