@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path, PurePosixPath
 
 import edgek
 from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.document import Doc
 from edgek.errors import BadRequest, Unavailable
 from edgek.storage import programs
 from edgek.storage.context import DIRECTORY
@@ -20,7 +21,6 @@ from edgek.storage.operations.context import Context, node_volumes
 from edgek.storage.point_files import JOURNALS
 from edgek.storage.programs import PYTHON, Send
 from edgek.storage.volumes import room
-from edgek.store.api import Document
 from edgek.updates.fetched_points import OtherPoint
 
 _START = (
@@ -37,13 +37,15 @@ def checked(path: str) -> str:
     return "/".join(parts) or "."
 
 
-def command(verb: str, root: Path, path: str, mounts: Sequence[Document] = ()) -> list[str]:
+def command(
+    verb: str, root: Path, path: str, mounts: Sequence[Mapping[str, object]] = ()
+) -> list[str]:
     """Return the command line of the program. `put` says which of the `mounts` are of a file."""
     job = json.dumps({"verb": verb, "root": str(root), "path": path, "mounts": mounts})
     return [*PYTHON, "-c", _START, str(Path(edgek.__file__).parents[1]), job]
 
 
-async def has(context: Context, argv: Sequence[str]) -> Document:
+async def has(context: Context, argv: Sequence[str]) -> Doc:
     """Run the program's verb `has`, and return its answer."""
 
     async def request(send: Send) -> None:
@@ -66,10 +68,10 @@ async def in_snapshot(context: Context, uid: str, point: str) -> AsyncIterator[P
         yield await local.copies.path(copy_name(uid, point))
 
 
-async def has_in_backup(context: Context, other: OtherPoint, claim: str, path: str) -> Document:
+async def has_in_backup(context: Context, other: OtherPoint, claim: str, path: str) -> Doc:
     """Return what `has` would, from the repository's list of files."""
     rest = b""
-    found: Document = {"exists": False, "size": 0, "journal": ""}
+    found: Doc = {"exists": False, "size": 0, "journal": ""}
     wanted = PurePosixPath("/", layout.DATA, path)
     journals = [f"{wanted}{suffix}" for suffix in JOURNALS]
 
