@@ -57,7 +57,7 @@ def run(client: Client, plan: Doc, wishes: Wishes) -> None:
         else:
             switch(client, project, plan["point"]["name"], plan["node"], path)
         try:
-            _await_data(client, project, deadline)
+            await_data(client, project, deadline)
             moved = _make_home(client, plan, path, target, deadline, form)
         finally:
             common.say(_result_lines(plan), form)
@@ -202,7 +202,7 @@ def _restore_namespace(plan: Doc, moves: dict[str, str]) -> None:
         )
 
 
-def _await_data(client: Client, project: str, deadline: Deadline) -> None:
+def await_data(client: Client, project: str, deadline: Deadline) -> None:
     """Wait until no data is being written into a folder. Raises Failure."""
     client.close()
     patience = Deadline(STALLED_S)

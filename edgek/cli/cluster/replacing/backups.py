@@ -1,16 +1,16 @@
-"""Gives the claims that have no copy on a host their newest backup, on the new host."""
+"""Gives the claims that have no copy on a host their newest backup."""
 
 from __future__ import annotations
 
 from collections.abc import Collection
 
+from edgek.api.kinds.persistentvolume import NODE
+from edgek.cli.client import kinds
 from edgek.cli.client.http import Client
 from edgek.cli.cluster.hosts import step
 from edgek.cli.cluster.replacing import copies
 from edgek.cli.failure import Failure
-from edgek.cli.output.bar import progress_bar
-from edgek.cli.projects import agent, bring_back
-from edgek.cli.volumes import snapshots
+from edgek.cli.projects import agent
 from edgek.document import Doc
 
 
@@ -28,31 +28,37 @@ def restore(client: Client, project: str, claims: Collection[str], node: str, pa
     """`path` is the project's future folder. Raises Failure if a claim is left without data."""
     history = history_of(client, project)
     points = {claim: copies.newest(in_history(history), claim) for claim in claims}
-    left = {claim for claim in claims if points[claim]}
-    for point in sorted(filter(None, points.values()), key=lambda p: p["takenAt"], reverse=True):
-        if left.issuperset(point["claims"]):  # A whole point also has the versions that ran on it.
-            step(f"Restoring {project} from its backup")
-            bring_back.switch(client, project, point["name"], node, path)
-        else:
-            for claim in sorted(left.intersection(point["claims"])):
-                step(f"Restoring the claim {claim} of {project} from its backup")
-                _recover(client, project, claim, node)
-        left -= {*point["claims"]}
+    by_name = {point["name"]: point for point in points.values() if point}
+    node = _node_of_the_rest(client, project, claims, node)
+    for name in sorted(by_name, key=lambda name: by_name[name]["takenAt"], reverse=True):
+        step(f"Restoring {project} from its backup")
+        _switch(client, project, name, claims, node, path)
     if lacking := sorted(claim for claim in claims if not points[claim]):
         commands = "; ".join(f"edgek volume recover {project}/{claim}" for claim in lacking)
         message = "; ".join(["some of its data was only on the old host", *history["unread"]])
         raise Failure(message, f"to choose a copy or to start empty, run: {commands}")
 
 
-def _recover(client: Client, project: str, claim: str, node: str) -> None:
-    """Do what `edgek volume recover` does with the claim's newest backup. Raises Failure."""
-    place = snapshots.parse_claim(claim, project)
-    items = client.get(snapshots.url("recover", place, backups="true"))["items"]
-    own = [item for item in items if item["kind"] == copies.BACKUP and not item["foreign"]]
-    if not own:
-        raise Failure(f"the backups of the claim {claim} cannot be read any more")
-    chosen = max(own, key=lambda item: str(item["time"]))
-    query = {"from": chosen["id"], "node": node, "force": "true"}
-    with progress_bar() as bar:
-        list(snapshots.records("POST", snapshots.url("recover", place, **query), bar.show))
-    client.close()  # The agent may have dropped the idle connection.
+def _switch(
+    client: Client, project: str, point: str, lost: Collection[str], node: str, path: str
+) -> None:
+    """Give the point's lost claims its data. Raises Failure if the agent would replace others."""
+    plan = agent.call(client, "POST", project, "restore", point=point, node=node, dryRun="All")
+    if "lostNodes" not in plan:
+        raise Failure(f"{node} has not found that the data is lost", "see: edgek status")
+    for claim in (claim["name"] for claim in plan["claims"] if claim["name"] not in lost):
+        hint = f"see: edgek why pvc/{claim} -n {project}"
+        raise Failure(f"the claim {claim} is not usable yet, and a backup would replace it", hint)
+    agent.begin_restore(client, plan, node=node, path=path, force="true")
+
+
+def _node_of_the_rest(client: Client, project: str, lost: Collection[str], new: str) -> str:
+    """Return the node to which the other claims have failed over, or else the new one. A project
+    moves from one node only."""
+    claims = client.get(kinds.find("PersistentVolumeClaim").path(project))["items"]
+    names = {c["spec"].get("volumeName") for c in claims if c["metadata"]["name"] not in lost}
+    volumes = client.get(kinds.find("PersistentVolume").path(""))["items"]
+    marks = (
+        v["metadata"].get("annotations", {}) for v in volumes if v["metadata"]["name"] in names
+    )
+    return min({str(each[NODE]) for each in marks if each.get(NODE)} - {new}, default=new)

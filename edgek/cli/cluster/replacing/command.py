@@ -30,7 +30,7 @@ from edgek.cli.cluster.replacing import handover as notes
 from edgek.cli.cluster.replacing.handover import Handover
 from edgek.cli.cluster.replacing.planning import Plan
 from edgek.cli.failure import Failure, printable
-from edgek.cli.projects import common, home, move
+from edgek.cli.projects import bring_back, common, home, move
 from edgek.document import Doc
 
 WAIT_S = 60.0  # for a removed member's objects to go, and for a new one's first report
@@ -252,14 +252,16 @@ class _Replacement:
         self._client.request("PATCH", path, json.dumps(patch).encode(), kind=_MERGE)
 
     def _await_disks(self, name: str, handover: Handover) -> None:
-        """Wait until the node has reported its room, which it does some time after it is ready, and
-        under the old name also that it lacks the lost volumes."""
+        """Wait until the node has reported its room, which it does some time after it is ready. A
+        restore from a backup also needs its word on which volumes it has, and which it lacks."""
         lost = {volume["name"] for volume in self._still_lost(handover)}
+        is_usable = dict.fromkeys(handover.volumes if lost else (), True)
+        is_usable |= dict.fromkeys(lost if name == self._old else (), False)
         deadline = Deadline(WAIT_S)
-        while deadline.left_s:  # Afterwards, the move says what is wrong.
+        while deadline.left_s:  # Afterwards, the next step says what is wrong.
             status = self._client.get(kinds.find("Node").path("", name)).get("status", {})
-            missed = {each["name"] for each in status.get("volumes", ()) if each.get("problem")}
-            if status.get("storage") and (name != self._old or lost <= missed):
+            found = {each["name"]: not each.get("problem") for each in status.get("volumes", ())}
+            if status.get("storage") and is_usable.items() <= found.items():
                 return
             time.sleep(POLL_S)
 
@@ -284,12 +286,20 @@ class _Replacement:
         if lost:
             backups.restore(client, project, lost, name, handover.homes.get(project, ""))
             common.say([_dismissal(project)])
+            self._await_switch(project, handover)
         if project in handover.homes:
             step(f"Bringing {project} to {handover.homes[project]}")
             plan = move.plan(client, project, name, handover.homes[project])
             result = move.carry_out(client, plan)
             common.say(move.result_lines(result))
             move.require_ready(result)
+
+    def _await_switch(self, project: str, handover: Handover) -> None:
+        """Wait until this agent has heard of a restore, and the data is in place."""
+        deadline = Deadline(WAIT_S)
+        while deadline.left_s and any(v["project"] == project for v in self._still_lost(handover)):
+            time.sleep(POLL_S)
+        bring_back.await_data(self._client, project, Deadline(0))
 
     def _hand_over_vote(self, name: str, voters: list[str]) -> None:
         members = {member["name"] for member in cluster.get(self._client, "membership")["members"]}

@@ -92,7 +92,8 @@ def _choices(
 ) -> tuple[dict[str, Choice], list[str]]:
     """Choose the copies of each project that still has a volume on the old host, and say which."""
     replicas = _replicas(client, old) if bound else {}
-    choices, lines = {}, []
+    choices = {}
+    lines = list[str]()
     for project in sorted({volume["project"] for volume in bound}):
         history = backups.history_of(client, project)
         points = backups.in_history(history)
