@@ -100,7 +100,8 @@ def _settled(replica: VolumeReplica, snapshot: Snapshot, now: float) -> Settled:
     if waiting:
         return waiting
     if copy is None or copy.epoch < volume.epoch():
-        return Settled(SETTLING, f"making the first copy of volume {volume.key.name}", since_s)
+        which = " of the claim's new volume" if copy else ""
+        return Settled(SETTLING, f"making the first copy{which}", since_s)
     left_s = spec.stale_after_s() - since_s
     if left_s <= 0:
         limit = human(spec.stale_after_s())

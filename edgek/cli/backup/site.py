@@ -70,6 +70,10 @@ def hosts() -> list[Doc]:
     return sorted(members, key=lambda member: member["name"] != membership["me"])
 
 
+def is_reachable(host: Doc) -> bool:
+    return host["state"] in ("alive", "indirect")
+
+
 def policies() -> list[Doc]:
     """Return the ReplicaPolicies, of which an older agent has none."""
     try:

@@ -61,7 +61,8 @@ def protect(
     """Set up backups and replicas for every project, also for those that you add later.
 
     It asks for what it needs, tries the repository from every host, and makes the first copies.
-    Keep the recovery kit that it writes away from the hosts. You can run it again at any time.
+    Keep the recovery kit that it writes away from the hosts. You can run it again at any time; with
+    the same --to, it makes another backup at once.
     """
     if "" in (address, kit):
         raise click.UsageError(f"--{'to' if address == '' else 'kit'} needs a value")

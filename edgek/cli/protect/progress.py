@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Mapping
 from typing import NamedTuple
 
 from edgek.cli.backup import site
 from edgek.cli.client.watching import Deadline
 from edgek.cli.failure import INTERRUPTED, Failure
 from edgek.cli.output.live import Live
+from edgek.cli.protect import report
 from edgek.document import Doc
 from edgek.util.humanize import binary_size
 
@@ -26,10 +28,12 @@ def follow(schedule: str, *, replicas: bool, deadline: Deadline) -> list[str]:
     """Wait for the schedule's run, if one is named, and return what has failed. Raises Failure."""
     live = Live()
     patience = Deadline(PATIENCE_S)
+    places = (place for place in site.native("data")["items"] if place["claim"])
+    titles = {f"claim {p['namespace']}/{p['name']}": report.title_of(p) for p in places}
     try:
         while deadline.left_s:
-            backup = _backup(schedule) if schedule else State([], [])
-            copies = _replicas() if replicas else State([], [])
+            backup = _backup(schedule, titles) if schedule else State([], [])
+            copies = _replicas(titles) if replicas else State([], [])
             working = backup.working + copies.working
             if not working and not (copies.problems and patience.left_s):
                 return backup.problems + copies.problems
@@ -42,7 +46,8 @@ def follow(schedule: str, *, replicas: bool, deadline: Deadline) -> list[str]:
         live.clear()
 
 
-def _backup(name: str) -> State:
+def _backup(name: str, titles: Mapping[str, str]) -> State:
+    """`titles` has the name by which the owner knows each "claim NAMESPACE/NAME"."""
     schedule = site.native(f"backupschedules/{name}")
     status = schedule.get("status", {})
     if site.has_begun(schedule) and status.get("phase") == "Succeeded":
@@ -50,7 +55,8 @@ def _backup(name: str) -> State:
     if site.has_begun(schedule) and status.get("phase") == "Failed":
         return State([], [f"the backup failed: {each}" for each in status["problems"]])
     if progress := status.get("progress"):
-        return State([f"backup: {progress['source']}{_amount(progress)}"], [])
+        title = titles.get(progress["source"], progress["source"])
+        return State([f"backup of {title}{_amount(progress)}"], [])
     if site.has_begun(schedule) and status.get("point"):
         return State(["backup: checking the repository"], [])
     verdict = site.verdict("backupschedules", "", name)
@@ -69,7 +75,7 @@ def _amount(progress: Doc) -> str:
     return f" ({binary_size(done)} {rest})"
 
 
-def _replicas() -> State:
+def _replicas(titles: Mapping[str, str]) -> State:
     """The policies come first: once they are Settled, every VolumeReplica exists."""
     verdicts = {
         f"replicapolicy/{name}": site.verdict("replicapolicies", "", name)
@@ -78,7 +84,8 @@ def _replicas() -> State:
     for replica in site.every("VolumeReplica"):
         meta, status = replica["metadata"], replica.get("status", {})
         if not status.get("copy") or status.get("problem"):
-            title = f"replica of {meta['namespace']}/{replica['spec']['claimName']}"
+            claim = f"claim {meta['namespace']}/{replica['spec']['claimName']}"
+            title = f"replica of {titles.get(claim, claim)}"
             verdicts[title] = site.verdict("volumereplicas", meta["namespace"], meta["name"])
     return State(
         [f"{title}: {v['reason']}" for title, v in verdicts.items() if v["state"] == "Settling"],

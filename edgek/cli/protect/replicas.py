@@ -32,7 +32,7 @@ def plan(places: Sequence[Doc]) -> list[str]:
     if older := levels.lacking(replicapolicy.LEVEL, snapshot.list(Member)):
         message = f"nothing was changed: {older[0]} runs an older version of edgek"
         raise Failure(message, "run: edgek node upgrade")
-    reachable = [host["name"] for host in hosts if host["state"] in ("alive", "indirect")]
+    reachable = [host["name"] for host in hosts if site.is_reachable(host)]
     if len(reachable) < 2:
         how = "bring the other one back" if hosts[1:] else "add one with `edgek node add USER@HOST`"
         message = "nothing was changed: replicas need a second host"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 import time
 from collections.abc import Iterator, Sequence
 from datetime import datetime
@@ -50,11 +51,13 @@ def gather() -> Doc:
         }
         for each in site.every("BackupSchedule")
     ]
+    hosts = site.hosts()
     return {
         "projects": projects,
         "backups": schedules,
         "replicas": any(map(site.covers_all, site.policies())),
-        "hosts": len(site.hosts()),
+        "hosts": len(hosts),
+        "unreachableHosts": [host["name"] for host in hosts if not site.is_reachable(host)],
         "witnesses": sum(each["witness"] for each in site.native("membership")["members"]),
         "warnings": data["warnings"],
     }
@@ -88,6 +91,18 @@ def _age(places: Sequence[Doc], key: str) -> str:
     return age if len(times) == len(places) else f"{len(times)} of {len(places)} places, {age}"
 
 
+def title_of(place: Doc) -> str:
+    """Return the project and the path of a place of `edgek data`, or a volume's name."""
+    if place["kind"] == "claim" or not place["path"]:
+        return f"{place['namespace']}: the {place['kind']} {place['name']}"
+    return f"{place['namespace']}: {place['path']}"
+
+
+def _has_second_host(report: Doc) -> bool:
+    """Return whether at least two hosts are reachable."""
+    return bool(report["hosts"] - len(report["unreachableHosts"]) > 1)
+
+
 def _gaps(project: Doc, report: Doc) -> Iterator[str]:
     """Name each place that lacks what the rest of the site has, with what to do about it."""
     name = project["name"]
@@ -97,11 +112,14 @@ def _gaps(project: Doc, report: Doc) -> Iterator[str]:
         if has_backups and not place["scheduled"]:
             lacks.append("backup")
         is_local = place["kind"] != "share" and (place["node"] or not place["claim"])
-        if report["replicas"] and report["hosts"] > 1 and is_local and not place["lastReplica"]:
+        if (
+            report["replicas"]
+            and _has_second_host(report)
+            and is_local
+            and not place["lastReplica"]
+        ):
             lacks.append("replica")
-        title = f"{name}: {place['path']}"
-        if place["kind"] == "claim" or not place["path"]:
-            title = f"{name}: the {place['kind']} {place['name']}"
+        title = title_of(place)
         if lacks:
             remedy = place["toInclude"] or place["toClaim"] or f"see `edgek data -n {name}`"
             end = " (waived)" if place["waived"] else f"; {remedy}"
@@ -120,8 +138,18 @@ def _site(report: Doc) -> Iterator[str]:
         when = _NIGHTLY.get(each["schedule"], f"on the schedule `{each['schedule']}`")
         yield f"Backups go to {each['repository']} {when}."
         yield from (f"  The last one failed: {problem}" for problem in each["problems"][:1])
+        yield f"  To make one now, run: edgek protect --to {shlex.quote(each['repository'])}"
     if all(each["suspended"] for each in report["backups"]):
         yield "Nothing is backed up. For that, run: edgek protect --to REPOSITORY"
+    yield from _replicas(report)
+
+
+def _replicas(report: Doc) -> Iterator[str]:
+    if report["hosts"] > 1 and not _has_second_host(report):
+        away = " and ".join(report["unreachableHosts"])
+        yield f"No replica is made or renewed without {away}, which cannot be reached."
+        yield "`edgek status` says what to do."
+        return
     if report["replicas"] and report["hosts"] > 1:
         yield "Replicas are kept on another host, also of projects that you add later."
     elif report["hosts"] > 1:

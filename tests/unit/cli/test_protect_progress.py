@@ -1,22 +1,51 @@
-"""What `edgek protect` shows while the first backup runs."""
+"""What `edgek protect` shows during the first backup, and in its report."""
 
 import pytest
 
 from edgek.cli.backup import site
-from edgek.cli.protect import progress
+from edgek.cli.protect import progress, report
 
 
 @pytest.mark.parametrize(
     ("status", "line"),
     [
-        ({"progress": {"source": "db", "totalBytes": 261}}, "db"),
-        ({"progress": {"source": "db", "doneBytes": 261}}, "db (261 B so far)"),
-        ({"progress": {"source": "db", "doneBytes": 5, "totalBytes": 9}}, "db (5 B of 9 B)"),
-        ({"point": "4be1d07a"}, "checking the repository"),
+        ({"progress": {"source": "db", "totalBytes": 261}}, " of blog: /db"),
+        ({"progress": {"source": "db", "doneBytes": 261}}, " of blog: /db (261 B so far)"),
+        ({"progress": {"source": "x", "doneBytes": 5, "totalBytes": 9}}, " of x (5 B of 9 B)"),
+        ({"point": "4be1d07a"}, ": checking the repository"),
     ],
 )
 def test_only_known_sizes_are_shown(monkeypatch, status, line):
     running = {"phase": "Running", "observedGeneration": 1, **status}
     schedule = {"metadata": {"generation": 1}, "status": running}
     monkeypatch.setattr(site, "native", lambda _: schedule)
-    assert progress._backup("offsite").working == [f"backup: {line}"]
+    assert progress._backup("offsite", {"db": "blog: /db"}).working == [f"backup{line}"]
+
+
+@pytest.mark.parametrize("unreachable", [[], ["cellar"]])
+def test_an_absent_second_host_is_the_one_reason_for_missing_replicas(unreachable):
+    place = {
+        **dict.fromkeys(("waived", "lastBackup", "lastReplica", "toInclude", "toClaim")),
+        **dict.fromkeys(("claim", "scheduled", "lastBackupKnown", "crashConsistent"), True),
+        "namespace": "blog",
+        "kind": "folder",
+        "path": "/db",
+        "node": "attic",
+        "sizeBytes": 1,
+    }
+    backup = {"repository": "/mnt/my disk", "schedule": "", "suspended": False, "problems": []}
+    text = report.text(
+        {
+            "projects": [{"name": "blog", "places": [place], "lacksFiles": False}],
+            "backups": [backup],
+            "replicas": True,
+            "hosts": 2,
+            "unreachableHosts": unreachable,
+            "witnesses": 0,
+            "warnings": [],
+        }
+    )
+    assert "edgek protect --to '/mnt/my disk'\n" in text
+    assert ("without cellar" in text) is bool(unreachable)
+    for words in ("blog: /db has no replica", "Replicas are kept", "node failover"):
+        assert (words in text) is not bool(unreachable)
