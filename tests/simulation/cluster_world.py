@@ -103,6 +103,7 @@ class ClusterWorld:
         self.log: deque[str] = deque(maxlen=LINES)
         self._hash = blake2b(digest_size=8)
         self._born = 0
+        self.counting_down = None  # gets each line of the trace until a planned accident is due
         self.people = People(self)
         self.leases = Leases(self)
         self.ledger = self.LEDGER(self)
@@ -122,6 +123,8 @@ class ClusterWorld:
         told = f"{self.net.now:.4f} {line}"
         self._hash.update(told.encode())
         self.log.append(told)
+        if self.counting_down is not None:
+            self.counting_down(line)
 
     def trace_hash(self) -> str:
         return self._hash.hexdigest()

@@ -11,6 +11,7 @@ import os
 import re
 import shutil
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
 from edgek.api.core import Node
@@ -47,6 +48,8 @@ CHECKED_S = 65.0  # A node looks at its disks once a minute.
 OFF_S = (30.0, 120.0)  # until a host that a person has switched off is started again
 NOTICED_S = 10.0  # until the others miss a host
 SNAPSHOTS = ("monday", "friday")
+STEP = re.compile(r"(\S+) (?:storage:|person:|runs|ends) ")  # in the trace, with its host
+FAILOVER_STEPS, MOVE_STEPS = 14, 24  # about as many as each takes for one claim
 
 
 def advice(agent: Agent) -> list[str]:
@@ -210,23 +213,65 @@ class Keepers:
         snapshot, node = self.rng.choice(SNAPSHOTS), self.rng.choice(self.world.staying).name
         if self.rng.random() < 0.3:  # Something happens in the middle of it.
             self.world.net.after(self.rng.expovariate(1.0), self.world.people.strike)
-        if roll < 0.08 and names:
-            terminal.run(agent, f"edgek project move default {node} --yes --timeout 2s")
+        if roll < 0.15 and names:
+            self._move_project(agent, node)
         elif roll < 0.40 and names:
             terminal.run(agent, f"edgek volume move {claim} {node} --no-wait")
         elif roll < 0.45:
             terminal.run(agent, f"edgek volume move --cancel {claim} --no-wait")
         elif roll < 0.65:
             terminal.run(agent, f"edgek volume snapshot {claim} {snapshot}")
-        elif roll < 0.85:
-            self._use_snapshot(agent, "restore" if roll < 0.80 else "delete-snapshot")
-        elif roll < 0.89:
+        elif roll < 0.80:
+            self._use_snapshot(agent, "restore" if roll < 0.76 else "delete-snapshot")
+        elif roll < 0.83:
             self._purge(agent)
         elif roll < 0.95:
             self._lose_host(agent)
         elif (item := self._entry(agent)) and item["claim"]:
             which = f"--entry {item['name']} --node {item['node']}"
             terminal.run(agent, f"edgek volume undelete {item['claim']} {which}")
+
+    def _move_project(self, agent: Agent, node: str) -> None:
+        """Gather its data first, if the refusal advises that."""
+        command = f"edgek project move default {node} --yes --timeout 20s"
+        refusal = terminal.run(agent, f"{command} --dry-run").failure
+        if first := re.search(r"first run `(edgek volume move [^`]+)`", refusal):
+            terminal.run(agent, f"{first[1]} --no-wait")
+            self.world.net.run(NOTICED_S)
+        with self._accident_within(MOVE_STEPS):
+            terminal.run(agent, command)
+
+    @contextmanager
+    def _accident_within(self, steps: int) -> Iterator[None]:
+        """More often than not, let the host that takes one of the next steps have an accident."""
+        world = self.world
+        left = self.rng.randrange(steps * 3 // 2)
+
+        def count(line: str) -> None:
+            nonlocal left
+            if (step := STEP.match(line)) and step[1] in world.machines:
+                left -= 1
+                if left < 0:
+                    world.counting_down = None
+                    world.net.after(0.0, lambda: self._befall(world.machines[step[1]], line))
+
+        world.counting_down = count
+        try:
+            yield
+        finally:
+            world.counting_down = None
+
+    def _befall(self, machine: Machine, step: str) -> None:
+        """The host is cut off, or loses its power or its agent."""
+        world = self.world
+        if machine.agent is None or world.is_calm:
+            return
+        world.note(f"an accident in the step: {step}")
+        if self.rng.random() < 0.3:
+            world.people.part([machine])
+        else:
+            world.stop(machine, power=self.rng.random() < 0.6)
+            world.start_later(machine, self.rng.uniform(0.5, 40.0))
 
     def _lose_host(self, agent: Agent) -> None:
         """Another host with a replicated volume dies, and the person follows the advice."""
@@ -242,7 +287,8 @@ class Keepers:
             world.net.run(NOTICED_S)
             command = f"edgek node failover {dead.name}"
             if not agent.gone and command in advice(agent):
-                self._fail_over(agent, command)
+                with self._accident_within(FAILOVER_STEPS):
+                    self._fail_over(agent, command)
 
     def _use_snapshot(self, agent: Agent, verb: str) -> None:
         if items := (self._json(agent, "edgek volume snapshots") or {}).get("items"):
