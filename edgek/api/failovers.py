@@ -31,6 +31,7 @@ class Order:
     at: float  # when the person asked
     taken_at: float  # the time of the copies' data
     is_final: bool = False  # The copies have all writes.
+    has_home: bool = False  # The project's folders are prepared there, and get the data at once.
     is_done: bool = False  # The claims have been switched.
     has_followed: bool = False  # The workloads are no longer tied to the lost node.
     problem: str = ""  # why the last try has failed
@@ -68,6 +69,7 @@ def orders_of(member: Member) -> Iterator[Order]:
                     at=float(doc["at"]),
                     taken_at=float(doc["taken_at"]),
                     is_final=bool(doc["is_final"]),
+                    has_home=bool(doc.get("has_home")),
                     is_done=bool(doc["is_done"]),
                     has_followed=bool(doc["has_followed"]),
                     problem=str(doc["problem"]),

@@ -13,7 +13,7 @@ from edgek.api.kinds.certificate import Certificate
 from edgek.api.kinds.cronjob import CronJob
 from edgek.api.kinds.daemonset import DaemonSet
 from edgek.api.kinds.gitsource import GitSource
-from edgek.api.kinds.persistentvolume import FROM_COPY, PersistentVolume
+from edgek.api.kinds.persistentvolume import FROM_COPY, INTO_FOLDER, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.pod import RESTORED_WITHOUT
 from edgek.api.kinds.restorepoint import RestorePoint, WorkloadVersion
@@ -25,7 +25,7 @@ from edgek.api.podspec.devices import is_device
 from edgek.behaviours import project_reports
 from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
-from edgek.controllers.storage import places, promotion, replica_points, replicas, rewinds
+from edgek.controllers.storage import move, places, promotion, replica_points, replicas, rewinds
 from edgek.document import Doc
 from edgek.projects import new_home, wording
 from edgek.projects.project import AnyWorkload, Project
@@ -86,7 +86,14 @@ def plan_item(node: str, order: Order, ran: Sequence[WorkloadVersion], snapshot:
     item = _order_item(node, order, snapshot)
     lines = [*_version_lines(order, ran, snapshot), *_cautions(order, snapshot), *item["lines"]]
     lines += _point_lines(order, snapshot)
-    return {**item, "state": STAYS if order.problem else PLANNED, "lines": lines}
+    point = replica_points.best(order.project, snapshot, source=order.lost)
+    parts = (part for part in (point.parts if point else ()) if part.claim in order.volumes)
+    return {
+        **item,
+        "state": STAYS if order.problem else PLANNED,
+        "lines": lines,
+        "sizeBytes": sum(part.copy.size_bytes for part in parts),
+    }
 
 
 def progress_item(node: str, order: Order, snapshot: Snapshot, now: float) -> Doc:
@@ -104,9 +111,13 @@ def progress_item(node: str, order: Order, snapshot: Snapshot, now: float) -> Do
         f"{w.KIND.lower()}/{w.key.name}" for w, _ in _waiting(project, order.lost, order.volumes)
     }
     unready = [u for u in project_reports.unready(project, now) if u["workload"] not in waiting]
+    for name, volume in here.items():
+        doing, is_stalled = move.state(volume, snapshot)
+        if is_stalled:
+            unready.append({"workload": f"pvc/{name}", "reason": doing, "failing": True})
     is_arriving = any(FROM_COPY in volume.metadata.annotations for volume in here.values())
     has_left = any(c["folder"] for c in item["claims"]) and not any(
-        volume.is_folder() for volume in here.values()
+        volume.is_folder() or INTO_FOLDER in volume.metadata.annotations for volume in here.values()
     )
     return {
         **item,

@@ -104,8 +104,10 @@ def _span(loss: Loss) -> str:
 
 
 def _place(loss: Loss, snapshot: Snapshot) -> str:
-    """Return the folder or the volume that has the lost writes, or "" if it is gone."""
+    """Return the place that has the lost writes, or "" if it is gone."""
     volume = snapshot.get(PersistentVolume, "", loss.copy)
+    if volume is None and loss.copy.endswith(folders.REPLACED):
+        return f"the entry {loss.copy} of the trash on node {loss.node}"
     if volume is None or known_copies.problem_of(volume, snapshot):
         return ""
     name = volume.data_path() if volume.is_folder() else f"pv/{loss.copy}"

@@ -7,7 +7,7 @@ them also has the writes of `projects/new_home.py` and `moved_workloads.py`.
 from __future__ import annotations
 
 import posixpath
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from pathlib import PurePosixPath
 
 from edgek.api import levels
@@ -197,6 +197,17 @@ def current(running: Move, snapshot: Snapshot) -> Plan:
         raise _refusal(plan, "its claims have changed since the move began")
     check(plan, snapshot)
     return plan
+
+
+def of_failover(project: str, node: str, names: Collection[str], snapshot: Snapshot) -> Plan | None:
+    """Return the plan that puts the replicas of these claims into folders at the paths that they
+    had. It is None unless they are all that would move, and those paths are free."""
+    plan = of(project, node, "", snapshot)
+    try:
+        _check_paths(plan, snapshot)
+    except Conflict:
+        return None
+    return plan if {part.claim.key.name for part in plan.moving()} == set(names) else None
 
 
 def _why_busy(project: str, snapshot: Snapshot) -> str:

@@ -119,7 +119,7 @@ def _report_losses(
             continue
         left = claims.volumes_of(claim, snapshot)
         if is_only_read(place, snapshot):
-            marks = {ACCOUNTED_UNTIL: str(int(gap.since))}
+            marks: dict[str, str | None] = {ACCOUNTED_UNTIL: str(int(gap.since))}
             yield from (write for v in left for write in edit(v, with_annotations(v, marks)))
             continue
         kept = [(volume.node(), volume.key.name) for volume in left] or [("", "")]

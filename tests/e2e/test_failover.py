@@ -139,6 +139,8 @@ def test_the_survivor_takes_over_the_projects_and_all_that_the_dead_host_led() -
         began = time.time()
         done = two.run("edgek", "node", "failover", one.name, "--yes", timeout=300)
         print(done.stdout, done.stderr, f"The command took {time.time() - began:.0f} s.")
+        assert "The data now goes into the folders" not in done.stdout  # There is one start.
+        assert "unreachable" not in compose(two, top / "apps/blog", "ps").stderr
         times = [int(line) for line in (top / "apps/wiki/rows/log").read_text().split()]
         gaps = [(a, b) for a, b in pairwise(times) if b - a > 2 and b > began]
         print("wiki was down:", [(round(a - began), round(b - began)) for a, b in gaps])

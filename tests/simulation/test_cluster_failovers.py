@@ -19,6 +19,7 @@ pytestmark = pytest.mark.slow
         (TWO, failovers.dead_spare),
         (TWO, failovers.during_an_update),
         (FENCED, failovers.by_itself),
+        long(TWO, failovers.into_its_folders),
         long(TWO, failovers.alone_after_a_boot),
         long(TWO, failovers.only_cut_off),
         long(THREE, failovers.one_cause),
@@ -32,6 +33,7 @@ def test_a_failover_ends_well(site, trial):
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("trial", [failovers.dead_host, failovers.into_its_folders], ids=name_of)
 @pytest.mark.parametrize(
     ("site", "accident"),
     [
@@ -42,11 +44,11 @@ def test_a_failover_ends_well(site, trial):
     ],
     ids=name_of,
 )
-def test_a_failover_survives_an_accident_at_any_step(site, accident):
+def test_a_failover_survives_an_accident_at_any_step(site, accident, trial):
     """Each seed picks another step, so EDGEK_SEEDS=0..99 tries them all."""
     counts = []
-    assert failovers.run(0, site, lambda world: counts.append(failovers.dead_host(world))) == ""
+    assert failovers.run(0, site, lambda world: counts.append(trial(world))) == ""
     order = Random(0).sample(range(counts[0]), counts[0])
     chosen = seeds(5)
     for step in order[chosen.start : chosen.stop]:
-        assert failovers.run(0, site, failovers.dead_host, accident, step) == "", step
+        assert failovers.run(0, site, trial, accident, step) == "", step

@@ -45,7 +45,11 @@ def run(node: str, *, yes: bool, dry_run: bool, timeout_s: float, form: str) -> 
         _confirm(node, yes=yes)
         client.close()  # The agent may have dropped the connection while the person was asked.
         deadline = Deadline(timeout_s)
-        result = carry_out(client, node, deadline)
+        prepared = failover_homes.prepare(client, homes)
+        result = carry_out(client, node, deadline, homes=tuple(prepared))
+        for item in result["projects"]:
+            if item["state"] != "Stays" and not item["command"]:
+                item.update(prepared.get(item["project"], {}))
         _move_in(client, result, homes, deadline, form)
     common.say(result_lines(result), form)
     if form != "text":
@@ -56,9 +60,10 @@ def run(node: str, *, yes: bool, dry_run: bool, timeout_s: float, form: str) -> 
 def _move_in(
     client: Client, result: Doc, homes: Mapping[str, Home], deadline: Deadline, form: str
 ) -> None:
-    """Give the projects that run their homes, and update their items in the result."""
+    """Move the projects that run in ordinary volumes into their homes, and update their items."""
     running = {item["project"]: item for item in result["projects"] if item["state"] == "Done"}
     due = {name: home for name, home in homes.items() if home.root and name in running}
+    due = {name: home for name, home in due.items() if running[name]["command"]}
     if due:
         common.say([f"Running again: {', '.join(due)}. The data now goes into the folders."], form)
     for name, change in failover_homes.carry_out(client, due, deadline).items():
@@ -117,11 +122,18 @@ def _confirm(node: str, *, yes: bool) -> None:
         raise Failure("nothing was changed")
 
 
-def carry_out(client: Client, node: str, deadline: Deadline, keep: Sequence[str] = ()) -> Doc:
-    """Say that the host is off, and return the state once the projects run or keep failing.
+def carry_out(
+    client: Client,
+    node: str,
+    deadline: Deadline,
+    keep: Sequence[str] = (),
+    homes: Sequence[str] = (),
+) -> Doc:
+    """Say that the host is off, and return the state once the projects run or keep failing. The
+    projects in `homes` start in their folders, which must be prepared.
 
     Raises Failure if it stops waiting. The agents go on."""
-    state = _call(client, "POST", node, keep=",".join(keep))
+    state = _call(client, "POST", node, keep=",".join(keep), homes=",".join(homes))
     refused = {item["project"]: item for item in state["projects"] if item["problem"]}
     ordered = {item["project"]: item for item in state["projects"] if item["state"] == "Switching"}
     hint = f"to follow it, run again: edgek node failover {node}"

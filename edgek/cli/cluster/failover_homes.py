@@ -1,20 +1,31 @@
 """Gives each project that fails over its folder on the surviving host, at the path that it had.
 
-That happens once the services run again, and only with the files and grants that the plan showed.
-A project for which it is not possible keeps its data in ordinary volumes.
+A small project starts in it. A large one first starts on its replica, and is then moved there. Both
+get only the files and grants that the plan showed. A project for which that is not possible keeps
+its data in ordinary volumes.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
-from typing import NamedTuple
+import math
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from itertools import product
+from pathlib import PurePosixPath
+from typing import TYPE_CHECKING, NamedTuple
 
 from edgek.cli.client.http import Client
 from edgek.cli.client.watching import Deadline
 from edgek.cli.failure import INTERRUPTED, Failure
 from edgek.cli.projects import home, move
 from edgek.document import Doc
+
+if TYPE_CHECKING:
+    from edgek.api.project_record import ProjectRecord
+
+
+# Up to this size, a copy into the folder takes less time than a second stop and start would.
+AT_ONCE_BYTES = 512 << 20
 
 
 class Home(NamedTuple):
@@ -23,44 +34,93 @@ class Home(NamedTuple):
     target: home.Target | None = None
     root: home.Plan | None = None
     problem: str = ""
+    is_first: bool = False  # The data goes there before the services start.
 
     def lines(self) -> Iterator[str]:
         if self.root is None:
             yield f"its data stays in ordinary volumes: {self.problem}"
             return
-        yield f"once it runs, {self.root.path} on {self.root.node} becomes its folder:"
+        folder = f"{self.root.path} on {self.root.node} becomes its folder"
+        yield f"{folder}:" if self.is_first else f"once it runs, {folder}, with another restart:"
         yield from (f"  {line}" for line in self.root.lines)
+        yield "  Edits that were never applied, and any other files in the old folder, stay behind."
 
 
 def plan(stack: ExitStack, client: Client, planned: Doc) -> dict[str, Home]:
     """Plan the home of each project whose folders fail over, by its name."""
     targets = dict[str, home.Target]()
-    homes = {}
+    homes = dict[str, Home]()
+    needed_bytes = 0  # by those that are first
     for item in planned["projects"]:
-        is_new = item["state"] in ("Planned", "Switching") and any(
-            c["folder"] for c in item["claims"]
-        )
+        has_folders = any(claim["folder"] for claim in item["claims"])
+        is_new = item["state"] in ("Planned", "Switching") and has_folders
         if not is_new and not (item["state"] != "Stays" and item["command"]):
             continue
         try:
+            node = item["node"]
             record = move.recorded_files(client, item["project"])
             if not record.folder:
                 raise Failure("it was not applied from a folder")
-            node = item["node"]
             targets[node] = targets.get(node) or home.reach(stack, client, node)
-            root = home.plan(
-                targets[node],
-                record,
-                "",
-                home.objects(client, item["project"]),
-                former_disk=home.disk_of(client, planned["node"], record.folder),
-            )
-            if taken := sorted(root.changed_at()):
-                raise Failure(f"{taken[0]} on {node} holds other files")
-            homes[item["project"]] = Home(targets[node], root)
+            root = _plan_root(client, targets[node], record, item, planned["node"])
+            _refuse_shared(root, homes.values())
         except Failure as failure:
             homes[item["project"]] = Home(problem=failure.message)
+            continue
+        size = item.get("sizeBytes", math.inf)
+        fits = size <= min(AT_ONCE_BYTES, root.found["freeBytes"] / 2 - needed_bytes)
+        is_first = fits and root.path == record.folder
+        needed_bytes += size if is_first else 0
+        homes[item["project"]] = Home(targets[node], root, is_first=is_first)
     return homes
+
+
+def _plan_root(
+    client: Client, target: home.Target, record: ProjectRecord, item: Doc, lost: str
+) -> home.Plan:
+    """Plan what root prepares for one project. Raises Failure if its data cannot go there."""
+    folders = [claim["folder"] for claim in item["claims"] if claim["folder"]]
+
+    def is_written(name: str, _state: str) -> bool:
+        """Return whether root writes a recorded file. A claim may bring its present version."""
+        return not any(map(PurePosixPath(record.folder, name).is_relative_to, folders))
+
+    root = home.plan(
+        target,
+        record,
+        "",
+        home.objects(client, item["project"]),
+        former_disk=home.disk_of(client, lost, record.folder),
+        writes=is_written,
+    )
+    if taken := sorted(root.changed_at()):
+        raise Failure(f"{taken[0]} on {root.node} holds other files")
+    return root
+
+
+def _refuse_shared(root: home.Plan, homes: Iterable[Home]) -> None:
+    """Raise Failure if another project's data would go into one of this one's folders too."""
+    for other in (each.root for each in homes if each.root and each.root.node == root.node):
+        for own, theirs in product(_data_paths(root), _data_paths(other)):
+            if own.is_relative_to(theirs) or theirs.is_relative_to(own):
+                raise Failure(f"{own} overlaps a folder of {other.project}")
+
+
+def _data_paths(root: home.Plan) -> list[PurePosixPath]:
+    return [PurePosixPath(root.path, name) for name in root.found["changedAt"]]
+
+
+def prepare(client: Client, homes: Mapping[str, Home]) -> dict[str, Doc]:
+    """Prepare the homes that get their data first, and return what each adds to its project's item.
+
+    If that fails, the project starts in ordinary volumes, and its move tries again."""
+    prepared = {}
+    for name, shown in homes.items():
+        if shown.is_first and shown.target and shown.root:
+            with suppress(Failure):
+                notes = home.prepare(shown.target, shown.root, client)
+                prepared[name] = {"home": shown.root.document(), "notes": notes}
+    return prepared
 
 
 def carry_out(client: Client, homes: Mapping[str, Home], deadline: Deadline) -> dict[str, Doc]:

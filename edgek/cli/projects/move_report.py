@@ -26,6 +26,9 @@ def plan_lines(plan: Doc) -> Iterator[str]:
         yield "  no data has to be copied"
     for claim in (claim for claim in plan["claims"] if claim["returns"]):
         yield f"What {claim['folder']} on {node} holds from before goes to the trash."
+        if claim["hasLostWrites"]:
+            yield "  Only it has the writes that `edgek status` reports as lost."
+            yield "  The trash keeps it until you dismiss that loss."
     yield from (_staying_line(place, node) for place in plan["staying"])
     if count := len(plan["pointsLeft"]):
         points = "Its restore point stays" if count == 1 else f"Its {count} restore points stay"

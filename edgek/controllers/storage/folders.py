@@ -39,6 +39,7 @@ from edgek.controllers.runtime.writes import with_annotations
 from edgek.controllers.storage.space import report_on
 
 LEVEL = 4  # the feature level from which agents restore, replicate and move a folder
+REPLACED = "-replaced"  # ends the name of an entry of the trash with a folder's former files
 
 
 def older_members(snapshot: Snapshot) -> list[str]:
@@ -221,7 +222,7 @@ def former_of(volume: PersistentVolume, snapshot: Snapshot) -> PersistentVolume 
 
 def entry_name(former: PersistentVolume) -> str:
     """Return the name that a folder's replaced files have in the trash."""
-    return f"{former.key.name[:200]}-e{former.epoch()}-replaced"
+    return f"{former.key.name[:200]}-e{former.epoch()}{REPLACED}"
 
 
 def placed_note(volume: PersistentVolume, snapshot: Snapshot) -> str:

@@ -1,8 +1,10 @@
 """The route of `edgek node failover`, /apis/edgek.dev/v1/failovers/NODE. Any member serves it.
 
-POST [?dryRun=&keep=]   records that the node is off, and orders its projects to fail over. `keep`
-                        has the claims that stay, as NAMESPACE/NAME with commas between them.
-GET                     how far each project is
+POST [?dryRun=&keep=&homes=]  records that the node is off, and orders its projects to fail over
+GET                           how far each project is
+
+`keep` has the claims that stay, as NAMESPACE/NAME, and `homes` the projects whose folders are
+prepared on the node with their copies. Both are lists with commas.
 """
 
 from __future__ import annotations
@@ -14,11 +16,12 @@ import orjson
 from edgek.api import failovers, levels
 from edgek.api.cluster import Member
 from edgek.api.failovers import Order
+from edgek.api.pod import Pod
 from edgek.behaviours import failover_reports as reports
 from edgek.cache.snapshot import Snapshot
 from edgek.classes import evolve
 from edgek.controllers.runtime.writes import edit, with_annotations
-from edgek.controllers.storage import replicas
+from edgek.controllers.storage import replicas, switch
 from edgek.document import Doc
 from edgek.errors import Conflict, EdgekError, NotFound
 from edgek.server.context import Context, dry_run
@@ -45,10 +48,11 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
     orders = []
     items = []
     keep = request.query.get("keep").split(",")
+    homes = request.query.get("homes").split(",")
     for node, order in list(reports.planned(lost, snapshot, context.now(), keep)):
         items.append(await _checked(context, request, node, order))
         if not items[-1]["problem"]:
-            orders.append((node, order))
+            orders.append((node, evolve(order, has_home=order.project in homes)))
     if dry_run(request):
         return Reply.json(_progress(context, lost, items))
     _require_lost(context, lost)
@@ -110,7 +114,8 @@ async def _asked(context: Context, request: Request, node: str, order: Order) ->
 
 
 def _record(lost: str, orders: Sequence[tuple[str, Order]], snapshot: Snapshot) -> list[Write]:
-    """Return the commit with the person's word and the orders, which replace unfinished ones."""
+    """Return the commit with the person's word and the orders, which replace unfinished ones.
+    It also removes the node's pods that have no data."""
     writes = list[Write]()
     for member in snapshot.list(Member):
         marks: dict[str, str | None] = {
@@ -123,7 +128,15 @@ def _record(lost: str, orders: Sequence[tuple[str, Order]], snapshot: Snapshot) 
         for node, order in orders:
             marks |= order.annotations() if node == member.key.name else {order.key: None}
         writes += edit(member, with_annotations(member, marks))
-    return writes
+    return [*writes, *switch.replace(filter(_is_interchangeable, snapshot.on_node(lost)))]
+
+
+def _is_interchangeable(pod: Pod) -> bool:
+    """Return whether any other pod of its Deployment can stand for this one. It would otherwise
+    stay Unknown for as long as its host is off."""
+    owner = pod.metadata.controller_ref()
+    has_paths = any(volume.host_path for volume in pod.spec.volumes)
+    return owner is not None and owner.kind == "ReplicaSet" and not (pod.claim_names() or has_paths)
 
 
 def _progress(context: Context, lost: str, planned: list[Doc]) -> Doc:

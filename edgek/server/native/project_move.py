@@ -137,13 +137,15 @@ def _claim_item(part: Part, plan: Plan, snapshot: Snapshot) -> Doc:
     volume = part.volume
     folder = plan.change.relocated(part.claim.folder())
     known = [v for v in claims.every_volume_of(part.claim, snapshot) if v.is_folder()]
+    former = {v.key.name for v in known if (v.node(), v.data_path()) == (plan.change.node, folder)}
     return {
         "name": part.claim.key.name,
         "node": volume.node(),
         "sizeBytes": data_bytes(volume, snapshot),
         "folder": folder,
         "oldFolder": volume.data_path() if volume.is_folder() else "",
-        "returns": any((v.node(), v.data_path()) == (plan.change.node, folder) for v in known),
+        "returns": bool(former),
+        "hasLostWrites": any(loss.copy in former for loss in losses.of(part.claim)),
     }
 
 

@@ -6,6 +6,7 @@ after a crash, the order is either carried out anew or finished by the volumes' 
 
 from __future__ import annotations
 
+import json
 import logging
 import time
 from collections.abc import AsyncIterator, Callable, Collection, Sequence
@@ -20,6 +21,7 @@ from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.restorepoint import WorkloadVersion
 from edgek.api.machinery import times
+from edgek.cache.snapshot import Snapshot
 from edgek.classes import evolve
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import promotion, replicas, switch
@@ -34,7 +36,7 @@ from edgek.storage.volumes.directories import directory_of
 from edgek.storage.volumes.mover import with_hint
 from edgek.storage.volumes.volumes import NodeVolumes
 from edgek.store.api import Write
-from edgek.updates import moved_workloads, takeover
+from edgek.updates import move_plan, moved_workloads, takeover
 
 log = logging.getLogger(__name__)
 
@@ -144,12 +146,17 @@ class Failovers:
         snapshot = context.snapshot
         now = time.time()
         successors = [self._successor(p, lost, EPOCHS_AHEAD if done else 0) for p in found.parts]
+        writes = list[Write]()
+        if done and done.has_home:
+            successors, writes = _into_folders(project, successors, snapshot)
         claims = filter(None, (replicas.claim_of(part.replica, snapshot) for part in found.parts))
         since = found.taken_at
         if not found.is_final:
             since = min(promotion.complete_until(claim, since, now) for claim in claims)
         cause = f"it failed over from node {lost} to its replica on node {self._me}"
-        writes = takeover.switch(
+        if away := snapshot.presence.away.get(lost):
+            cause += f" ({lost} has been silent since {times.epoch_to_wire(away.since)})"
+        writes += takeover.switch(
             project,
             successors,
             found.ran,
@@ -189,3 +196,27 @@ class Failovers:
         if member is None or not any((o.key, o.at) == (order.key, order.at) for o in orders):
             return ()
         return edit(member, with_annotations(member, order.annotations()))
+
+
+def _into_folders(
+    project: str, successors: list[PersistentVolume], snapshot: Snapshot
+) -> tuple[list[PersistentVolume], list[Write]]:
+    """Aim the successors at the project's folders on their node, as a move does. Return them, with
+    the writes that must precede their switch. They stay as they are if that is not possible."""
+    by_claim = {key.name: new for new in successors if (key := new.claim_key())}
+    plan = move_plan.of_failover(project, successors[0].node(), by_claim, snapshot)
+    if plan is None:
+        return successors, []
+    aimed = []
+    writes = list[Write]()
+    for part in plan.moving():
+        new = by_claim[part.claim.key.name]
+        marks: dict[str, str | None] = {pv.WITH_PROJECT: "true"}
+        if part.directory:
+            only = part.claim.metadata.annotations.get(pv.ONLY)
+            marks |= {pv.INTO_FOLDER: part.directory, pv.ONLY: only}
+            marks[pv.INTO_PARTS] = json.dumps([only or "."])  # It is no rewind, and spares nothing.
+            new = evolve(new, spec=evolve(new.spec, persistent_volume_reclaim_policy="Retain"))
+            writes += new_home.follow_claim(part.claim, plan.change)
+        aimed.append(with_annotations(new, marks))
+    return aimed, writes

@@ -9,18 +9,20 @@ The checks of every cluster apply too, so lost writes must be reported, and kept
 from __future__ import annotations
 
 from collections.abc import Callable
+from unittest import mock
 
 from edgek.api import failovers
 from edgek.api.cluster import Member
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.cronjob import CronJob
 from edgek.api.kinds.persistentvolume import PersistentVolume
-from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.kinds.persistentvolumeclaim import FOLDER_NODE, PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import RestorePoint
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.podspec.options import COMPOSE_PROJECT, COMPOSE_SERVICE
 from edgek.behaviours import registry as behaviours
 from edgek.cache import claims
+from edgek.cli.cluster import failover_homes
 from edgek.controllers.partition.home import home_of
 from edgek.explain.causes import summary_of
 from edgek.explain.settled import UNSETTLED, Cause
@@ -182,6 +184,23 @@ def dead_host(world: FailoverWorld, accident: Callable | None = None, at: int = 
     world.net.run(trials.AWAY_S[-1] + SEEN_S)
     world.end()
     return len(steps)
+
+
+def into_its_folders(world: FailoverWorld, accident: Callable | None = None, at: int = 0) -> int:
+    """As `dead_host`, with a prepared home. No pod starts before the data is in the folders."""
+    mounted = world.data.mounted
+
+    def checked(agent: Agent, mount: Mount, volume: PersistentVolume) -> None:
+        expect(volume.is_folder(), f"{agent.name} starts a pod on an ordinary volume")
+        mounted(agent, mount, volume)
+
+    world.data.mounted = checked
+    with mock.patch.object(failover_homes, "prepare", return_value={PROJECT: {}}):
+        count = dead_host(world, accident, at)
+    for claim in world.spare.agent.snapshot.list(PersistentVolumeClaim):
+        node = claim.metadata.annotations[FOLDER_NODE]
+        expect(node == world.spare.name, f"the home of {claim.key.name} is {node}")
+    return count
 
 
 def host_returns(world: FailoverWorld, _: Machine) -> None:
