@@ -273,6 +273,8 @@ def test_only_an_administrator_fails_over_after_saying_that_the_host_is_off(two,
     expect(editor.get_by_role("article", name="Project diary")).to_contain_text("Unreachable")
     expect(page.get_by_role("group", name="Replica")).to_contain_text("Available")
     expect(page.get_by_role("button", name="Fail over")).to_be_in_viewport()
+    expect(page.get_by_text("Other problems")).to_be_visible()
+    expect(page.locator(".notice.bad:visible")).to_have_count(1)
     look(page, "unreachable")
 
     dialog = page.get_by_role("dialog")
@@ -288,6 +290,7 @@ def test_only_an_administrator_fails_over_after_saying_that_the_host_is_off(two,
     look(page, "failover-plan")
     press(dialog, "Fail over")
     expect(dialog).to_contain_text("The cluster goes on without node1.")
+    expect(dialog.get_by_role("checkbox")).to_have_count(0)
     look(page, "failed-over")
     assert in_web(two[1], "cat /data/page") == "second"
     press(dialog, "Close")

@@ -137,7 +137,7 @@ export function FailOver({ subject: node, onClose }) {
     command=${["node", "failover", node]} onClose=${onClose}>
     ${waiting || html`${shown.projects.map((item) => html`<${ProjectFailover} key=${item.project} item=${item} />`)}
       ${shown.takesOver.length > 0 && html`<p>The other hosts take over ${harmless(shown.takesOver.join(", "))}.</p>`}
-      <p class="notice warn">If ${node} is only cut off, it goes on running its projects, and their data diverges.</p>
-      <label><input type="checkbox" checked=${isOff} onChange=${(event) => setOff(event.target.checked)} /> ${node} is switched off</label>`}
+      ${!state && html`<p class="notice warn">If ${node} is only cut off, it goes on running its projects, and their data diverges.</p>
+        <label><input type="checkbox" checked=${isOff} onChange=${(event) => setOff(event.target.checked)} /> ${node} is switched off</label>`}`}
   <//>`;
 }

@@ -122,9 +122,11 @@ function Project({ project, dataLists }) {
   const faults = [...project.workloads, ...project.routes, ...project.claims].map((object) => [object, verdictOf(object.kind, object.metadata)])
     .filter(([, { state }]) => state === "Unsettled")
     .filter(([{ kind }, { reason }], n, all) => kind !== "PersistentVolumeClaim" || all.findIndex(([, other]) => other.reason === reason) === n);
+  const notices = faults.map(([object, { reason, remedy }]) => html`<div class="notice bad fault">
+    <p><${ObjectLink} object=${object} />: <${Prose} text=${reason} /></p><${Remedy} text=${remedy} /></div>`);
+  const followLostHost = project.data?.lostHosts.length > 0 && faults.length > 0; // That has a notice of its own.
   const services = html`
-    ${faults.map(([object, { reason, remedy }]) => html`<div class="notice bad fault">
-      <p><${ObjectLink} object=${object} />: <${Prose} text=${reason} /></p><${Remedy} text=${remedy} /></div>`)}
+    ${followLostHost ? html`<details class="fault"><summary>Other problems (${faults.length})</summary>${notices}</details>` : notices}
     <${Section} title="Services">${project.workloads.length ? html`<${Table} label="Services" rows=${project.workloads} columns=${columns} />`
       : html`<p class="muted">It has no services now. To run them, use <code>edgek compose up -d</code> in its folder.</p>`}<//>`;
   return html`<p class="muted object-kind">${project.compose ? "Compose project" : "Project"}</p>
