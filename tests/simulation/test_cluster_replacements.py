@@ -6,36 +6,57 @@ import pytest
 
 from tests.simulation.seeds import seeds
 from tests.simulation.test_cluster_groups import long, name_of
-from tests.simulation.updates import failovers, replacements, trials
+from tests.simulation.updates import replacements, stores, trials
 from tests.simulation.updates.failovers import THREE, TWO
 
 pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize(
-    ("site", "trial"),
+    ("site", "trial", "takes_name"),
     [
-        (TWO, replacements.surviving_disk),
-        long(TWO, replacements.after_a_failover),
-        long(TWO, replacements.failover_meanwhile),
-        long(THREE, replacements.surviving_disk),
-        long(THREE, replacements.failover_meanwhile),
+        (TWO, replacements.disk_and_backup, True),
+        long(TWO, replacements.disk_and_backup, False),
+        long(THREE, replacements.surviving_disk, False),
+        *(
+            long(TWO, trial, takes_name)
+            for trial in (
+                replacements.surviving_disk,
+                replacements.from_the_replica,
+                replacements.after_a_failover,
+                replacements.from_the_backup,
+                replacements.replica_and_backup,
+            )
+            for takes_name in (False, True)
+        ),
     ],
     ids=name_of,
 )
-def test_a_replacement_ends_well(site, trial):
+def test_a_replacement_ends_well(site, trial, takes_name):
     for seed in seeds(1):
-        assert failovers.run(seed, site, trial) == "", seed
+        assert stores.run(seed, site, trial, takes_name) == "", seed
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("accident", [trials.power_cut, trials.crash], ids=name_of)
-def test_a_handover_survives_an_accident_at_any_step(accident):
+def test_a_failover_outranks_a_handover_that_it_has_not_heard_of():
+    for seed in seeds(1):
+        assert stores.run(seed, TWO, replacements.failover_meanwhile) == "", seed
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("trial", "accident"),
+    [
+        (replacements.surviving_disk, trials.power_cut),
+        (replacements.from_the_replica, trials.crash),
+    ],
+    ids=name_of,
+)
+def test_a_replacement_survives_an_accident_at_any_step(trial, accident):
     """Each seed picks another step, so EDGEK_SEEDS=0..99 tries them all."""
     counts = []
-    trial = replacements.surviving_disk
-    assert failovers.run(0, TWO, lambda world: counts.append(trial(world))) == ""
+    assert stores.run(0, TWO, lambda world: counts.append(trial(world, False))) == ""
     order = Random(0).sample(range(counts[0]), counts[0])
     chosen = seeds(3)
     for step in order[chosen.start : chosen.stop]:
-        assert failovers.run(0, TWO, trial, accident, step) == "", step
+        assert stores.run(0, TWO, trial, False, accident, step) == "", step

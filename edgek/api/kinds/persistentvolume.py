@@ -59,6 +59,7 @@ REWOUND = "edgek.dev/rewound"  # "3 NAME": its epoch 3 began with the data of th
 UPDATES_PREFIX = "edgek.dev/updates-"  # and a workload's uid: see `cache/update_marks.py`
 RESTORED_WITHOUT_DATA = "edgek.dev/restored-without-data"  # "true" if its backup lacked its files
 ACCEPTED = "accepted"  # its value once a person has let a static volume start empty
+LOST = "lost"  # its value if the files died with a host whose name a new one has taken
 RESTORED_AT = "edgek.dev/restored-at"  # when a restore created it with its former creation time
 GRANT_AT = "edgek.dev/grant-at"  # the folder, at or above its own, whose grant a restore asks for
 

@@ -219,6 +219,8 @@ class Directories:
         _raise_if_problem(problem)
         if spec.nfs is not None and not inspection.mount.type.startswith("nfs"):
             raise Unavailable(f"{path} is not on NFS: something else is mounted there")
+        if point is None and volume.metadata.annotations.get(pv.RESTORED_WITHOUT_DATA) == pv.LOST:
+            await self._check_restored_data(volume, path, inspection)
         return inspection
 
     def folders(self) -> Folders:

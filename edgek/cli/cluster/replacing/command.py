@@ -16,7 +16,7 @@ from urllib.parse import quote
 
 import click
 
-from edgek.api.kinds.persistentvolume import RESTORED_WITHOUT_DATA
+from edgek.api.kinds.persistentvolume import LOST, RESTORED_WITHOUT_DATA
 from edgek.cli import options
 from edgek.cli.client import kinds
 from edgek.cli.client.http import Client
@@ -58,10 +58,6 @@ def replace(destination: str, builds: Builds, flags: Flags) -> None:
         cluster.show(result, flags.form)
 
 
-def _dismissal(project: str) -> str:
-    return f"To accept the loss of later writes, run: edgek project dismiss {project}"
-
-
 class _Replacement:
     """One run of the command. It reads the members and an earlier run's note once, at its start."""
 
@@ -72,6 +68,7 @@ class _Replacement:
         self._members = {m["name"]: m for m in cluster.get(self._client, "membership")["members"]}
         self._note = kinds.find("ConfigMap").path("kube-system", notes.name_for(flags.old))
         self._earlier = self._read_note()
+        self._with_losses = set[str]()  # the projects that go on from an older copy
 
     def run(self, destination: str, builds: Builds) -> Doc:
         """Take all steps, and return the result for `-o json`."""
@@ -203,7 +200,7 @@ class _Replacement:
                     message = f"{item['project']} has not failed over: {item['problem']}"
                     raise Failure(message, "correct this, and run the command again")
                 if item["state"] != "Stays" and not item["final"]:
-                    common.say([_dismissal(item["project"])])
+                    self._with_losses.add(item["project"])
         if old in self._members:
             step(f"Removing {old}")
             cluster.post(client, f"removals/{quote(old, safe='')}", {"force": True})
@@ -215,8 +212,8 @@ class _Replacement:
             time.sleep(POLL_S)
 
     def _keep_from_starting_empty(self, volume: str) -> None:
-        """Under the old name, an empty directory at a lost folder's path would pass for it."""
-        patch = {"metadata": {"annotations": {RESTORED_WITHOUT_DATA: "true"}}}
+        """Have the new host report a folder as lost, even if an empty directory has its path."""
+        patch = {"metadata": {"annotations": {RESTORED_WITHOUT_DATA: LOST}}}
         path = kinds.find("PersistentVolume").path("", volume)
         self._client.request("PATCH", path, json.dumps(patch).encode(), kind=_MERGE)
 
@@ -236,6 +233,9 @@ class _Replacement:
         if name != old:  # A move has seen to the pins of its own project.
             cluster.post(client, planning.route(old), {"node": name, "pins": True})
         self._hand_over_vote(name, handover.voters)
+        for project in sorted(self._with_losses):
+            dismiss = f"edgek project dismiss {project}"
+            common.say([f"To accept the loss of later writes, run: {dismiss}"])
         if problems:
             message = "\n".join([f"{name} has replaced {old}, but not everything runs:", *problems])
             raise Failure(message, "correct this, and run the command again")
@@ -285,7 +285,7 @@ class _Replacement:
         lost = [v["claim"] for v in self._still_lost(handover) if v["project"] == project]
         if lost:
             backups.restore(client, project, lost, name, handover.homes.get(project, ""))
-            common.say([_dismissal(project)])
+            self._with_losses.add(project)
             self._await_switch(project, handover)
         if project in handover.homes:
             step(f"Bringing {project} to {handover.homes[project]}")
