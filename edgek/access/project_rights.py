@@ -15,6 +15,7 @@ from edgek.api.kinds.restorepoint import RestorePoint
 from edgek.api.meta import ObjectKey
 from edgek.api.podspec import references
 from edgek.api.workload import WORKLOADS
+from edgek.errors import Forbidden
 
 
 def require_snapshot(project: str, rights: Rights | None) -> None:
@@ -46,6 +47,17 @@ def require_restore(point: RestorePoint, rights: Rights | None) -> None:
 def require_files(project: str, claims: Iterable[str], rights: Rights) -> None:
     """Require the right to change the files of these claims, or of any claim if there are none."""
     for name in list(claims) or [""]:
-        key = ObjectKey(PersistentVolumeClaim.KIND, project, name)
-        rights.require(Access.to("update", key, "files"))
-        powers.refuse(key, rights)
+        require_claim("update", project, name, rights)
+
+
+def require_claim(verb: str, project: str, name: str, rights: Rights) -> None:
+    """Require the right to get or update the files of one claim."""
+    key = ObjectKey(PersistentVolumeClaim.KIND, project, name)
+    rights.require(Access.to(verb, key, "files"))
+    claim = rights.snapshot.get(PersistentVolumeClaim, project, name)
+    if claim and claim.folder() and not rights.is_administrator:
+        raise Forbidden(
+            f"{project} keeps data in a folder of its host (the claim {name}), and only a cluster "
+            "administrator may reach into that"
+        )
+    powers.refuse(key, rights)

@@ -60,14 +60,16 @@ def of(point: RestorePoint, snapshot: Snapshot) -> Plan:
     rewound = list[ClaimSnapshot]()
     notes = list[str]()
     for claim in point.spec.claims:
-        if snapshot.get(PersistentVolumeClaim, namespace, claim.name) is None:
+        present = snapshot.get(PersistentVolumeClaim, namespace, claim.name)
+        if present is None:
             notes.append(f"the claim {claim.name} has been deleted since, and is not brought back")
         elif claim.name in left_out:
             notes.append(f"the claim {claim.name} {_LEFT_OUT}")
         else:
             rewound.append(claim)
             if claim.size_bytes == 0:
-                notes.append(f"this empties the claim {claim.name}, which had no data then")
+                place = present.folder() or f"the claim {claim.name}"
+                notes.append(f"this empties {place}, which had no data then")
             folders = sorted(set(covered.left_out(claim.name)).difference(claim.left_out))
             notes += (f"{claim.name}/{folder} {_LEFT_OUT}" for folder in folders)
     known = {*(claim.name for claim in point.spec.claims), *point.spec.lacks}

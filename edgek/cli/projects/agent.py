@@ -21,6 +21,12 @@ from edgek.util.humanize import binary_size
 POLL_S = 0.3
 FAILING_S = 120.0  # A service may fail for a while, until the database beside it has started.
 RECONNECT_S = 30.0  # An agent that restarts is back within this time.
+_PHASES = {
+    "Waiting": "waiting to begin",
+    "Fetching": "copying ahead, while the services run",
+    "Stopping": "saving the present data",
+    "Reverting": "putting the data and versions back",
+}
 
 
 def call(client: Client, method: str, *segments: str, **query: str) -> Doc:
@@ -154,7 +160,7 @@ def _require_done(state: Doc) -> Doc:
 
 
 def _progress_lines(project: str, state: Doc) -> list[str]:
-    between_steps = "waiting to begin" if state["phase"] == "Waiting" else "in progress"
+    between_steps = _PHASES.get(state["phase"], "finishing")
     line = f"{project}: {state['awaited'] or between_steps}"
     if state["copiedBytes"]:
         line += f" ({binary_size(state['copiedBytes'])} copied)"

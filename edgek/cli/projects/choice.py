@@ -67,6 +67,9 @@ def newest(history: Doc, moment: datetime) -> tuple[Doc, list[Doc]]:
     if not own:
         project = history["project"]
         hint = f"`edgek project history {project}` lists its points and snapshots"
+        if later := [each for each in common.every_point(history) if not each.get("foreign")]:
+            taken = local_time.show(later[0]["takenAt"])
+            hint = f"its oldest is {later[0]['name']} of {taken}; {hint}"
         if points:
             command = f"edgek project restore {project} {points[-1]['name']}"
             hint = f"for the data of another cluster's {project}, run: {command}"

@@ -91,7 +91,9 @@ def change_line(change: Doc) -> str:
     """Say how a restore changes one workload."""
     before = versions(change["from"])
     after = versions(change["to"])
-    text = "its settings of then" if before == after else f"{before} -> {after}"
+    text = (
+        "the same image, with its earlier settings" if before == after else f"{before} -> {after}"
+    )
     return f"{change['workload']}: {text}"
 
 

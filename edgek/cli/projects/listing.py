@@ -128,6 +128,9 @@ def _point_lines(answer: Doc) -> Iterator[str]:
         yield from common.cautions(point)
         if point["problem"]:
             yield f"{point['name']} cannot be restored now: {point['problem']}."
+    if answer["otherItems"]:
+        command = f"edgek project restore {project} POINT --dry-run"
+        yield f"For the versions and the size of a replica or a backup, run: {command}"
     if answer["restoring"]:
         yield f"A restore to {answer['restoring']} is under way."
     elif answer["beforeUpdate"]:

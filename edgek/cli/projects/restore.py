@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from pathlib import Path
 
 import click
 
@@ -77,6 +78,8 @@ def restore(
         raise Failure("--file goes with none of --cancel, --discard-present and --force")
     if "" in (path, to):
         raise Failure("the path is empty", "write . for the current folder")
+    if path is not None and to is not None and not Path(to).absolute().parent.is_dir():
+        raise Failure(f"there is no folder above {to}", "create it, or name another folder")
     client = Client()
     flags = [before_update, at is not None, cancel]
     project, names = _arguments(client, words, namespace, flags.count(True))
@@ -169,7 +172,7 @@ def _plan_lines(plan: Doc, *, discards: bool) -> Iterator[str]:
         place = claim["folder"] or f"claim {claim['name']}"
         yield f"  {place}: everything written since then is rewound"
     yield from (f"  {common.change_line(change)}" for change in plan["changes"])
-    if not plan["changes"]:
+    if all(common.versions(c["from"]) == common.versions(c["to"]) for c in plan["changes"]):
         yield "  no version changes"
     yield from (f"  {note}" for note in plan["notes"])
     if "fetch" in plan:

@@ -325,17 +325,20 @@ def _new_file(asked: Asked, name: str, what: str) -> Iterator[tuple[int, str]]:
     """Yield where to write the new file `name` of the folder of --to. Raises Failure."""
     assert asked.to is not None
     path = os.path.join(asked.to, name)
-    with _folder(asked.to) as directory:
-        if name in os.listdir(directory):
-            raise Failure(
-                f"{path} exists, and is not overwritten", "move it away, or name another folder"
-            )
+    if os.path.lexists(path):
+        hint = "move it away, or name another folder"
+        raise Failure(f"{path} exists, and is not overwritten", hint)
+    parent, last = os.path.split(os.path.abspath(asked.to))
+    is_new = not os.path.lexists(asked.to)
+    with _folder(parent if is_new else asked.to) as nearest:
         if asked.dry_run:
             common.say([f"This writes {what} to {path}."], asked.form)
-            yield directory, ""
+            yield nearest, ""
             return
-        with _draft(directory, name) as draft:
-            yield directory, draft
+        if is_new:
+            os.mkdir(last, dir_fd=nearest)
+    with _folder(asked.to) as directory, _draft(directory, name) as draft:
+        yield directory, draft
     common.say([f"{what} is in {path}."], asked.form)
 
 

@@ -15,8 +15,7 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from functools import partial
 from pathlib import Path, PurePosixPath
 
-from edgek.access import powers
-from edgek.access.authorizer import Access
+from edgek.access import project_rights
 from edgek.api import advice, project_record
 from edgek.api.kinds.persistentvolume import ONLY
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
@@ -158,10 +157,8 @@ def _mounts(project: Project, claim: str, path: str) -> Iterator[Document]:
 
 def _require_files(context: Context, verb: str, project: Project, claim: str) -> None:
     """Require the right that `edgek volume cp` needs."""
-    key = ObjectKey(PersistentVolumeClaim.KIND, project.name, claim)
     if context.rights is not None:
-        context.rights.require(Access.to(verb, key, "files"))
-        powers.refuse(key, context.rights)
+        project_rights.require_claim(verb, project.name, claim, context.rights)
 
 
 async def _find(context: Context, project: Project, name: str) -> RestorePoint | OtherPoint:

@@ -96,10 +96,10 @@ def test_a_database_does_not_leave_the_point_without_its_journal(tmp_path, monke
     asked = restore_file.Asked("db", None, yes=False, dry_run=True, form="text")
     with pytest.raises(Failure, match=r"nothing was changed.*db-wal"):
         restore_file._data(client, source_of("db"), TAKEN_AT, asked)
-    asked = asked._replace(to=str(tmp_path), dry_run=False)
+    asked = asked._replace(to=str(tmp_path / "new"), dry_run=False)
     restore_file._data(client, source_of("db"), TAKEN_AT, asked)
     assert "db-wal" in capsys.readouterr().out
-    assert (tmp_path / "db").read_text() == "old"
+    assert (tmp_path / "new/db").read_text() == "old"
     (point / "db-wal").write_text("")
     assert run("has", point, "db").receive()["journal"] == ""
 

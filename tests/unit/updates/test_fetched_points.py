@@ -4,9 +4,12 @@ import json
 from datetime import UTC, datetime
 from pathlib import Path
 
+import pytest
+
 from edgek.api.codec import structure_lenient
 from edgek.behaviours import project_reports
 from edgek.cache.index import Index
+from edgek.cli.failure import Failure
 from edgek.cli.projects import choice, common
 from edgek.projects.project import Project
 
@@ -22,3 +25,5 @@ def test_a_stored_point_of_another_cluster_is_marked_and_passed_over():
     assert list(map(common.reason, history["items"])) == reasons
     chosen, passed_over = choice.newest(history, datetime(2027, 1, 1, tzinfo=UTC))
     assert [chosen, *passed_over] == history["items"][1:]
+    with pytest.raises(Failure, match="its oldest is from-replica-20261230-200000 of"):
+        choice.newest(history, datetime(2026, 1, 1, tzinfo=UTC))

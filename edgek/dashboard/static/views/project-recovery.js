@@ -81,7 +81,7 @@ export function Snapshot({ name, onClose }) {
 }
 
 function RestorePlan({ plan: { project, point, claims, changes, notes, replaces, fetch } }) {
-  const change = ({ workload, from, to }) => `${workload}: ${versions(from) === versions(to) ? "its settings of then" : `${versions(from)} → ${versions(to)}`}`;
+  const change = ({ workload, from, to }) => `${workload}: ${versions(from) === versions(to) ? "the same image, with its earlier settings" : `${versions(from)} → ${versions(to)}`}`;
   return html`<p><${Prose} text="This stops ${project} and puts it back to ${point.takenAt}:" /></p>
     <${Lines} lines=${[...claims.map((claim) => `${placeOf(claim)}: everything written since then is rewound`), ...changes.map(change),
       ...notes, ...cautionsOf(point), fetch?.nodes.length > 0 && `It is first copied to ${fetch.nodes.join(", ")}. Keep this tab open meanwhile.`]} />
