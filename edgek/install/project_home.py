@@ -130,7 +130,8 @@ def copies_beside(path: Path) -> list[Path]:
 
 def _copy_directories(path: Path) -> tuple[Path, Path]:
     """Return that of a folder's disk, and that of an ordinary volume's class."""
-    return Path(folder_grant.disk_of(path), SNAPSHOTS, _COPIES), path.parent / _COPIES
+    point = Path(folder_grant.disk_of(path))  # It may be a granted folder, mounted on itself.
+    return Path(folder_grant.disk_of(point), SNAPSHOTS, _COPIES), path.parent / _COPIES
 
 
 def set_aside(paths: Sequence[str]) -> dict[str, str]:

@@ -22,7 +22,6 @@ from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.runtime.writes import delete, edit, with_annotations
 from edgek.controllers.storage import places, superseded
-from edgek.controllers.storage.space import data_bytes
 from edgek.document import Doc
 from edgek.projects import new_home
 from edgek.projects.project import Project
@@ -63,12 +62,10 @@ def left_by(node: str, snapshot: Snapshot) -> Doc:
 
 
 def _home(project: str, snapshot: Snapshot) -> Doc:
-    """Return a project's folder, and the size of the data in each of its data folders."""
-    sizes = {}
-    for claim in snapshot.list(PersistentVolumeClaim, project):
-        volume = claims.volume_of(claim, snapshot)
-        if claim.folder():
-            sizes[claim.folder()] = data_bytes(volume, snapshot) if volume else 0
+    """Return a project's folder, and the size of each of its data folders, if that is known."""
+    measured = {p.name: p.size_bytes for p in places.of(snapshot, namespace=project) if p.claim}
+    own = (claim for claim in snapshot.list(PersistentVolumeClaim, project) if claim.folder())
+    sizes = {claim.folder(): measured.get(claim.key.name) or 0 for claim in own}
     return {"path": new_home.folder_of(project, snapshot), "folders": sizes}
 
 
