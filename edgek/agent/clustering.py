@@ -232,6 +232,7 @@ class Cluster:
             self.cache.observe(on_member)
             running.listen(lambda _: removed.look())
             removed.look()
+            nursery.start_soon(removed.look_once_joined)
             self.membership.follow(running)
             await self._meet(running)
             nursery.start_soon(record_address, self.config.state_dir, self.address, running)
@@ -391,9 +392,15 @@ class RemovedMembers:
         self._parts = parts
         self._ids: frozenset[str] = frozenset()
 
+    async def look_once_joined(self) -> None:
+        await self._cache.wait_joined()
+        self.look()
+
     def look(self) -> None:
         """Update after a change of Members or of the view. A node with no known Member was just
         admitted elsewhere, and is accepted."""
+        if self._cache.is_joining():  # A Member may then be a former host of a peer's name.
+            return
         members = self._cache.snapshot.list(Member)
         staying = {m.spec.node_id for m in members if not is_leaving(m)}
         leaving = {m.spec.node_id for m in members} - staying

@@ -276,6 +276,7 @@ class _Agent:
             interfaces=device_addresses,
             on_chosen=self.address.check,
             joined=self._wait_joined,
+            is_joining=cache.is_joining,
         )
         peers.dialer.listen_removed(membership.hear_removed)
         self.cluster = cluster = Cluster(

@@ -189,9 +189,13 @@ class Cache:
         while self.presence.behind:
             await self._current.wait()
 
+    def is_joining(self) -> bool:
+        """Return whether the store has never been complete, so that it shows history."""
+        return self.presence.behind is Behind.JOINING
+
     async def wait_joined(self) -> None:
         """Return once the store has been complete, even if it is catching up again."""
-        while self.presence.behind is Behind.JOINING:
+        while self.is_joining():
             await self._current.wait()
 
     def _present(self, presence: NodeLiveness) -> None:

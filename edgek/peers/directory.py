@@ -60,17 +60,26 @@ class StoreDirectory:
     """Looks up members in the store's Member objects.
 
     Until these have replicated, `known` supplies the peers that the issuer named, so that a new
-    node with a wrong clock can still authenticate them.
+    node with a wrong clock can still authenticate them. While the node `is_joining`, those also
+    outrank its store, which replays history and may show a former host of the same name.
     """
 
-    def __init__(self, store: Store, known: Callable[[], Iterable[Pin]] = tuple) -> None:
+    def __init__(
+        self,
+        store: Store,
+        known: Callable[[], Iterable[Pin]] = tuple,
+        is_joining: Callable[[], bool] = bool,
+    ) -> None:
         self._store = store
         self._known = known
+        self._is_joining = is_joining
 
     def pin(self, name: str) -> Pin | None:
         doc = self._store.get(ObjectKey(MEMBER, "", name))
-        if doc is None and not self.is_deleted(name):
-            return next((p for p in self._known() if p.name == name and p.public_key), None)
+        if self._is_joining() or (doc is None and not self.is_deleted(name)):
+            named = next((p for p in self._known() if p.name == name and p.public_key), None)
+            if named is not None:
+                return named
         if doc is None or doc["metadata"].get("deletionTimestamp"):
             return None
         spec = doc.get("spec") or {}

@@ -53,11 +53,12 @@ class Peers:
         interfaces: Callable[[], tuple[str, ...]] = tuple,
         on_chosen: Callable[[], None] = lambda: None,
         joined: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint,
+        is_joining: Callable[[], bool] = bool,
     ) -> None:
         """`roster` creates and removes Members, `address` returns this host's IP address or "", and
         `now` returns seconds since the epoch. `interfaces` returns the addresses among which a join
         may choose, and `on_chosen` makes `address` follow a choice. `joined` returns once the
-        store has caught up after a join."""
+        store has caught up after a join, and `is_joining` holds until then."""
         self._config = config
         self._trust = trust
         self._store = store
@@ -69,7 +70,7 @@ class Peers:
         self._now = now
         self._contexts = Contexts(trust, now)
         self._port = config.peer_port
-        self.directory = StoreDirectory(store, self._saved_pins)
+        self.directory = StoreDirectory(store, self._saved_pins, is_joining)
         self.dialer = Dialer(self._contexts, self.directory, cluster_id=trust.cluster_id, now=now)
         self.keys = Keys(trust, self.dialer, membership)
         self.admission = Admission(
@@ -163,6 +164,7 @@ class Peers:
             await nursery.start(self.keys.keep, self.directory)
             await nursery.start(self._save_addresses_on_change)
             await nursery.start(self._revoke)
+            nursery.start_soon(self._revoke_once_joined)
             nursery.start_soon(self._import)
             task_status.started(self.listener)
 
@@ -202,6 +204,11 @@ class Peers:
                 while True:
                     self._end_removed()  # This also covers removals between two watches.
                     await watcher.batch()
+
+    async def _revoke_once_joined(self) -> None:
+        """A peer that the issuer has named may have been removed during the join."""
+        await self._joined()
+        self._end_removed()
 
     def _end_removed(self) -> None:
         assert self.listener is not None, "run has made it"
