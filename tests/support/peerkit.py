@@ -146,8 +146,11 @@ class Host:
         self.members.show(other.peer(state=State.DEAD))
 
 
-def make_host(state_dir: Path, name: str, *, disk=None, now=None, interfaces=(), **config) -> Host:
-    """A node from what its state directory says, a fresh one if that is empty."""
+def make_host(
+    state_dir: Path, name: str, *, disk=None, now=None, interfaces=(), caught_up=None, **config
+) -> Host:
+    """A node from what its state directory says, a fresh one if that is empty. It is joining until
+    the event `caught_up` is set."""
     made = Config(node_name=name, state_dir=state_dir, peer_port=0, **config)
     who = identity.ensure(state_dir, name)
     trust = Trust(state_dir, who)
@@ -157,6 +160,8 @@ def make_host(state_dir: Path, name: str, *, disk=None, now=None, interfaces=(),
     peers = Peers(
         made, trust, store, members, roster=FakeRoster(store, name), now=lambda: clock[0],
         address=lambda: chosen_address(state_dir) or "127.0.0.1", interfaces=lambda: interfaces,
+        joined=trio.lowlevel.checkpoint if caught_up is None else caught_up.wait,
+        is_joining=lambda: caught_up is not None and not caught_up.is_set(),
     )  # fmt: skip
     return Host(state_dir, made, who, trust, store, members, peers, clock)
 

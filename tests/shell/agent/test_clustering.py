@@ -6,6 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 import trio
+import trio.testing
 
 from edgek.agent import clustering as module
 from edgek.agent.clustering import (
@@ -24,6 +25,7 @@ from edgek.config import Config
 from edgek.controllers.runtime.sharding import eligible_owners
 from edgek.membership import Alone, Peer, State, View
 from edgek.network.external import announcers
+from edgek.replication.backlog import Behind
 from edgek.security.clone_detection import PLACE, SETTLED_S, is_elsewhere
 from edgek.store.api import Create, Delete
 from tests.fakes.store import MemoryStore
@@ -173,6 +175,21 @@ def test_a_host_that_joins_again_is_another_and_the_old_one_stays_out():
     host.removed.look()
     assert host.gossip.refused == {"b" * 8}
     assert host.streams.dropped == ["b" * 8], "once"
+
+
+async def test_a_joining_host_refuses_nobody_for_the_history_that_it_replays(nursery):
+    host = Host(peer("a", "again"), peer("b"))
+    host.cache.set_behind(Behind.JOINING)
+    nursery.start_soon(host.removed.look_once_joined)
+    host.admit("a")
+    host.remove("a")
+    host.admit("a", "again")
+    host.admit("b")
+    host.remove("b")
+    assert not host.streams.dropped
+    host.cache.set_behind(None)
+    await trio.testing.wait_all_tasks_blocked()
+    assert host.gossip.refused == {"b" * 8}
 
 
 class Place:

@@ -18,6 +18,7 @@ from edgek.server.http.connection import ConnectionLimits
 from edgek.server.http.messages import Peer as ApiPeer
 from edgek.server.http.messages import Reply
 from edgek.server.listener import Server
+from edgek.store.api import Delete
 from edgek.util import sockets
 from tests.support.peerkit import line, make_host, running, until
 
@@ -125,6 +126,27 @@ async def test_a_member_admitted_elsewhere_is_taken_before_its_member_object_com
         newcomer.clock[0] -= 30 * DAY_S
         with pytest.raises(PeerRefused, match="certificate has expired or is not valid yet"):
             await echo(newcomer, second)
+
+
+@pytest.mark.slow
+async def test_a_joining_host_takes_its_issuer_for_no_former_host_of_that_name(tmp_path):
+    first, _ = await pair(tmp_path)
+    caught_up = trio.Event()
+    second = make_host(tmp_path / "2", "n2", caught_up=caught_up)
+    async with together(first, second):
+        stream, _ = await first.peers.dial(second.peer(), SYNC)
+        await second.store.commit([Delete(ObjectKey("Member", "", "n1"))])
+        assert (await echo(first, second))[0] == b"hello"
+        await second.knows(make_host(tmp_path / "former", "n1"))
+        assert (await echo(first, second))[0] == b"hello"
+        await stream.send_all(b"hello")
+        assert await stream.receive_some() == b"hello"
+        caught_up.set()  # The store is complete, and still has the other host.
+        with trio.fail_after(5):
+            assert await _ended(stream)
+        await stream.aclose()
+        with pytest.raises(PeerRefused, match="does not match the member"):
+            await echo(first, second)
 
 
 @pytest.mark.slow
