@@ -21,6 +21,7 @@ from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.meta import get_condition
 from edgek.api.pod import LIMITS_ENFORCED
 from edgek.api.podspec import state as podstate
+from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.behaviours.base import Behaviour, Host
 from edgek.cache import claims, node_liveness
 from edgek.cache.snapshot import Snapshot
@@ -107,6 +108,8 @@ def _settled(node: Node, snapshot: Snapshot, now: float) -> Settled:
         message = node_liveness.away_message(name, away)
         if name in snapshot.presence.off:
             message += ", and the cluster goes on without it"
+        if projects := _projects_on(name, snapshot):
+            message += f"; it has the data of {', '.join(projects)}"
         return Settled(UNSETTLED, message, since_s, remedy=_without(name, snapshot))
     since_s = seconds_since(ready.last_transition_time, now)
     if ready.status == "True":
@@ -120,6 +123,13 @@ def _settled(node: Node, snapshot: Snapshot, now: float) -> Settled:
         return Settled(SETTLING, reason, since_s)
     is_full = disk_pressure.pressure_since(node) is not None
     return Settled(UNSETTLED, reason, since_s, remedy=_FREE_SPACE if is_full else _DOCTOR)
+
+
+def _projects_on(node: str, snapshot: Snapshot) -> list[str]:
+    """Return the Compose projects that have a claim's present volume on the node."""
+    here = snapshot.indexed(PersistentVolume, "node", node)
+    bound = filter(None, (claims.claim_of(volume, snapshot) for volume in here))
+    return sorted({c.key.namespace for c in bound if COMPOSE_PROJECT in c.metadata.labels})
 
 
 def _without(node: str, snapshot: Snapshot) -> str:

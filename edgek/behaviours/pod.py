@@ -226,10 +226,13 @@ def _verdict(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
 
         return lan.lacking(pod, on_lan, snapshot, now)
     verdict = _share_away(pod, snapshot) or _active(pod, snapshot, now)
-    if verdict.state == UNSETTLED and snapshot.presence.away:
+    if verdict.state != SETTLED and snapshot.presence.away:
         from edgek.explain import failovers
 
-        return failovers.of_dependent(pod, verdict, snapshot)
+        if gated := failovers.of_gated(pod, verdict, snapshot):
+            return gated
+        if verdict.state == UNSETTLED:
+            return failovers.of_dependent(pod, verdict, snapshot)
     return verdict
 
 

@@ -12,10 +12,27 @@ from edgek.api.podspec.options import COMPOSE_SERVICE
 from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
 from edgek.classes import evolve
-from edgek.controllers.storage import folders, known_copies, losses
+from edgek.controllers.policies import CUT_OFF
+from edgek.controllers.storage import folders, known_copies, losses, replicas
 from edgek.controllers.storage.losses import Loss
 from edgek.explain import remedies
 from edgek.explain.settled import UNSETTLED, Caution, Settled
+
+
+def of_gated(pod: Pod, verdict: Settled, snapshot: Snapshot) -> Settled | None:
+    """Return the verdict of a pod that waits after a boot for an absent node with its replicas.
+    That lasts until the node returns, or a person says that it is off."""
+    waits = (container.state.waiting for container in podstate.container_statuses(pod))
+    if not any(wait and wait.reason == CUT_OFF for wait in waits):
+        return None
+    keys = (claim.key for claim in claims.claims_of(pod, snapshot).values() if claim)
+    holders = {n for key in keys for n in replicas.holders(key, snapshot, pod.spec.node_name or "")}
+    absent = sorted(holders.intersection(snapshot.presence.away) - snapshot.presence.off)
+    if not absent:
+        return None
+    remedy = remedies.of_absence(absent[0], snapshot)
+    causes = (ObjectKey("Node", "", absent[0]),)
+    return Settled(UNSETTLED, verdict.reason, verdict.since_s, remedy=remedy, causes=causes)
 
 
 def of_dependent(pod: Pod, verdict: Settled, snapshot: Snapshot) -> Settled:

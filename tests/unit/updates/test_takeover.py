@@ -194,3 +194,15 @@ def test_claims_that_belong_together_are_not_promoted_on_different_nodes():
         copied(bench, node, name="other")
         due = promotion.automatic_in_s(replica(bench), copy, bench.snapshot, bench.now, 0.0)
         assert ("the claim more, whose copy is on another node" in due) == is_apart
+
+
+def test_a_pod_that_waits_for_a_dead_spare_after_a_boot_is_an_effect_of_that():
+    bench = running()
+    copied(bench)
+    (own,) = bench.live()
+    waiting = {"name": "c", "image": "img:1", "state": {"waiting": {"reason": "CutOff"}}}
+    bench.commit(PutStatus(own.key, {"phase": "Pending", "containerStatuses": [waiting]}))
+    bench.away("n3")
+    (cause,) = summary(bench.snapshot, bench.now).causes
+    assert cause.key.name == "n3"
+    assert "web" in [key.name for key in cause.affects]
