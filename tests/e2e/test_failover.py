@@ -160,6 +160,6 @@ def test_the_survivor_takes_over_the_projects_and_all_that_the_dead_host_led() -
         import_image(two, top, "2")
         compose(two, top / "apps/wiki", "pull")
         compose(two, top / "apps/wiki", "up", "-d")
-        mark = "exec", "-n", "wiki", "deploy/web", "--", "printenv", "MARK"
+        mark = "exec", "-n", "wiki", "deploy/web", "--", "sh", "-c", "echo $MARK"
         until(lambda: two.edgek(*mark, check=False), "2\n", 120)
         two.edgek("node", "remove", one.name)
