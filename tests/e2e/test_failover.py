@@ -4,8 +4,6 @@ import json
 import shutil
 import subprocess
 import tempfile
-import time
-from itertools import pairwise
 from pathlib import Path
 
 import pytest
@@ -127,27 +125,27 @@ def test_the_survivor_takes_over_the_projects_and_all_that_the_dead_host_led() -
         backed_up = last_backup(two)
 
         cluster("kill", one.name, name=NAME)
-        (top / "apps").rename(top / "dead")  # Light hosts share their folders.
+        (top / "apps/blog").rename(top / "dead-blog")  # Light hosts share their folders.
         until(lambda: has_restarted(two), True, 180)
         status = two.run("edgek", "status", check=False).stdout
-        print(status)
         assert "Unsettled: 1 problem" in status
         assert "it has the data of blog, wiki" in status
         assert "`edgek node failover node1`" in status
         assert "edgek compose -p blog logs" not in status
         assert "home node back" not in status
 
-        began = time.time()
-        done = two.run("edgek", "node", "failover", one.name, "--yes", timeout=300)
-        print(done.stdout, done.stderr, f"The command took {time.time() - began:.0f} s.")
-        assert "The data now goes into the folders" not in done.stdout  # There is one start.
+        said = two.edgek("node", "failover", one.name, "--yes", timeout=300)
+        assert "The data now goes into the folders" not in said  # blog starts in its folder.
+        assert "wiki/rows on node2 holds other files" in said
         assert "unreachable" not in compose(two, top / "apps/blog", "ps").stderr
-        times = [int(line) for line in (top / "apps/wiki/rows/log").read_text().split()]
-        gaps = [(a, b) for a, b in pairwise(times) if b - a > 2 and b > began]
-        print("wiki was down:", [(round(a - began), round(b - began)) for a, b in gaps])
         assert (top / "apps/blog/db.conf").read_text() == "a\n"
         read = "exec", "-n", "blog", "deploy/app", "--", "cat", "/row"
         until(lambda: two.edgek(*read, check=False), "row\n")
+
+        (top / "apps/wiki").rename(top / "dead-wiki")
+        said = two.edgek("node", "failover", one.name, "--yes", timeout=300)
+        assert "Running again: wiki. The data now goes into the folders" in said
+        assert (top / "apps/wiki/rows/1").read_text() == "row\n"
 
         commit(two, top, "second")
         two.edgek("sync", "site", "--wait")
