@@ -271,28 +271,36 @@ class _Replacement:
         return [v for v in bound if v["name"] in handover.lost.get(v["project"], ())]
 
     def _bring_projects(self, name: str, handover: Handover) -> Iterator[str]:
-        """Bring each project to its home. Yield a problem for each that fails."""
-        for project in sorted(handover.homes.keys() | handover.lost.keys()):
-            try:
-                self._bring(project, name, handover)
-            except Failure as failure:
-                if failure.code != 1:  # It was interrupted.
-                    raise
-                yield f"{project}: {failure}"
+        """Bring each project to its home. Yield a problem for each that fails.
 
-    def _bring(self, project: str, name: str, handover: Handover) -> None:
-        client = self._client
+        The restores come first, because those projects are down and the others run already."""
+        failed = set[str]()
+        for action, projects in ((self._restore, handover.lost), (self._move, handover.homes)):
+            for project in sorted(projects.keys() - failed):
+                try:
+                    action(project, name, handover)
+                except Failure as failure:
+                    if failure.code != 1:  # It was interrupted.
+                        raise
+                    failed.add(project)
+                    yield f"{project}: {failure}"
+
+    def _restore(self, project: str, name: str, handover: Handover) -> None:
         lost = [v["claim"] for v in self._still_lost(handover) if v["project"] == project]
         if lost:
-            backups.restore(client, project, lost, name, handover.homes.get(project, ""))
+            backups.restore(self._client, project, lost, name, handover.homes.get(project, ""))
             self._with_losses.add(project)
             self._await_switch(project, handover)
-        if project in handover.homes:
-            step(f"Bringing {project} to {handover.homes[project]}")
-            plan = move.plan(client, project, name, handover.homes[project])
-            result = move.carry_out(client, plan)
-            common.say(move.result_lines(result))
-            move.require_ready(result)
+
+    def _move(self, project: str, name: str, handover: Handover) -> None:
+        """Advise no removal of a folder from an earlier failover, which may have lost writes."""
+        step(f"Bringing {project} to {handover.homes[project]}")
+        plan = move.plan(self._client, project, name, handover.homes[project])
+        result = move.carry_out(self._client, plan)
+        left = {(claim["node"], claim["oldFolder"]) for claim in result["claims"]}
+        old = [each for each in result["oldFolders"] if (each["node"], each["path"]) in left]
+        common.say(move.result_lines({**result, "oldFolders": old}))
+        move.require_ready(result)
 
     def _await_switch(self, project: str, handover: Handover) -> None:
         """Wait until this agent has heard of a restore, and the data is in place."""
