@@ -92,9 +92,12 @@ def check_disks(targets: Iterable[Target], is_mounted: Callable[[str], bool]) ->
     for folder in (folder for folder in targets if folder.disk not in ("", "/", "/home")):
         if not is_mounted(folder.disk):
             here = shlex.quote(f"{folder.disk}={folder.disk}")
+            place = folder.top if Path(folder.disk) in folder.top.parents else folder.path
+            make = f'sudo install -d -o "$USER" {shlex.quote(str(place))}'
             raise Conflict(
                 f"restore: {folder.path} was on a disk at {folder.disk}, and none is mounted there",
-                hint=f"mount it, or name a place with --folder; `--folder {here}` keeps the path",
+                hint="mount it, or name a place with --folder; to keep the path without that disk, "
+                f"run `{make}` and add `--folder {here}`",
             )
 
 
