@@ -31,6 +31,7 @@ class LocalRoot(FakeRoot):
         super().__init__()
         self.dead = ""  # calls for paths that start with this hang until their timeout
         self.hanging = 0
+        self.helpers = 0  # how often `on_disk` was started
         self.free = 1 << 39  # of a disk of 1 TiB
         self.commands = []
 
@@ -42,13 +43,17 @@ class LocalRoot(FakeRoot):
             return Done(done.stdout, done.returncode)
         if argv[-1] != on_disk.__file__:
             return await super().run_in_mntns(pid, argv, stdin=stdin)
-        (request,) = json.loads(stdin)
-        self.asked.append(request)
-        if self.dead and request["path"].startswith(self.dead):
+        requests = json.loads(stdin)
+        self.asked += requests
+        self.helpers += 1
+        if self.dead and any(request["path"].startswith(self.dead) for request in requests):
             self.hanging += 1
             await trio.sleep(timeout_s)
             self.hanging -= 1
             return Done(b"", -signal.SIGKILL)
+        return Done(json.dumps([self._answer(request) for request in requests]).encode())
+
+    def _answer(self, request):
         umask = os.umask(0)
         try:
             answer = on_disk.answer(request)
@@ -56,7 +61,7 @@ class LocalRoot(FakeRoot):
             os.umask(umask)
         if request["do"] == "inspect" and "ok" in answer:
             answer["ok"] |= {"size": 1 << 40, "free": self.free}
-        return Done(json.dumps([answer]).encode())
+        return answer
 
 
 class VolumeRig(Rig):

@@ -200,9 +200,14 @@ class Directories:
         )
         return inspection
 
-    async def inspect_static(self, volume: PersistentVolume, path: str) -> Inspection:
-        """Inspect the path of a static volume, and raise Unavailable if it cannot be used."""
-        inspection = await self.disks.inspect(self.reach(path))
+    async def inspect_static(
+        self, volume: PersistentVolume, path: str, known: Mapping[str, Inspection] | None = None
+    ) -> Inspection:
+        """Inspect the path of a static volume, and raise Unavailable if it cannot be used.
+
+        `known` has the result of `Disks.inspect_all`, which may save a helper process."""
+        reached = self.reach(path)
+        inspection = (known or {}).get(reached) or await self.disks.inspect(reached)
         spec = volume.spec
         type_ = "Directory"
         if spec.host_path is not None:

@@ -8,6 +8,7 @@ while, and calls fail at once, so that a dead server occupies at most one helper
 from __future__ import annotations
 
 import errno
+import os
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
@@ -65,6 +66,18 @@ class Disks:
         facts = await self._guard(path, partial(self._ask, "inspect", path, options))
         # The tables are read afterwards, because the access may have triggered an automount.
         return Inspection(path=path, tables=self.tables(), **facts)
+
+    async def inspect_all(self, paths: Sequence[str]) -> dict[str, Inspection]:
+        """Inspect paths on one disk with a single helper. Leave out those that give an error."""
+        requests = [{"do": "inspect", "path": path, "holds_volumes": False} for path in paths]
+        ask = partial(self._helper().ask, requests, on_disk, INSPECT_TIMEOUT_S)
+        answers = await self._guard(os.path.commonpath(paths), ask)
+        tables = self.tables()
+        return {
+            path: Inspection(path=path, tables=tables, **answer["ok"])
+            for path, answer in zip(paths, answers, strict=True)
+            if "ok" in answer
+        }
 
     async def change(self, verb: str, path: str, **arguments: Any) -> Any:
         """Run a function of `on_disk` that touches only a few files."""

@@ -10,9 +10,8 @@ from __future__ import annotations
 import logging
 import select
 import time
-from collections import defaultdict
-from collections.abc import Awaitable, Callable
-from contextlib import nullcontext, suppress
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
 from math import inf
 from pathlib import Path
 
@@ -67,7 +66,6 @@ class Monitor:
         self._reports = {report.name: report for report in status.volumes}
         self._shares = dict(status.share_problems)  # by name
         self._scans: dict[str, DiskScan] = {}  # by volume name
-        self._turns = defaultdict[str, trio.Lock](trio.Lock)  # by file system
         self._busy: set[tuple[str, str]] = set()  # the tasks that are running
         self._again: set[tuple[str, str]] = set()  # those that were asked for meanwhile
         self._waiting: set[str] = set()  # directories with a deleted volume that is still mounted
@@ -175,7 +173,9 @@ class Monitor:
         for path in volumes.directories():
             self._start(self._check_directory, path)
         for volume in volumes.here():
-            if not directory_of(volume):
+            if file_system := self._file_system_of(volume):
+                self._start(self._check_file_system, file_system)
+            elif not directory_of(volume):
                 self._start(self._check_static, volume.metadata.name)
         for volume in filter(self._is_reassigned, self._context.snapshot.list(PersistentVolume)):
             self._start(self._report_reassigned, volume.metadata.name)
@@ -335,17 +335,27 @@ class Monitor:
 
     # --- volumes -------------------------------------------------------------------------------
 
-    async def _check_static(self, name: str) -> None:
-        """Check a static volume when it is its turn on its file system.
+    def _file_system_of(self, volume: PersistentVolume) -> str:
+        """Return the file system on which a static volume was last found, or ""."""
+        report = self._reports.get(volume.metadata.name)
+        return "" if report is None or directory_of(volume) else report.file_system
 
-        If all checks queued for the helper processes at once, each step of a pod's start or of a
-        snapshot would wait behind all of them."""
-        report = self._reports.get(name)
-        file_system = report.file_system if report is not None else ""
-        async with self._turns[file_system] if file_system else nullcontext():
-            await self._inspect_static(name)
+    async def _check_file_system(self, file_system: str) -> None:
+        """Check the static volumes of a file system together.
 
-    async def _inspect_static(self, name: str) -> None:
+        With a helper process for each, a site's folders would keep a small host's processor busy,
+        and each step of a pod's start or of a snapshot would wait behind them."""
+        volumes = self._volumes
+        inside = [v for v in volumes.here() if self._file_system_of(v) == file_system]
+        known: dict[str, Inspection] = {}
+        with suppress(EdgekError):  # Each volume's own check then finds the cause.
+            if paths := [volumes.reach(volumes.locate(volume)) for volume in inside]:
+                known = await volumes.disks.inspect_all(paths)
+        for volume in inside:
+            await self._check_static(volume.metadata.name, known)
+            self._publish()
+
+    async def _check_static(self, name: str, known: Mapping[str, Inspection] | None = None) -> None:
         """Inspect a static volume and update its report."""
         volume = self._context.snapshot.get(PersistentVolume, "", name)
         path = ""
@@ -353,7 +363,8 @@ class Monitor:
             return
         try:
             path = self._volumes.locate(volume)
-            self._report(volume, path, await self._volumes.inspect_static(volume, path), "")
+            inspection = await self._volumes.inspect_static(volume, path, known)
+            self._report(volume, path, inspection, "")
         except FolderMissing as error:
             self._report(volume, path, None, error.message, "FolderMissing")
         except PathDenied as error:

@@ -5,6 +5,7 @@ import trio
 
 from edgek.controllers.nodes.node import reconcile_node
 from edgek.node.facts import read_facts
+from edgek.storage.volumes.monitor import CHECK_S
 
 
 async def test_a_volume_reports_its_path_features_and_size(node, autojump_clock):
@@ -112,3 +113,24 @@ async def test_a_pod_does_not_wait_for_the_checks_of_other_folders(node, autojum
         rig.user()
         await rig.until_phase("web", "Running")
         assert not any(report.problem for report in rig.board.volumes), "a check timed out first"
+
+
+async def test_the_folders_of_a_disk_are_checked_by_one_helper(node, autojump_clock, tmp_path):
+    async def helpers_of_a_round(rig):
+        await trio.sleep(CHECK_S)
+        before = rig.root.helpers
+        await trio.sleep(CHECK_S)
+        return rig.root.helpers - before
+
+    async with node() as rig:
+        counts = []
+        for names in (["a"], ["b", "c", "d"]):
+            for name in names:
+                (tmp_path / name).mkdir()
+                rig.claim(name, hostPath={"path": str(tmp_path / name), "type": "Directory"})
+            counts.append(await helpers_of_a_round(rig))
+        assert counts[0] == counts[1] > 0
+
+        (tmp_path / "c").rmdir()
+        await rig.until(lambda: any(report.problem for report in rig.board.volumes))
+        assert [r.path for r in rig.board.volumes if r.problem] == [str(tmp_path / "c")]
