@@ -42,7 +42,7 @@ def make(
 ) -> Plan:
     found = homes.with_moved_records(choice.backup, moves)
     data = new_host.data_of(found.objects, found.volumes, moves)
-    taken_at = datetime.fromisoformat(found.header["created"]).timestamp()
+    taken_at = oldest_time(found.header)
     present = survivors.find(data)
     kept = survivors.to_keep(present, taken_at, surviving)
     aside = [each for each in present if each not in kept]
@@ -65,6 +65,13 @@ def make(
     warnings += (*common.gaps(found).values(), *common.lacks(found, None))
     lines += (f"Warning: {warning}" for warning in warnings)
     return Plan(sent, used_moves, plans, aside, lines)
+
+
+def oldest_time(header: Doc) -> float:
+    """Return the time after which writes may be missing. A run may have saved a project before it
+    last listed the objects."""
+    stated = filter(None, (header["created"], *header.get("projectTimes", ())))
+    return min(datetime.fromisoformat(text).timestamp() for text in stated)
 
 
 def _why_stopped(found: Backup, project: str, kept: Sequence[Survivor], taken_at: float) -> str:

@@ -83,6 +83,7 @@ class Repository:
                 raise Failure(f"the point {point} has the unknown format {header['format']}", hint)
             images = [{**item, "path": f"images/{n}"} for n, item in enumerate(about["images"])]
             header["paths"] = about["paths"]
+            header["projectTimes"] = [p.get("takenAt") for p in about.get("projects", {}).values()]
             parts = images, about["volumes"], about["missing"], about.get("missingFacts", {})
             return Backup(header, keys["authority"], objects, *parts)
         except (ValueError, KeyError, TypeError) as error:

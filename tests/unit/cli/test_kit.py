@@ -10,7 +10,7 @@ import pytest
 from edgek.backup import new_host
 from edgek.backup import plan as planning
 from edgek.backup.new_host import Data
-from edgek.cli.backup import from_kit, kit, site, survivors
+from edgek.cli.backup import from_kit, kit, kit_plan, site, survivors
 from edgek.cli.failure import Failure
 from edgek.storage.layout.on_disk import COPIES
 from tests.support.offsitekit import static_claim
@@ -86,6 +86,13 @@ def test_backups_wait_until_the_restored_site_is_ready(monkeypatch, was_suspende
         (schedule,) = stored
         is_suspended = was_suspended or not is_ready
         assert (bool(schedule["spec"]["suspend"]), "suspended" in line) == (is_suspended,) * 2
+
+
+def test_the_loss_begins_at_the_oldest_project_of_the_backup():
+    header = {"created": "1970-01-01T00:02:00Z"}
+    assert kit_plan.oldest_time(header) == 120
+    header["projectTimes"] = ["1970-01-01T00:03:00Z", "1970-01-01T00:01:00Z"]
+    assert kit_plan.oldest_time(header) == 60
 
 
 def folder(top, name, *, age_s, size=1 << 20, read_only=False):
