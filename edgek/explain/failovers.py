@@ -73,11 +73,15 @@ def of_claim(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled | None
         return None
     lost = list(filter(belongs, every))
     spans = " and ".join(list(dict.fromkeys(map(_span, lost)))[-losses.SHOWN_MAX :])
-    places = ", ".join(dict.fromkeys(filter(None, (_place(loss, snapshot) for loss in lost))))
-    reason = f"the project {project} lacks any writes {spans}, because {failed_over[-1].cause}"
+    found = [_place(loss, snapshot) for loss in lost]
+    places = ", ".join(dict.fromkeys(filter(None, found)))
+    is_repeated = len({loss.until for loss in failed_over}) > 1
+    because = "most recently because" if is_repeated else "because"
+    reason = f"the project {project} lacks any writes {spans}, {because} {failed_over[-1].cause}"
+    which = "they are only" if all(found) else "some of them are"
     return Settled(
         UNSETTLED,
-        f"{reason}; they are only in {places}" if places else reason,
+        f"{reason}; {which} in {places}" if places else reason,
         remedy=f"accept the loss with `edgek project dismiss {project}`; "
         f"`{known_copies.recover_command(claim.key)}` lists a claim's other copies",
         topic=f"failed over at {failed_over[-1].until}",
