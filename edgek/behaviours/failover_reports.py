@@ -25,7 +25,15 @@ from edgek.api.podspec.devices import is_device
 from edgek.behaviours import project_reports
 from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
-from edgek.controllers.storage import move, places, promotion, replica_points, replicas, rewinds
+from edgek.controllers.storage import (
+    folders,
+    move,
+    places,
+    promotion,
+    replica_points,
+    replicas,
+    rewinds,
+)
 from edgek.document import Doc
 from edgek.projects import new_home, wording
 from edgek.projects.project import AnyWorkload, Project
@@ -142,10 +150,17 @@ def _order_item(node: str, order: Order, snapshot: Snapshot) -> Doc:
                 "name": place.name,
                 "folder": _folder(place),
                 "readOnly": takeover.is_only_read(place, snapshot),
+                "returns": _has_had_folder(place, node, snapshot),
             }
             for place in taken
         ],
     }
+
+
+def _has_had_folder(place: places.Place, node: str, snapshot: Snapshot) -> bool:
+    """Return whether the claim has left a stale folder at its path on the node."""
+    left = folders.stale(place.claim, snapshot) if place.claim else ()
+    return any((old.node(), old.data_path()) == (node, _folder(place)) for old in left)
 
 
 def _folder(place: places.Place) -> str:

@@ -58,7 +58,9 @@ def _claim_state(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled:
     remedy = f"{_recover(claim)}, or accept the loss with `{dismiss}`"
     from edgek.explain import failovers, groups, rewinds
 
-    shared = failovers.of_claim(claim, snapshot) or rewinds.of_claim(claim, snapshot)
+    if shared := failovers.of_claim(claim, snapshot):
+        shared = evolve(shared, warnings=verdict.warnings)  # The project may lack its folder.
+    shared = shared or rewinds.of_claim(claim, snapshot)
     verdict = shared or Settled(UNSETTLED, lost, remedy=remedy)
     return evolve(verdict, causes=groups.restored_by(claim, snapshot))
 

@@ -89,7 +89,8 @@ def _settled(replica: VolumeReplica, snapshot: Snapshot, now: float) -> Settled:
     failure = _failure(replica, volume, snapshot, now)
     if failure:
         nodes = {volume.node(), replica.status.node or ""} & snapshot.presence.away.keys()
-        if not (nodes or replica.status.node):  # After a failover, it waits for the old host.
+        has_target = replica.status.node and failure == replica.status.problem
+        if not (nodes or has_target):  # After a failover, it waits for the old host.
             nodes = set(snapshot.presence.away)
         causes = tuple(ObjectKey(Node.KIND, "", node) for node in sorted(nodes))
         remedy = f"give it a second host with room for the copy, or change it: {edit}"

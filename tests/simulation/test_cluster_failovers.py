@@ -20,6 +20,7 @@ pytestmark = pytest.mark.slow
         (TWO, failovers.during_an_update),
         (FENCED, failovers.by_itself),
         long(TWO, failovers.into_its_folders),
+        long(TWO, failovers.there_and_back),
         long(TWO, failovers.alone_after_a_boot),
         long(TWO, failovers.only_cut_off),
         long(THREE, failovers.one_cause),

@@ -38,11 +38,15 @@ class Home(NamedTuple):
 
     def lines(self) -> Iterator[str]:
         if self.root is None:
-            yield f"its data stays in ordinary volumes: {self.problem}"
+            yield f"it gets no folder there, and edgek keeps its data: {self.problem}"
             return
         folder = f"{self.root.path} on {self.root.node} becomes its folder"
         yield f"{folder}:" if self.is_first else f"once it runs, {folder}, with another restart:"
         yield from (f"  {line}" for line in self.root.lines)
+        for path in sorted(self.root.changed_at()):
+            yield f"  What {path} on {self.root.node} holds from before goes to the trash."
+        if self.root.changed_at():
+            yield "  The trash keeps that for as long as a loss of the project is not dismissed."
         yield "  Edits that were never applied, and any other files in the old folder, stay behind."
 
 
@@ -69,7 +73,8 @@ def plan(stack: ExitStack, client: Client, planned: Doc) -> dict[str, Home]:
             continue
         size = item.get("sizeBytes", math.inf)
         fits = size <= min(AT_ONCE_BYTES, root.found["freeBytes"] / 2 - needed_bytes)
-        is_first = fits and root.path == record.folder
+        returns = any(claim["returns"] for claim in item["claims"])  # A move saves the old files.
+        is_first = fits and root.path == record.folder and not returns
         needed_bytes += size if is_first else 0
         homes[item["project"]] = Home(targets[node], root, is_first=is_first)
     return homes
@@ -93,7 +98,8 @@ def _plan_root(
         former_disk=home.disk_of(client, lost, record.folder),
         writes=is_written,
     )
-    if taken := sorted(root.changed_at()):
+    own = {claim["folder"] for claim in item["claims"] if claim["returns"]}
+    if taken := sorted(root.changed_at().keys() - own):
         raise Failure(f"{taken[0]} on {root.node} holds other files")
     return root
 

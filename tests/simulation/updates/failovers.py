@@ -8,6 +8,7 @@ The checks of every cluster apply too, so lost writes must be reported, and kept
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable
 from unittest import mock
 
@@ -201,6 +202,22 @@ def into_its_folders(world: FailoverWorld, accident: Callable | None = None, at:
         node = claim.metadata.annotations[FOLDER_NODE]
         expect(node == world.spare.name, f"the home of {claim.key.name} is {node}")
     return count
+
+
+def there_and_back(world: FailoverWorld) -> None:
+    """The plan of a second failover knows that the first host's stale folders are the project's."""
+    world.kill(world.home)
+    with mock.patch.object(failover_homes, "prepare", return_value={PROJECT: {}}):
+        world.fail_over(world.home, world.spare)
+    world.start(world.home)
+    world.net.run(2 * PASS_S)
+    world.kill(world.spare)
+    command = f"edgek node failover {world.spare.name} --dry-run -o json"
+    (item,) = json.loads(terminal.run(world.home.agent, command).output)["projects"]
+    expect([claim["returns"] for claim in item["claims"]] == [True, True], f"it plans {item}")
+    world.fail_over(world.spare, world.home)
+    moved = terminal.run(world.home.agent, f"edgek project move {PROJECT} {world.home.name} --yes")
+    expect(not moved.failure and "goes to the trash" in moved.output, f"the move gives {moved}")
 
 
 def host_returns(world: FailoverWorld, _: Machine) -> None:
