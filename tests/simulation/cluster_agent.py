@@ -342,8 +342,11 @@ class Agent:
             backlog, peers = self.exchange.backlog, wanted(self.node_id, self.view.others())
             backlog.expect(peers, self.now, sole_member=ids == {self.node_id})
             self.machine.behind = backlog.behind and self.machine.behind
+            was_joining = self.cache.is_joining()
             with self.waking:
                 self.cache.set_behind(backlog.behind)
+            if was_joining:
+                self._shun()
 
     def _free(self) -> list[Loop]:
         """Those that have a worker who does not wait for the disk."""
@@ -514,6 +517,8 @@ class Agent:
 
     def _shun(self) -> None:
         """As `edgek.agent.clustering.RemovedMembers`."""
+        if self.cache.is_joining():
+            return
         members = self.snapshot.list(Member)
         staying = {m.spec.node_id for m in members if m.metadata.deletion_timestamp is None}
         leaving = {m.spec.node_id for m in members} - staying
