@@ -129,7 +129,9 @@ def _place(loss: Loss, snapshot: Snapshot) -> str:
     volume = snapshot.get(PersistentVolume, "", loss.copy)
     if volume is None and loss.copy.endswith(folders.REPLACED):
         return f"the entry {loss.copy} of the trash on node {loss.node}"
-    if volume is None or known_copies.problem_of(volume, snapshot):
+    if volume is None or volume.metadata.deletion_timestamp:
+        return ""
+    if known_copies.problem_of(volume, snapshot):
         return ""
     name = volume.data_path() if volume.is_folder() else f"pv/{loss.copy}"
     return f"{name} on node {loss.node}"

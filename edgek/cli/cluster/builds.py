@@ -116,7 +116,7 @@ class Builds:
             f"{host.name} needs {name}, which is not in "
             + " or ".join(dict.fromkeys(map(str, self._folders + self._searched + self._beside))),
             f"get it where you got edgek, or make it with `scripts/build {host.arch}` in edgek's "
-            "source; then name it with --file",
+            "source, which puts it into dist; then name it with --file, as in: --file dist",
         )
 
     def install(self, host: Host, *options: str) -> None:
