@@ -91,6 +91,7 @@ class Shared(Protocol):
     async def imported_image(self, reference: str, event: EmitEvent) -> Image | None: ...
     def offer(self, reference: str, known: Sequence[Credentials]) -> Copy | None: ...
     async def take(self, offer: Copy, event: EmitEvent) -> Image | None: ...
+    async def copy_for(self, namespace: str) -> None: ...
     def allows(self, id: str, reference: str, known: Sequence[Credentials]) -> bool: ...
     def holders(self, id: str) -> list[str]: ...
 
@@ -171,6 +172,11 @@ class Images:
     async def fetch_whole(self, name: str, fetch: Callable[[], Awaitable[T]]) -> T:
         """Run the pull or copy of this name. Raises RuntimeFailed if it needs a damaged layer."""
         return await (self.guard.fetch_whole(name, fetch) if self.guard else fetch())
+
+    async def copy_for(self, namespace: str) -> None:
+        """Copy the images of a namespace's running pods from the other hosts."""
+        if sharing := self.sharing():
+            await sharing.copy_for(namespace)
 
     def look_again(self, reference: str) -> None:
         """Restart the calls of `ensure` for this image, because it may have been imported."""

@@ -157,6 +157,15 @@ class Sharing:
             event("Warning", "PullFailed", error.message)
             return None
 
+    async def copy_for(self, namespace: str) -> None:
+        """Copy the images of a project that is about to move here. After a failure, its pods get
+        that image when they start, and report what keeps them from it."""
+        for copy in Holdings(self.snapshot).lacked_by(self.me, namespace):
+            try:
+                await self._copy(copy)
+            except EdgekError as error:
+                log.warning("images.copy_ahead_failed id=%s error=%s", copy.id[:12], error)
+
     def allows(self, id: str, reference: str, known: Sequence[Credentials]) -> bool:
         """Whether any host has seen these credentials pull the image."""
         holders = Holdings(self.snapshot).by_id[id].values()

@@ -85,6 +85,14 @@ class Holdings:
             wanted += (copy for pod in self._movable() for copy in self._spares(pod, me))
         return list({(c.id, c.reference): c for c in wanted}.values())
 
+    def lacked_by(self, me: str, namespace: str) -> list[Copy]:
+        """The images of the namespace's running pods that this host does not have."""
+        if me not in self._nodes:
+            return []
+        pods = (pod for pod in self._movable() if pod.key.namespace == namespace)
+        copies = {copy.id: copy for pod in pods for copy, _ in self._images_of(pod, me)}
+        return [copy for id, copy in copies.items() if me not in self.by_id.get(id, ())]
+
     def is_surplus(self, id: str, me: str) -> bool:
         """Whether COPIES hosts that rank before this one hold the image. Hosts that decide at the
         same time cannot all remove it, because none ranks before the first."""
@@ -107,15 +115,24 @@ class Holdings:
         return found.values()
 
     def _spares(self, pod: Pod, me: str) -> Iterator[Copy]:
-        home = self._nodes.get(pod.spec.node_name or "")
-        if home is None or pod.spec.node_name == me or not _could_run(pod, self._nodes[me]):
+        if not _could_run(pod, self._nodes[me]):
             return
-        own = images.architecture(self._nodes[me])
-        others = {n: o for n, o in self._nodes.items() if o is not home and _could_run(pod, o)}
         has_replica = any(
             replica.status.node == me and replica.spec.claim_name in pod.claim_names()
             for replica in self._snapshot.list(VolumeReplica, pod.key.namespace)
         )
+        for copy, able in self._images_of(pod, me):
+            if has_replica or me in self._first(1, copy.id, able):
+                yield copy
+
+    def _images_of(self, pod: Pod, me: str) -> Iterator[tuple[Copy, list[str]]]:
+        """Yield each image that this host would need for another host's pod, with the hosts that
+        could run the pod from that image."""
+        home = self._nodes.get(pod.spec.node_name or "")
+        if home is None or pod.spec.node_name == me:
+            return
+        own = images.architecture(self._nodes[me])
+        others = {n: o for n, o in self._nodes.items() if o is not home and _could_run(pod, o)}
         owner = workload_of(pod, self._snapshot) or pod
         record = digests.record_of(workload_of(owner, self._snapshot) or owner)
         for container in (*pod.spec.init_containers, *pod.spec.containers):
@@ -139,8 +156,8 @@ class Holdings:
                     held = self.by_id.get(id, {}).get(home.metadata.name)
                 copy = Copy(held.id, held.size_bytes, reference) if held else None
                 able = [n for n in others if self._of(n) == own]
-            if copy and (has_replica or me in self._first(1, copy.id, able)):
-                yield copy
+            if copy:
+                yield copy, able
 
     def _of(self, node: str) -> str:
         return images.architecture(self._nodes[node])

@@ -153,6 +153,7 @@ async def run(
         runtime = runtime or await _start_podman(config, stack)
         events, users = Events(store, config.node_name), VolumeUsers()
         root = RootWork(helper, lambda: pause_pid(config)) if helper is not None else None
+        images = Images(runtime, config.image_pulls_max, Imported(config.state_dir))
         context = Context(
             config=config,
             store=store,
@@ -165,6 +166,7 @@ async def run(
             leases=leases,
             helper=helper if isinstance(helper, Zygote) else None,
             grants=grants,
+            copy_images=images.copy_for,
         )
         storage = Storage(context)
         deps = Dependencies(
@@ -178,7 +180,7 @@ async def run(
             hooks=hooks,
             devices=devices or Devices(),
             grants=grants or Grants(config),
-            images=Images(runtime, config.image_pulls_max, Imported(config.state_dir)),
+            images=images,
             addresses=Addresses(config, store, cache, host_ip, network),
             claims=storage,
             events=events,

@@ -84,6 +84,7 @@ class Context:
     helper: Zygote | None  # None: this agent cannot copy volumes
     leases: Leases | None
     grants: Grants | None = None
+    copy_images: Callable[[str], Awaitable[None]] | None = None  # of a namespace that moves here
     gates: Gates = field(factory=Gates)  # by the claim's key: closed while its volume is frozen
     # Held from reading a VolumeReplica's status until the cache has the new one.
     reporting: trio.Lock = field(factory=trio.Lock)

@@ -88,6 +88,7 @@ class Volumes:
             config=agent.config, store=store, cache=agent.cache, health=agent.board,
             emit=self._emit, pods=self, connect=partial(self._connect, Volumes._serve_copy),
             root=self._drive, helper=Workers(self._drive), leases=self,
+            copy_images=self._copy_images,
         ))  # fmt: skip
         self.api = server.Context(
             agent.config, store, agent.cache, None, dict, now=agent.wall,
@@ -175,6 +176,11 @@ class Volumes:
 
     def wake(self) -> None:
         self.agent.wake()
+
+    async def _copy_images(self, namespace: str) -> None:
+        boxes = (box for m in self.agent.world.staying for box in m.containers.values())
+        if any(box.key.namespace == namespace and box.mounts for box in boxes):
+            self.agent.machine.images_of.add(namespace)
 
     def is_using(self, claim: ObjectKey) -> bool:
         boxes = self.agent.machine.containers.values()

@@ -92,6 +92,9 @@ class FolderRestore:
         scope = Scope(folders.parts_of(volume))
         await self._check_files(volume, path, scope, source, replaces=used is not None)
         if not has_arrived:
+            claim = volume.claim_key()
+            if claim and self._context.copy_images:
+                await self._context.copy_images(claim.namespace)
             return
         if used and _is_intact(used) and await self._exists(used):
             await self._snapshots.note(_copy_name(used), "")

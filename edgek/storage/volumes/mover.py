@@ -239,6 +239,8 @@ class Mover:
             for volume in volumes:
                 await self._volumes.ensure(volume)
                 await self._check_way_home(volume, move.node)
+                if move.directory(volume) and move.node != self._me:
+                    attempt.text = "copying its images"
                 await self._prepare_folder(move, volume, has_arrived=False)
             for volume in volumes:
                 if len(volumes) > 1 or move.directory(volume):

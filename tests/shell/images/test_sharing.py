@@ -365,6 +365,18 @@ async def test_the_host_of_a_volume_replica_keeps_the_image_too(world, autojump_
     assert lacking in world.holders(PULLED)
 
 
+async def test_the_target_of_a_move_copies_the_images_of_that_project(world, autojump_clock):
+    a, b = await world.add("a", "b")
+    a.runtime.local[PULLED] = WEB
+    await a.collector.refresh()
+    world.run(PULLED, "a", nodeSelector={"name": "a"})
+    await rest()
+    await b.images.copy_for("other")
+    assert world.holders(PULLED) == [a]
+    await b.images.copy_for("default")
+    assert world.holders(PULLED) == [a, b]
+
+
 async def test_full_disks_leave_two_copies_of_an_imported_image(world, autojump_clock):
     hosts = await world.add("a", "b", "c", "d")
     await hosts[0].load()

@@ -44,6 +44,7 @@ def to_another_host(world: Site, accident: Callable | None = None, at: Step = 0)
     expect(len(nodes) == 1, f"the project is on {nodes}")
     if accident is None or nodes == {target.name}:
         _expect_home(trial, target, newest)
+        expect("default" in target.images_of, "the images were not copied ahead")
     return count
 
 
