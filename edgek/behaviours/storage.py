@@ -52,13 +52,19 @@ def _claim_state(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled:
     said = verdict.reason if verdict.state == UNSETTLED else ""
     if not (lost := losses.describe(claim, snapshot, said)):
         return verdict
+    from edgek.explain import failovers, groups, rewinds
+
+    shared = failovers.of_claim(claim, snapshot)
+    volume = claims.volume_of(claim, snapshot)
+    if shared and volume and volume.node() in snapshot.presence.away:
+        # The loss stays one problem of the project. The absence is the node's, with its remedy.
+        absence = f"its data is now on node {volume.node()}, which is unreachable"
+        return evolve(shared, reason=f"{shared.reason}; {absence}")
     if said:
         return evolve(verdict, reason=f"{said}; earlier, {lost}", causes=())
     dismiss = f"edgek dismiss pvc/{claim.key.name} -n {claim.key.namespace}"
     remedy = f"{_recover(claim)}, or accept the loss with `{dismiss}`"
-    from edgek.explain import failovers, groups, rewinds
-
-    if shared := failovers.of_claim(claim, snapshot):
+    if shared:
         shared = evolve(shared, warnings=verdict.warnings)  # The project may lack its folder.
     shared = shared or rewinds.of_claim(claim, snapshot)
     verdict = shared or Settled(UNSETTLED, lost, remedy=remedy)

@@ -53,6 +53,12 @@ BACK_REASON = "NodeReturned"
 class Away:
     since: float  # seconds since the epoch, when this node noticed
     left: bool = False  # it announced that it was leaving
+    # It may have gone long before `since`, because this agent had not been watching it.
+    is_unseen: bool = field(default=False, eq=False)
+
+    def when(self) -> str:
+        """Return what is known of the time at which the node went."""
+        return times.epoch_to_wire(self.since) + (" or earlier" if self.is_unseen else "")
 
     def for_s(self, now: float) -> float:
         """Return the duration in seconds. If the clock was set back, it counts as long enough."""
@@ -149,7 +155,10 @@ class LivenessTracker:
         for name in missed - unheard:
             peer = view.peers.get(name)
             left = peer is not None and peer.state is State.LEFT
-            self._away[name] = Away(self._since(name, wall), left)
+            # At first, gossip may pass on that a member lives which has long been dead.
+            is_unseen = name not in self._heard or mono <= self._grace_until + START_GRACE_S
+            known = self._away.get(name) or Away(wall, is_unseen=is_unseen)
+            self._away[name] = evolve(known, left=left)
         self._away = {n: a for n, a in self._away.items() if n in missed}
         self._back = {n: b for n, b in self._back.items() if n in view.live and b[0] > mono}
         # Nodes that left do not count towards a majority. Nodes not yet contacted do.
@@ -208,10 +217,6 @@ class LivenessTracker:
         if self._cut_off is not None:
             self._cut_off = evolve(self._cut_off, since=self._cut_off.since + step)
 
-    def _since(self, name: str, wall: float) -> float:
-        known = self._away.get(name)
-        return known.since if known is not None else wall
-
 
 # --- presenting ------------------------------------------------------------------------------
 
@@ -265,7 +270,7 @@ def _unknown(condition: Mapping[str, Any], away: Away) -> dict[str, Any]:
         **condition,
         "status": "Unknown",
         "reason": AWAY_REASON,
-        "message": kept or f"{why} {at}",
+        "message": kept or f"{why} {away.when()}",
         "lastTransitionTime": at,
     }
 
@@ -284,7 +289,7 @@ def _returned(condition: Mapping[str, Any], back: Back) -> Mapping[str, Any]:
 def away_message(name: str, away: Away) -> str:
     """For example, "node attic is away since 2026-11-25T03:00:00Z"."""
     how = " (it announced that it was leaving)" if away.left else ""
-    return f"node {name} is away since {times.epoch_to_wire(away.since)}{how}"
+    return f"node {name} is away since {away.when()}{how}"
 
 
 def away_since(pod: Pod, presence: NodeLiveness) -> Away | None:

@@ -79,11 +79,14 @@ def of_claim(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled | None
     because = "most recently because" if is_repeated else "because"
     reason = f"the project {project} lacks any writes {spans}, {because} {failed_over[-1].cause}"
     which = "they are only" if all(found) else "some of them are"
+    remedy = f"accept the loss with `edgek project dismiss {project}`; "
+    remedy += f"`{known_copies.recover_command(claim.key)}` lists a claim's other copies"
+    if losses.failed_over_with(claim, snapshot):
+        remedy += ", but recovering one claim alone can part a database from its uploads"
     return Settled(
         UNSETTLED,
         f"{reason}; {which} in {places}" if places else reason,
-        remedy=f"accept the loss with `edgek project dismiss {project}`; "
-        f"`{known_copies.recover_command(claim.key)}` lists a claim's other copies",
+        remedy=remedy,
         topic=f"failed over at {failed_over[-1].until}",
     )
 

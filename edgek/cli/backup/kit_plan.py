@@ -19,6 +19,7 @@ from edgek.cli.backup.archive import Backup
 from edgek.cli.backup.kit_point import Choice
 from edgek.cli.backup.survivors import Survivor
 from edgek.cli.failure import Failure
+from edgek.cli.inspect.dismiss import lost_spans
 from edgek.cli.output.live import ago
 from edgek.cli.projects import home, local_time
 from edgek.cli.projects.own_files import read_text
@@ -60,11 +61,23 @@ def make(
         *_closing_lines(taken_at, has_survivors=bool(alive)),
     ]
     paths = tuple(f"{each.data.path()} " for each in aside)  # They will be empty by then.
-    warnings = [*choice.warnings, *(w for w in answer["warnings"] if not w.startswith(paths))]
+    warnings = [*choice.warnings, *_still_news(answer["warnings"], paths, sent)]
     warnings += (f"in this backup, {place['message']}" for place in common.left_out(found))
     warnings += (*common.gaps(found).values(), *common.lacks(found, None))
     lines += (f"Warning: {warning}" for warning in warnings)
     return Plan(sent, used_moves, plans, aside, lines)
+
+
+def _still_news(warnings: Sequence[str], paths: Sequence[str], found: Backup) -> list[str]:
+    """Leave out the agent's warnings about these paths, and about what `_project_lines` says."""
+    metas = (doc["metadata"] for doc in _claims(found))
+    told = (f"claim {meta['namespace']}/{meta['name']} lacks any writes " for meta in metas)
+    starts = (*paths, *told)
+    return [warning for warning in warnings if not warning.startswith(starts)]
+
+
+def _claims(found: Backup) -> list[Doc]:
+    return [doc for doc in found.objects if doc["kind"] == "PersistentVolumeClaim"]
 
 
 def oldest_time(header: Doc) -> float:
@@ -78,7 +91,7 @@ def _why_stopped(found: Backup, project: str, kept: Sequence[Survivor], taken_at
     """Say why the backup's versions may be older than the surviving data, or return ""."""
     if _was_edited(found, project):
         return "Its files were edited after the backup, so it stays stopped for you."
-    claims = (doc["metadata"] for doc in found.objects if doc["kind"] == "PersistentVolumeClaim")
+    claims = (doc["metadata"] for doc in _claims(found))
     uids = {meta["name"]: meta["uid"] for meta in claims if meta["namespace"] == project}
     own = (each for each in kept if each.data.project == project)
     if any(survivors.has_point_since(each, uids[each.data.claim], taken_at) for each in own):
@@ -174,6 +187,10 @@ def _project_lines(
     running = (doc for doc in found.objects if doc["kind"] in ("Deployment", "StatefulSet"))
     names = {doc["metadata"]["namespace"] for doc in running}
     names |= {each.project for each in data} | {plan.project for plan in plans}
+    lacked = defaultdict[str, set[str]](set)
+    for doc in _claims(found):
+        lacked[doc["metadata"]["namespace"]].update(lost_spans(dict(doc)))
+    names |= {name for name, spans in lacked.items() if spans}
     for name in sorted(names - {""}):
         own = [each for each in data if each.project == name]
         surviving = {each.data: each for each in kept if each.data in own}
@@ -181,6 +198,8 @@ def _project_lines(
         for each in own:
             lines.append(_kept_line(surviving[each]) if each in surviving else _data_line(each))
             lines += (_aside_line(old) for old in aside if old.data == each)
+        if spans := " and ".join(sorted(lacked[name])):
+            lines.append(f"When the backup was made, it already lacked any writes {spans}.")
         written = [each for each in own if not each.is_read_only]
         if len({each in surviving for each in written}) > 1:
             lines.append("Its data is then from two moments, which may not fit each other.")

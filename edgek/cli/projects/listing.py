@@ -128,6 +128,11 @@ def _point_lines(answer: Doc) -> Iterator[str]:
         yield from common.cautions(point)
         if point["problem"]:
             yield f"{point['name']} cannot be restored now: {point['problem']}."
+    for other in answer["otherItems"]:
+        start = f"from-{common.store(other)}-"
+        for point in answer["items"]:
+            if point["name"].startswith(start) and point["takenAt"] == other["takenAt"]:
+                yield f"{point['name']} is the local copy that a restore made of {other['name']}."
     if answer["otherItems"]:
         command = f"edgek project restore {project} POINT --dry-run"
         yield f"For the versions and the size of a replica or a backup, run: {command}"

@@ -136,7 +136,8 @@ def dismiss(
         return
     verb = "would accept" if dry_run else "accepted"
     for claim in names:
-        common.say(f"{claim}: {verb} the loss of any writes {span}" for span in spans[claim])
+        start = f"{project}/{claim}: {verb} the loss of any writes"
+        common.say(f"{start} {span}" for span in spans[claim])
     verb = "would be" if dry_run else "is now"
     common.say(f"{inbox} {verb} an inbox, which may become empty" for inbox in inboxes)
     if not (names or inboxes):

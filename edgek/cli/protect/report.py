@@ -79,6 +79,8 @@ def _row(project: Doc) -> tuple[str, ...]:
     local = [place for place in places if place["kind"] != "share"]
     is_known = all(place["lastBackupKnown"] or not place["scheduled"] for place in places)
     backup = _age(places, "lastBackup") if is_known else "unknown"
+    if backup == "none" and any(place["scheduled"] for place in places):
+        backup = "not yet"  # After a restore from the kit, the points are those of the old site.
     return project["name"], size, backup, _age(local, "lastReplica") if local else "-"
 
 

@@ -107,6 +107,11 @@ def _offer(listing: Item, place: Place, asks: bool) -> str:
     name = f"{place.namespace}/{place.name}"
     if listing["items"]:
         output.write(_table(listing["items"]))
+    if others := ", ".join(listing.get("failedOverWith", ())):
+        output.write(
+            f"The failover also left writes of {others} behind. Recovering this claim alone parts "
+            "it from them, such as a database from its uploads.\n"
+        )
     usable = [item for item in listing["items"] if not _why_unusable(item)]
     if all(item.get("foreign") for item in usable):
         raise _no_copy(listing, name)
@@ -126,6 +131,7 @@ def _table(items: list[Item]) -> str:
     for item in items:
         why = _why_unusable(item)
         loss = f"writes since {item['losesSince']}" if item["losesSince"] else "nothing"
+        loss = f"some {loss}" if _has_gap(item) else loss
         time = item["time"] or ("now" if item["kind"] == "bound" and not why else "unknown")
         loss = "everything" if item.get("foreign") else loss
         loss = "(unusable)" if why else loss
@@ -137,7 +143,17 @@ def _table(items: list[Item]) -> str:
             start = "until" if span["since"] == BEGINNING else f"from {span['since']} to"
             notes += f"{item['id']} has the writes {start} {span['until']}, "
             notes += "which the claim lacks.\n"
+    if any(map(_has_gap, items)):
+        notes += "A copy that would lose some writes may have a gap before its own time, as after "
+        notes += "a failover. It also lacks all that came after that time.\n"
     return output.table(rows) + notes
+
+
+def _has_gap(item: Item) -> bool:
+    """Return whether a usable copy may lack writes that are older than its newest data."""
+    if item.get("foreign") or _why_unusable(item) or not (item["losesSince"] and item["time"]):
+        return False
+    return bool(item["losesSince"] < item["time"])
 
 
 def _whose(item: Item) -> str:

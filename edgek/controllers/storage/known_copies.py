@@ -112,7 +112,7 @@ def _volumes(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Iterator[Known
             time = min(map(times.to_epoch, filter(None, later)), default=None)
         if volume in bound:
             away = snapshot.presence.away.get(volume.node())
-            time = away.since if away is not None else None
+            time = away.since if away is not None and not away.is_unseen else None
         yield KnownCopy(
             kind=BOUND if volume in bound else RELEASED,
             name=volume.metadata.name,

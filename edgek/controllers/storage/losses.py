@@ -90,6 +90,17 @@ def of(claim: PersistentVolumeClaim) -> list[Loss]:
     return sorted((loss for _, loss in _read(claim)), key=lambda loss: (loss.since, loss.until))
 
 
+def failed_over_with(claim: PersistentVolumeClaim, snapshot: Snapshot) -> list[str]:
+    """Return the names of the other claims that have lost writes in a failover of this one."""
+
+    def moments(each: PersistentVolumeClaim) -> set[float]:
+        return {loss.until for loss in of(each) if loss.reason == FAILOVER}
+
+    own = moments(claim)
+    every = snapshot.list(PersistentVolumeClaim, claim.key.namespace)
+    return sorted(each.key.name for each in every if each.key != claim.key and own & moments(each))
+
+
 def describe(claim: PersistentVolumeClaim, snapshot: Snapshot, said: str = "") -> str:
     """Say what the claim has lost and what to do about it, or return "". Advice that is in `said`
     is not repeated."""

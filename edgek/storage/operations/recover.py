@@ -122,6 +122,7 @@ async def listing(
         "silent": silent,
         "unread": unread,
         "risk": recovery.risk(claim, snapshot),
+        "failedOverWith": losses.failed_over_with(claim, snapshot),
     }
 
 

@@ -21,7 +21,6 @@ from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.restorepoint import WorkloadVersion
 from edgek.api.machinery import times
-from edgek.cache.node_liveness import START_GRACE_S
 from edgek.cache.snapshot import Snapshot
 from edgek.classes import evolve
 from edgek.controllers.runtime.writes import edit, with_annotations
@@ -156,8 +155,8 @@ class Failovers:
             since = min(promotion.complete_until(claim, since, now) for claim in claims)
         cause = f"it failed over from node {lost} to its replica on node {self._me}"
         away = snapshot.presence.away.get(lost)
-        if away and away.since > snapshot.presence.started + 2 * START_GRACE_S:  # It saw that.
-            cause += f" ({lost} has been silent since {times.epoch_to_wire(away.since)})"
+        if away and not away.is_unseen:
+            cause += f" ({lost} has been silent since {away.when()})"
         writes += takeover.switch(
             project,
             successors,

@@ -215,8 +215,15 @@ def there_and_back(world: FailoverWorld) -> None:
     command = f"edgek node failover {world.spare.name} --dry-run -o json"
     (item,) = json.loads(terminal.run(world.home.agent, command).output)["projects"]
     expect([claim["returns"] for claim in item["claims"]] == [True, True], f"it plans {item}")
+    world.stop(world.home, power=True)
+    world.start(world.home)
+    world.net.run(SEEN_S)
     world.fail_over(world.spare, world.home)
+    said = " ".join(cause.reason for cause in world.problems(world.home))
+    expect(" or earlier" in said, f"a boot passes for the time of the death: {said}")
+    expect(f"{world.spare.name} has been silent" not in said, f"the loss has a false time: {said}")
     moved = terminal.run(world.home.agent, f"edgek project move {PROJECT} {world.home.name} --yes")
+    expect("Only it has the writes" in moved.output, f"the move hides a loss: {moved}")
     expect(not moved.failure and "goes to the trash" in moved.output, f"the move gives {moved}")
 
 

@@ -7,7 +7,7 @@ import pytest
 
 from edgek.admission import feature_level
 from edgek.admission.request import Denied, Request
-from edgek.api import levels
+from edgek.api import failovers, levels
 from edgek.api.cluster import Member
 from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.config import Config
@@ -111,3 +111,11 @@ def test_an_annotation_waits_for_its_level_but_never_marks_a_store(monkeypatch):
 def test_this_agent_has_the_level_of_everything_that_it_accepts():
     annotations = [level for names in levels.ANNOTATIONS.values() for level in names.values()]
     assert max([highest_level(), *annotations]) <= levels.LEVEL
+
+
+@pytest.mark.parametrize(
+    ("name", "level"),
+    [(failovers.SWITCHED_OFF, 5), ("edgek.dev/failover-blog", 5), (levels.ANNOTATION, 1)],
+)
+def test_the_records_of_a_failover_on_a_member_have_a_level(name, level):
+    assert levels.needed("Member", {"metadata": {"annotations": {name: "1"}}}) == level

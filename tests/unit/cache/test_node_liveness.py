@@ -1,6 +1,7 @@
 """From gossip's views to what is read: who is away, who is back, and how their Nodes look."""
 
 import attrs
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -15,6 +16,7 @@ from edgek.cache.node_liveness import (
     Back,
     LivenessTracker,
     NodeLiveness,
+    away_message,
     is_back,
     is_unsure,
     present_node,
@@ -245,3 +247,18 @@ def test_whether_half_of_the_members_were_ever_heard_of():
     assert heard.is_other_for_pods(NodeLiveness(unheard=True))
     assert not lookout.look(alone, members, wall=WALL + 62, mono=62).unheard, "cut off since"
     assert not LivenessTracker("n1", 0).look(alone, ("n1", "n2"), wall=WALL, mono=0).unheard
+
+
+@pytest.mark.parametrize(
+    ("was_heard", "noticed_s", "end"),
+    [(False, 60, "Z or earlier"), (True, 3, "Z or earlier"), (True, 60, "Z")],
+)
+def test_a_start_of_this_agent_does_not_pass_for_the_time_of_a_death(was_heard, noticed_s, end):
+    fleet, lookout = Fleet("n1", "n2"), LivenessTracker("n1", 0.0)
+    if was_heard:
+        lookout.look(fleet.view, (), wall=WALL, mono=0)
+    fleet.kill("n2")
+    for mono in (noticed_s, 600):
+        seen = lookout.look(fleet.view, (), wall=WALL + mono, mono=mono)
+        assert away_message("n2", seen.away["n2"]).endswith(end)
+        assert present_node(document(), seen)["status"]["conditions"][-1]["message"].endswith(end)

@@ -12,6 +12,7 @@ from edgek.backup import plan as planning
 from edgek.backup.new_host import Data
 from edgek.cli.backup import from_kit, kit, kit_plan, site, survivors
 from edgek.cli.failure import Failure
+from edgek.controllers.storage import losses
 from edgek.storage.layout.on_disk import COPIES
 from tests.support.offsitekit import static_claim
 
@@ -151,3 +152,14 @@ def test_a_claim_goes_on_with_its_surviving_folder(project):
     (holder,) = (doc for doc in plan.documents() if place <= set(planning.strings(doc)))
     assert holder["kind"] == ("PersistentVolumeClaim" if project else "PersistentVolume")
     assert (plan.filled, plan.warnings) == ({}, [])
+
+
+def test_an_earlier_loss_is_one_line_of_its_project_and_no_warning():
+    _, claim, _ = static_claim(marks=losses.marks(losses.Loss("it failed over", 60, 120)))
+    other = {**claim, "metadata": {**claim["metadata"], "name": "more"}}
+    found = SimpleNamespace(objects=[claim, other])
+    warnings = [*planning._losses(claim), *planning._losses(other), "another"]
+    assert kit_plan._still_news(warnings, (), found) == ["another"]
+    project, line = kit_plan._project_lines(found, (), (), (), (), {})
+    assert project == "default:"
+    assert line.endswith("lacked any writes from 1970-01-01T00:01:00Z to 1970-01-01T00:02:00Z.")

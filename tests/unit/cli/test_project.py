@@ -6,7 +6,7 @@ from datetime import datetime
 import pytest
 
 from edgek.cli.failure import Failure
-from edgek.cli.projects import local_time, naming, own_files
+from edgek.cli.projects import listing, local_time, move_report, naming, own_files
 
 NOW = datetime.fromisoformat("2026-10-26T09:30:00+01:00")  # the Monday after summer time
 
@@ -110,3 +110,27 @@ def test_no_file_is_read_through_a_link(tmp_path):
     (tmp_path / "private").write_text("A=1")
     (tmp_path / ".env").symlink_to("private")
     assert own_files.read_text(tmp_path / ".env") is None
+
+
+def test_the_history_pairs_a_fetched_point_with_its_source():
+    point = dict.fromkeys(("sizeBytes", "writtenBytes", "problem", "spansHosts", "foreign"))
+    point |= dict.fromkeys(("nextImages", "versions", "nodes", "lacks"), ())
+    point |= {"takenAt": "2026-11-25T03:00:00Z", "reason": "FromBackup", "schedule": "offsite"}
+    saved = {**point, "name": "backup-1", "store": "backup"}
+    older = {**saved, "name": "backup-0", "takenAt": "2026-11-24T03:00:00Z"}
+    history = {"project": "blog", "restoring": "", "beforeUpdate": "", "otherItems": [older, saved]}
+    lines = listing._point_lines({**history, "items": [{**point, "name": "from-backup-1"}]})
+    assert [line for line in lines if "local copy" in line] == [
+        "from-backup-1 is the local copy that a restore made of backup-1."
+    ]
+
+
+@pytest.mark.parametrize("has_lost_writes", [False, True])
+def test_a_move_back_says_if_it_trashes_the_only_copy_of_lost_writes(has_lost_writes):
+    claim = {"node": "b", "oldFolder": "/db", "folder": "/db", "sizeBytes": 1, "returns": True}
+    plan = dict.fromkeys(("path", "formerPath", "staying", "pointsLeft", "hasReplicas"), "")
+    plan |= {"project": "blog", "node": "a", "state": "New"}
+    plan["claims"] = [{**claim, "hasLostWrites": has_lost_writes}]
+    text = "\n".join(move_report.plan_lines(plan))
+    assert "goes to the trash" in text
+    assert ("Only it has the writes" in text) is has_lost_writes

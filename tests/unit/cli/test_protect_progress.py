@@ -49,3 +49,10 @@ def test_an_absent_second_host_is_the_one_reason_for_missing_replicas(unreachabl
     assert ("without cellar" in text) is bool(unreachable)
     for words in ("blog: /db has no replica", "Replicas are kept", "node failover"):
         assert (words in text) is not bool(unreachable)
+
+
+@pytest.mark.parametrize(("is_scheduled", "shown"), [(True, "not yet"), (False, "none")])
+def test_a_first_backup_that_is_still_to_come_is_told_from_none(is_scheduled, shown):
+    place = {"waived": False, "kind": "share", "sizeBytes": 1, "scheduled": is_scheduled}
+    place |= {"lastBackup": None, "lastBackupKnown": True}
+    assert report._row({"name": "blog", "places": [place]})[2] == shown

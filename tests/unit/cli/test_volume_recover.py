@@ -31,3 +31,15 @@ def test_it_fails_while_the_data_cannot_be_put_in_place(monkeypatch, capsys, for
     said = capsys.readouterr().out
     assert "attic" in said
     assert "The data is in" not in said
+
+
+@pytest.mark.parametrize(("since", "has_gap"), [("03:00", False), ("01:00", True)])
+def test_a_loss_from_before_a_copy_s_own_time_is_explained(capsys, since, has_gap):
+    item = {"id": "trash-1", "kind": "trash", "name": "pvc-1", "node": "attic", "time": "03:00"}
+    item |= {"reachable": True, "problem": "", "losesSince": since, "lostWrites": []}
+    listing = {"items": [item], "risk": "", "failedOverWith": ["uploads"] * has_gap}
+    recover._offer(listing, recover.snapshots.parse_claim("data", "default"), asks=False)
+    said = capsys.readouterr().out
+    assert f"writes since {since}" in said
+    for words in ("some writes since", "a gap before its own time", "writes of uploads behind"):
+        assert (words in said) is has_gap

@@ -12,10 +12,11 @@ from edgek.api.kinds.restorepoint import ClaimSnapshot, RestorePoint, RestorePoi
 from edgek.api.meta import ObjectMeta
 from edgek.api.podspec.options import COMPOSE_SERVICE
 from edgek.behaviours import failover_reports as reports
-from edgek.behaviours.registry import summary
+from edgek.behaviours.registry import settled, summary
 from edgek.cache.node_liveness import Away, NodeLiveness
 from edgek.controllers.runtime.writes import create, edit, with_annotations
-from edgek.controllers.storage import losses, promotion, superseded, switch
+from edgek.controllers.storage import known_copies, losses, promotion, superseded, switch
+from edgek.explain.failovers import of_claim
 from edgek.explain.settled import UNSETTLED
 from edgek.store.api import PutStatus
 from edgek.updates import takeover
@@ -206,3 +207,61 @@ def test_a_pod_that_waits_for_a_dead_spare_after_a_boot_is_an_effect_of_that():
     (cause,) = summary(bench.snapshot, bench.now).causes
     assert cause.key.name == "n3"
     assert "web" in [key.name for key in cause.affects]
+
+
+def with_loss(bench, name="data", *, until_s, copy="gone", node="n2"):
+    until = int(bench.now) + until_s
+    loss = losses.Loss(f"{node} died", until - 10, until, node, copy, reason=losses.FAILOVER)
+    bench.commit(*losses.report(claim(bench, name), loss))
+
+
+def problems(bench):
+    return [c for c in summary(bench.snapshot, bench.now).causes if c.state == UNSETTLED]
+
+
+def with_two_claims():
+    bench = three_nodes(n2=500)
+    bench.apply(claim_yaml(), claim_yaml("more"), workload_yaml(claims=("data", "more")))
+    bench.run_all()
+    return bench
+
+
+def test_an_earlier_loss_stays_one_problem_when_the_next_host_dies():
+    bench = with_two_claims()
+    for name in ("data", "more"):
+        with_loss(bench, name, until_s=-100, node="n1")
+    assert losses.failed_over_with(claim(bench), bench.snapshot) == ["more"]
+    (before,) = (cause for cause in problems(bench) if cause.key.kind == claim(bench).KIND)
+    assert "one claim alone" in before.remedy
+    bench.away("n2")
+    node, loss = problems(bench)
+    assert (node.key.name, loss.id, loss.remedy) == ("n2", before.id, before.remedy)
+    assert loss.reason.endswith("its data is now on node n2, which is unreachable")
+
+
+def test_the_last_of_two_failovers_is_not_said_to_have_all_the_lost_writes():
+    bench = running()
+    with_loss(bench, until_s=-10, copy=current(bench).key.name)
+    assert (
+        ", because n2 died; they are only in pv/" in of_claim(claim(bench), bench.snapshot).reason
+    )
+    with_loss(bench, until_s=-100, node="n1")
+    verdict = of_claim(claim(bench), bench.snapshot)
+    assert "most recently because n2 died; some of them are in pv/" in verdict.reason
+    assert "one claim alone" not in verdict.remedy
+
+
+def test_a_replica_that_has_nowhere_to_go_is_an_effect_of_the_absent_hosts():
+    bench = running(nodeName="n3")
+    bench.commit(PutStatus(replica(bench).key, {"node": "n1"}))
+    bench.away("n3")
+    verdict = settled(replica(bench), bench.snapshot, bench.now)
+    assert (verdict.state, [key.name for key in verdict.causes]) == (UNSETTLED, ["n3"])
+
+
+@pytest.mark.parametrize("is_unseen", [False, True])
+def test_an_absent_volume_s_data_has_a_time_only_if_its_host_was_seen_to_go(is_unseen):
+    bench = running()
+    bench.cache.present(NodeLiveness({"n2": Away(bench.now, is_unseen=is_unseen)}))
+    (copy,) = known_copies.of(claim(bench), bench.snapshot)
+    assert copy.time == (None if is_unseen else bench.now)

@@ -3,6 +3,8 @@ node that has the copy."""
 
 import shutil
 import time
+from contextlib import nullcontext
+from unittest.mock import AsyncMock
 
 import pytest
 import trio
@@ -14,8 +16,9 @@ from edgek.api.podspec.state import LEASED
 from edgek.cache.node_liveness import Away, NodeLiveness
 from edgek.controllers.storage import losses, replicas, stops
 from edgek.controllers.storage.stops import Stop
-from edgek.errors import Conflict
+from edgek.errors import Conflict, Unavailable
 from edgek.replication.copies import Copies
+from edgek.storage.copies.node import Located
 from edgek.storage.volumes import mover  # noqa: F401  (An import would let virtual time pass.)
 from edgek.store.api import Apply, Bind, Create, Delete, PutStatus
 from tests.shell.storage.volumes.test_replicas import (
@@ -237,3 +240,33 @@ async def test_an_automatic_promotion_begins_when_the_leases_are_held(node, auto
         await trio.sleep(2)
         assert len(losses.of(rig.cache.snapshot.find(CLAIM))) == 1
         assert leases.asked[-2:] == [{"Pod/default/web"}, set()]
+
+
+async def test_a_conflict_of_one_promotion_does_not_end_the_round(node, autojump_clock, fake):
+    async with node() as rig:
+        await heir(rig, fake)
+        task = rig.pods.storage.replicas.get()
+        set_spec(rig, autoPromote={"maxAge": "1h"})
+        await trio.sleep(1)
+        task._group_due_in_s = lambda *_: 0.0
+        task._promote_alone = AsyncMock(side_effect=Conflict("its volume has changed"))
+        rig.cache.present(NodeLiveness(away={"other": Away(time.time())}))
+        assert 0 < await task._promote_due() < 3600
+        task._promote_alone.assert_awaited()
+
+
+@pytest.mark.parametrize("is_beside", [False, True])
+async def test_the_node_with_the_copies_checks_the_room_on_another_disk(
+    node, autojump_clock, fake, is_beside
+):
+    async with node() as rig:
+        await heir(rig, fake)
+        ((name, (copy, path)),) = fake.here.items()
+        located = Located(copy, str(path / "1") if is_beside else "/elsewhere/1")
+        fake.located = AsyncMock(return_value={name: located})
+        fake.kept, fake.spec_of = lambda _: nullcontext(), AsyncMock(return_value={})
+        fake.require_room = AsyncMock(side_effect=Unavailable("it needs 1Gi"))
+        failovers = rig.pods.storage.replicas.get()._failovers
+        with nullcontext() if is_beside else pytest.raises(Unavailable, match="1Gi"):
+            async with failovers.found("default", "other", ["data"]):
+                pass
