@@ -19,6 +19,8 @@ from edgek.classes import asdict, frozen
 LEVEL = 5
 SWITCHED_OFF = "edgek.dev/switched-off"  # the host's node id
 ORDER_PREFIX = "edgek.dev/failover-"
+# With a node's name, the ConfigMap in kube-system that exists until that node has been replaced.
+REPLACEMENT_PREFIX = "edgek-replace-"
 
 
 @frozen(kw_only=True)

@@ -61,7 +61,7 @@ def _claim_state(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled:
         absence = f"its data is now on node {volume.node()}, which is unreachable"
         return evolve(shared, reason=f"{shared.reason}; {absence}")
     if said:
-        return evolve(verdict, reason=f"{said}; earlier, {lost}", causes=())
+        return evolve(verdict, reason=f"{said}; earlier, {lost}", causes=(), topic="")
     dismiss = f"edgek dismiss pvc/{claim.key.name} -n {claim.key.namespace}"
     remedy = f"{_recover(claim)}, or accept the loss with `{dismiss}`"
     if shared:
@@ -81,9 +81,21 @@ def _away(volume: PersistentVolume, snapshot: Snapshot) -> tuple[ObjectKey, ...]
     return tuple(ObjectKey(Node.KIND, "", n) for n in nodes if n in snapshot.presence.away)
 
 
+def _being_replaced(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled | None:
+    """Return the verdict of a lost claim that its host's replacement has yet to give its data."""
+    from edgek.explain import remedies
+
+    nodes = [volume.node() for volume in claims.volumes_of(claim, snapshot)]
+    if len(nodes) != 1 or not (remedy := remedies.of_replacement(nodes[0], snapshot)):
+        return None
+    reason = f"its volume was on node {nodes[0]}, whose replacement has not finished"
+    return Settled(UNSETTLED, reason, remedy=remedy, topic=f"replacing {nodes[0]}")
+
+
 def _binding_state(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled:
     if problem := problems.why_unusable(claim, snapshot):
-        return Settled(UNSETTLED, problem, remedy=_recover(claim))
+        unusable = Settled(UNSETTLED, problem, remedy=_recover(claim))
+        return _being_replaced(claim, snapshot) or unusable
     volume = claims.volume_of(claim, snapshot)
     if volume is None:
         return _unbound_state(claim, snapshot)

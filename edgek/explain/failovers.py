@@ -109,13 +109,16 @@ def left_folders(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Caution | 
     paths = ", ".join(sorted(stale.data_path() for stale in left.values()))
     text = f"what {project} has left on node {old.node()} is stale, and pods do not use it: {paths}"
     back = f"`edgek project move {project} {old.node()}`"
+    here = f"give it a folder where it runs with `edgek project move {project} {volume.node()}`"
+    forget = f"`edgek delete pv {' '.join(stale.key.name for stale in left.values())}`"
+    if replicas.is_removed(old.node(), snapshot):
+        alone = f"forget that with {forget}, which keeps the files" if volume.is_folder() else here
+        remedy = remedies.of_replacement(old.node(), snapshot) or alone
+        return Caution(text, remedy, cause=first.key)
     if not volume.is_folder() and volume.node() == old.node():
         return Caution(text, f"put its present data there with {back}", cause=first.key)
     if not volume.is_folder():
-        here = f"`edgek project move {project} {volume.node()}`"
-        remedy = f"give it a folder where it runs with {here}, or move it back with {back}"
-        return Caution(text, remedy, cause=first.key)
-    forget = f"`edgek delete pv {' '.join(stale.key.name for stale in left.values())}`"
+        return Caution(text, f"{here}, or move it back with {back}", cause=first.key)
     remedy = f"move it back with {back}, or give that up with {forget}, which keeps the files"
     return Caution(text, remedy, cause=first.key)
 

@@ -11,6 +11,7 @@ from edgek.api.advice import command, namespace_flag
 from edgek.api.apps import Deployment
 from edgek.api.container import Probe
 from edgek.api.core import Node
+from edgek.api.failovers import REPLACEMENT_PREFIX
 from edgek.api.kinds.image import Image
 from edgek.api.meta import Condition, ObjectKey
 from edgek.api.pod import ContainerStateWaiting, ContainerStatus, Pod
@@ -255,6 +256,13 @@ def of_absence(node: str, snapshot: Snapshot) -> str:
     if node in snapshot.presence.off:
         return f"bring node {node} back"
     return f"bring node {node} back, or switch it off and run `edgek node failover {node}`"
+
+
+def of_replacement(node: str, snapshot: Snapshot) -> str:
+    """Return the remedy for what a node has left, or "" unless its replacement is unfinished."""
+    if not snapshot.find(ObjectKey("ConfigMap", "kube-system", REPLACEMENT_PREFIX + node)):
+        return ""
+    return f"let `edgek node add USER@HOST --replace {node}` finish; if it has ended, run it again"
 
 
 def of_stopped_dependency(pod: Pod, snapshot: Snapshot) -> str:

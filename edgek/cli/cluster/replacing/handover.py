@@ -6,6 +6,7 @@ from __future__ import annotations
 import json
 from typing import NamedTuple
 
+from edgek.api.failovers import REPLACEMENT_PREFIX
 from edgek.cli.failure import Failure
 from edgek.document import Doc
 
@@ -23,7 +24,7 @@ class Handover(NamedTuple):
 
 
 def name_for(old: str) -> str:
-    return f"edgek-replace-{old}"
+    return REPLACEMENT_PREFIX + old
 
 
 def encode(old: str, handover: Handover) -> Doc:

@@ -196,5 +196,6 @@ def _handover_lines(handover: Handover, pins: Sequence[str], old: str, new: str)
     if given:
         yield f"It gets {', '.join(given)}."
     if pins and new != old:
-        yield f"These then name {new}. If your files name {old} for them, change that there too:"
+        yield f"These are tied to {old}, by edgek or by your files, and are then tied to {new}:"
         yield from (f"  {pin}" for pin in pins)
+        yield f"Your files need a change only if they name {old}."

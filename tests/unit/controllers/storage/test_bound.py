@@ -11,6 +11,7 @@ from edgek.api.kinds.persistentvolumeclaim import PROTECTION, SELECTED_NODE, Per
 from edgek.api.meta import ObjectKey
 from edgek.api.registry import KINDS
 from edgek.behaviours import registry
+from edgek.cli.cluster.replacing.handover import name_for
 from edgek.controllers.nodes.disk_pressure import leaving
 from edgek.controllers.partition.failover import may_fail_over
 from edgek.errors import EdgekError
@@ -166,6 +167,16 @@ def test_the_claim_of_a_removed_node_is_lost(bench):
     assert "join that host again" in state(bench, claim(bench))
     assert [v.node() for v in volumes(bench)] == ["n2"]
     assert "was removed" in refusal(bench.live()[0])
+
+
+def test_an_unfinished_replacement_is_the_one_remedy_for_the_removed_node_s_claim(bench):
+    bench.delete(Member, "n2", "")
+    bench.delete(Node, "n2", "")
+    bench.apply(manifest("ConfigMap", name_for("n2"), meta={"namespace": "kube-system"}))
+    bench.advance(60)
+    verdict = registry.settled(claim(bench), bench.snapshot, bench.now)
+    assert "`edgek node add USER@HOST --replace n2`" in verdict.remedy
+    assert "recover" not in verdict.reason + verdict.remedy
 
 
 def test_a_claim_whose_volume_was_forced_away_gets_no_empty_one(bench):

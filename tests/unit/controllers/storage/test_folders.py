@@ -190,3 +190,23 @@ def test_the_writes_in_a_forgotten_folder_are_not_said_to_be_in_the_trash():
     bench.run_all()
     said = losses.sentence(losses.Loss("it failed over", 5, 9, "n1", name), bench.snapshot)
     assert said.endswith("only in the folder that it left on node n1")
+
+
+def test_no_project_is_told_to_move_back_to_a_removed_node():
+    def remedy():
+        (warning,) = registry.settled(claim(bench), bench.snapshot, bench.now).warnings
+        return warning.remedy
+
+    bench, marks = three_nodes(), {"edgek.dev/folder": "/srv/a", "edgek.dev/folder-node": "n1"}
+    own = claim_yaml(meta={"annotations": marks}, storageClassName="edgek-folder")
+    bench.apply(own, workload_yaml(replicas=0))
+    bench.run_all()
+    name = bound(bench).key.name
+    switched(bench, "n2")
+    old = volume(bench, name)
+    bench.commit(*edit(old, with_annotations(old, {pv.ACCOUNTED_UNTIL: str(int(bench.now))})))
+    assert "move default n1" in remedy()
+    bench.delete(Member, "n1", "")
+    assert remedy().endswith("`edgek project move default n2`")
+    bench.apply(manifest("ConfigMap", "edgek-replace-n1", meta={"namespace": "kube-system"}))
+    assert "--replace n1" in remedy()
