@@ -42,8 +42,8 @@ async def _ends_what_has_begun(self, volume):
     )
 
 
-async def _removes_stale(self, name):
-    await _check_static(self, name)
+async def _removes_stale(self, name, known=None):
+    await _check_static(self, name, known)
     for volume in self._volumes.here():
         if volume.is_folder() and claims.is_superseded(volume, self._context.snapshot):
             await self._context.root.remove(Path(volume.path()))
