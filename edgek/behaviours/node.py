@@ -105,11 +105,7 @@ def _settled(node: Node, snapshot: Snapshot, now: float) -> Settled:
             reason = "this host was removed from the cluster, so it hears of no other node"
             remedy = "stop this host's agent, or rejoin: edgek join --discard TOKEN"
             return Settled(UNSETTLED, reason, since_s, remedy=remedy, topic="removed")
-        message = node_liveness.away_message(name, away)
-        if name in snapshot.presence.off:
-            message += ", and the cluster goes on without it"
-        if projects := _projects_on(name, snapshot):
-            message += f"; it has the data of {', '.join(projects)}"
+        message = node_liveness.away_message(name, away) + _consequences(name, snapshot)
         return Settled(UNSETTLED, message, since_s, remedy=_without(name, snapshot))
     since_s = seconds_since(ready.last_transition_time, now)
     if ready.status == "True":
@@ -123,6 +119,18 @@ def _settled(node: Node, snapshot: Snapshot, now: float) -> Settled:
         return Settled(SETTLING, reason, since_s)
     is_full = disk_pressure.pressure_since(node) is not None
     return Settled(UNSETTLED, reason, since_s, remedy=_FREE_SPACE if is_full else _DOCTOR)
+
+
+def _consequences(node: str, snapshot: Snapshot) -> str:
+    """Return the clauses that say what a node's absence means for the projects."""
+    from edgek.explain import failovers  # An idle agent does not need its memory.
+
+    text = ", and the cluster goes on without it" if node in snapshot.presence.off else ""
+    if projects := _projects_on(node, snapshot):
+        text += f"; it has the data of {', '.join(projects)}"
+    if waiting := ", ".join(failovers.waiting_for(node, snapshot)):
+        text += f"; {waiting} cannot start after a boot until it is back or you run the failover"
+    return text
 
 
 def _projects_on(node: str, snapshot: Snapshot) -> list[str]:

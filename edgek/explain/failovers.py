@@ -22,17 +22,27 @@ from edgek.explain.settled import UNSETTLED, Caution, Settled
 def of_gated(pod: Pod, verdict: Settled, snapshot: Snapshot) -> Settled | None:
     """Return the verdict of a pod that waits after a boot for an absent node with its replicas.
     That lasts until the node returns, or a person says that it is off."""
-    waits = (container.state.waiting for container in podstate.container_statuses(pod))
-    if not any(wait and wait.reason == CUT_OFF for wait in waits):
-        return None
-    keys = (claim.key for claim in claims.claims_of(pod, snapshot).values() if claim)
-    holders = {n for key in keys for n in replicas.holders(key, snapshot, pod.spec.node_name or "")}
-    absent = sorted(holders.intersection(snapshot.presence.away) - snapshot.presence.off)
-    if not absent:
+    if not (absent := _awaited(pod, snapshot)):
         return None
     remedy = remedies.of_absence(absent[0], snapshot)
     causes = (ObjectKey("Node", "", absent[0]),)
     return Settled(UNSETTLED, verdict.reason, verdict.since_s, remedy=remedy, causes=causes)
+
+
+def waiting_for(node: str, snapshot: Snapshot) -> list[str]:
+    """Return the projects with a pod that waits after a boot for this absent node."""
+    here = (pod for pod in snapshot.list(Pod) if pod.spec.node_name not in snapshot.presence.away)
+    return sorted({pod.key.namespace for pod in here if node in _awaited(pod, snapshot)})
+
+
+def _awaited(pod: Pod, snapshot: Snapshot) -> list[str]:
+    """Return the absent nodes with the pod's replicas, if it waits for them after a boot."""
+    waits = (container.state.waiting for container in podstate.container_statuses(pod))
+    if not any(wait and wait.reason == CUT_OFF for wait in waits):
+        return []
+    keys = (claim.key for claim in claims.claims_of(pod, snapshot).values() if claim)
+    holders = {n for key in keys for n in replicas.holders(key, snapshot, pod.spec.node_name or "")}
+    return sorted(holders.intersection(snapshot.presence.away) - snapshot.presence.off)
 
 
 def of_dependent(pod: Pod, verdict: Settled, snapshot: Snapshot) -> Settled:

@@ -117,7 +117,9 @@ def _confirm(node: str, *, yes: bool) -> None:
     if not options.on_terminal(sys.stdin):
         hint = f"make sure that {node} is switched off, and say so with --yes"
         raise Failure("nothing was changed: there is no terminal to ask", hint)
-    click.echo(printable(f"If {node} is only cut off, it goes on running its projects."), err=True)
+    click.echo(
+        printable(f"If {node} is only cut off, it goes on running whatever it has."), err=True
+    )
     if not click.confirm(printable(f"Is {node} switched off?"), err=True):
         raise Failure("nothing was changed")
 

@@ -206,6 +206,7 @@ def test_a_pod_that_waits_for_a_dead_spare_after_a_boot_is_an_effect_of_that():
     bench.away("n3")
     (cause,) = summary(bench.snapshot, bench.now).causes
     assert cause.key.name == "n3"
+    assert "; default cannot start after a boot" in cause.reason
     assert "web" in [key.name for key in cause.affects]
 
 
