@@ -101,7 +101,19 @@ def plan_item(node: str, order: Order, ran: Sequence[WorkloadVersion], snapshot:
         "state": STAYS if order.problem else PLANNED,
         "lines": lines,
         "sizeBytes": sum(part.copy.size_bytes for part in parts),
+        "hasLaterBackup": _has_later_backup(order, snapshot),
     }
+
+
+def _has_later_backup(order: Order, snapshot: Snapshot) -> bool:
+    """Return whether a schedule that saves the order's claims has run after their copies were made.
+    Only its repository knows when that run has saved this project."""
+    own = places.of(snapshot, namespace=order.project)
+    names = {name for place in own if place.name in order.volumes for name in place.schedules}
+    runs = (
+        s.status.last_success_time for s in snapshot.list(BackupSchedule) if s.key.name in names
+    )
+    return not order.is_final and any(run and times.to_epoch(run) > order.taken_at for run in runs)
 
 
 def progress_item(node: str, order: Order, snapshot: Snapshot, now: float) -> Doc:

@@ -80,6 +80,10 @@ def plan_lines(planned: Doc) -> Iterator[str]:
     node = planned["node"]
     for item in planned["projects"]:
         yield from project_lines(item)
+        if item.get("hasLaterBackup") and item["state"] == "Planned":
+            name = item["project"]
+            yield f"  its last backup may be newer; see: edgek project history {name}"
+            yield f"  to go on from that instead, first run: edgek project restore {name} POINT"
     if not planned["projects"]:
         yield f"No project has data on {node}."
     if planned["takesOver"]:

@@ -141,7 +141,9 @@ def _table(items: list[Item]) -> str:
         notes += f"{item['id']} {FAILED}.\n" if item.get("failedUpdate") else ""
         for span in () if why else item["lostWrites"]:
             start = "until" if span["since"] == BEGINNING else f"from {span['since']} to"
-            notes += f"{item['id']} has the writes {start} {span['until']}, "
+            has_ended = span["since"] <= (item["time"] or "") < span["until"]
+            until = item["time"] if has_ended else span["until"]
+            notes += f"{item['id']} has the writes {start} {until}, "
             notes += "which the claim lacks.\n"
     if any(map(_has_gap, items)):
         notes += "A copy that would lose some writes may have a gap before its own time, as after "

@@ -156,7 +156,7 @@ class Failovers:
         cause = f"it failed over from node {lost} to its replica on node {self._me}"
         away = snapshot.presence.away.get(lost)
         if away and not away.is_unseen:
-            cause += f" ({lost} has been silent since {away.when()})"
+            cause += f" ({lost} went silent at {away.when()})"
         writes += takeover.switch(
             project,
             successors,

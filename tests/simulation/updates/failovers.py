@@ -221,7 +221,7 @@ def there_and_back(world: FailoverWorld) -> None:
     world.fail_over(world.spare, world.home)
     said = " ".join(cause.reason for cause in world.problems(world.home))
     expect(" or earlier" in said, f"a boot passes for the time of the death: {said}")
-    expect(f"{world.spare.name} has been silent" not in said, f"the loss has a false time: {said}")
+    expect(f"{world.spare.name} went silent" not in said, f"the loss has a false time: {said}")
     moved = terminal.run(world.home.agent, f"edgek project move {PROJECT} {world.home.name} --yes")
     expect("Only it has the writes" in moved.output, f"the move hides a loss: {moved}")
     expect(not moved.failure and "goes to the trash" in moved.output, f"the move gives {moved}")

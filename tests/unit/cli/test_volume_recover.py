@@ -43,3 +43,10 @@ def test_a_loss_from_before_a_copy_s_own_time_is_explained(capsys, since, has_ga
     assert f"writes since {since}" in said
     for words in ("some writes since", "a gap before its own time", "writes of uploads behind"):
         assert (words in said) is has_gap
+
+
+def test_a_copy_is_not_said_to_have_writes_from_after_its_last_one():
+    item = {"id": "released-1", "kind": "released", "name": "pvc-1", "node": "attic"}
+    item |= {"reachable": True, "problem": "", "time": "02:00", "losesSince": "02:00"}
+    item["lostWrites"] = [{"since": "01:00", "until": "03:00"}]
+    assert "has the writes from 01:00 to 02:00" in recover._table([item])

@@ -9,11 +9,13 @@ from edgek.api import failovers
 from edgek.api.cluster import Member, MemberSpec
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.restorepoint import ClaimSnapshot, RestorePoint, RestorePointSpec
-from edgek.api.meta import ObjectMeta
+from edgek.api.machinery import times
+from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.api.podspec.options import COMPOSE_SERVICE
 from edgek.behaviours import failover_reports as reports
 from edgek.behaviours.registry import settled, summary
 from edgek.cache.node_liveness import Away, NodeLiveness
+from edgek.cli.cluster.failover import plan_lines
 from edgek.controllers.runtime.writes import create, edit, with_annotations
 from edgek.controllers.storage import known_copies, losses, promotion, superseded, switch
 from edgek.explain.failovers import of_claim
@@ -266,3 +268,15 @@ def test_an_absent_volume_s_data_has_a_time_only_if_its_host_was_seen_to_go(is_u
     bench.cache.present(NodeLiveness({"n2": Away(bench.now, is_unseen=is_unseen)}))
     (copy,) = known_copies.of(claim(bench), bench.snapshot)
     assert copy.time == (None if is_unseen else bench.now)
+
+
+@pytest.mark.parametrize(("age_s", "is_newer"), [(5, True), (60, False)])
+def test_the_plan_names_a_backup_that_may_be_newer_than_the_replica(age_s, is_newer):
+    bench = mounting()
+    bench.commit(*edit(current(bench), with_annotations(current(bench), {pv.CREATED: "true"})))
+    spec = {"repository": "/srv/backup", "secretRef": {"name": "key"}, "schedule": "0 3 * * *"}
+    bench.apply(manifest("BackupSchedule", "nightly", "edgek.dev/v1", spec=spec))
+    status = {"lastSuccessTime": times.epoch_to_wire(bench.now - age_s)}
+    bench.commit(PutStatus(ObjectKey("BackupSchedule", "", "nightly"), status))
+    text = "\n".join(plan_lines({"node": "n2", "projects": [plan(bench)], "takesOver": []}))
+    assert ("first run: edgek project restore default POINT" in text) == is_newer
