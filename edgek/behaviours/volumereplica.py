@@ -33,6 +33,9 @@ def _copy_line(replica: VolumeReplica, snapshot: Snapshot, now: float) -> str:
     copy = replica.status.copy
     if copy is None:
         return "there is no complete copy yet"
+    volume = replicas.volume_of(replica, snapshot)
+    if volume is not None and volume.node() == copy.node and volume.epoch() > copy.epoch:
+        return "there is no complete copy on another node yet"  # This one was promoted.
     line = f"the copy on node {copy.node} is {human(max(0.0, replicas.age_s(copy, now)))} old"
     is_missing = replicas.disk_problem(replica, copy.node, snapshot)
     return f"{line} ({known_copies.NO_DISK})" if is_missing else line
@@ -96,6 +99,8 @@ def _settled(replica: VolumeReplica, snapshot: Snapshot, now: float) -> Settled:
         remedy = f"give it a second host with room for the copy, or change it: {edit}"
         if failure == replica.status.problem:
             remedy = f"remove the cause, and the pass is repeated by itself; or change it: {edit}"
+        if not (causes or replicas.target(replica, volume, snapshot, now)[0]):
+            remedy = _awaited_host(snapshot) or remedy
         return Settled(UNSETTLED, f"{failure}; {line}", since_s, remedy=remedy, causes=causes)
     waiting = _waiting(replica, volume, snapshot, now, since_s)
     if waiting:
@@ -113,6 +118,14 @@ def _settled(replica: VolumeReplica, snapshot: Snapshot, now: float) -> Settled:
         reason = f"making a copy on another node; {line}"
         return Settled(SETTLING, reason, since_s, changes_in_s=left_s)
     return Settled(SETTLED, line, made_s, changes_in_s=left_s)
+
+
+def _awaited_host(snapshot: Snapshot) -> str:
+    """Return the remedy if an unfinished replacement has removed a host, or ""."""
+    from edgek.explain import remedies  # An idle agent does not need its memory.
+
+    nodes = remedies.being_replaced(snapshot)
+    return remedies.of_replacement(nodes[0], snapshot) if nodes else ""
 
 
 def _failure(

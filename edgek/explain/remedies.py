@@ -10,7 +10,7 @@ from edgek import released_texts
 from edgek.api.advice import command, namespace_flag
 from edgek.api.apps import Deployment
 from edgek.api.container import Probe
-from edgek.api.core import Node
+from edgek.api.core import ConfigMap, Node
 from edgek.api.failovers import REPLACEMENT_PREFIX
 from edgek.api.kinds.image import Image
 from edgek.api.meta import Condition, ObjectKey
@@ -24,6 +24,7 @@ from edgek.cache.snapshot import Snapshot
 from edgek.controllers.scheduler.architectures import built_for
 from edgek.controllers.storage.matching import why_unmatched
 from edgek.controllers.storage.problems import why_unusable
+from edgek.controllers.storage.replicas import is_removed
 from edgek.controllers.workloads.moves import by_hand
 from edgek.explain import start_errors
 from edgek.explain.findings import top_workload
@@ -263,6 +264,13 @@ def of_replacement(node: str, snapshot: Snapshot) -> str:
     if not snapshot.find(ObjectKey("ConfigMap", "kube-system", REPLACEMENT_PREFIX + node)):
         return ""
     return f"let `edgek node add USER@HOST --replace {node}` finish; if it has ended, run it again"
+
+
+def being_replaced(snapshot: Snapshot) -> list[str]:
+    """Return the nodes that a replacement has removed before it could finish."""
+    names = (note.key.name for note in snapshot.list(ConfigMap, "kube-system"))
+    nodes = (n.removeprefix(REPLACEMENT_PREFIX) for n in names if n.startswith(REPLACEMENT_PREFIX))
+    return sorted(node for node in nodes if is_removed(node, snapshot))
 
 
 def of_stopped_dependency(pod: Pod, snapshot: Snapshot) -> str:

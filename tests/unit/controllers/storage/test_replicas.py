@@ -12,10 +12,11 @@ from edgek.api.kinds.volumereplica import ReplicaCopy, VolumeReplica
 from edgek.api.machinery import times
 from edgek.api.meta import Condition, ObjectKey, ObjectMeta
 from edgek.api.podspec.state import LEASED
+from edgek.behaviours import registry
 from edgek.cache import claims
 from edgek.cache.node_liveness import Away, NodeLiveness
 from edgek.controllers.runtime.writes import delete, edit, put_status, with_annotations
-from edgek.controllers.storage import promotion, replicas
+from edgek.controllers.storage import promotion, replicas, switch
 from edgek.controllers.storage.retention import Fate, fate
 from edgek.errors import Conflict, Invalid
 from edgek.replication.copies import Copies
@@ -321,3 +322,17 @@ def test_a_copy_on_a_former_target_stays_until_the_new_one_has_a_newer_copy():
     for lost in ("n1", "n2"):
         bench.away(lost)
         assert fate(name, uid, copy, bench.snapshot) is Fate.KEEP
+
+
+def test_after_a_promotion_it_has_no_copy_and_waits_for_an_unfinished_replacement():
+    bench = running()
+    copied(bench)
+    new = switch.successor(current(bench), "n3", bench.snapshot, from_copy="replica-1")
+    bench.commit(*switch.switch([new], bench.snapshot, keep=True))
+    for name in ("n1", "n2"):
+        bench.delete(Member, name, "")
+    verdict = registry.settled(replica(bench), bench.snapshot, bench.now)
+    assert verdict.reason.endswith("there is no complete copy on another node yet")
+    assert "--replace" not in verdict.remedy
+    bench.apply(manifest("ConfigMap", "edgek-replace-n2", meta={"namespace": "kube-system"}))
+    assert "--replace n2" in registry.settled(replica(bench), bench.snapshot, bench.now).remedy
