@@ -18,6 +18,7 @@ pytestmark = pytest.mark.slow
         (TWO, stores.lost_host),
         long(THREE, stores.lost_host),
         long(TWO, stores.interrupted),
+        long(TWO, stores.backup_before_a_failover),
         long(TWO, stores.from_a_backup),
         long(TWO, stores.from_a_replica),
         long(THREE, stores.point_left_behind),

@@ -7,6 +7,7 @@ import json
 from collections.abc import Callable
 
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.cache import claims
 from edgek.cli.failure import Failure
 from edgek.cli.projects import bring_back
@@ -123,6 +124,28 @@ def lost_host(world: StoresWorld, accident: Callable | None = None, at: int = 0)
     world.end()
     world.expect_backup(later)
     return len(steps)
+
+
+def backup_before_a_failover(world: StoresWorld) -> None:
+    """The backup is newer than the replica, and the person follows the failover's plan."""
+    agent = world.home.agent
+    for replica in agent.snapshot.list(VolumeReplica):
+        change = """--type merge -p '{"spec": {"interval": "1h"}}'"""
+        done = terminal.run(agent, f"edgek patch volumereplica/{replica.key.name} {change}")
+        expect(not done.failure, done.failure)
+    world.net.run(PASS_S)
+    newest = world.write_more()
+    world.back_up(agent)
+    world.net.run(PASS_S)
+    world.kill(world.home)
+    failover = f"edgek node failover {world.home.name} --dry-run"
+    plan = terminal.run(world.spare.agent, failover).output
+    expect(f"first run: {RESTORE} POINT" in plan, f"the plan hides the backup: {plan}")
+    world.insist(world.spare, f"{RESTORE} {world.newest('backup', world.spare)} --force")
+    world.fail_over(world.home, world.spare)
+    world.await_running(FIRST, world.spare)
+    expect(bool(newest) and newest <= world.content(), "it lacks writes that the backup has")
+    world.calm()
 
 
 def interrupted(world: StoresWorld) -> None:
