@@ -10,6 +10,7 @@ import pytest
 
 from tests.e2e.conftest import Node, hosts
 from tests.e2e.test_apps import until
+from tests.e2e.test_failover import WIKI, import_image
 from tests.e2e.test_folder_comes_home import shell
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
@@ -138,3 +139,25 @@ def test_a_move_can_be_cancelled_and_a_project_that_is_down_stays_so() -> None:
         assert not pods(two)
         up(two, second)
         assert_is_home(two, "node2", second)
+
+
+def test_the_target_has_the_image_before_the_services_stop() -> None:
+    with tempfile.TemporaryDirectory(dir="/var/tmp") as top, hosts(3, "e2emove") as (one, *others):
+        Path(top).chmod(0o777)
+        import_image(one, Path(top), "1")
+        shell(one, top, "mkdir -p a/wiki/rows")
+        Path(top, "a/wiki/compose.yaml").write_text(WIKI.replace(", replica: {interval: 1h}", ""))
+        up(one, Path(top, "a/wiki"))
+        (image,) = one.json("get", "images")["items"]
+
+        def lacking() -> list[str]:
+            statuses = {n.name: one.json("get", "node", n.name)["status"] for n in others}
+            return [n for n, status in statuses.items() if image["spec"]["id"] not in str(status)]
+
+        until(lambda: len(lacking()), 1)
+        (target,) = lacking()
+        move(one, f"{target}:{top}/b/wiki")
+        assert [*pods(one).values()] == [target]
+        events = one.edgek("get", "events", "-n", "wiki")
+        assert "already present" in events
+        assert "Copying image" not in events
