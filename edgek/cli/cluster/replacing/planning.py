@@ -105,6 +105,7 @@ def _choices(
         lines += copies.lines(project, new, choice)
         if choice.replicated:
             lines += _replica_lines(client, old, replicas[project], choice)
+            lines.append(f"  it starts there, and stops once more for its move to {new}")
         lines += _cautions(project, new, choice, history)
     return choices, lines
 
