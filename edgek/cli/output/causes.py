@@ -75,7 +75,7 @@ def age(entry: Entry) -> str:
     """How long it has lasted, in brackets. The agent gives 0 if it does not know."""
     if not entry.get("sinceSeconds"):
         return ""
-    if _SPAN.search(entry["reason"]):  # A bare duration would pass for the length of that span.
+    if _SPAN.search(entry.get("reason") or ""):  # A bare duration would pass for its length.
         return f" (reported {ago(entry['sinceSeconds'])} ago)"
     return f" ({ago(entry['sinceSeconds'])})"
 
