@@ -186,6 +186,12 @@ def _client(trusted: tuple[str, ...], put: Put) -> Iterator[str]:
     yield "http-request set-header X-Real-IP %[src]"
     yield "http-request set-header X-Forwarded-Host %[req.hdr(host)]"
     yield "http-request set-header X-Forwarded-Proto %[var(txn.scheme)]"
+    # As in Traefik, it is the port of the URL. The connection's own has been translated.
+    port = "req.hdr(host),field(-1,:)"
+    has_port = f"{{ req.hdr(host) -m reg :[1-9][0-9]*$ }} {{ {port} -m int 1:65535 }}"
+    yield "http-request set-header X-Forwarded-Port 80"
+    yield "http-request set-header X-Forwarded-Port 443 if { var(txn.scheme) -m str https }"
+    yield f"http-request set-header X-Forwarded-Port %[{port}] if {has_port}"
 
 
 def _challenges(challenges: tuple[Challenge, ...], put: Put) -> Iterator[str]:

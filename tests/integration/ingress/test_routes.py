@@ -291,6 +291,27 @@ def test_a_challenge_is_answered_before_all_else_and_only_for_its_host(play):
     assert [answer.app for answer in others] == [403, 403, 1]
 
 
+def test_the_backend_gets_the_port_of_the_url_and_never_a_claimed_one(play):
+    ports = {
+        "http://a.test/": "80",
+        "https://a.test/": "443",
+        "http://a.test:8080/": "8080",
+        "https://a.test:8443/": "8443",
+        "http://[2001:db8::1]/": "80",
+        "http://[2001:db8::1]:81/": "81",
+        "http://a.test:65536/": "80",
+        "http://a.test:0/": "80",
+        "http://a.test:8x/": "80",
+        "http://1234/": "80",
+    }
+    claimed = {"X-Forwarded-Port": "1", "X-Forwarded-Proto": "https"}
+    requests = [ask(url, claimed) for url in ports]
+    requests.append(ask("a.test/", claimed, source="127.0.1.1"))
+    answers = play([route("")], requests, trusted_proxies=("127.0.1.0/24",))
+    seen = [answer.sent("x-forwarded-port") for answer in answers]
+    assert seen == [[port] for port in (*ports.values(), "443")]
+
+
 def test_only_a_trusted_proxy_is_believed(play):
     def via(source, chain, host="open"):
         return ask(

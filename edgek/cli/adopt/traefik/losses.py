@@ -21,6 +21,10 @@ def notes(routing: Routing) -> Iterator[str]:
     static = routing.traefik.static
     if parts := [text for key, text in _OWN_PARTS.items() if is_set(static, key)]:
         yield f"These parts of Traefik end: {', '.join(parts)}."
+    yield (
+        "edgek's proxy sets X-Real-IP and X-Forwarded-For, -Host, -Port and -Proto, but not "
+        "-Server. Unlike Traefik, it passes on a client's other X-Forwarded headers."
+    )
     for name, entry_point in routing.traefik.entry_points().items():
         settings = entry_point.settings
         if below(settings, "http.redirections"):
