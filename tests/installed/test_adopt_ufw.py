@@ -155,6 +155,16 @@ def test_one_command_opens_what_docker_had_open_and_another_takes_it_back(host):
     assert host.run(UFW_RULES) == rules
 
 
+def test_a_new_token_comes_with_the_commands_that_let_a_host_join(host):
+    closed = host.attempt("edgek token create")
+    assert len(closed.stdout.split()) == 1
+    commands = re.findall("sudo (ufw .*)", closed.stderr)
+    ports = ("7373/tcp", "7946/tcp", "7946/udp", "4789/udp")
+    assert commands == [f"ufw allow {port}" for port in ports]
+    host.run("\n".join(commands))
+    assert host.attempt("edgek token create").stderr == ""
+
+
 def test_uninstall_takes_the_rules_back(host):
     before = host.run(f"{UFW_RULES}; {UFW_FILES}")
     host.run("edgek host ufw; edgek host ufw --ipv6-port 443; edgek host ufw --for shop")

@@ -10,6 +10,7 @@ from edgek.cli import options
 from edgek.cli.client.http import Client
 from edgek.cli.cluster import common as cluster
 from edgek.cli.output import formats as output
+from edgek.cli.output.causes import one_line
 from edgek.cli.output.live import ago
 
 
@@ -60,6 +61,9 @@ def create(ttl_s: int, uses: int, form: str) -> None:
             f"It is valid for {'one host' if uses == 1 else f'{uses} hosts'} "
             f"and expires in {ago(ttl_s)}.\n"
         )
+    for block in response.get("firewall", ()):  # An older agent does not look.
+        sys.stderr.write(f"\nWarning: {one_line(block['message'])} Before the join, run here:\n")
+        sys.stderr.writelines(f"  {one_line(command)}\n" for command in block["commands"])
 
 
 @token.command("list")

@@ -3,7 +3,8 @@
     GET    cluster                     what `edgek init` shows
     GET    cluster/joined?seconds=N    the same, when a join is complete or after N seconds
     GET    tokens
-    POST   tokens                      {"ttlSeconds", "uses"} creates a join token
+    POST   tokens                      {"ttlSeconds", "uses"} creates a join token, and names the
+                                       firewalls that would block the join
     DELETE tokens/ID                   revokes it
     POST   join                        {"token", "mode": "" | "import" | "discard", "name"}
     GET    membership                  members as gossip sees them
@@ -28,6 +29,7 @@ from typing import Any
 import trio
 
 from edgek.api.meta import ObjectKey
+from edgek.config import Config
 from edgek.errors import BadRequest, Conflict, NotFound, Unavailable, UnknownRoute
 from edgek.server.context import Cluster, Context, admission
 from edgek.server.http.messages import Answer, Reply, Request
@@ -58,7 +60,7 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
         case "GET", "membership", ():
             return Reply.json(cluster.members(trio.current_time()))
         case _, "tokens", rest:
-            return await _tokens(cluster, method, rest, request)
+            return await _tokens(cluster, context.config, method, rest, request)
         case "POST", "join", ():
             body = await read_fields(request)
             arguments = (
@@ -140,17 +142,22 @@ async def _successor(context: Context, method: str, old: str, request: Request) 
     return Reply.json(replacement.left_by(old, snapshot))
 
 
-async def _tokens(cluster: Cluster, method: str, rest: tuple[str, ...], request: Request) -> Reply:
+async def _tokens(
+    cluster: Cluster, config: Config, method: str, rest: tuple[str, ...], request: Request
+) -> Reply:
     match method, rest:
         case "GET", ():
             return Reply.json(cluster.list_tokens())
         case "POST", ():
+            from edgek.server import blocked_ports
+
             body = await read_fields(request)
             ttl_s, uses = (
                 read_number(body, "ttlSeconds", TTL_S_DEFAULT),
                 read_number(body, "uses", 1),
             )
-            return Reply.json(cluster.create_token(ttl_s, uses), 201)
+            blocking = await blocked_ports.find(config, lambda flow: flow.of_member)
+            return Reply.json({**cluster.create_token(ttl_s, uses), "firewall": blocking}, 201)
         case "DELETE", (id_,):
             return Reply.json(cluster.revoke_token(id_))
     raise MethodNotAllowed(f"serve request: {method} is not allowed here")
