@@ -128,9 +128,14 @@ class Stack:
         content = self.content(path) or b""
         source = self.copies.get(path)
         mode = source.stat().st_mode & 0o755 if source and path.name != ENV else 0o600
-        if self._differs(path):
-            path.rename(f"{path}.before-{time.strftime('%Y%m%d-%H%M%S')}")
-        if not path.exists():
+        aside = Path(f"{path}.before-{time.strftime('%Y%m%d-%H%M%S')}")
+        differs = self._differs(path)
+        if differs and path.is_file():  # It stays until its successor is whole: it may be a source.
+            atomic.write(aside, path.read_bytes())
+            self._give(aside)
+        elif differs:
+            path.rename(aside)
+        if differs or not path.exists():
             atomic.write(path, content, mode=mode)
         self._give(path)
 

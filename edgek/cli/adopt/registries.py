@@ -234,10 +234,11 @@ def _write_settings(hosts: Collection[str], say: Say) -> None:
         return
     say(f"adding {_shown(more)} to {SETTINGS}, and restarting the agent")
     before = SETTINGS.stat() if SETTINGS.exists() else None
-    atomic.write(SETTINGS, (with_entries(_settings_text(), more) or "").encode())
-    if before:
-        os.chown(SETTINGS, before.st_uid, before.st_gid)
-    os.chmod(SETTINGS, before.st_mode & 0o777 if before else 0o644)
+    with atomic.draft(SETTINGS) as file:  # The agent can read it from the moment that it is there.
+        file.write((with_entries(_settings_text(), more) or "").encode())
+        if before:
+            os.fchown(file.fileno(), before.st_uid, before.st_gid)
+        os.fchmod(file.fileno(), before.st_mode & 0o777 if before else 0o644)
     if system.run("systemctl", "restart", "edgek.service", check=False).returncode:
         raise Failure(f"the agent does not start with {SETTINGS}", "see `journalctl -u edgek`")
 

@@ -1,5 +1,6 @@
 """Where the files of Portainer's stacks are found, and the folders that they get."""
 
+import errno
 import os
 import pwd
 
@@ -114,6 +115,24 @@ def test_no_file_of_the_owners_is_lost(host):
         again.write()
     assert [path.read_text() for path in sorted(file.parent.glob("d*"))] == [PLAIN, "edited"]
     assert as_compose_up_reads(file.parent).name == "wiki"
+
+
+def test_a_full_disk_leaves_the_variables_in_their_place(host, monkeypatch):
+    def fails_for_env(path, *content, **how):
+        if path == file:
+            raise OSError(errno.ENOSPC, "No space left on device")
+        write(path, *content, **how)
+
+    host.stack({"docker-compose.yml": PLAIN}).write()
+    file = host.stacks / "wiki/.env"
+    edited = file.read_text() + "A=1\n"
+    file.write_text(edited)
+    write = portainer.atomic.write
+    monkeypatch.setattr(portainer.atomic, "write", fails_for_env)
+    with pytest.raises(OSError, match="No space"):
+        host.stack({}).write()
+    assert file.read_text() == edited
+    assert host.stack({}).folder == file.parent
 
 
 def test_no_link_is_followed_in_the_repository_or_the_folder(host, tmp_path):
