@@ -244,8 +244,7 @@ class Adoption:
                 ready_at, warnings = take_over.await_ready(records, self.timeout_s)
                 warnings += watching.await_answers(self.timeout_s)
             except BaseException as error:  # Ctrl-C or a bug must not leave the projects stopped.
-                # Whether to set newer data of Docker's aside is for a person to decide.
-                if not self.twice.keys() & group:
+                if not self._needs_consent(group, records):
                     self._go_back(records, watching, error)
                 raise
         for saved in records:
@@ -271,6 +270,18 @@ class Adoption:
         checks = replacement.comparable(checks, moving)
         visitor.store(files, checks)
         return checks
+
+    def _needs_consent(self, group: Sequence[str], records: Sequence[Record]) -> bool:
+        """Return whether going back is for a person to decide. It is if newer data of Docker's
+        would be set aside, or if `--undo` would not go on unasked for a project that an earlier
+        command has started: that may have had updates and restore points since."""
+        if self.twice.keys() & group:
+            return True
+        earlier = (saved for saved in records if saved.project not in self.plans)
+        try:
+            return any(doubt for saved in earlier for doubt in go_back.doubts(saved))
+        except Failure:
+            return True
 
     def _go_back(self, records: Sequence[Record], watching: Visitor, error: BaseException) -> None:
         """Say why a group is not adopted, and give it back to Docker."""

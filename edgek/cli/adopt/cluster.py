@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
 
@@ -13,6 +12,7 @@ from edgek.cli.adopt import console
 from edgek.cli.adopt.record import ADOPTING, TOKEN, Record
 from edgek.cli.client import kinds
 from edgek.cli.client.http import Client
+from edgek.cli.client.watching import Deadline
 from edgek.cli.failure import Failure
 from edgek.cli.host.image import PATH as IMAGES
 from edgek.cli.manifests import survey
@@ -22,7 +22,7 @@ from edgek.compose.host import Host
 from edgek.document import Doc
 from edgek.projects.membership import compose_project
 
-POLL_S = 0.1
+WATCH_S = 2  # What is awaited may also depend on the time, or on objects of other kinds.
 
 
 def get(path: str) -> Doc:
@@ -111,10 +111,28 @@ def was_applied(record: Record) -> bool:
     return bool((namespace["metadata"].get("annotations") or {}).get(TOKEN) == record.token)
 
 
-def wait(is_done: Callable[[], object], timeout_s: float, problem: str, hint: str = "") -> None:
-    """Poll until `is_done` returns true. Raise Failure after the timeout, unless that is 0."""
-    end = time.monotonic() + timeout_s
-    while not is_done():
-        if timeout_s and time.monotonic() > end:
-            raise Failure(problem, hint)
-        time.sleep(POLL_S)
+def changes(kind: str, namespace: str = "") -> Iterator[None]:
+    """Yield at once, and then whenever objects of a kind have changed or WATCH_S has passed."""
+    path = kinds.find(kind).path(namespace)
+    while True:
+        since = get(path)["metadata"]["resourceVersion"]
+        yield
+        watch = f"{path}?watch=true&resourceVersion={since}&timeoutSeconds={WATCH_S}"
+        try:
+            with closing(Client()) as client:
+                next(client.stream(watch).lines(), None)
+        except Failure as failure:  # The agent cuts a watch that times out during an event.
+            if failure.reason != "Disconnected":
+                raise
+
+
+def wait(
+    is_done: Callable[[], object], at: Iterator[None], timeout_s: float, failure: Failure
+) -> None:
+    """Ask `is_done` at each of the changes. Raise `failure` after the timeout, unless that is 0."""
+    deadline = Deadline(timeout_s)
+    for _ in at:
+        if is_done():
+            return
+        if not deadline.left_s:
+            raise failure

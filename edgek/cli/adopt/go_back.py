@@ -71,6 +71,7 @@ def doubts(record: Record) -> Iterator[str]:
             before = ", ".join(recorded) or "nothing"
             yield f"{container.name} now mounts {now}, and no longer {before}."
     if not edgek_has_data(record):
+        _refuse_pods(record.namespace)
         return
     _check_hosts(record.namespace)
     yield from _doubts_about_points(record.namespace)
@@ -89,6 +90,22 @@ def doubts(record: Record) -> Iterator[str]:
         yield (
             f"Docker's image of {', '.join(changed)} may not be the one that last wrote the data. "
             "An older program can fail on newer data, or damage it."
+        )
+
+
+def _refuse_pods(namespace: str) -> None:
+    """Raise Failure if edgek runs a project whose data is Docker's, as after an interrupted move
+    and `edgek compose up`. Docker must get the project even if the agent does not answer."""
+    try:
+        writers = _writers(namespace)
+    except Failure:
+        return
+    if writers:
+        raise Failure(
+            f"something else has started it in edgek, as {writers[0]['metadata']['name']}, "
+            "and Docker would write to the same folders",
+            "run `edgek compose down` in its folder. Docker keeps its own volumes, so save what "
+            "the claims have gained with `edgek volume export`. Then run this command again",
         )
 
 
@@ -273,13 +290,16 @@ def _take_from_edgek(record: Record, containers: Sequence[Container], timeout_s:
     if record.state == GOING_BACK:
         namespace = record.namespace
         hint = f"see `edgek get pods -n {namespace}`; remove a project from /etc/edgek first"
-        cluster.wait(lambda: not _writers(namespace), timeout_s, "pods still use its data", hint)
+        failure = Failure("pods still use its data", hint)
+        changes = cluster.changes("Pod", namespace)
+        cluster.wait(lambda: not _writers(namespace), changes, timeout_s, failure)
         _bring_data(record, containers, partial(console.say, record.project), timeout_s)
     record.save(STARTING_DOCKER)
 
 
 def _let_go(record: Record, containers: Sequence[Container]) -> None:
-    """Release a project's claims, unless Docker would follow a link that a pod has made."""
+    """Release a project's claims, unless pods run or Docker would follow a link of theirs."""
+    _refuse_pods(record.namespace)
     # No pod of the group writes any more, and no reboot would start its containers yet.
     links.refuse_new(record, containers)
     release(record, partial(console.say, record.project))
@@ -374,8 +394,8 @@ def _bring_folders(namespace: str, say: Say, timeout_s: float) -> None:
         with closing(Client()) as client:
             asked = move.ask(client, "POST", namespace, [held.name], node=node, companions="true")
             move.finish(client, namespace, asked, Deadline(0))
-    hint = f"see `edgek data -n {namespace}`"
-    cluster.wait(lambda: not elsewhere(), timeout_s, "a folder is not back in its place", hint)
+    failure = Failure("a folder is not back in its place", f"see `edgek data -n {namespace}`")
+    cluster.wait(lambda: not elsewhere(), cluster.changes("PersistentVolume"), timeout_s, failure)
 
 
 def _bring_data(

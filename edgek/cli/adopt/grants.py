@@ -195,9 +195,9 @@ def give(plan: Plan, given: set[str], said: set[str], say: Say) -> None:
             granted += words[2:3]
     cluster.wait(
         lambda: all(map(cluster.host(plan.record.namespace).keeps_owners, granted)),
+        cluster.changes("Node"),
         GRANT_S,
-        "the agent has not taken up the grants",
-        "see `sudo edgek doctor`",
+        Failure("the agent has not taken up the grants", "see `sudo edgek doctor`"),
     )
 
 

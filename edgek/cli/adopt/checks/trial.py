@@ -25,6 +25,7 @@ from edgek.cli.adopt.plan import Plan
 from edgek.cli.adopt.record import TOKEN
 from edgek.cli.client import kinds
 from edgek.cli.client.http import Client
+from edgek.cli.client.watching import Deadline
 from edgek.cli.failure import Failure
 from edgek.cli.host.image import PATH as IMAGES
 from edgek.cli.manifests.compose import local_node
@@ -207,7 +208,9 @@ def _outputs(pods: Sequence[Doc]) -> dict[str, list[str]]:
     finally:
         with suppress(Failure):  # The next run removes the rest.
             _remove()
-            cluster.wait(_remove_image, REMOVE_S, "the trials' image is in use")
+            deadline = Deadline(REMOVE_S)
+            while not _remove_image() and deadline.left_s:
+                time.sleep(0.1)  # No object shows when Podman has removed the containers.
 
 
 def _import_image() -> None:
@@ -225,7 +228,7 @@ def _await_ends() -> dict[str, list[str]]:
     """Wait until each pod has ended or cannot start, and return its output or the reason."""
     began = time.monotonic()
     outputs: dict[str, list[str]] = {}
-    while True:
+    for _ in cluster.changes("Pod", NAMESPACE):
         pods = cluster.every("Pod", NAMESPACE)
         waited_s = time.monotonic() - began
         for name in pods.keys() - outputs.keys():
@@ -238,8 +241,8 @@ def _await_ends() -> dict[str, list[str]]:
             elif waited_s > TRIAL_S:
                 outputs[name] = [f"it has not ended within {TRIAL_S:.0f} s"]
         if outputs.keys() >= pods.keys():
-            return outputs
-        time.sleep(2 * cluster.POLL_S)
+            break
+    return outputs
 
 
 def _refusal(status: Mapping[str, Any]) -> str:
@@ -266,7 +269,8 @@ def _remove() -> None:
     def is_gone() -> bool:
         return NAMESPACE not in cluster.every("Namespace") and not cluster.every("Pod", NAMESPACE)
 
-    cluster.wait(is_gone, TRIAL_S, f"the pods of an earlier trial are still in {NAMESPACE}")
+    failure = Failure(f"the pods of an earlier trial are still in {NAMESPACE}")
+    cluster.wait(is_gone, cluster.changes("Namespace"), TRIAL_S, failure)
 
 
 def _remove_image() -> bool:

@@ -36,6 +36,7 @@ PAUSE_UP_S, PAUSE_DOWN_S = 0.5, 0.2
 PAUSE_PORT_S = 5.0  # once it is back: MySQL blocks a host after 100 connections without a login
 PATIENCE_S = 30.0  # with a wrong answer, such as 403, which waiting seldom mends
 TELL_S = 15.0
+POLL_S = 0.1
 NAMES_MAX = 100  # for one port
 OPEN, SILENT, NONE = 1, 2, 0  # the answers of a port without HTTP; others are HTTP's statuses
 _USUAL = (("http", 80), ("https", 443))
@@ -290,7 +291,7 @@ class Visitor:
             # A slow page must not keep a small host busy while everything starts.
             due = ended + max(seen.pause_s, 4 * (ended - began) if seen.is_up else 0)
             while time.monotonic() < due and began >= self._awaited_at:
-                time.sleep(cluster.POLL_S)
+                time.sleep(POLL_S)
 
     def await_answers(self, timeout_s: float) -> list[str]:
         """Wait until each route answers as before, to a request that begins from now on.
@@ -312,7 +313,7 @@ class Visitor:
             if needed and waited_s > TELL_S and not has_told:
                 console.write(f"Waiting, because {needed[0].problem()}.")
                 has_told = True
-            time.sleep(cluster.POLL_S)
+            time.sleep(POLL_S)
 
     def report(self, ready_at: float) -> str:
         """Describe the downtime. Without a route, it has lasted until `ready_at`."""

@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from edgek.cli.adopt import docker, go_back, record, returning
+from edgek.cli.adopt import cluster, docker, go_back, record, returning, take_over
+from edgek.cli.adopt.adopting import Adoption
 from edgek.cli.adopt.checks.visitor import Visitor
 from edgek.cli.failure import Failure
 from tests.unit.cli.adopt.test_plan import site  # noqa: F401
@@ -127,3 +128,38 @@ def test_docker_gets_no_project_whose_disk_is_missing(project, monkeypatch):
     monkeypatch.setattr("edgek.mounts.seen_disks.SeenDisks.all", lambda _: {project.disk})
     with pytest.raises(Failure, match=f"needs the disk at {project.disk}, which is not mounted"):
         list(go_back.doubts(record.read_all()["shop"]))
+
+
+@pytest.mark.parametrize("state", [record.ADOPTING, record.STARTING_DOCKER])
+def test_docker_does_not_start_beside_pods_that_were_applied_by_hand(project, monkeypatch, state):
+    saved = record.read_all()["shop"]
+    saved.save(state)
+    running = [{"metadata": {"name": "web"}}]
+    monkeypatch.setattr(cluster, "workloads", lambda _: running)
+    deleted = []
+    monkeypatch.setattr(cluster, "delete", deleted.append)
+    with pytest.raises(Failure, match="has started it in edgek, as web"):
+        list(go_back.doubts(saved))
+    with pytest.raises(Failure, match="not finished"):
+        project.go_back()
+    assert not deleted
+    assert ("start", "shopweb") not in project.commands
+    running.clear()
+    project.go_back()
+
+
+@pytest.mark.parametrize("doubts", [[], ["Its restore points are deleted."]])
+def test_a_resumed_adoption_goes_back_unasked_only_without_doubts(project, monkeypatch, doubts):
+    def never_ready(*_):
+        raise Failure("Unsettled")
+
+    saved = record.read_all()["shop"]
+    saved.save(record.ADOPTING)
+    monkeypatch.setattr(cluster, "was_applied", lambda _: True)
+    monkeypatch.setattr(take_over, "await_ready", never_ready)
+    monkeypatch.setattr(go_back, "doubts", lambda _: iter(doubts))
+    run = Adoption(project.host.containers, {"shop": saved}, 1, {}, (), movable=[["shop"]])
+    run.carry_out()
+    assert run.failed == {"shop"}
+    assert saved.state == (record.ADOPTING if doubts else record.IN_DOCKER)
+    assert ("--undo shop" in run.remedy()) == bool(doubts)

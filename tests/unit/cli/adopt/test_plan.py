@@ -3,6 +3,7 @@
 import json
 import os
 import pwd
+from itertools import repeat
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -80,6 +81,7 @@ def site(tmp_path, monkeypatch):
     site.folder.mkdir()
     monkeypatch.setattr(docker, "inspect", site.inspect)
     monkeypatch.setattr(cluster, "every", lambda *_: {})
+    monkeypatch.setattr(cluster, "changes", lambda *_: repeat(None))
     monkeypatch.setattr(cluster, "host", lambda _: Host())
     monkeypatch.setattr(cluster, "images", lambda: site.known)
     monkeypatch.setattr(cluster, "apply", lambda *_, **__: {"lacks": []})

@@ -20,7 +20,7 @@ CADDYFILE = "blog.test, www.blog.test {\n reverse_proxy blog:80\n}\nhttp://dead.
 def quick(monkeypatch):
     for name in ("HOLD_S", "PAUSE_UP_S", "PAUSE_DOWN_S", "PATIENCE_S", "TELL_S"):
         monkeypatch.setattr(visitor, name, 0.03)
-    monkeypatch.setattr(visitor.cluster, "POLL_S", 0.005)
+    monkeypatch.setattr(visitor, "POLL_S", 0.005)
 
 
 @pytest.fixture
