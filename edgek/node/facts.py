@@ -51,7 +51,7 @@ def read_facts(
     uname = os.uname()
     cpus = _cpus(root)
     memory = _memory_bytes(root)
-    slices = pod_cgroups(root, os.getuid() if uid is None else uid)
+    slices = cgroup_ofs(root, os.getuid() if uid is None else uid)
     cpu_limits = [limit for path in slices if (limit := _cpu_limit_milli(path)) is not None]
     memory_limits = [limit for path in slices[1:] if (limit := _memory_limit(path)) is not None]
     ours = min([memory, *filter(None, [_memory_limit(slices[0])])])  # the system's, too
@@ -117,7 +117,7 @@ def _os_image(root: Path) -> str:
     return ""
 
 
-def pod_cgroups(root: Path, uid: int) -> list[Path]:
+def cgroup_ofs(root: Path, uid: int) -> list[Path]:
     """cgroup v2 directories whose limits bind the pods; the first is the whole machine's."""
     top = root / "sys/fs/cgroup"
     user = top / f"user.slice/user-{uid}.slice"

@@ -19,7 +19,7 @@ from typing import Protocol
 import trio
 
 from edgek.classes import frozen
-from edgek.node.facts import pod_cgroups
+from edgek.node.facts import cgroup_ofs
 from edgek.node.health import MEMORY, PIDS, HealthRegistry, Shortage
 from edgek.node.usage import read_text, working_set
 from edgek.util.humanize import binary_size
@@ -78,7 +78,7 @@ class NodePressure:
 
 def read_left(root: Path = Path("/"), uid: int | None = None) -> Left:
     """`uid`: the user whose Podman runs the pods (default: this process')."""
-    groups = pod_cgroups(root, os.getuid() if uid is None else uid)
+    groups = cgroup_ofs(root, os.getuid() if uid is None else uid)
     threads = read_text(root / "proc/loadavg").split()[3:4]
     running = int(threads[0].partition("/")[2]) if threads else 0
     kernel = root / "proc/sys/kernel"

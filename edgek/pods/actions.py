@@ -422,12 +422,18 @@ class ActionRunner:
 
             monitoring.require_grants(self._state.pod, self._deps)
 
-    def _cgroup_parent(self) -> str:
-        if not self._state.pod.spec.host_pid:
+    def _cgroup_parent(self, name: str) -> str:
+        pod = self._state.pod
+        if not pod.spec.host_pid and name != vpn.client_of(pod):
             return ""
         from edgek.pods.host import monitoring
 
-        return monitoring.cgroup_parent(self._deps)
+        parent = monitoring.cgroup_parent(self._deps)
+        if parent is None and pod.spec.host_pid:
+            raise ConfigError(
+                "a hostPID container needs cgroup v2; run `edgek doctor` on this node"
+            )
+        return parent or ""
 
     async def _start_sandbox(self) -> None:
         state = self._state
@@ -597,7 +603,7 @@ class ActionRunner:
             devices=plain,
             held=held,
             target=self._target(spec),
-            cgroup_parent=self._cgroup_parent(),
+            cgroup_parent=self._cgroup_parent(spec.name),
             pids_max=deps.config.container_pids_max,
             allowed=Allowed(bool(deps.grants.of(PRIVILEGED)), deps.config.state_dir / "seccomp"),
             fenced=state.identity if state.fenced else "",

@@ -21,7 +21,7 @@ from edgek.pods.status import UNKNOWN_EXIT, end_reason
 from edgek.pods.termination import grace_s, why_stopping
 from edgek.runtime.interface import Exit
 from edgek.runtime.model import ContainerKind, Hook, Phase
-from edgek.runtime.podman.oom import OomKills, pod_cgroup
+from edgek.runtime.podman.oom import OomKills, cgroup_of
 
 log = logging.getLogger(__name__)
 
@@ -45,7 +45,7 @@ class ExitWatcher:
         sandbox = state.observed.sandbox
         if sandbox is not None and sandbox.phase is Phase.RUNNING:
             if sandbox.infra_id not in self._awaited:
-                cgroup = pod_cgroup(sandbox.pid, sandbox.id)
+                cgroup = cgroup_of(sandbox.pid, sandbox.id)
                 self._oom_kills = None if cgroup is None else OomKills(cgroup, state.running_ids())
             self._await_end(sandbox.infra_id, sandbox.pid, self._sandbox_ended)
         for c in state.observed.containers:

@@ -106,6 +106,7 @@ from edgek.store.api import Delete
 
 if TYPE_CHECKING:
     from edgek.pods.host.lan import LanAddress
+    from edgek.pods.options.tunnel_watch import TunnelWatch
 from edgek.routes.targets import is_direct
 from edgek.routes.usage import routed_ports
 
@@ -142,6 +143,7 @@ class PodWorker:
         self.eviction = Eviction(state, context)
         self.ports = PortWatch(state, deps.snapshot, deps.routing)
         self.listening: Condition | None = None  # set by `pods/updates/ports.py`
+        self._tunnel: TunnelWatch | None = None
         self.lan: LanAddress | None = None  # set once the pod has or had a LAN address
         self.no_port = ""  # `port_refusal` at the last pass
         self.left = False  # it belongs to a cluster that this host left: treat it as deleted
@@ -328,7 +330,7 @@ class PodWorker:
             self._event("Warning", "Failed", self.devices.message)
         now = trio.current_time()
         confirm_at = self._confirm_ends(now)
-        inputs = self._with_lan(self._plan_inputs(now))
+        inputs = self._with_tunnel(self._with_lan(self._plan_inputs(now)))
         resume_at = self._update_dependency_waits(inputs)
         inputs = evolve(
             inputs, resumes_after=self._start_waits.awaited, stop_due=self._stop_waits.due
@@ -626,6 +628,16 @@ class PodWorker:
 
             self.lan = LanAddress(self.state, self._context, self._deps)
         return evolve(inputs, no_lan=self.lan.sync(policy, inputs)) if self.lan else inputs
+
+    def _with_tunnel(self, inputs: PlanInputs) -> PlanInputs:
+        client = self.state.running(vpn.client_of(self.state.pod))
+        if client is None or self._deps.network is None:
+            return inputs
+        if self._tunnel is None or self._tunnel.client.id != client.id:
+            from edgek.pods.options.tunnel_watch import TunnelWatch  # Few pods need it.
+
+            self._tunnel = TunnelWatch(client, self.state, self._context, self._deps)
+        return evolve(inputs, awaits_tunnel=self._tunnel.is_awaited)
 
     def _host_moved(self) -> bool:
         """Return whether a hostNetwork pod still has an old address of the host."""

@@ -180,6 +180,7 @@ class PlanInputs:
     unleased: str = ""  # why nothing may start yet: its lease is not held
     no_lan: str = ""  # why nothing may start yet: it lacks its LAN address
     no_port: str = ""  # why nothing may start yet: one of its host ports is in use
+    awaits_tunnel: bool = False  # The containers behind a VPN client may not start yet.
     awaits_client: bool = False  # A one-off pod starts when a client attaches.
     unmet: Mapping[str, str] = field(factory=dict)  # what a container's first start waits for
     resumes_after: Mapping[str, str] = field(factory=dict)  # what a later start waits for

@@ -1,12 +1,16 @@
 """A program behind a VPN container sends nothing past the tunnel.
 
-The tunnel is a route that swallows the packets for one port's address. The internet is a network
-namespace of the rig, which counts what arrives there and at an address that the tunnel leaves out.
+The client is wireguard-go, without a firewall of its own. The internet and the LAN are a network
+namespace of the rig, which runs the VPN's server and counts what arrives by which way.
 """
 
 from __future__ import annotations
 
+import base64
 import re
+import shutil
+import time
+from pathlib import Path
 
 import pytest
 
@@ -14,69 +18,108 @@ from tests.installed.host import AS_EDGEK, Host, eventually
 
 pytestmark = pytest.mark.long
 
-TUNNELLED, DIRECT = "198.51.100.2", "198.51.100.3"
+HOST, SERVER, TARGET, VISITOR = (f"198.51.100.{n}" for n in (1, 2, 3, 4))
+LAN = "192.168.77.2"
+IN_WORLD = "ip netns exec world"
+COUNTED = {
+    "tunnelled": f"iifname wg1 ip daddr {TARGET} udp dport 9",
+    "leaked": f"iifname eth0 ip daddr {TARGET} th dport 9",
+    "dns": "iifname eth0 udp dport 53",
+    "lan": f"iifname eth0 ip daddr {LAN} udp dport 9",
+    "split": f"iifname eth0 ip daddr {TARGET} udp dport 10",
+}
+RULES = "".join(f"{match} counter comment {name}; " for name, match in COUNTED.items())
 WORLD_UP = f"""#!/bin/sh -e
 ip netns add world
 ip link add wan0 type veth peer name eth0 netns world
-ip addr add 198.51.100.1/24 dev wan0; ip link set wan0 up; ip -n world link set eth0 up
-ip netns exec world nft 'table ip t {{ chain c {{ type filter hook input priority 0; }}; }}'
-for address in {TUNNELLED} {DIRECT}; do
-  ip netns exec world nft add rule ip t c ip daddr $address counter
-  ip -n world addr add $address/24 dev eth0
-done
+ip addr add {HOST}/24 dev wan0; ip addr add 192.168.77.1/24 dev wan0
+ip link set wan0 up; ip -n world link set eth0 up
+{IN_WORLD} nft 'table ip t {{ chain c {{ type filter hook prerouting priority 0; {RULES} }}; }}'
+for address in {SERVER} {TARGET} {VISITOR} {LAN}; do ip -n world addr add $address/24 dev eth0; done
+{IN_WORLD} /var/image/bin/wireguard-go wg1
+{IN_WORLD} /var/image/bin/wg set wg1 listen-port 51820 private-key /var/image/server \\
+  peer $(cat /var/image/client.pub) allowed-ips 10.9.0.2/32
+ip -n world addr add 10.9.0.1/24 dev wg1; ip -n world link set wg1 up
 """
 UNIT = """[Unit]
 Before=edgek.service
 [Service]
 Type=oneshot
+RemainAfterExit=yes
 ExecStart=sh -e /var/world.sh
 [Install]
 WantedBy=multi-user.target
 """
 IMAGE = f"""
-mkdir -p /var/image/bin /var/image/tmp; cp /usr/bin/busybox /var/image/bin
-chroot /var/image /bin/busybox --install -s /bin
-tar -C /var/image -c . | {AS_EDGEK} podman import - localhost/box:1
+cd /var/image; mkdir -p tmp var/run; cp /usr/bin/busybox /usr/bin/bash bin
+cp --parents $(ldd bin/bash bin/wg bin/wireguard-go | grep -o '/lib[^ ]*' | sort -u) .
+chroot . /bin/busybox --install -s /bin
+for who in client server; do bin/wg genkey | tee $who | bin/wg pubkey > $who.pub; done
+tar -c . | (cd /; {AS_EDGEK} podman import - localhost/box:1)
 """
-PROJECT = f"""
-services:
-  tunnel:
+CLIENT = f"""
     image: localhost/box:1
     restart: unless-stopped
     init: true
     cap_add: [NET_ADMIN]
+    devices: [/dev/net/tun]
     command:
       - sh
       - -c
       - |
         rules=$$(ip rule | grep -c 199)
         echo found $$rules rules and $$(grep -c 127.0.0.1 /etc/resolv.conf) resolvers
-        ip route flush table 199; sleep 2
-        ip route add {TUNNELLED} dev lo table 199; ip rule add to {TUNNELLED} table 199 pref 99
+        wireguard-go -f wg0 > /dev/null 2>&1 &
+        sleep 3
+        wg set wg0 private-key /client peer $$(cat /server.pub) endpoint {SERVER}:51820 \\
+          allowed-ips 0.0.0.0/0
+        ip addr add 10.9.0.2/24 dev wg0; ip link set wg0 up
+        for to in $$ROUTES; do ip route add $$to dev wg0 table 199; done
+        for to in {SERVER} {VISITOR} {LAN}; do ip rule add to $$to table 254 pref 98; done
+        ip rule add table 199 pref 99
         echo nameserver 127.0.0.1 > /etc/resolv.conf
-        touch /tmp/up; while [ -e /tmp/up ]; do sleep 0.2; done; exit 1
-    healthcheck: {{test: "test -e /tmp/up", interval: 1s, retries: 30}}
+        touch /tmp/up; while [ -e /tmp/up -a -e /proc/$$! ]; do sleep 0.2; done; exit 1"""
+PROJECT = f"""
+services:
+  tunnel:{CLIENT}
+    environment: {{ROUTES: default}}
+    ports: ["8101:8080"]
   fetcher:
     image: localhost/box:1
     restart: unless-stopped
     network_mode: service:tunnel
-    depends_on: {{tunnel: {{condition: service_healthy}}}}
     command:
-      - sh
+      - bash
       - -c
       - |
         trap 'sleep 2; echo devices at the end: $$(ip -o link | grep -c eth0); exit' TERM
-        cat /etc/resolv.conf; touch /tmp/on
+        cat /etc/resolv.conf; echo hello > /tmp/on; httpd -p 8080 -h /tmp
         while [ -e /tmp/on ]; do
-          for to in {TUNNELLED} {DIRECT}; do timeout 1 nc -w 1 $$to 9 2> /dev/null & done
-          sleep 0.3
-        done
+          for to in {TARGET}/9 {LAN}/9 {LAN}/53; do echo > /dev/udp/$$to; done
+          usleep 1000
+        done 2> /dev/null
+"""
+SPLIT = f"""
+services:
+  tunnel:{CLIENT}
+    environment: {{ROUTES: 10.20.0.0/16}}
+    healthcheck: {{test: "test -e /tmp/up", interval: 1s, retries: 30}}
+  app:
+    image: localhost/box:1
+    init: true
+    network_mode: service:tunnel
+    command: [bash, -c, "while sleep 0.1; do echo > /dev/udp/{TARGET}/10; done"]
 """
 
 
-def arrived(host: Host, address: str) -> int:
-    rules = host.run("ip netns exec world nft list table ip t")
-    return int(re.search(f"{address} counter packets ([0-9]+)", rules)[1])
+def arrived(host: Host, counter: str) -> int:
+    rules = host.run(f"{IN_WORLD} nft list table ip t")
+    return int(re.search(f'packets ([0-9]+) bytes [0-9]+ comment "{counter}"', rules)[1])
+
+
+def assert_more_arrive(host: Host, counter: str) -> None:
+    before = arrived(host, counter)
+    eventually(lambda: arrived(host, counter) > before + 20, f"packets that count as {counter}")
 
 
 def logs(host: Host, service: str, flags: str = "") -> str:
@@ -91,20 +134,26 @@ def fetcher_id(host: Host) -> str:
 
 def assert_all_is_tunnelled(host: Host, earlier_fetcher: str = "") -> None:
     eventually(lambda: fetcher_id(host) not in ("", earlier_fetcher), "a new fetcher")
-    before = arrived(host, DIRECT)
-    eventually(lambda: arrived(host, DIRECT) > before + 2, "packets that may leave directly")
-    assert arrived(host, TUNNELLED) == 0
+    assert_more_arrive(host, "tunnelled")
+    assert_more_arrive(host, "lan")
+    assert (arrived(host, "leaked"), arrived(host, "dns")) == (0, 0)
     assert logs(host, "fetcher") == "nameserver 127.0.0.1\n"
     assert logs(host, "tunnel").startswith("found 0 rules and 0 resolvers\n")
 
 
 @pytest.fixture(scope="module")
 def host(boot):
+    programs = {name: shutil.which(name) for name in ("wg", "wireguard-go")}
+    if not all(programs.values()):
+        pytest.skip("needs wireguard-go and wireguard-tools")
     host = boot("vpn")
+    for name, path in programs.items():
+        copy = f"mkdir -p /var/image/bin; cd /var/image/bin; base64 -d > {name}; chmod +x {name}"
+        host.run(copy, base64.b64encode(Path(path).read_bytes()).decode())
+    host.fetch_wheel()
+    host.run(f"v/bin/edgek install; edgek host device /dev/net/tun; {IMAGE}")
     host.run("cat > /var/world.sh", WORLD_UP)
     host.run("cat > /etc/systemd/system/world.service; systemctl enable --now world", UNIT)
-    host.fetch_wheel()
-    host.run(f"v/bin/edgek install; {IMAGE}")
     host.run("mkdir -p /srv/media; cat > /srv/media/compose.yaml", PROJECT)
     host.run("edgek apply -f /srv/media/compose.yaml --wait")
     return host
@@ -112,6 +161,26 @@ def host(boot):
 
 def test_at_the_first_start(host):
     assert_all_is_tunnelled(host)
+
+
+def test_a_visitor_of_a_published_port_gets_an_answer(host):
+    fetch = f"{IN_WORLD} curl -sS -m 10 --interface {VISITOR} http://{HOST}:8101/on"
+    assert host.run(fetch) == "hello\n"
+
+
+def test_when_the_client_is_killed_while_the_agent_is_down(host):
+    earlier = fetcher_id(host)
+    (pid,) = host.run("pgrep -xf 'wireguard-go -f wg0'").split()
+    host.run(f"systemctl stop edgek; kill -9 {pid}")
+    try:
+        eventually(lambda: not host.exists(f"/proc/{pid}"), "the client's end")
+        time.sleep(2)
+        assert_more_arrive(host, "lan")  # The program still sends, and the pod is connected.
+        assert (arrived(host, "leaked"), arrived(host, "dns")) == (0, 0)
+    finally:
+        host.run("systemctl start edgek")
+    host.settle()
+    assert_all_is_tunnelled(host, earlier)
 
 
 def test_when_the_program_restarts_after_the_agent(host):
@@ -143,3 +212,10 @@ def test_up_starts_both_again_after_the_client_was_killed(host):
     eventually(lambda: "Unsettled" in host.attempt("edgek status").stdout, "the verdict")
     host.run("cd /srv/media; timeout 100 edgek compose up -d --wait")
     assert_all_is_tunnelled(host)
+
+
+def test_a_program_behind_a_split_tunnel_uses_the_ordinary_way(host):
+    host.run("cd /srv/media; timeout 100 edgek compose stop")  # The two have one key.
+    host.run("mkdir -p /srv/office; cat > /srv/office/compose.yaml", SPLIT)
+    host.run("edgek apply -f /srv/office/compose.yaml --wait")
+    assert_more_arrive(host, "split")

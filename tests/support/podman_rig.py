@@ -41,6 +41,7 @@ class FakeNetwork:
     """Remembers who is attached."""
 
     def __init__(self) -> None:
+        self.tunnelled = False
         self.pods: dict[str, tuple[int, str]] = {}
         self.ipv6_prefix = "fd00::/96"
         self.refuse: Exception | None = None
@@ -53,6 +54,10 @@ class FakeNetwork:
         if self.refuse is not None:
             raise self.refuse
         self.pods[uid] = (pid, address)
+
+    async def is_tunnelled(self, pid: int) -> bool:
+        await trio.lowlevel.checkpoint()
+        return self.tunnelled
 
     async def detach(self, uid: str) -> None:
         await trio.lowlevel.checkpoint()

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import os
 import socket
+import sys
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Protocol
 
@@ -29,6 +30,9 @@ if TYPE_CHECKING:
 
 ENTER_TIMEOUT_S = 10.0  # it takes 3 ms; a machine that swaps takes longer, a hung one for ever
 STDERR_CHARS_MAX = 500  # of `ip`'s complaint, in our error
+# Only a default route leads to this address, which is for documentation. Nothing is sent there.
+_ANYWHERE = "203.0.113.1"
+_KILL_SWITCH = "edgek.network.links.kill_switch_helper"
 
 
 def plugged() -> Callable[[str], bool]:
@@ -131,6 +135,20 @@ class PodNetwork:
         from edgek.network.links.lan_device import LanDevice  # Few pods have a LAN address.
 
         return LanDevice(uid, self._links, self._thread, self._inside)
+
+    async def is_tunnelled(self, pid: int) -> bool:
+        """Return whether the pod's default route leads through a device that edgek did not make."""
+        from edgek.network.nftables.kill_switch import DEVICES
+
+        # `ip` fails if there is no route, as while a client changes it.
+        ask = f"ip route get {_ANYWHERE} || test $? = 2"
+        words = (await self._inside(pid, ["sh", "-c", ask])).decode(errors="replace").split()
+        return "dev" in words and words[words.index("dev") + 1] not in DEVICES
+
+    async def kill_switch(self, pid: int, cgroup_id: int, address: str) -> str:
+        """Install the table of `nftables.kill_switch`. Return why the kernel refused, or ""."""
+        argv = [sys.executable, "-I", "-m", _KILL_SWITCH, str(cgroup_id), *self.addresses(address)]
+        return (await self._inside(pid, argv)).decode(errors="replace")
 
     def close(self) -> None:
         self._thread.close(self._links.close)

@@ -34,6 +34,7 @@ HEADERS = {"network": 1, "transport": 2}
 META = {"nfproto": 15, "l4proto": 16, "iifname": 6, "oifname": 7}
 CT = {"state": 0, "direction": 1, "status": 2}
 CT_SOURCE, CT_SOURCE6 = 19, 21  # Each is followed by the destination's key.
+SOCKET_CGROUP = 3  # NFT_SOCKET_CGROUPV2
 FIB_OIF, FIB_OIFNAME, FIB_ADDRTYPE = 1, 2, 3
 FIB_OF_SADDR, FIB_OF_DADDR, FIB_BY_IIF = 1, 2, 8
 DROP, ACCEPT, JUMP, GOTO, RETURN = 0, 1, -3, -4, -5
@@ -158,6 +159,8 @@ def _parts(step: Step) -> tuple[str, Attributes]:
         case steps.CtAddress(reg, ipv6, translated):  # the source, or the replies' destination
             which = (CT_SOURCE6 if ipv6 else CT_SOURCE) + translated
             return "ct", {1: REG32 + reg, 2: which, 3: bytes([translated])}
+        case steps.Cgroup(level, reg):
+            return "socket", {1: SOCKET_CGROUP, 2: REG32 + reg, 3: level}
         case steps.Rewrite(offset, reg, ipv6):
             length_and_checksum = {4: 16} if ipv6 else {4: 4, 6: 1, 7: 10}
             place = {2: HEADERS["network"], 3: offset, 5: REG32 + reg}

@@ -145,6 +145,15 @@ class CtAddress:
 
 
 @frozen
+class Cgroup:
+    """The id (8 bytes, host-endian) of the cgroup at this level above the packet's socket. Ends the
+    rule if there is no such socket or level."""
+
+    level: int
+    reg: int
+
+
+@frozen
 class Rewrite:
     """Writes an address into the network header and corrects the checksums. It is not NAT."""
 
@@ -323,6 +332,7 @@ Step = (
     | Log
     | Limit
     | CtAddress
+    | Cgroup
     | Rewrite
 )
 

@@ -11,7 +11,7 @@ from edgek.api.container import Container
 from edgek.api.grant import LOGS
 from edgek.api.pod import Pod
 from edgek.api.volume import Volume
-from edgek.errors import ConfigError, RuntimeFailed
+from edgek.errors import RuntimeFailed
 from edgek.mounts.model import Mount
 from edgek.pods.dependencies import Dependencies
 from edgek.runtime.podman.oom import CGROUPS
@@ -51,17 +51,16 @@ def with_log_files(mounts: tuple[Mount, ...], deps: Dependencies) -> tuple[Mount
     return (*kept, Mount(str(pods), pods, True, host_path=True))
 
 
-def cgroup_parent(deps: Dependencies) -> str:
-    """Return where a hostPID container gets its cgroup, or "" if systemd gives it one.
+def cgroup_parent(deps: Dependencies) -> str | None:
+    """Return where a container gets its cgroup: "" if systemd gives it one, None if nowhere.
 
-    Without a PID namespace, only a cgroup ends the processes that its main process leaves."""
+    Without a PID namespace, only a cgroup ends the processes that its main process leaves. A VPN
+    client's packets are recognised by its cgroup."""
     if (info := deps.runtime_info.info) is None or info.makes_cgroups:
         return ""
     lines = Path("/proc/self/cgroup").read_text().splitlines()
     own = next((line.removeprefix("0::") for line in lines if line.startswith("0::")), "/")
-    if not os.access(f"{CGROUPS}{own}/cgroup.procs", os.W_OK):
-        raise ConfigError("a hostPID container needs cgroup v2; run `edgek doctor` on this node")
-    return own
+    return own if os.access(f"{CGROUPS}{own}/cgroup.procs", os.W_OK) else None
 
 
 async def make_read_only(id: str, spec: Container, deps: Dependencies) -> None:

@@ -4,15 +4,20 @@ They have `network_mode: service:CLIENT`, and so are further containers of the c
 Docker, their network ends with the client, whose next start gets a new one. A pod's network
 outlives its containers, and so `plan.py` disconnects and replaces it.
 
-Any service that may change the network that it shares counts as such a client.
+Any service that may change the network that it shares counts as such a client. If its tunnel takes
+the default route, `tunnel_watch.py` also has the kernel keep the others inside it.
 """
 
 from __future__ import annotations
 
+from edgek.api.container import Container
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import COMPOSE_SERVICE, DEPENDS_ON, entries
 from edgek.api.podspec.validation_security import capability
 from edgek.runtime.model import Hook, ObservedContainer, ObservedPod, Phase, PlanInputs
+
+# How long the others wait for a tunnel, if the client has no health check and if it has one.
+TUNNEL_WAIT_S, HEALTH_WAIT_S = 15.0, 120.0
 
 
 def client_of(pod: Pod) -> str:
@@ -20,11 +25,16 @@ def client_of(pod: Pod) -> str:
     if len(pod.spec.containers) < 2 or pod.spec.host_network:
         return ""
     first = pod.spec.containers[0]
-    context = first.security_context
-    if context is None or pod.metadata.labels.get(COMPOSE_SERVICE) != first.name:
-        return ""
+    is_owner = pod.metadata.labels.get(COMPOSE_SERVICE) == first.name
+    return first.name if is_owner and may_change_network(first) else ""
+
+
+def may_change_network(container: Container) -> bool:
+    context = container.security_context
+    if context is None:
+        return False
     added = set(map(capability, context.capabilities.add)) if context.capabilities else set()
-    return first.name if context.privileged or added & {"NET_ADMIN", "ALL"} else ""
+    return bool(context.privileged or added & {"NET_ADMIN", "ALL"})
 
 
 def _in_sandbox(pod: Pod, observed: ObservedPod) -> ObservedContainer | None:
@@ -69,4 +79,4 @@ def awaited(pod: Pod, name: str, observed: ObservedPod, inputs: PlanInputs) -> s
     is_ready = probe is not None and probe.started and probe.ready
     if not is_ready and (name, other, "healthy") in entries(pod.metadata.annotations, DEPENDS_ON):
         return f"it waits for the container {other} to become ready"
-    return ""
+    return f"it waits for the tunnel of the container {other}" if inputs.awaits_tunnel else ""

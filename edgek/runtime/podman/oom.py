@@ -37,14 +37,15 @@ class OomKills:
         return total - sum(map(_kills, others))
 
 
-def pod_cgroup(pid: int, pod_id: str) -> Path | None:
-    """The cgroup of the Podman pod that this process is in; None where pods have none."""
+def cgroup_of(pid: int, id: str) -> Path | None:
+    """The cgroup of the pod or container `id` that this process is in; None if it has none."""
     try:
         lines = Path(f"/proc/{pid}/cgroup").read_text().splitlines()
     except OSError:
         return None
     own = next((line.removeprefix("0::/") for line in lines if line.startswith("0::/")), "")
-    return next((group for group in (CGROUPS / own).parents if pod_id in group.name), None)
+    groups = (CGROUPS / own, *(CGROUPS / own).parents)
+    return next((group for group in groups if id in group.name), None)
 
 
 def _kills(cgroup: Path) -> int:

@@ -1,21 +1,28 @@
-"""A VPN client that has ended for good leaves a pod that `compose up` replaces."""
+"""What the containers behind a VPN client wait for."""
 
 import time
 
+import pytest
 import trio
 
 from edgek.api.podspec.options import COMPOSE_SERVICE, DEPENDS_ON, RESTART
 from edgek.behaviours import starts
+from edgek.pods.options.vpn import TUNNEL_WAIT_S
 from tests.support.podman_rig import IMAGE, Rig, pod_document
 
 
-async def test_the_service_that_waits_behind_it_is_not_on_its_way(tmp_path, autojump_clock):
-    rig, doc = Rig(tmp_path), pod_document("vpn")
+def behind_vpn():
+    doc = pod_document("vpn")
     doc["metadata"]["labels"] = {COMPOSE_SERVICE: "vpn"}
     doc["metadata"]["annotations"] = {DEPENDS_ON: "app:vpn=started", RESTART: "vpn=no"}
     context = {"capabilities": {"add": ["NET_ADMIN"]}}
     client = {"name": "vpn", "image": IMAGE, "securityContext": context}
     doc["spec"]["containers"] = [client, {"name": "app", "image": IMAGE}]
+    return doc
+
+
+async def test_the_service_that_waits_behind_it_is_not_on_its_way(tmp_path, autojump_clock):
+    rig, doc = Rig(tmp_path), behind_vpn()
     async with trio.open_nursery() as nursery:
         await rig.start(nursery)
         rig.create(doc)
@@ -27,4 +34,21 @@ async def test_the_service_that_waits_behind_it_is_not_on_its_way(tmp_path, auto
         _, app = rig.status("vpn").container_statuses
         assert app.state.waiting.message == "it waits for the container vpn to start"
         assert starts._is_idle(rig.pod("vpn"), rig.cache.snapshot, time.time())
+        rig.stop()
+
+
+@pytest.mark.parametrize("tunnel_s", [5, 60])
+async def test_the_wait_for_a_tunnel_ends_but_not_the_watch(tmp_path, autojump_clock, tunnel_s):
+    rig = Rig(tmp_path)
+    async with trio.open_nursery() as nursery:
+        await rig.start(nursery)
+        rig.create(behind_vpn())
+        await trio.sleep(tunnel_s)
+        _, app = rig.status("vpn").container_statuses
+        assert (app.state.running is not None) is (tunnel_s > TUNNEL_WAIT_S)
+        rig.network.tunnelled = True
+        await trio.sleep(5)
+        assert all(c.ready for c in rig.status("vpn").container_statuses)
+        # The fake's containers have no cgroups.
+        assert any("no cgroup v2" in message for message in rig.events("NoKillSwitch"))
         rig.stop()
