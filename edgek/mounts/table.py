@@ -35,6 +35,17 @@ class Entry(NamedTuple):
         return self.type in _VIRTUAL.split()
 
     @property
+    def is_overlay(self) -> bool:
+        return self.type in ("overlay", "fuse.fuse-overlayfs")
+
+    @property
+    def may_have_data(self) -> bool:
+        """An overlay may have a person's files, unless its path has the id of a container."""
+        if self.is_overlay:
+            return not re.search(r"/[0-9a-f]{64}(/|$)", str(self.point))
+        return not self.is_virtual
+
+    @property
     def is_bindfs(self) -> bool:
         """Whether a grant has made it with bindfs, whose source is then named by `Table.label`."""
         return self.type.startswith("fuse") and "/edgek-folders/" in self.source

@@ -1,15 +1,19 @@
 """Granted folders on a pool and with disks below them, and disks that are late or missing.
 
-Bind mounts of directories in /var stand in for the disks."""
+Bind mounts of directories in /var stand in for most disks. One pool has loop devices."""
 
 from __future__ import annotations
 
 import json
+import os
 import re
+import stat
+from collections.abc import Iterator
 
 import pytest
 
 from tests.installed.host import Host, eventually
+from tests.support.disks import Disk
 
 pytestmark = pytest.mark.long
 
@@ -35,6 +39,21 @@ def host(boot) -> Host:
         useradd -mu 1000 pi; chmod 700 /home/pi
     """)
     return host
+
+
+@pytest.fixture
+def loop_disks(host, tmp_path) -> Iterator[None]:
+    """Plug two empty disks into the host, as /var/loop1 and /var/loop2."""
+    disks = [Disk(tmp_path / name, tmp_path / f"{name}.ext4") for name in ("loop1", "loop2")]
+    try:
+        for disk in disks:
+            disk.create(8 << 30)
+            device = host.path(f"/var/{disk.place.name}")
+            os.mknod(device, stat.S_IFBLK | 0o600, disk.place.stat().st_dev)
+        yield
+    finally:
+        for disk in disks:
+            disk.remove()
 
 
 def write_project(host: Host, name: str, *volumes: str) -> None:
@@ -114,6 +133,94 @@ def test_a_pool_is_unsettled_without_its_grant_and_keeps_its_owners_with_it(host
     host.run("edgek host revoke folder /mnt/pool")
     eventually(lambda: host.attempt("pgrep -x bindfs").returncode != 0, "the end of bindfs")
     assert not host.exists("/etc/systemd/system/paths.target.wants/edgek-folders.path")
+
+
+def test_a_pool_that_a_script_mounts_needs_each_of_its_disks(host, loop_disks):
+    def mount_pool(branches: str, before: str = "true") -> None:
+        host.run(f"""
+            systemctl stop /mnt/tank; {before}
+            systemd-run -p Type=forking mergerfs -o allow_other '{branches}' /mnt/tank
+        """)
+
+    def start(said: str) -> str:
+        host.attempt("edgek start -n tank --all")
+        status = told(host, f"the pool /mnt/tank {said}")
+        assert not running(host, "tank")
+        return status
+
+    def stop() -> None:
+        host.run("edgek stop -n tank --all")
+        eventually(lambda: not host.get("pods -n tank")["items"], "the end of its pods")
+
+    def files() -> list[str]:
+        eventually(lambda: running(host, "tank"), "the start")
+        return host.run("edgek exec -n tank deployment/app -- ls /data").split()
+
+    every, app = "/mnt/disk*/media", "/mnt/tank/app"
+    host.run("""
+        for n in 1 2; do
+          mount --mkdir /var/loop$n /mnt/disk$n; mkdir -p /mnt/disk$n/media/app/data
+          touch /mnt/disk$n/media/app/data/on$n; chown -R pi: /mnt/disk$n/media
+        done
+        mkdir /mnt/tank
+    """)
+    mount_pool(every)
+    doc = {"name": "tank", "services": {"app": SERVICE | {"volumes": ["./data:/data"]}}}
+    host.run("cat > /mnt/disk1/media/app/compose.yaml", json.dumps(doc))
+    host.run(f"edgek host folder {app} {TRUSTING}; cd {app}; edgek compose up -d --wait")
+    assert files() == ["on1", "on2"]
+
+    host.run("umount /mnt/disk2")
+    refused = host.attempt("edgek project snapshot tank --timeout 30s")
+    assert refused.returncode != 0
+    assert "/mnt/disk2" in refused.stdout + refused.stderr
+    stop()
+    start("needs the disk at /mnt/disk2")
+    assert host.run("ls /mnt/disk2") == ""
+    host.run("mount /var/loop2 /mnt/disk2")
+    assert files() == ["on1", "on2"]
+
+    stop()
+    mount_pool(every, before="umount /mnt/disk2")  # The disk is late, so the pattern misses it.
+    host.run("mount /var/loop2 /mnt/disk2")
+    said = start("no longer has the disk at /mnt/disk2")
+    host.run(re.search(r"on purpose, run `([^`]*)`", said)[1])
+    assert files() == ["on1"]
+    assert "unmount it first" in host.attempt("edgek host forget-disk /mnt/disk2").stderr
+
+    stop()
+    mount_pool(every)
+    host.run("edgek start -n tank --all")
+    assert files() == ["on1", "on2"]
+    stop()
+    mount_pool("/mnt/disk1/media", before="umount /mnt/disk2")
+    said = start("needs the disk at /mnt/disk2")
+    host.run(re.search(r"out of the pool, and run `([^`]*)`", said)[1])
+    assert files() == ["on1"]
+
+    host.run("edgek delete namespace tank")
+    host.run(f"edgek host revoke folder {app}; systemctl stop /mnt/tank; umount /mnt/disk1")
+
+
+def test_a_service_that_cannot_write_to_an_overlay_in_its_folder_is_unsettled(host):
+    make_disk(host, "lower")
+    write_project(host, "layers", "./data:/data")
+    point = f"{APPS}/layers/data/mods"
+    host.run(f"""
+        runuser -u pi -- mkdir -p {point}; install -d -o pi -g pi /var/upper /var/work
+        mount -t overlay -o lowerdir=/var/lower,upperdir=/var/upper,workdir=/var/work none {point}
+        edgek host folder {APPS}/layers {TRUSTING}
+    """)
+    host.attempt(f"cd {APPS}/layers; edgek compose up -d")
+    assert f"no grant covers the overlay at {point}" in told(host, f"cannot write to {point}")
+    eventually(lambda: running(host, "layers"), "the start")
+    assert inside(host, "layers", "touch /data/mods/new || echo denied") == "denied\n"
+
+    write_project(host, "layers", "./data:/data", "./data/mods:/data/mods:ro")
+    compose(host, "layers", "up -d --wait")
+    host.settle()
+    assert inside(host, "layers", "cat /data/mods/name") == "lower\n"
+    remove(host, "layers")
 
 
 def test_hard_links_work_between_granted_folders(host):

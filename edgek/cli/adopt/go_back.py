@@ -118,7 +118,7 @@ def _refuse_missing_disks(containers: Sequence[Container]) -> None:
     from edgek.storage.volumes.host_disks import missing_disk
 
     granted = Folders(entry.grant for entry in ledger.recorded())
-    seen = SeenDisks(read_settings().state_dir).all()
+    seen = SeenDisks(read_settings().state_dir)
     for path in sorted({Path(os.path.realpath(f)) for each in containers for f in each.folders}):
         if problem := missing_disk(path, granted.holding(path), seen):
             raise Failure(problem)

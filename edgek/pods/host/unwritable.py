@@ -1,8 +1,9 @@
 """Finds the host paths whose ids are not mapped, and to which a container therefore cannot write.
 
-Those are on a pool or a file server without a grant, or on a mount that its folder's grant does not
-cover. Such a container often passes its health check, so its pod gets a condition. It gets the
-same if a FUSE program such as mergerfs has ended, because a container keeps the dead mount.
+Those are on a pool or a file server without a grant, on an overlay below a folder, or on a mount
+that its folder's grant does not cover. Such a container often passes its health check, so its pod
+gets a condition. It gets the same if a FUSE program such as mergerfs has ended, because a container
+keeps the dead mount.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from edgek.errors import Unavailable
 from edgek.mounts import folders
 from edgek.mounts.folders import Folders
 from edgek.mounts.model import Mount
-from edgek.mounts.table import Table, entries
+from edgek.mounts.table import Entry, Table, entries
 from edgek.pods.dependencies import Dependencies
 from edgek.runtime.podman.security_context import User
 
@@ -96,16 +97,31 @@ def _unmapped(mounts: Sequence[Mount], granted: Folders) -> Iterator[tuple[Path,
         path = mount.source if mount.remote else Path(os.path.realpath(mount.source))
         if mount.part is not None:
             path = Path(os.path.normpath(path / mount.part.path))
-        folder = granted.holding(path)
-        if folder is None:
-            if table.holding(path).type.partition(".")[0] in _UNMAPPABLE:
-                yield path, path
-            continue
-        view = folder.view(0)
-        inside = view / path.relative_to(folder.path)
-        for place in (inside, *(each.point for each in table.below(inside))):
-            if not table.holding(place).maps_ids and not table.holding(place).is_virtual:
-                yield folder.path / place.relative_to(view), place
+        for place, seen in _unmapped_in(path, granted, table):
+            inside = Path(mount.destination, place.relative_to(path))
+            above = (Path(m.destination) for m in mounts if inside.is_relative_to(m.destination))
+            if max(above) == Path(mount.destination):  # Otherwise another mount hides it.
+                yield place, seen
+
+
+def _unmapped_in(path: Path, granted: Folders, table: Table) -> Iterator[tuple[Path, Path]]:
+    """Yield the same for one host path and for the mounts below it."""
+    folder = granted.holding(path)
+    if folder is None:
+        if _is_unmappable(table.holding(path)):
+            yield path, path
+        for each in table.below(path) if folders.is_personal(path) else ():
+            if each.may_have_data and (each.is_overlay or _is_unmappable(each)):
+                yield each.point, each.point
+        return
+    inside = folder.view(0) / path.relative_to(folder.path)
+    for place in (inside, *(each.point for each in table.below(inside))):
+        if not table.holding(place).maps_ids and table.holding(place).may_have_data:
+            yield path / place.relative_to(inside), place
+
+
+def _is_unmappable(mount: Entry) -> bool:
+    return mount.type.partition(".")[0] in _UNMAPPABLE
 
 
 def _remedy(path: Path, granted: Folders) -> str:
@@ -113,6 +129,12 @@ def _remedy(path: Path, granted: Folders) -> str:
     if share.name_at(str(path)):
         return f"allow it on the file server as `edgek help shares` says, or {only_reads}"
     folder = granted.holding(path)
+    mount = Table(entries()).holding(path)
+    if folder is not None and mount.is_overlay and folder.path in mount.point.parents:
+        return (
+            f"no grant covers the overlay at {mount.point}, so put its files into a plain "
+            f"directory there, or {only_reads}"
+        )
     if folder is None and not folders.is_personal(path):
         return f"move it to a folder that can be granted, or {only_reads}"
     grant = folders.command(folder.path if folder else path, keep_owners=True)

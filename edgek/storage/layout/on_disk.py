@@ -61,6 +61,19 @@ def inspect(path: str, holds_volumes: bool, records: bool = False) -> dict[str, 
     return facts
 
 
+def branches(path: str) -> list[str]:
+    """Return the directories that the mergerfs pool at `path` joins, or none if it does not tell.
+
+    Source: mergerfs(1), "Runtime config". The value is like `/mnt/a=RW:/mnt/b=NC,10G`."""
+    try:
+        listed = os.fsdecode(os.getxattr(f"{path}/.mergerfs", "user.mergerfs.branches"))
+    except OSError as error:
+        if error.errno in (errno.EACCES, errno.ENODATA, errno.ENOENT, errno.ENOTSUP):
+            return []
+        raise
+    return [branch.rsplit("=", 1)[0] for branch in listed.split(":") if branch]
+
+
 def create(path: str, name: str, record: Mapping[str, Any], mark: bool) -> dict[str, bool]:
     """Create a volume in the directory `path`, and return the file system's features. Only with
     `mark` may the directory and its marker be created."""
@@ -435,6 +448,7 @@ VERBS: Mapping[str, Callable[..., Any]] = {
     verb.__name__: verb
     for verb in (
         inspect,
+        branches,
         create,
         create_host_path,
         write_record,

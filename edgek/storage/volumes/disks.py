@@ -82,6 +82,11 @@ class Disks:
             if "ok" in answer
         }
 
+    async def branches(self, pool: Path) -> list[Path]:
+        """Return the directories that a mergerfs pool joins, or none if it does not tell."""
+        listed = await self._guard(str(pool), partial(self._ask, "branches", str(pool), {}))
+        return [Path(branch) for branch in listed]
+
     async def change(self, verb: str, path: str, **arguments: Any) -> Any:
         """Run a function of `on_disk` that touches only a few files."""
         return await self._guard(path, partial(self._ask, verb, path, arguments, CHANGE_TIMEOUT_S))

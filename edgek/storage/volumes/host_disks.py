@@ -2,6 +2,8 @@
 
 A disk is expected if /etc/fstab or an enabled mount unit names it, if a grant was given on it, or
 if a pod has used it. In a granted folder, the views must also have caught up with the host.
+A mergerfs pool is also mounted while one of its disks is not, so it needs the expected disks of its
+branches, and each disk that it has been seen with.
 """
 
 from __future__ import annotations
@@ -9,10 +11,8 @@ from __future__ import annotations
 import logging
 import select
 import time
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import suppress
-from fnmatch import fnmatchcase
-from itertools import starmap
 from pathlib import Path
 from shlex import quote
 
@@ -25,6 +25,7 @@ from edgek.mounts.folders import REFRESH, Folder, Folders
 from edgek.mounts.seen_disks import SeenDisks
 from edgek.mounts.table import Table
 from edgek.storage.context import Context
+from edgek.storage.layout import on_disk
 from edgek.storage.layout.mounts import HostMount
 from edgek.storage.volumes import disks
 
@@ -33,7 +34,7 @@ log = logging.getLogger(__name__)
 SETTLE_S = 0.5  # Changes of mounts come in groups.
 REFRESH_S = 10.0  # for root to update the views, before that counts as a problem
 ASK_AGAIN_S = 30.0  # An attempt that fails changes the mounts too, which must not cause the next.
-POOLS = ("fuse.mergerfs", "mergerfs")  # types in /etc/fstab
+POOL = "fuse.mergerfs"
 
 
 class HostDisks:
@@ -59,14 +60,18 @@ class HostDisks:
         """Raise Unavailable, with the remedy, if a path without links lacks one of its disks. A
         copy needs the `whole` tree, since it would take a missing disk's files for deleted."""
         folder = self._folders().holding(path)
+        whole = whole or folder is not None
         named, seen = disks.named_mounts(), self._seen.all()
-        table = disks.host_table()
-        for point in expected(path, whole or folder is not None, named, seen):
-            if table.holding(point).type == "autofs":  # The first look mounts it.
-                await self._get_disks().inspect(str(point))
-                table = disks.host_table()
+        table = await self._automounted(expected(path, whole, named, seen))
+        for point in expected(path, whole, named, seen):
             if not _is_there(point, table, seen):
                 raise Unavailable(_missing(path, point, named))
+        for pool in _pools(path, whole, table):
+            branches, had = await self._get_disks().branches(pool), self._seen.of_pool(pool)
+            table = await self._automounted(_of_pool(branches, had.all(), named, seen))
+            await _note(had, branches, table)
+            if problem := _pool_problem(pool, branches, self._seen, named, table):
+                raise Unavailable(problem)
         if folder is not None:
             await self._check_views(path, folder, table)
 
@@ -87,15 +92,7 @@ class HostDisks:
         """Note the disks that a container gets with this path."""
         table = disks.host_table()
         below = table.below(path) if self._folders().holding(path) else []
-        used = (table.disk(mount.point) for mount in (table.holding(path), *below))
-        points = {m.point for m in used if not m.is_virtual and m.type not in ("tmpfs", "ramfs")}
-        for point in points - self._seen.all() - {Path("/")}:
-            # ZFS mounts its snapshots while they are read, and a share has checks of its own.
-            if ".zfs" not in point.parts and not share.name_at(str(point)):
-                try:
-                    await trio.to_thread.run_sync(self._seen.add, point)
-                except OSError as error:  # A full disk must not keep the pod from starting.
-                    log.warning("volumes.disk_not_noted point=%s error=%s", point, error)
+        await _note(self._seen, [path, *(mount.point for mount in below)], table)
 
     def is_forgotten(self, point: str) -> bool:
         """Return whether a person has said that this disk is gone for good, and it still is."""
@@ -119,6 +116,15 @@ class HostDisks:
             if not is_recent or last.read_text() != ascii(stale):
                 last.write_text(ascii(stale))
                 request.touch()
+
+    async def _automounted(self, points: Iterable[Path]) -> Table:
+        """Return the host's mounts after a first look at each automount among the points."""
+        table = disks.host_table()
+        for point in points:
+            if table.holding(point).type == "autofs":
+                await self._get_disks().inspect(str(point))
+                table = disks.host_table()
+        return table
 
     async def _check_views(self, path: Path, folder: Folder, table: Table) -> None:
         if not folder.is_stale(table, path):
@@ -151,31 +157,84 @@ def expected(
     points = {*seen, *(Path(mount.point) for mount in named if mount.source != mount.point)}
     manual = {Path(mount.point) for mount in named if "noauto" in mount.options}.difference(seen)
     below = {point for point in points - manual if whole and point.is_relative_to(path)}
-    needed = {point for point in points if path.is_relative_to(point)} | below
-    pools = [mount for mount in named if mount.type in POOLS and Path(mount.point) in needed]
-    in_pools = {point for point in points - manual for pool in pools if _is_in_pool(point, pool)}
-    return sorted(needed | in_pools)
+    return sorted({point for point in points if path.is_relative_to(point)} | below)
 
 
-def _is_in_pool(point: Path, pool: HostMount) -> bool:
-    """Return whether a mount point holds a branch of a mergerfs pool, which is also mounted when
-    that disk is not. A pool's source is a list of patterns, such as `/mnt/disk*/media=RW:/ssd`."""
-    for text in pool.source.split(":"):
-        branch = Path(text.partition("=")[0])
-        pairs = zip(point.parts, branch.parts, strict=False)
-        if len(point.parts) <= len(branch.parts) and all(starmap(fnmatchcase, pairs)):
-            return True
-    return False
-
-
-def missing_disk(path: Path, folder: Folder | None, seen: Collection[Path]) -> str:
+def missing_disk(path: Path, folder: Folder | None, record: SeenDisks) -> str:
     """Return the message for a disk that a path lacks, or "". It may block, unlike `check`."""
-    named = disks.named_mounts()
-    for point in expected(path, folder is not None, named, seen):
-        with suppress(OSError):
-            next(point.iterdir(), None)  # The first look mounts an automount.
-        if not _is_there(point, disks.host_table(), seen):
+    named, seen, whole = disks.named_mounts(), record.all(), folder is not None
+    for point in expected(path, whole, named, seen):
+        if not _is_there(point, _looked_at([point]), seen):
             return _missing(path, point, named)
+    for pool in _pools(path, whole, disks.host_table()):
+        try:
+            branches = [Path(branch) for branch in on_disk.branches(str(pool))]
+        except OSError as error:
+            return f"the pool {pool} does not respond ({error.strerror}). Mount it again"
+        table = _looked_at(_of_pool(branches, record.of_pool(pool).all(), named, seen))
+        if problem := _pool_problem(pool, branches, record, named, table):
+            return problem
+    return ""
+
+
+def _looked_at(points: Iterable[Path]) -> Table:
+    """Return the host's mounts after a look at each point, which mounts an automount."""
+    for point in points:
+        with suppress(OSError):
+            next(point.iterdir(), None)
+    return disks.host_table()
+
+
+async def _note(record: SeenDisks, paths: Iterable[Path], table: Table) -> None:
+    """Add the disks that hold the paths to a record."""
+    used = map(table.disk, paths)
+    points = {m.point for m in used if not m.is_virtual and m.type not in ("tmpfs", "ramfs")}
+    for point in points - record.all() - {Path("/")}:
+        # ZFS mounts its snapshots while they are read, and a share has checks of its own.
+        if ".zfs" not in point.parts and not share.name_at(str(point)):
+            try:
+                await trio.to_thread.run_sync(record.add, point)
+            except OSError as error:  # A full disk must not keep the pod from starting.
+                log.warning("volumes.disk_not_noted point=%s error=%s", point, error)
+
+
+def _pools(path: Path, whole: bool, table: Table) -> list[Path]:
+    """Return where the pools of a path are mounted. The path may be on a bind mount of a part."""
+    used = (table.holding(path), *(table.below(path) if whole else ()))
+    devices = {mount.device for mount in used if mount.type == POOL}
+    tops: dict[str, Path] = {}
+    for mount in table.entries:
+        if mount.device in devices and mount.root == Path("/"):
+            tops.setdefault(mount.device, mount.point)
+    return sorted(tops.values())
+
+
+def _of_pool(
+    branches: Sequence[Path], had: set[Path], named: Sequence[HostMount], seen: Collection[Path]
+) -> list[Path]:
+    """Return the mount points that a pool needs, parents first."""
+    return sorted(had.union(*(expected(branch, False, named, seen) for branch in branches)))
+
+
+def _pool_problem(
+    pool: Path,
+    branches: Sequence[Path],
+    record: SeenDisks,
+    named: Sequence[HostMount],
+    table: Table,
+) -> str:
+    """Return the message for a disk that a pool lacks, or ""."""
+    had, seen = record.of_pool(pool).all(), record.all()
+    for point in _of_pool(branches, had, named, seen):
+        if not _is_there(point, table, {*seen, *had}):
+            return _missing(f"the pool {pool}", point, named, "take it out of the pool, ")
+        # mergerfs expands a pattern such as /mnt/disk*/media only when it mounts the pool.
+        if branches and not any(branch.is_relative_to(point) for branch in branches):
+            forget = host_command("forget-disk", str(point))
+            return (
+                f"the pool {pool} no longer has the disk at {point}. Mount the pool again with it. "
+                f"If you have taken it out on purpose, run `{forget}`"
+            )
     return ""
 
 
@@ -186,13 +245,13 @@ def _is_there(point: Path, table: Table, seen: Collection[Path]) -> bool:
     return table.has_disk_at(point) or is_subvolume
 
 
-def _missing(path: Path, point: Path, named: Sequence[HostMount]) -> str:
+def _missing(what: Path | str, point: Path, named: Sequence[HostMount], first: str = "") -> str:
     """Return the message for a disk that is not mounted."""
     forget = host_command("forget-disk", str(point))
     is_named = any(Path(mount.point) == point for mount in named)
     mount = f"Run `sudo systemctl start {quote(str(point))}`" if is_named else "Mount it"
-    first = "remove its line in /etc/fstab or its unit, and " if is_named else ""
+    first += "remove its line in /etc/fstab or its unit, " if is_named else ""
     return (
-        f"{path} needs the disk at {point}, which is not mounted. {mount}. If it is gone for good, "
-        f"{first}run `{forget}`"
+        f"{what} needs the disk at {point}, which is not mounted. {mount}. If it is gone for good, "
+        f"{first}{'and ' if first else ''}run `{forget}`"
     )

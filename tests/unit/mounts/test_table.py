@@ -84,4 +84,5 @@ def test_a_unit_names_its_mount_point(point):
 def test_the_stored_list_of_disks_is_read():
     seen = SeenDisks(FIXTURES)
     assert seen.all() == {Path("/mnt/usb")}
+    assert seen.of_pool(Path("/mnt/pool")).all() == {Path("/mnt/disk1")}
     assert [seen.is_forgotten(Path(f"/mnt/{name}")) for name in ("old", "usb")] == [True, False]

@@ -81,9 +81,7 @@ def _may_write(user: User, path: str) -> bool:
 def _mounts_below(path: str) -> list[str]:
     """Return the directories with data mounted below a folder. Its grant may not cover them."""
     below = Table(entries()).below(Path(path)) if is_personal(Path(path)) else []
-    # A part of an overlay has a person's files, where a whole one is a container's.
-    points = (m.point for m in below if not m.is_virtual or (m.type == "overlay" and m.root.name))
-    return [str(point) for point in points if os.path.isdir(point)]
+    return [str(m.point) for m in below if m.may_have_data and os.path.isdir(m.point)]
 
 
 def _writes(plan: Plan) -> Iterator[_Write]:

@@ -109,25 +109,57 @@ async def test_no_copy_is_made_of_a_folder_whose_inner_disk_is_missing(
         assert await volumes.source_of(rig.volume()) == str(inner.parent)
 
 
-@pytest.mark.parametrize(
-    "branches", ["/mnt/disk1:/mnt/disk2", "/mnt/disk*", "/mnt/disk1=RW:/mnt/disk2/media=NC"]
-)
-async def test_a_pool_needs_each_of_its_disks(tmp_path, monkeypatch, branches):
-    config = SimpleNamespace(state_dir=tmp_path, run_dir=tmp_path)
-    host_disks = HostDisks(SimpleNamespace(config=config, grants=None), None)
-    fstab, table = tmp_path / "fstab", tmp_path / "table"
-    monkeypatch.setattr(disks, "FSTAB", fstab)
-    monkeypatch.setattr(disks, "HOST_MOUNTS", table)
-    lines = [f"LABEL={name} /mnt/{name} ext4 nofail" for name in ("disk1", "disk2", "parity")]
-    fstab.write_text("\n".join([*lines, f"{branches} /mnt/pool fuse.mergerfs defaults"]))
-    mounted = (
-        f"{ROOT_MOUNT}2 1 8:17 / /mnt/disk1 rw - ext4 /dev/sdb1 rw\n"
-        "3 1 0:50 / /mnt/pool rw - fuse.mergerfs 1:2 rw\n"
-    )
-    table.write_text(mounted)
-    with pytest.raises(Unavailable, match="needs the disk at /mnt/disk2"):
-        await host_disks.check(Path("/mnt/pool/films"))
-    await host_disks.check(Path("/mnt/disk1/films"))
+class Pool:
+    """A pool at /mnt/pool, with a part of it at /srv/films. test_mounts.py has real ones."""
 
-    table.write_text(f"{mounted}4 1 8:33 / /mnt/disk2 rw - ext4 /dev/sdc1 rw\n")
-    await host_disks.check(Path("/mnt/pool/films"))
+    def __init__(self, place, monkeypatch):
+        self.fstab, self.table, self.joined = place / "fstab", place / "table", []
+        monkeypatch.setattr(disks, "FSTAB", self.fstab)
+        monkeypatch.setattr(disks, "HOST_MOUNTS", self.table)
+        config = SimpleNamespace(state_dir=place, run_dir=place)
+        self.check = HostDisks(SimpleNamespace(config=config, grants=None), lambda: self).check
+
+    async def branches(self, pool):
+        assert pool == Path("/mnt/pool")
+        return self.joined
+
+    def set(self, *, mounted, joined):
+        self.joined = [Path(f"/mnt/disk{name}/media") for name in joined]
+        rows = [f"1{name} 1 8:1{name} / /mnt/disk{name} rw - ext4 /dev/sdb rw" for name in mounted]
+        rows.append("3 1 0:50 / /mnt/pool rw - fuse.mergerfs 1:2 rw")
+        rows.append("4 1 0:50 /films /srv/films rw - fuse.mergerfs 1:2 rw")
+        self.table.write_text(ROOT_MOUNT + "".join(f"{row}\n" for row in rows))
+
+
+async def test_a_new_pool_needs_the_disks_that_fstab_names_for_its_branches(tmp_path, monkeypatch):
+    pool = Pool(tmp_path, monkeypatch)
+    pool.fstab.write_text("".join(f"LABEL={n} /mnt/disk{n} ext4 nofail\n" for n in "123"))
+    pool.set(mounted="1", joined="12")
+    with pytest.raises(Unavailable, match="needs the disk at /mnt/disk2"):
+        await pool.check(Path("/mnt/pool/films"))
+    await pool.check(Path("/mnt/disk1/films"))
+    pool.set(mounted="12", joined="12")
+    await pool.check(Path("/mnt/pool/films"))
+
+
+@pytest.mark.parametrize(("path", "whole"), [("/mnt/pool/a", False), ("/srv", True)])
+@pytest.mark.parametrize(
+    ("mounted", "joined", "message"),
+    [
+        ("1", "12", "needs the disk at /mnt/disk2"),
+        ("1", "1", "needs the disk at /mnt/disk2"),
+        ("1", "", "needs the disk at /mnt/disk2"),
+        ("12", "1", "no longer has the disk at /mnt/disk2"),
+    ],
+)
+async def test_a_pool_needs_each_disk_that_it_has_had_until_that_is_forgotten(
+    tmp_path, monkeypatch, path, whole, mounted, joined, message
+):
+    pool = Pool(tmp_path, monkeypatch)
+    pool.set(mounted="12", joined="12")
+    await pool.check(Path(path), whole=whole)
+    pool.set(mounted=mounted, joined=joined)
+    with pytest.raises(Unavailable, match=message):
+        await pool.check(Path(path), whole=whole)
+    SeenDisks(tmp_path).forget(Path("/mnt/disk2"))
+    await pool.check(Path(path), whole=whole)

@@ -79,9 +79,10 @@ def test_what_several_grants_print_is_said_once(capsys):
 
 def test_the_trial_writes_to_each_mount_below_a_folder(monkeypatch, tmp_path):
     rows = ["1 0 8:1 / / rw - ext4 a rw"]
-    mounts = {"disk": "/ ext4", "bind": "/srv overlay", "merged": "/ overlay", "proc": "/ proc"}
+    mounts = {"disk": "/ ext4", "bind": "/srv overlay", "mods": "/ overlay", "proc": "/ proc"}
+    mounts[f"overlay2/{'0a' * 32}/merged"] = "/ overlay"  # a container's
     for id, (name, about) in enumerate(mounts.items(), 2):
-        (tmp_path / name).mkdir()
+        (tmp_path / name).mkdir(parents=True)
         root, kind = about.split()
         rows.append(f"{id} 1 9:{id} {root} {tmp_path / name} rw - {kind} a rw")
     monkeypatch.setattr(trial, "entries", lambda: table.parse("\n".join([*rows, ""])))
@@ -94,4 +95,4 @@ def test_the_trial_writes_to_each_mount_below_a_folder(monkeypatch, tmp_path):
         binds=lambda _: {str(tmp_path): True},
     )
     (write,) = trial._writes(plan)
-    assert write.paths == [str(tmp_path / name) for name in ("", "bind", "disk")]
+    assert write.paths == [str(tmp_path / name) for name in ("", "bind", "disk", "mods")]
