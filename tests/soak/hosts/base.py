@@ -143,7 +143,8 @@ class Hosts(ABC):
         return measure(self._await_agent(node), [self._state_dir(node), *folders])
 
     def point_files(self, node: str, point: str) -> point_files.Files:
-        return point_files.read([self._state_dir(node), self._data[node].place], point)
+        disk = self._data[node].place  # A granted folder's snapshots are in its own directory.
+        return point_files.read([self._state_dir(node), disk, disk / ".edgek-snapshots"], point)
 
     def _await_agent(self, node: str, other_than: int | None = None) -> int:
         if not self.is_on(node):
