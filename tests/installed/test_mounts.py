@@ -138,7 +138,7 @@ def test_a_pool_is_unsettled_without_its_grant_and_keeps_its_owners_with_it(host
 def test_a_pool_that_a_script_mounts_needs_each_of_its_disks(host, loop_disks):
     def mount_pool(branches: str, before: str = "true") -> None:
         host.run(f"""
-            systemctl stop /mnt/tank; {before}
+            ! mountpoint /mnt/tank || systemctl stop /mnt/tank; {before}
             systemd-run -p Type=forking mergerfs -o allow_other '{branches}' /mnt/tank
         """)
 
