@@ -47,9 +47,9 @@ def boot(wheel) -> Iterator:
     """A function that boots a fresh Debian 13 with the given host name. All share one switch."""
     run = f"test{os.getpid()}"
 
-    def boot(hostname: str, docker: bool = False, debian: int = 0) -> Host:
+    def boot(hostname: str, docker: bool = False, debian: int = 0, ssh: bool = False) -> Host:
         host = Host(f"{run}-{hostname}")
-        host.up(switch=run, hostname=hostname, wheel=wheel, docker=docker, debian=debian)
+        host.up(switch=run, hostname=hostname, wheel=wheel, docker=docker, debian=debian, ssh=ssh)
         RUNNING.append(host)
         return host
 

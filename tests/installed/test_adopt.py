@@ -13,7 +13,7 @@ from itertools import pairwise
 
 import pytest
 
-from tests.installed import cache
+from tests.installed import cache, environments
 from tests.installed.host import Host, eventually
 
 pytestmark = pytest.mark.long
@@ -130,8 +130,7 @@ def site(boot):
         write(pi, f"/var/{name}.sh", WRITER.replace("CLIENT", client).replace("NAME", name))
         write(pi, f"/etc/systemd/system/{name}.service", UNIT.replace("NAME", name))
         pi.run(f"touch /var/{name}.log; systemctl enable --now {name}")
-    pi.fetch_wheel()
-    pi.run("v/bin/edgek install")
+    environments.install(pi)
     assert_nothing_is_lost(pi)
     return pi, pi.run(POLICIES), pi.run(OWNERS)
 

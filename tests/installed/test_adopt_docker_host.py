@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.installed import environments
 from tests.installed.host import Host, eventually
 
 pytestmark = pytest.mark.long
@@ -99,8 +100,8 @@ def variable(host: Host, project: str, service: str, name: str) -> str:
 @pytest.fixture(scope="module")
 def pi(boot):
     pi = boot("pi", docker=True)
-    pi.fetch_wheel()
-    pi.run("v/bin/edgek install; useradd -m pi; chmod 700 /home/pi; usermod -aG edgek pi")
+    environments.install(pi)
+    pi.run("useradd -m pi; chmod 700 /home/pi; usermod -aG edgek pi")
     registry = Path(__file__).with_name("versioned_registry.py").read_text()
     write(pi, {"/var/registry.py": registry})
     write(pi, {path: text for path, text in FILES.items() if not path.startswith(STORED)})

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.installed import cache
+from tests.installed import cache, environments
 from tests.installed.host import Host, eventually
 
 pytestmark = pytest.mark.long
@@ -162,8 +162,7 @@ def set_up(host: Host) -> None:
         write(host, f"{APPS}/{name}", text)
     write(host, "/srv/pebble.json", json.dumps({"pebble": PEBBLE}))
     host.run(SETUP.replace("ADDRESS", host.address), timeout_s=300)
-    host.fetch_wheel()
-    host.run("v/bin/edgek install")
+    environments.install(host)
     eventually(lambda: answers(host) == ANSWERS, "Traefik's certificate")
 
 

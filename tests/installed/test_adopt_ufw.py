@@ -10,6 +10,7 @@ import re
 
 import pytest
 
+from tests.installed import environments
 from tests.installed.host import Host, eventually
 
 pytestmark = pytest.mark.long
@@ -97,8 +98,7 @@ def host(boot):
     host.run("ufw allow 22/tcp; ufw allow 8081/tcp; ufw --force enable; systemctl restart docker")
     host.run(IMAGE + VISITOR_UP)
     host.run("mkdir -p /srv/shop; cd /srv/shop; cat > compose.yaml; docker compose up -d", PROJECT)
-    host.fetch_wheel()
-    assert "run: sudo edgek host ufw" in host.run("v/bin/edgek install")
+    assert "run: sudo edgek host ufw" in environments.install(host)
     return host
 
 

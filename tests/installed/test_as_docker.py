@@ -6,6 +6,7 @@ import pytest
 
 from tests.docker import recording
 from tests.docker.run import Edgek
+from tests.installed import environments
 
 pytestmark = pytest.mark.long
 
@@ -17,8 +18,8 @@ def test_the_recording_is_what_docker_says(boot):
 
 def test_edgek_answers_as_docker_did(boot):
     host, folder = boot("as-docker"), "/home/pi/projects"
-    host.fetch_wheel()
-    host.run("v/bin/edgek install; useradd -m pi; chmod 700 /home/pi")
+    environments.install(host)
+    host.run("useradd -m pi; chmod 700 /home/pi")
     edgek = Edgek(host.attempt, host.address, folder, host.path(folder))
     host.run(f"edgek host folder {folder} --keep-owners")
     recording.compare(edgek)

@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.installed import environments
 from tests.installed.host import eventually
 
 pytestmark = pytest.mark.long
@@ -31,8 +32,7 @@ APPLY = "edgek apply -f /srv/diary --wait"
 
 def test_every_source_keeps_the_data(boot):
     host = boot("three-sources")
-    host.fetch_wheel()
-    host.run("v/bin/edgek install --sample")
+    environments.install(host, "--sample")
     host.run(f"mkdir -p /srv/diary/pages; echo '{COMPOSE}' > /srv/diary/compose.yaml")
     host.run("edgek host folder /srv/diary --keep-owners --trust-edgek")
     eventually(lambda: "/srv/diary" in host.attempt("edgek get node -o json").stdout, "the grant")

@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from tests.installed import cache
+from tests.installed import cache, environments
 from tests.installed.host import eventually
 
 pytestmark = pytest.mark.long
@@ -38,8 +38,7 @@ SITE = "server { listen 80; root /var/www/html; }"
 
 def test_apply_then_grant(boot):
     host = boot("compose")
-    host.fetch_wheel()
-    host.run("v/bin/edgek install")
+    environments.install(host)
     with cache.postgres().open("rb") as archive:
         cache.sh(*host.command("edgek", "image", "import", "-"), stdin=archive)
     host.run(SETUP)

@@ -12,6 +12,7 @@ import pytest
 
 from edgek.install import sample
 from edgek.install.grants import ledger
+from tests.installed import environments
 from tests.installed.host import Host, eventually
 from tests.support import disks
 
@@ -116,8 +117,8 @@ def host(boot, tmp_path_factory):
         device = disk.place.stat().st_dev
         host.run(f"mknod /dev/ssd b {os.major(device)} {os.minor(device)}")
         host.run(f"mkdir -m 777 /mnt/ssd; mount /dev/ssd /mnt/ssd; mkdir -p {FOLDER}/data")
-        host.fetch_wheel()
-        host.run("v/bin/edgek install; mkdir -p /var/lib/edgek/volumes")
+        environments.install(host)
+        host.run("mkdir -p /var/lib/edgek/volumes")
         owner = "uid=$(id -u edgek),gid=$(id -g edgek),mode=700"
         host.run(f"mount -t tmpfs -o size=20m,{owner} card /var/lib/edgek/volumes")
         size = int(0.38 * shutil.disk_usage(disk.place).total)
@@ -235,7 +236,8 @@ def test_nothing_is_written_while_the_disk_is_not_mounted(host):
 def test_a_new_installation_with_other_ids_finds_the_directory_and_restores_there(host):
     before = host.run(CONTENT)
     host.run("umount --lazy /var/lib/edgek/volumes; edgek uninstall --purge --yes")
-    host.run("useradd other; v/bin/edgek install")
+    host.run("useradd other")
+    environments.install(host)
     host.run(f"rm -r {FOLDER}/data; chown -R edgek: /srv/repository; {GRANT}")
     eventually(lambda: "folder-data" in host.run("edgek volume trash"), "the former trash")
     assert host.run(f"stat -c %U {SNAPSHOTS}/.edgek/trash/*/xba") == "edgek\n"

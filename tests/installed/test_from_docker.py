@@ -9,7 +9,7 @@ import re
 
 import pytest
 
-from tests.installed import cache
+from tests.installed import cache, environments
 from tests.installed.host import Host, eventually
 
 pytestmark = pytest.mark.long
@@ -28,8 +28,8 @@ SHOWN = {
 @pytest.fixture(scope="module")
 def host(boot) -> Host:
     host = boot("blog")
-    host.fetch_wheel()
-    host.run("v/bin/edgek install; mkdir /home/blog; edgek image import /opt/images/nginx.tar")
+    environments.install(host)
+    host.run("mkdir /home/blog; edgek image import /opt/images/nginx.tar")
     for archive in (cache.postgres(), cache.redis()):
         with archive.open("rb") as data:
             cache.sh(*host.command("edgek", "image", "import", "-"), stdin=data)

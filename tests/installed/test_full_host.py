@@ -6,6 +6,8 @@ import json
 
 import pytest
 
+from tests.installed import environments
+
 pytestmark = pytest.mark.long
 
 KEYS = "awk -v user=$(id -u edgek): '$1 == user {print $4}' /proc/key-users"
@@ -13,8 +15,8 @@ KEYS = "awk -v user=$(id -u edgek): '$1 == user {print $4}' /proc/key-users"
 
 def test_a_host_runs_110_pods_of_two_containers(boot):
     host = boot("full")
-    host.fetch_wheel()
-    host.run("v/bin/edgek install --sample && edgek delete deployment/hello service/hello")
+    environments.install(host, "--sample")
+    host.run("edgek delete deployment/hello service/hello")
     before = int(host.run(KEYS).partition("/")[0])
     idle = {"image": "localhost/edgek-hello:1", "command": ["sleep", "9999"]}
     spec = {"terminationGracePeriodSeconds": 0, "containers": [{"name": n, **idle} for n in "ab"]}

@@ -7,7 +7,7 @@ import shlex
 
 import pytest
 
-from tests.installed import cache
+from tests.installed import cache, environments
 from tests.installed.host import AS_EDGEK, eventually
 from tests.support import cdi
 from tests.support.netns import Namespace
@@ -327,8 +327,7 @@ def test_a_folder_grant_leaves_later_disks_and_the_shares_alone(host):
 def test_dnsmasq_in_a_pod_gives_a_lease_also_after_its_host_has_lost_power(host, boot):
     guide = (cache.ROOT / "edgek/docs/lan.md").read_text()
     doomed, client = boot("doomed"), Namespace("client")
-    doomed.fetch_wheel()
-    doomed.run("v/bin/edgek install")
+    environments.install(doomed)
     doomed.run("edgek join -", host.run("edgek token create"))
     for each in (host, doomed):
         with cache.dnsmasq().open("rb") as archive:

@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from tests.installed import cache
+from tests.installed import cache, environments
 from tests.installed.host import Host, eventually
 
 pytestmark = pytest.mark.long
@@ -36,9 +36,9 @@ def apply(host: Host, kind: str, name: str, spec: dict) -> None:
 
 def test_every_image_uses_the_folder_with_the_owners_that_docker_gives(boot):
     host = boot("owners")
-    host.fetch_wheel()
     host.run("useradd --system --non-unique -u 999 -U -d /var/lib/edgek -s /bin/false edgek")
-    host.run("v/bin/edgek install --sample && edgek delete deployment/hello service/hello")
+    environments.install(host, "--sample")
+    host.run("edgek delete deployment/hello service/hello")
     with cache.postgres().open("rb") as archive:
         cache.sh(*host.command("edgek", "image", "import", "-"), stdin=archive)
     host.run(LEFT_BY_DOCKER)

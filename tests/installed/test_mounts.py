@@ -12,6 +12,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from tests.installed import environments
 from tests.installed.host import Host, eventually
 from tests.support.disks import Disk
 
@@ -32,9 +33,9 @@ SERVICE = {
 @pytest.fixture(scope="module")
 def host(boot) -> Host:
     host = boot("mounts", docker=True)  # That system has mergerfs and bindfs.
-    host.fetch_wheel()
+    environments.install(host, "--sample")
     host.run("""
-        v/bin/edgek install --sample && edgek delete deployment/hello service/hello
+        edgek delete deployment/hello service/hello
         edgek host docker
         useradd -mu 1000 pi; chmod 700 /home/pi
     """)

@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.installed import environments
 from tests.installed.host import Host, eventually
 from tests.support import disks
 
@@ -13,8 +14,7 @@ def host(boot) -> Host:
     if reason := disks.lacking():
         pytest.skip(reason)
     host = boot("cut")
-    host.fetch_wheel()
-    host.run("v/bin/edgek install --sample")
+    environments.install(host, "--sample")
     return host
 
 

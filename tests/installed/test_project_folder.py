@@ -13,7 +13,7 @@ from itertools import pairwise
 
 import pytest
 
-from tests.installed import cache
+from tests.installed import cache, environments
 from tests.installed.host import Host, eventually
 
 pytestmark = pytest.mark.long
@@ -55,8 +55,7 @@ CLAIMS = ("shop/folder-data", "shop/folder-motd-txt")
 
 def installed(boot, name: str, token: str = "") -> Host:
     host = boot(name)
-    host.fetch_wheel()
-    host.run(f"v/bin/edgek install {'--join -' if token else ''}", token)
+    environments.install(host, "--join -" if token else "", token)
     return host
 
 

@@ -10,7 +10,7 @@ from itertools import pairwise
 
 import pytest
 
-from tests.installed import cache
+from tests.installed import environments
 from tests.installed.host import Host, eventually
 from tests.support import disks
 
@@ -45,18 +45,11 @@ def as_pi(host: Host, line: str, stdin: str = "") -> str:
 
 
 @pytest.fixture
-def hosts(boot, monkeypatch, tmp_path):
+def hosts(boot, tmp_path):
     """Two hosts with the login pi. The volumes of the second have room for 20 MiB."""
-    base = cache.system()
-    system = cache._cached(
-        "sshd", str(base), lambda into: cache._debian(into, "openssh-server", base=base)
-    )
-    monkeypatch.setattr(cache, "system", lambda: system)
-    cellar, attic = boot("cellar"), boot("attic")
-    cellar.fetch_wheel()
-    cache.sh("cp", "-a", cellar.path("/root/v"), attic.path("/root/v"))
-    cellar.run("v/bin/edgek install --sample")
-    attic.run("v/bin/edgek install --sample --join -", cellar.run("edgek token create"))
+    cellar, attic = boot("cellar", ssh=True), boot("attic", ssh=True)
+    environments.install(cellar, "--sample")
+    environments.install(attic, "--sample --join -", cellar.run("edgek token create"))
     for host in (cellar, attic):
         host.run("useradd -m -G edgek pi; chmod 700 /home/pi")
         host.run("echo 'pi ALL=(ALL) NOPASSWD: ALL' > /etc/sudoers.d/pi")

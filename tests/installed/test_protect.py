@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 import json
 import shlex
 import shutil
@@ -11,9 +10,8 @@ import pytest
 
 from edgek.install import sample
 from edgek.install.system import VENV
-from tests.installed import cache
+from tests.installed import environments
 from tests.installed.host import Host, eventually
-from tests.soak.hosts.programs import current_environment
 
 pytestmark = [
     pytest.mark.long,
@@ -43,31 +41,15 @@ def say(host: Host, line: str, code: int = 0) -> str:
     return done.stdout
 
 
-_environment = functools.cache(current_environment)
-
-
-def unpack(host: Host) -> None:
-    """Put an environment that is already built in its place, as the one file does."""
-    host.run(f"mkdir -p {VENV.parent}")
-    if not host.exists(str(VENV)):
-        cache.sh("cp", "-a", _environment(), host.path(str(VENV)))
-
-
 def install(host: Host) -> None:
-    unpack(host)
-    host.run(f"{VENV}/bin/edgek install; usermod -aG edgek pi")
+    environments.install(host)
+    host.run("usermod -aG edgek pi")
 
 
 @pytest.fixture(scope="module")
 def hosts(boot):
     """The project runs on cellar, pinned to it. attic is a member, and has sshd."""
-    base = cache.system()
-    system = cache._cached(
-        "sshd", str(base), lambda into: cache._debian(into, "openssh-server", base=base)
-    )
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(cache, "system", lambda: system)
-        cellar, attic = boot("cellar"), boot("attic")
+    cellar, attic = boot("cellar", ssh=True), boot("attic", ssh=True)
     for host in (cellar, attic):
         host.run("useradd -m pi; echo 'pi ALL=(ALL) NOPASSWD: ALL' > /etc/sudoers.d/pi")
         host.run("chmod 700 /home/pi; rm -f /usr/bin/restic")
@@ -129,7 +111,7 @@ def test_a_bare_host_of_another_name_starts_again(hosts):
     attic.run(as_pi("cat > kit.txt"), cellar.run(f"cat {KIT}"))
     cellar.attempt("systemctl poweroff")
     attic.run("edgek uninstall --purge --yes")
-    unpack(attic)
+    environments.unpack(attic)
     too_early = say(attic, f"sudo {VENV}/bin/edgek restore --kit kit.txt", 1)
     assert f"sudo {VENV}/bin/edgek install" in too_early
     install(attic)

@@ -4,6 +4,7 @@ import time
 
 import pytest
 
+from tests.installed import environments
 from tests.installed.host import Host, eventually
 
 pytestmark = pytest.mark.long
@@ -45,8 +46,7 @@ def lines(host: Host) -> list[str]:
 
 def test_services_stop_in_their_own_time_and_start_in_order(boot):
     host = boot("reboot")
-    host.fetch_wheel()
-    host.run("v/bin/edgek install --sample")
+    environments.install(host, "--sample")
     host.run("mkdir /srv/shop; cd /srv/shop; cat > compose.yaml; edgek apply -f .", COMPOSE)
     eventually(lambda: lines(host) == START, "the first start")
 

@@ -7,6 +7,7 @@ import time
 import pytest
 
 from edgek.node.pressure import EVICT_S, RELIEVE_S
+from tests.installed import environments
 from tests.installed.host import Host, eventually
 
 pytestmark = pytest.mark.long
@@ -40,8 +41,8 @@ def fill(folder: str, left: int = 0) -> str:
 @pytest.fixture(scope="module")
 def host(boot) -> Host:
     host = boot("short")
-    host.fetch_wheel()
-    host.run("v/bin/edgek install --sample && edgek delete deployment/hello service/hello")
+    environments.install(host, "--sample")
+    host.run("edgek delete deployment/hello service/hello")
     host.run("mkdir /srv/shop; cd /srv/shop; cat > compose.yaml; edgek compose up -d", COMPOSE)
     host.settle()
     return host

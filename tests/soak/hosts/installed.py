@@ -11,9 +11,9 @@ from pathlib import Path
 
 from edgek.install.environment import CONTENTS
 from edgek.install.system import MANIFESTS, PREFIX, STATE, USER, VENV
+from tests.installed import environments
 from tests.installed.host import Host
 from tests.installed.rig import SUBNET, Rig
-from tests.soak.hosts import programs
 from tests.soak.hosts.base import DATA, NODES, REGISTRY_PORT, Hosts, HostsError, run
 from tests.support import disks
 
@@ -92,9 +92,9 @@ class InstalledHosts(Hosts):
         if not restic:
             raise HostsError("restic is not installed")
         if node in self._on_release:
-            environment = programs.released_environment()
+            environment = environments.released_environment()
         else:
-            environment = programs.current_environment()
+            environment = environments.current_environment()
         rig = self._rigs[node]
         rig.up(switch=self._lan, hostname=node, with_edgek=False, ssh=True)
         self._run(node, f"mkdir -p {PREFIX} /etc/edgek {DATA} {BACKUPS}")
@@ -169,7 +169,7 @@ class InstalledHosts(Hosts):
         self._run(node, f"mount {DATA}")
 
     def _upgrade(self, node: str) -> None:
-        run("cp", "-aT", programs.current_environment(), self.path(node, "/root/new"))
+        run("cp", "-aT", environments.current_environment(), self.path(node, "/root/new"))
         # With this list of the one file, the installer copies the environment and compiles nothing.
         self._run(node, f"dpkg-query --show > /root/new/{CONTENTS}")
         self._run(node, "/root/new/bin/python /root/new/bin/edgek install")

@@ -10,7 +10,7 @@ from pathlib import Path
 from edgek.install import supervised
 from edgek.install.system import USER
 from scripts.lib import hostkit
-from tests.soak.hosts import programs
+from tests.installed import environments
 from tests.soak.hosts.base import DATA, NODES, REGISTRY_PORT, Hosts, run
 from tests.support import disks
 
@@ -66,7 +66,7 @@ class LightHosts(Hosts):
             (own_files / "fstab").write_text(f"LABEL=data {DATA} ext4 nofail 0 2\n")
             self.path(node, DATA).mkdir(parents=True)
             self._attach(node)
-        checkout = programs.released_checkout() if self._on_release else hostkit.ROOT
+        checkout = environments.released_checkout() if self._on_release else hostkit.ROOT
         self._cluster(
             "up",
             "--nodes=2",

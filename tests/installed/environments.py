@@ -1,7 +1,12 @@
-"""The versions of edgek that the soak test's hosts run. Each is built once and cached."""
+"""Ready-made environments of edgek for test hosts. Each is built once and cached.
+
+An installation from the wheel spends most of a minute on unpacking and compiling. A test whose
+subject is not the installation calls `install` instead.
+"""
 
 from __future__ import annotations
 
+import functools
 import hashlib
 import shutil
 import sys
@@ -16,6 +21,19 @@ from tests.support import release
 
 KEPT_S = 86400
 SITE = Path(f"lib/python{cache.PYTHON}/site-packages")
+
+
+def unpack(host: Host) -> None:
+    """Put the working tree's environment in its place, as the one file does."""
+    host.run(f"mkdir -p {VENV.parent}")
+    if not host.exists(str(VENV)):
+        cache.sh("cp", "-a", current_environment(), host.path(str(VENV)))
+
+
+def install(host: Host, options: str = "", stdin: str = "") -> str:
+    """Run `edgek install` from that environment, and return its output."""
+    unpack(host)
+    return host.run(f"{VENV}/bin/edgek install {options}", stdin)
 
 
 def released_checkout() -> Path:
@@ -42,6 +60,7 @@ def released_environment() -> Path:
     return cache._cached("released", (release.LEVEL_4, cache.system()), build) / VENV.name
 
 
+@functools.cache
 def current_environment() -> Path:
     """Return the working tree's /opt/edgek/venv, for a rig."""
     digest = hashlib.sha256()
