@@ -3,6 +3,7 @@
 The release makes all of them on the host pi. `shop` has a snapshot, a replica on the host attic, a
 backup file and an off-site backup. `wiki` is adopted from a real Docker. `good` and `bad` are in
 the probation of an update, which goes on until a test creates the file `go` in their folder.
+`album` mounts a login's folder, and one that keeps its owners and has a disk below it.
 """
 
 from __future__ import annotations
@@ -58,6 +59,38 @@ BACKUPS = ("/srv/site.age", "/srv/passphrase", "/srv/released-repository")
 RESTIC = "RESTIC_PASSWORD=horse restic --no-lock --no-cache -r /srv/repository"
 OWNERS = "cd /srv/shop; stat -c '%n %u:%g %a' data data/rows"
 IN_DOCKER = "docker inspect -f '{{.Id}} {{.State.Status}} {{.HostConfig.RestartPolicy}}' wiki-app-1"
+HOME_FOLDERS = """
+    useradd -mu 1000 pi; chmod 700 /home/pi
+    runuser -u pi -- mkdir -p /home/pi/{login,owners/disk,spare/disk}
+    for name in owners spare; do
+      install -d -o pi -g pi /var/$name
+      echo /var/$name /home/pi/$name/disk none bind 0 0 >> /etc/fstab
+      systemctl daemon-reload; systemctl start /home/pi/$name/disk
+      edgek host folder /home/pi/$name --keep-owners --trust-edgek
+    done
+    edgek host folder /home/pi/login
+"""
+ALBUM = f"""
+apiVersion: apps/v1
+kind: Deployment
+metadata: {{name: app}}
+spec:
+  selector: {{matchLabels: {{app: album}}}}
+  template:
+    metadata: {{labels: {{app: album}}}}
+    spec:
+      nodeSelector: {{kubernetes.io/hostname: pi}}
+      terminationGracePeriodSeconds: 0
+      securityContext: {{runAsUser: 1000, runAsGroup: 1000}}
+      containers:
+        - name: app
+          image: {sample.IMAGE}
+          command: [sleep, "9999"]
+          volumeMounts: [{{name: login, mountPath: /login}}, {{name: owners, mountPath: /owners}}]
+      volumes:
+        - {{name: login, hostPath: {{path: /home/pi/login}}}}
+        - {{name: owners, hostPath: {{path: /home/pi/owners}}}}
+"""
 STORED = (
     "namespaces,deployments,replicasets,pods,services,secrets,configmaps,pvc,pv,"
     "volumereplicas,workloadpolicies,backupschedules"
@@ -102,6 +135,15 @@ def inside(host: Host, project: str, script: str) -> str:
 
 def await_rows(host: Host, project: str, rows: str) -> None:
     eventually(lambda: inside(host, project, "cat /data/rows") == rows, f"{rows!r} in {project}")
+
+
+def write_album(host: Host, name: str, *folders: str) -> None:
+    """Have album make a private file in each folder, which the login must then own."""
+    for folder in folders:
+        script = f"umask 077; echo pod > /{folder}/{name} && echo written"
+        eventually(lambda script=script: inside(host, "album", script), f"a write to {folder}")
+        file = f"/home/pi/{folder}/{name}"
+        assert host.run(f"stat -c %U:%G {file}; cat {file}") == "pi:pi\npod\n"
 
 
 def update_state(host: Host, project: str) -> str:
@@ -193,6 +235,10 @@ def site(released) -> Site:
     pi.run("cp -a /srv/repository /srv/released-repository")
     copy(pi, attic, *BACKUPS)
 
+    pi.run(HOME_FOLDERS)
+    pi.run("edgek create namespace album; edgek apply -n album -f -", ALBUM)
+    write_album(pi, "released", "login", "owners")
+
     for project, ending in (("good", SERVE), ("bad", "exit 1")):
         write_project(pi, project, f"{MIGRATE}; {ending}")
         pi.run(f"edgek apply -f /srv/{project}")
@@ -257,6 +303,25 @@ def test_the_snapshot_is_restored_in_the_folder(site):
     await_rows(site.pi, "shop", "first\n")
     assert site.pi.run("cat /srv/shop/{data/rows,.env}") == "first\nA=b\n"
     assert site.pi.run(OWNERS) == site.owners
+
+
+def test_the_granted_folders_serve_old_pods_new_pods_and_those_after_a_reboot(site):
+    pi, folders = site.pi, ("login", "owners", "owners/disk")
+    write_album(pi, "upgraded", "login", "owners")  # The release mapped no ids on the disk below.
+    pi.run("edgek delete pods --all -n album")
+    write_album(pi, "replaced", *folders)
+
+    pi.run("edgek host revoke folder /home/pi/spare; mountpoint /home/pi/spare/disk")
+    assert "spare" not in pi.run("findmnt --list | grep edgek-folders")
+
+    rows = pi.run("cat /srv/shop/data/rows")
+    pi.reboot()
+    write_album(pi, "rebooted", *folders)
+    assert inside(pi, "album", "cat /login/* /owners/*ed /owners/disk/*") == "pod\n" * 10
+    await_rows(pi, "shop", rows)
+    inside(pi, "shop", "touch /data/rebooted")
+    assert pi.run("stat -c %u:%g /srv/shop/data/rebooted") == "0:0\n"
+    pi.run("edgek wait --settled -n album deploy/app; edgek delete namespace album")
 
 
 def test_the_replica_is_promoted(site):
