@@ -74,7 +74,7 @@ def test_the_single_file_installs_a_node_that_no_longer_needs_it(host):
 
 
 def test_quickstart_down_leaves_a_checkout_in_opt_and_other_files_of_a_person(host):
-    host.run(f"{CHECKOUT}/scripts/quickstart")
+    host.run(f"{CHECKOUT}/scripts/quickstart", timeout_s=600)
     own = (
         f"{CHECKOUT}/notes.txt",
         "/etc/edgek/hello.yaml",

@@ -52,7 +52,7 @@ def test_an_upgrade_under_traffic_restarts_no_pod_and_loses_no_request(host, com
     checkout = f"/srv/{commit}"
     cache.sh("git", "-C", cache.ROOT, "archive", "-o", tmp_path / "release.tar", commit)
     host.unpack(tmp_path / "release.tar", checkout)
-    host.run(f"{checkout}/scripts/quickstart")
+    host.run(f"{checkout}/scripts/quickstart", timeout_s=600)
     host.run(f"ln -sf {checkout}/.venv/bin/edgek /usr/bin/edgek")  # /usr/local/bin comes first
     if has_grants := commit not in (release.LEVEL_1, release.LEVEL_2):
         host.run("edgek host privileged")
