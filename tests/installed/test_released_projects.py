@@ -254,7 +254,7 @@ def test_the_upgrade_writes_nothing_newer_restarts_no_pod_and_uploads_nothing(si
     before = lasting(site.pi)
     assert before["updates"] == [updates.PROBATION] * 2
     for number, host in enumerate((site.pi, site.attic)):
-        host.run(f"{CURRENT} install")
+        host.run(f"{CURRENT} install", timeout_s=600)  # It also applies each grant again.
         replicate(site, f"after-upgrade-{number}")
         assert lasting(site.pi) == before
         assert_nothing_is_newer_than_the_release(host)
