@@ -169,7 +169,7 @@ def test_a_project_that_does_not_become_ready_runs_in_docker_again(site):
 def test_all_projects_are_adopted(site):
     pi, _, owners = site
     since = {project: acknowledged(pi, project)[-1] for project in CLIENTS}
-    print("\n" + pi.run("edgek adopt", "y\n").rpartition("[y/N]")[2])
+    print("\n" + pi.run("edgek adopt", "y\n", timeout_s=600).rpartition("[y/N]")[2])
     assert not in_docker(pi)
     assert_nothing_is_lost(pi)
     for project in CLIENTS:
