@@ -137,9 +137,14 @@ def test_a_pool_is_unsettled_without_its_grant_and_keeps_its_owners_with_it(host
 
 
 def test_a_pool_that_a_script_mounts_needs_each_of_its_disks(host, loop_disks):
+    def unmount_pool() -> None:
+        script = "! mountpoint /mnt/tank || systemctl stop /mnt/tank"
+        eventually(lambda: host.attempt(script).returncode == 0, "bindfs to let the pool go")
+
     def mount_pool(branches: str, before: str = "true") -> None:
+        unmount_pool()
         host.run(f"""
-            ! mountpoint /mnt/tank || systemctl stop /mnt/tank; {before}
+            {before}
             systemd-run -p Type=forking mergerfs -o allow_other '{branches}' /mnt/tank
         """)
 
@@ -200,7 +205,9 @@ def test_a_pool_that_a_script_mounts_needs_each_of_its_disks(host, loop_disks):
     assert files() == ["on1"]
 
     host.run("edgek delete namespace tank")
-    host.run(f"edgek host revoke folder {app}; systemctl stop /mnt/tank; umount /mnt/disk1")
+    host.run(f"edgek host revoke folder {app}")
+    unmount_pool()
+    host.run("umount /mnt/disk1")
 
 
 def test_a_service_that_cannot_write_to_an_overlay_in_its_folder_is_unsettled(host):
