@@ -10,6 +10,7 @@ import re
 
 from edgek.api.kinds.service import ALIASES, NETWORKS
 from edgek.api.podspec import hostports, options
+from edgek.api.podspec.validation_security import capability
 from edgek.compose import defaults
 from edgek.compose.draft import Draft, Node, Unit, dns_name
 from edgek.document import Doc
@@ -176,6 +177,13 @@ def _set_resolver(draft: Draft, unit: Unit) -> None:
     alone = all(other.owner == unit.owner for other in draft.units.values())
     if not keys or (alone and not any(_shared_name(draft, key) for key in keys)):
         unit.pod["dnsPolicy"] = "None"
-    else:
+    elif not _is_vpn_client(draft, unit):
         message = "these servers are asked only if the cluster's, which knows the peers, is silent"
         draft.warn(service["dns"], message)
+
+
+def _is_vpn_client(draft: Draft, unit: Unit) -> bool:
+    """Return whether `vpn_client.client_of` will name this service."""
+    added = set(map(capability, unit.node["cap_add"].value or ()))
+    is_shared = any(it.owner == unit.key != it.key for it in draft.units.values())
+    return is_shared and bool(unit.node["privileged"].value or added & {"NET_ADMIN", "ALL"})

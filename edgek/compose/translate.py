@@ -12,7 +12,6 @@ from typing import Any
 
 from edgek.api.files.documents import Written, invalid
 from edgek.api.podspec import options
-from edgek.api.podspec.validation_security import capability
 from edgek.api.restarts import CONFIG_HASH
 from edgek.compose import (
     containers,
@@ -62,7 +61,6 @@ def translate(
             image_volumes.mount,
             networks.connect,
             _gate,
-            _warn_of_slow_tunnel,
             lifetime.annotate,
         ):
             step(draft, unit)
@@ -173,18 +171,6 @@ def _gate(draft: Draft, unit: Unit) -> None:
             message = f"{key} counts as healthy once it runs: an image's own check is not used"
             draft.warn(at, message, f"give {key} a `healthcheck` with a `test`")
         unit.annotate(options.DEPENDS_ON, f"{unit.name}:{peer.name}={condition}")
-
-
-def _warn_of_slow_tunnel(draft: Draft, unit: Unit) -> None:
-    """Say when a service behind a VPN container could start before the tunnel."""
-    client, service = draft.units[unit.owner].node, unit.node
-    added = set(map(capability, client["cap_add"].value or ()))
-    may_be_vpn = client["privileged"].value or added & {"NET_ADMIN", "ALL"}
-    waits = service["depends_on"][unit.owner]["condition"].value == "service_healthy"
-    if unit.owner != unit.key and may_be_vpn and not waits:
-        message = f"if {unit.owner} is a VPN that is slow to connect, {unit.key} can send before it"
-        hint = f"give {unit.owner} a health check, and depend on it with `service_healthy`"
-        draft.warn(service["network_mode"], message, hint)
 
 
 def _may_have_check(draft: Draft, service: Node) -> bool:

@@ -118,6 +118,8 @@ class Answers:
         except m.Malformed:  # an object's own name does not fit into a DNS name
             return failure(query, m.SERVFAIL)
         if found is None:
+            if client and not self._zone.forwards_for(client):
+                return failure(query, m.SERVFAIL)  # Tailscale would take REFUSED as final.
             return Ask(query) if query.flags & m.RD else failure(query, m.REFUSED)
         reply = self._answer(query, found, udp)
         if udp and len(data) - query.end in (0, _OPT_BYTES) and query.name == query.lname:

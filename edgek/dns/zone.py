@@ -29,6 +29,7 @@ from edgek.api.meta import LabelSelector, Object, ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import COMPOSE_SERVICE, listed
 from edgek.api.podspec.state import has_docker_names, is_deleting
+from edgek.api.podspec.vpn_client import has_own_name_servers
 from edgek.classes import evolve, frozen
 from edgek.dns import message as m
 from edgek.errors import Invalid
@@ -137,6 +138,11 @@ class Zone:
                 if parts and (found := self._inside(parts + below, qtype)).exists:
                     return evolve(found, apex=b"\0", source=None)
         return None
+
+    def forwards_for(self, client: str) -> bool:
+        """Return whether the host may ask other servers on behalf of this address."""
+        pods = self._view.indexed(Pod, "address", ipv4_of(client))
+        return not any(has_own_name_servers(pod) and not _finished(pod) for pod in pods)
 
     # --- below the cluster domain ------------------------------------------------------------
 

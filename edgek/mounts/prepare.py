@@ -17,6 +17,7 @@ complete keeps its old files. It does file I/O, so call it in a worker thread.
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import ipaddress
 import os
@@ -369,6 +370,16 @@ def _etc_files(
 def dns_ip(config: Config) -> str:
     """The address of the cluster's DNS, as configured or the tenth of the Service addresses."""
     return config.dns_ip or str(ipaddress.ip_network(config.service_cidr, strict=False)[10])
+
+
+def name_servers(config: Config, uid: str) -> list[str]:
+    """Return the valid addresses in a pod's resolv.conf, which a container may have rewritten."""
+    resolv = etc_files.parse_resolv(_read_text(pod_dir(config, uid) / "etc" / "resolv.conf"))
+    servers = []
+    for text in resolv.nameservers[: etc_files.NAMESERVERS_MAX]:
+        with contextlib.suppress(ValueError):
+            servers.append(str(ipaddress.ip_address(text.partition("%")[0])))
+    return servers
 
 
 def _node_resolv(path: Path) -> etc_files.Resolv:

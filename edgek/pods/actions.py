@@ -27,7 +27,7 @@ from edgek.api.kinds.pod import unkept_message
 from edgek.api.kinds.restorepoint import ProjectHistory
 from edgek.api.kinds.runtimeclass import NVIDIA_GPU
 from edgek.api.pod import Pod
-from edgek.api.podspec import options, references
+from edgek.api.podspec import options, references, vpn_client
 from edgek.api.podspec.devices import classes
 from edgek.api.podspec.spec import HostAlias
 from edgek.api.podspec.state import is_evicted
@@ -59,7 +59,6 @@ from edgek.pods.dependencies import Dependencies
 from edgek.pods.host import hostpath_advice
 from edgek.pods.host.devices import DeviceWatch, closed_devices
 from edgek.pods.lifecycle import ContainerLifecycle
-from edgek.pods.options import vpn
 from edgek.pods.state import Context, PodState
 from edgek.pods.status import MESSAGE_CHARS_MAX
 from edgek.runtime.credentials import Credentials, credentials_for
@@ -236,7 +235,7 @@ class ActionRunner:
     def _has_vpn_resolver(self) -> bool:
         """Return whether a VPN client may have written its own resolver into resolv.conf."""
         state = self._state
-        client = vpn.client_of(state.pod)
+        client = vpn_client.client_of(state.pod)
         is_starting = state.start_unconfirmed or f"container {client}" in state.busy
         return bool(client) and (is_starting or state.running(client) is not None)
 
@@ -424,7 +423,7 @@ class ActionRunner:
 
     def _cgroup_parent(self, name: str) -> str:
         pod = self._state.pod
-        if not pod.spec.host_pid and name != vpn.client_of(pod):
+        if not pod.spec.host_pid and name != vpn_client.client_of(pod):
             return ""
         from edgek.pods.host import monitoring
 
@@ -495,7 +494,7 @@ class ActionRunner:
             sandbox=None,
             containers=tuple(evolve(c, removed=True) for c in state.observed.containers),
         )
-        if vpn.client_of(state.pod):
+        if vpn_client.client_of(state.pod):
             state.refresh_volumes()  # The client's next start needs the cluster's resolver.
             await self._forget_old_attempts()
 

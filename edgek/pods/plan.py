@@ -28,6 +28,7 @@ from math import inf
 
 from edgek.api.container import Container
 from edgek.api.pod import Pod
+from edgek.api.podspec import vpn_client
 from edgek.api.podspec.options import RESTART, restart_rule
 from edgek.api.podspec.state import AWAITS, AWAITS_CLIENT, SIGNALLED, is_evicted
 from edgek.classes import evolve, frozen
@@ -106,7 +107,7 @@ def plan(
         _abandon_sandbox(draft, observed, "the host rebooted, so init containers run again")
     elif vpn.has_left(pod, observed):
         _replace_network(draft, pod, observed, backoff)
-    elif _is_rebooted(observed) and vpn.client_of(pod):
+    elif _is_rebooted(observed) and vpn_client.client_of(pod):
         # A resumed client could pass its health check with what it wrote before.
         _abandon_sandbox(draft, observed, "the host rebooted, so the containers are created again")
     else:

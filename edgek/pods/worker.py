@@ -43,7 +43,7 @@ from edgek.api.kinds.workloadpolicy import LAN_ADDRESS
 from edgek.api.machinery import times
 from edgek.api.meta import Condition, ObjectMeta, StrMap, get_condition, set_condition
 from edgek.api.pod import LIMITS_ENFORCED, Pod, PodStatus
-from edgek.api.podspec import references
+from edgek.api.podspec import references, vpn_client
 from edgek.api.podspec.options import COMPOSE_SERVICE, DEPENDS_ON, RESTART, restart_rule
 from edgek.api.podspec.state import (
     AWAITS_CLIENT,
@@ -452,7 +452,9 @@ class PodWorker:
     def _why_stopped(self) -> str:
         why = self._obstacle.stop or "; ".join({**self._moved, **self.devices.stale}.values())
         if not why and vpn.has_left(self.state.pod, self.state.observed):
-            return f"it shares the network of {vpn.client_of(self.state.pod)}, which has ended"
+            return (
+                f"it shares the network of {vpn_client.client_of(self.state.pod)}, which has ended"
+            )
         return why
 
     def _tell_rivals(self) -> None:
@@ -630,7 +632,7 @@ class PodWorker:
         return evolve(inputs, no_lan=self.lan.sync(policy, inputs)) if self.lan else inputs
 
     def _with_tunnel(self, inputs: PlanInputs) -> PlanInputs:
-        client = self.state.running(vpn.client_of(self.state.pod))
+        client = self.state.running(vpn_client.client_of(self.state.pod))
         if client is None or self._deps.network is None:
             return inputs
         if self._tunnel is None or self._tunnel.client.id != client.id:

@@ -1,14 +1,16 @@
 """A program behind a VPN container sends nothing past the tunnel.
 
-The client is wireguard-go, without a firewall of its own. The internet and the LAN are a network
-namespace of the rig, which runs the VPN's server and counts what arrives by which way.
+The clients are wireguard-go and OpenVPN, without firewalls of their own. The internet and the LAN
+are a network namespace of the rig, which runs their servers and counts what arrives by which way.
 """
 
 from __future__ import annotations
 
 import base64
 import re
+import shlex
 import shutil
+import subprocess
 import time
 from pathlib import Path
 
@@ -20,12 +22,16 @@ pytestmark = pytest.mark.long
 
 HOST, SERVER, TARGET, VISITOR = (f"198.51.100.{n}" for n in (1, 2, 3, 4))
 LAN = "192.168.77.2"
+PROGRAMS = ("wg", "wireguard-go", "openvpn", "dnsmasq")
+LIBRARIES = "env LD_LIBRARY_PATH=/var/image/usr/lib"
 IN_WORLD = "ip netns exec world"
 COUNTED = {
     "tunnelled": f"iifname wg1 ip daddr {TARGET} udp dport 9",
     "leaked": f"iifname eth0 ip daddr {TARGET} th dport 9",
     "dns": "iifname eth0 udp dport 53",
     "lan": f"iifname eth0 ip daddr {LAN} udp dport 9",
+    "by_openvpn": f"iifname tun1 ip daddr {TARGET} udp dport 11",
+    "past_openvpn": f"iifname eth0 ip daddr {TARGET} udp dport 11",
     "split": f"iifname eth0 ip daddr {TARGET} udp dport 10",
 }
 RULES = "".join(f"{match} counter comment {name}; " for name, match in COUNTED.items())
@@ -33,13 +39,28 @@ WORLD_UP = f"""#!/bin/sh -e
 ip netns add world
 ip link add wan0 type veth peer name eth0 netns world
 ip addr add {HOST}/24 dev wan0; ip addr add 192.168.77.1/24 dev wan0
-ip link set wan0 up; ip -n world link set eth0 up
+ip link set wan0 up; ip -n world link set eth0 up; ip -n world link set lo up
 {IN_WORLD} nft 'table ip t {{ chain c {{ type filter hook prerouting priority 0; {RULES} }}; }}'
 for address in {SERVER} {TARGET} {VISITOR} {LAN}; do ip -n world addr add $address/24 dev eth0; done
 {IN_WORLD} /var/image/bin/wireguard-go wg1
 {IN_WORLD} /var/image/bin/wg set wg1 listen-port 51820 private-key /var/image/server \\
   peer $(cat /var/image/client.pub) allowed-ips 10.9.0.2/32
 ip -n world addr add 10.9.0.1/24 dev wg1; ip -n world link set wg1 up
+"""
+# The name servers of the host, the LAN and the VPN.
+NAME_SERVERS = (VISITOR, LAN, "10.8.0.1")
+CIPHER = "--secret /var/image/static.key --cipher AES-256-CBC --disable-dco"
+OPENVPN_UP = f"""
+{IN_WORLD} {LIBRARIES} /var/image/bin/openvpn --daemon --dev tun1 --local {SERVER} {CIPHER} \\
+  --ifconfig 10.8.0.1 10.8.0.2 --float
+until ip -n world address | grep 10.8.0.1; do sleep 0.2; done
+serve() {{
+  {IN_WORLD} {LIBRARIES} /var/image/bin/dnsmasq -C /dev/null -R -z -a $1 -u root \\
+    -A /example.test/{TARGET} --local=/example.test/ \\
+    -x /run/dns-$1.pid --log-queries --log-facility /run/dns-$1.log
+}}
+for server in {" ".join(NAME_SERVERS)}; do serve $server; done
+rm -f /etc/resolv.conf; echo nameserver {VISITOR} > /etc/resolv.conf
 """
 UNIT = """[Unit]
 Before=edgek.service
@@ -55,6 +76,7 @@ cd /var/image; mkdir -p tmp var/run; cp /usr/bin/busybox /usr/bin/bash bin
 cp --parents $(ldd bin/bash bin/wg bin/wireguard-go | grep -o '/lib[^ ]*' | sort -u) .
 chroot . /bin/busybox --install -s /bin
 for who in client server; do bin/wg genkey | tee $who | bin/wg pubkey > $who.pub; done
+{LIBRARIES} bin/openvpn --genkey secret static.key
 tar -c . | (cd /; {AS_EDGEK} podman import - localhost/box:1)
 """
 CLIENT = f"""
@@ -110,6 +132,35 @@ services:
     network_mode: service:tunnel
     command: [bash, -c, "while sleep 0.1; do echo > /dev/udp/{TARGET}/10; done"]
 """
+SHOWS = f"""
+services:
+  vpn:
+    image: localhost/box:1
+    restart: unless-stopped
+    cap_add: [NET_ADMIN]
+    devices: ["/dev/net/tun:/dev/net/tun"]
+    ports: ["8989:8989"]
+    %s
+    command: >
+      openvpn --dev tun --remote {SERVER} --nobind {CIPHER.replace("/var/image", "")}
+      --ifconfig 10.8.0.2 10.8.0.1 --redirect-gateway def1
+      --route 192.168.77.0 255.255.255.0 net_gateway
+  sonarr:
+    image: localhost/box:1
+    init: true
+    network_mode: service:vpn
+    depends_on: [vpn]
+    command:
+      - bash
+      - -c
+      - echo shows > /tmp/on; httpd -p 8989 -h /tmp;
+        while usleep 10000; do echo > /dev/udp/{TARGET}/11; done 2> /dev/null
+  db:
+    image: localhost/box:1
+    init: true
+    command: [sh, -c, "echo rows > /tmp/on; httpd -f -h /tmp"]
+"""
+IN_SONARR = "edgek exec -n shows deploy/vpn -c sonarr --"
 
 
 def arrived(host: Host, counter: str) -> int:
@@ -141,15 +192,24 @@ def assert_all_is_tunnelled(host: Host, earlier_fetcher: str = "") -> None:
     assert logs(host, "tunnel").startswith("found 0 rules and 0 resolvers\n")
 
 
+def copy(host: Host, path: str, folder: str) -> None:
+    name = Path(path).name
+    script = f"mkdir -p {folder}; cd {folder}; base64 -d > {name}; chmod +x {name}"
+    host.run(script, base64.b64encode(Path(path).read_bytes()).decode())
+
+
 @pytest.fixture(scope="module")
 def host(boot):
-    programs = {name: shutil.which(name) for name in ("wg", "wireguard-go")}
+    programs = {name: shutil.which(name) for name in PROGRAMS}
     if not all(programs.values()):
-        pytest.skip("needs wireguard-go and wireguard-tools")
+        pytest.skip("needs wireguard-go, wireguard-tools, openvpn and dnsmasq")
     host = boot("vpn")
-    for name, path in programs.items():
-        copy = f"mkdir -p /var/image/bin; cd /var/image/bin; base64 -d > {name}; chmod +x {name}"
-        host.run(copy, base64.b64encode(Path(path).read_bytes()).decode())
+    for path in programs.values():
+        copy(host, path, "/var/image/bin")
+    linked = subprocess.check_output(["ldd", programs["openvpn"], programs["dnsmasq"]], text=True)
+    for path in set(re.findall(r"=> (/\S+)", linked)):
+        if not re.search(r"/lib(c|m|resolv)\.so", path):  # The rig has its own C library.
+            copy(host, path, "/var/image/usr/lib")
     host.fetch_wheel()
     host.run(f"v/bin/edgek install; edgek host device /dev/net/tun; {IMAGE}")
     host.run("cat > /var/world.sh", WORLD_UP)
@@ -219,3 +279,66 @@ def test_a_program_behind_a_split_tunnel_uses_the_ordinary_way(host):
     host.run("mkdir -p /srv/office; cat > /srv/office/compose.yaml", SPLIT)
     host.run("edgek apply -f /srv/office/compose.yaml --wait")
     assert_more_arrive(host, "split")
+
+
+@pytest.fixture(scope="module")
+def provider(host):
+    host.run("cat > /var/provider.sh", OPENVPN_UP)
+    host.run("systemd-run -p Type=oneshot -p TimeoutSec=20 -r sh -e /var/provider.sh")
+
+
+def start_shows(host: Host, dns: str) -> None:
+    host.run("mkdir -p /srv/shows; cat > /srv/shows/compose.yaml", SHOWS % dns)
+    host.run("edgek apply -f /srv/shows/compose.yaml --wait")
+    assert_more_arrive(host, "by_openvpn")
+    assert arrived(host, "past_openvpn") == 0
+
+
+def dns_warnings(host: Host) -> list[str]:
+    (pod,) = host.get("pods -n shows -l edgek.dev/compose-service=vpn")["items"]
+    events = host.get("events -n shows")["items"]
+    own = (it for it in events if it["involvedObject"]["name"] == pod["metadata"]["name"])
+    return [it["message"] for it in own if it["reason"] == "DNSLeak"]
+
+
+def servers_asked(host: Host, name: str) -> set[str]:
+    """Resolve a name with glibc, and return the servers that saw the question."""
+    host.run(f"{IN_SONARR} timeout 4 bash -c ': > /dev/udp/{name}/12'")
+    return {it for it in NAME_SERVERS if name in host.run(f"cat /run/dns-{it}.log")}
+
+
+@pytest.mark.parametrize(
+    ("dns", "server", "warning"),
+    [
+        ("", VISITOR, "leave from the host"),
+        (f"dns: [{LAN}]", LAN, f"go to {LAN}"),
+        ("dns: [10.8.0.1]", "10.8.0.1", ""),
+    ],
+)
+def test_names_behind_openvpn(host, provider, dns, server, warning):
+    start_shows(host, dns)
+    get = "exec 3<> /dev/tcp/db/80; printf 'GET /on HTTP/1.0\\r\\n\\r\\n' >&3; cat <&3"
+    assert host.run(f"{IN_SONARR} timeout 4 bash -c {shlex.quote(get)}").endswith("rows\n")
+    assert servers_asked(host, f"for-{server}.example.test") == {server}
+    assert [warning in it for it in dns_warnings(host)] == ([True] if warning else [])
+    assert host.run(f"{IN_WORLD} curl -sS -m 10 http://192.168.77.1:8989/on") == "shows\n"
+
+
+def test_a_restart_of_the_agent_leaves_the_pod_and_its_names_alone(host):
+    before = host.workloads()
+    host.run("systemctl restart edgek")
+    assert servers_asked(host, "restarted.example.test") == {"10.8.0.1"}
+    assert_more_arrive(host, "by_openvpn")
+    assert host.workloads() == before
+
+
+def test_only_the_table_stops_the_packets_when_the_routes_are_gone(host):
+    (pid,) = host.run("pgrep -f '^openvpn --dev tun --remote'").split()
+    in_pod = f"nsenter -t {pid} -n"
+    host.run(f"{in_pod} ip route flush dev tun0")
+    time.sleep(2)
+    questions = arrived(host, "dns")
+    host.attempt(f"{IN_SONARR} timeout 2 bash -c ': > /dev/udp/gone.example.test/12'")
+    assert (arrived(host, "past_openvpn"), arrived(host, "dns")) == (0, questions)
+    host.run(f"{in_pod} nft flush ruleset")
+    assert_more_arrive(host, "past_openvpn")

@@ -55,9 +55,12 @@ class FakeNetwork:
             raise self.refuse
         self.pods[uid] = (pid, address)
 
-    async def is_tunnelled(self, pid: int) -> bool:
+    async def is_tunnelled(self, pid: int, to: str = "") -> bool:
         await trio.lowlevel.checkpoint()
-        return self.tunnelled
+        return self.tunnelled and not to
+
+    async def route_past_tunnel(self, pid: int, networks) -> None:
+        await trio.lowlevel.checkpoint()
 
     async def detach(self, uid: str) -> None:
         await trio.lowlevel.checkpoint()

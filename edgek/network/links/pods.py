@@ -14,7 +14,7 @@ from __future__ import annotations
 import os
 import socket
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Protocol
 
 from edgek.api.machinery.dualstack import pair
@@ -136,18 +136,33 @@ class PodNetwork:
 
         return LanDevice(uid, self._links, self._thread, self._inside)
 
-    async def is_tunnelled(self, pid: int) -> bool:
-        """Return whether the pod's default route leads through a device that edgek did not make."""
+    async def is_tunnelled(self, pid: int, to: str = _ANYWHERE) -> bool:
+        """Return whether the pod's route to an address, or its default route, leads through a
+        device that edgek did not make."""
         from edgek.network.nftables.kill_switch import DEVICES
 
         # `ip` fails if there is no route, as while a client changes it.
-        ask = f"ip route get {_ANYWHERE} || test $? = 2"
-        words = (await self._inside(pid, ["sh", "-c", ask])).decode(errors="replace").split()
+        argv = ["sh", "-c", 'ip route get "$1" || test $? = 2', "sh", to]
+        words = (await self._inside(pid, argv)).decode(errors="replace").split()
         return "dev" in words and words[words.index("dev") + 1] not in DEVICES
 
-    async def kill_switch(self, pid: int, cgroup_id: int, address: str) -> str:
+    async def route_past_tunnel(self, pid: int, networks: Sequence[str]) -> None:
+        """Give the pod routes by eth0 to these IPv4 networks and to the cluster's IPv6 addresses.
+        Otherwise only its default route leads there, which a tunnel overrides."""
+        gateway, gateway6 = POD_GATEWAYS
+        routes = [f"{network} via {gateway}" for network in networks]
+        if self._prefix:
+            routes.append(f"{self._prefix} via {gateway6}")
+        # The metric leaves a client's own routes alone. It may also have turned IPv6 off.
+        lines = "".join(f"route replace {route} dev eth0 metric 4096\n" for route in routes)
+        await self._inside(pid, ["sh", "-c", "ip -force -batch - || test $? = 1"], lines)
+
+    async def kill_switch(
+        self, pid: int, cgroup_id: int, address: str, resolvers: Sequence[str]
+    ) -> str:
         """Install the table of `nftables.kill_switch`. Return why the kernel refused, or ""."""
-        argv = [sys.executable, "-I", "-m", _KILL_SWITCH, str(cgroup_id), *self.addresses(address)]
+        arguments = [str(cgroup_id), " ".join(self.addresses(address)), " ".join(resolvers)]
+        argv = [sys.executable, "-I", "-m", _KILL_SWITCH, *arguments]
         return (await self._inside(pid, argv)).decode(errors="replace")
 
     def close(self) -> None:

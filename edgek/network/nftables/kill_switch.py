@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Sequence
-from ipaddress import ip_network
+from ipaddress import ip_address, ip_network
 
 from edgek.network.nftables.expressions import (
     IPV4,
@@ -40,8 +40,9 @@ _IPSEC_PORTS = struct.pack(">HH", 4500, 4500)
 _WIREGUARD_DATA = b"\4\0\0\0"
 
 
-def program(client_cgroup: int, addresses: Sequence[str]) -> Program:
-    """`client_cgroup` is the id of the VPN container's cgroup, and `addresses` are the pod's."""
+def program(client_cgroup: int, addresses: Sequence[str], resolvers: Sequence[str]) -> Program:
+    """`client_cgroup` is the id of the VPN container's cgroup, and `addresses` are the pod's.
+    `resolvers` are the private name servers that the others may ask outside the tunnel."""
     ordinary = tuple(
         Rule(name, (Meta("oifname", 0), Compare(0, name.encode() + b"\0"), Goto("leaving")))
         for name in DEVICES
@@ -58,6 +59,7 @@ def program(client_cgroup: int, addresses: Sequence[str]) -> Program:
     )
     port_53 = (Payload("transport", 2, 2, 0), Compare(0, struct.pack(">H", 53)))
     others = (
+        *(Rule("resolver", (*_within(server), Accept())) for server in resolvers),
         *(Rule("DNS", (*_is(protocol), *port_53, Drop())) for protocol in (UDP, TCP)),
         *(Rule("local", (*_within(network), Accept())) for network in _PRIVATE + _ON_LINK),
         Rule("past the tunnel", (Drop(),)),
@@ -65,6 +67,11 @@ def program(client_cgroup: int, addresses: Sequence[str]) -> Program:
     output = Chain("output", ordinary, "filter", "output")
     chains = (output, Chain("leaving", leaving), Chain("others", others))
     return Program("kill switch", chains, maps=())
+
+
+def is_private(address: str) -> bool:
+    """Return whether the others may send to this address outside the tunnel, apart from DNS."""
+    return any(ip_address(address) in ip_network(network) for network in _PRIVATE + _ON_LINK)
 
 
 def _encapsulated() -> tuple[Rule, ...]:

@@ -10,7 +10,10 @@ import logging
 
 import trio
 
+from edgek.api.podspec import vpn_client
 from edgek.errors import NetworkUnavailable
+from edgek.mounts.prepare import dns_ip, name_servers
+from edgek.network.nftables.kill_switch import is_private
 from edgek.pods.dependencies import Dependencies
 from edgek.pods.options import health, vpn
 from edgek.pods.state import Context, PodState
@@ -21,6 +24,7 @@ log = logging.getLogger(__name__)
 
 WATCH_S = 600.0  # for a tunnel that comes after the others have started
 AWAITED_POLL_S, LATE_POLL_S = 0.5, 3.0
+SETUP_S = 1.0  # for the routes and the resolv.conf that a client writes after its default route
 
 
 class TunnelWatch:
@@ -33,6 +37,7 @@ class TunnelWatch:
         self.client = client
         self.is_awaited = True  # The other containers may not start yet.
         self._state, self._context, self._network = state, context, deps.network
+        self._config = deps.config
         self._cgroup_id = _cgroup_id(client)
         pod = state.pod
         spec, _ = health.probed(pod.metadata.annotations, pod.spec.containers[0], client.health)
@@ -45,7 +50,7 @@ class TunnelWatch:
             waited_s = trio.current_time() - began
             is_over = self._has_waited(waited_s)  # Asked first, so that the look below is later.
             try:
-                if await self._network.is_tunnelled(self.client.pid):
+                if await self._has_tunnel():
                     await self._turn_on()
                     self._release()
                     return
@@ -59,6 +64,12 @@ class TunnelWatch:
                 return
             await trio.sleep(AWAITED_POLL_S if self.is_awaited else LATE_POLL_S)
 
+    async def _has_tunnel(self) -> bool:
+        if not await self._network.is_tunnelled(self.client.pid):
+            return False
+        await trio.sleep(SETUP_S)
+        return await self._network.is_tunnelled(self.client.pid)
+
     def _has_waited(self, waited_s: float) -> bool:
         if not self._has_check:
             return waited_s >= vpn.TUNNEL_WAIT_S
@@ -71,23 +82,51 @@ class TunnelWatch:
             self._context.wake()
 
     async def _turn_on(self) -> None:
-        name = self.client.name
-        if problem := await self._install():
+        name, config, event = self.client.name, self._config, self._context.event
+        await self._network.route_past_tunnel(self.client.pid, (config.pod_cidr, dns_ip(config)))
+        resolvers = await self._resolvers_past_tunnel()
+        if problem := await self._install(resolvers):
             message = f"edgek cannot keep the others inside the tunnel of {name}: {problem}"
-            self._context.event("Warning", "NoKillSwitch", f"{message}. Turn on its own firewall")
+            event("Warning", "NoKillSwitch", f"{message}. Turn on its own firewall")
         else:
-            message = f"The others reach the internet and DNS only through the tunnel of {name}"
-            self._context.event("Normal", "KillSwitch", message)
+            message = f"The others reach the internet only through the tunnel of {name}"
+            event("Normal", "KillSwitch", message)
+        self._warn_of_dns(resolvers)
+        if not self.is_awaited:
+            message = f"The tunnel of {name} came up late, so the others could send before it"
+            remedy = "Give it a health check that needs the tunnel, and depend on `service_healthy`"
+            event("Warning", "LateTunnel", f"{message}. {remedy}")
 
-    async def _install(self) -> str:
+    async def _resolvers_past_tunnel(self) -> list[str]:
+        """Return the pod's private name servers that its routes leave out of the tunnel."""
+        servers = name_servers(self._config, self._state.pod.metadata.uid or "")
+        return [
+            server
+            for server in filter(is_private, servers)
+            if not await self._network.is_tunnelled(self.client.pid, server)
+        ]
+
+    def _warn_of_dns(self, resolvers: list[str]) -> None:
+        name, cluster = self.client.name, dns_ip(self._config)
+        ways = [f"go to {server}" for server in resolvers if server != cluster]
+        if cluster in resolvers and not vpn_client.has_own_name_servers(self._state.pod):
+            ways.insert(0, "leave from the host")
+        if ways:
+            message = f"DNS questions {ways[0]}, and not through the tunnel of {name}"
+            remedy = f"Give {name} `dns:` with a server that its tunnel reaches"
+            self._context.event("Warning", "DNSLeak", f"{message}. {remedy}")
+
+    async def _install(self, resolvers: list[str]) -> str:
         """Return why the kill switch cannot be installed, or "" when it is."""
         state, cgroup_id = self._state, self._cgroup_id
         for other in state.pod.spec.containers[1:]:
-            if vpn.may_change_network(other) and state.running(other.name):
+            if vpn_client.may_change_network(other) and state.running(other.name):
                 return f"the tunnel may be that of {other.name}, which has NET_ADMIN too"
         if not cgroup_id:
             return "it has no cgroup v2 of its own"
-        refusal = await self._network.kill_switch(self.client.pid, cgroup_id, state.address)
+        refusal = await self._network.kill_switch(
+            self.client.pid, cgroup_id, state.address, resolvers
+        )
         return refusal and f"it takes Linux 5.13 with the module nft_socket ({refusal})"
 
 

@@ -4,37 +4,19 @@ They have `network_mode: service:CLIENT`, and so are further containers of the c
 Docker, their network ends with the client, whose next start gets a new one. A pod's network
 outlives its containers, and so `plan.py` disconnects and replaces it.
 
-Any service that may change the network that it shares counts as such a client. If its tunnel takes
-the default route, `tunnel_watch.py` also has the kernel keep the others inside it.
+If the client's tunnel takes the default route, `tunnel_watch.py` also has the kernel keep the
+others inside it.
 """
 
 from __future__ import annotations
 
-from edgek.api.container import Container
 from edgek.api.pod import Pod
-from edgek.api.podspec.options import COMPOSE_SERVICE, DEPENDS_ON, entries
-from edgek.api.podspec.validation_security import capability
+from edgek.api.podspec.options import DEPENDS_ON, entries
+from edgek.api.podspec.vpn_client import client_of
 from edgek.runtime.model import Hook, ObservedContainer, ObservedPod, Phase, PlanInputs
 
 # How long the others wait for a tunnel, if the client has no health check and if it has one.
 TUNNEL_WAIT_S, HEALTH_WAIT_S = 15.0, 120.0
-
-
-def client_of(pod: Pod) -> str:
-    """Return the name of the pod's VPN client, or "" if no container is behind one."""
-    if len(pod.spec.containers) < 2 or pod.spec.host_network:
-        return ""
-    first = pod.spec.containers[0]
-    is_owner = pod.metadata.labels.get(COMPOSE_SERVICE) == first.name
-    return first.name if is_owner and may_change_network(first) else ""
-
-
-def may_change_network(container: Container) -> bool:
-    context = container.security_context
-    if context is None:
-        return False
-    added = set(map(capability, context.capabilities.add)) if context.capabilities else set()
-    return bool(context.privileged or added & {"NET_ADMIN", "ALL"})
 
 
 def _in_sandbox(pod: Pod, observed: ObservedPod) -> ObservedContainer | None:

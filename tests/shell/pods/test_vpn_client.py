@@ -51,4 +51,5 @@ async def test_the_wait_for_a_tunnel_ends_but_not_the_watch(tmp_path, autojump_c
         assert all(c.ready for c in rig.status("vpn").container_statuses)
         # The fake's containers have no cgroups.
         assert any("no cgroup v2" in message for message in rig.events("NoKillSwitch"))
+        assert bool(rig.events("LateTunnel")) is (tunnel_s > TUNNEL_WAIT_S)
         rig.stop()

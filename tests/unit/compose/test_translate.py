@@ -268,11 +268,11 @@ def test_services_that_share_a_network_stack_share_a_pod():
     assert result.notes("vpn")["edgek.dev/depends-on"] == "web:vpn=started"
 
 
-@pytest.mark.parametrize(("goal", "warnings"), [("started", 1), ("healthy", 0)])
-def test_a_service_that_could_start_before_its_vpn_draws_a_warning(goal, warnings):
-    behind = f"network_mode: 'service:vpn', depends_on: {{vpn: {{condition: service_{goal}}}}}"
-    result = web(behind, "  vpn: {image: a, cap_add: [net_admin], healthcheck: {test: 'true'}}")
-    assert sum("web can send before it" in str(it) for it in result.warnings) == warnings
+@pytest.mark.parametrize(("capability", "warnings"), [("net_raw", 1), ("net_admin", 0)])
+def test_the_name_servers_of_a_vpn_client_are_not_called_a_fallback(capability, warnings):
+    others = f"  vpn: {{image: a, cap_add: [{capability}], dns: 10.8.0.1}}\n  db: {{image: a}}"
+    result = web("network_mode: 'service:vpn'", others)
+    assert sum("are asked only if" in str(it) for it in result.warnings) == warnings
 
 
 def test_a_host_path_pins_its_service_and_those_that_share_claims_with_it():

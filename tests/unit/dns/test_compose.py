@@ -3,8 +3,11 @@
 import random
 
 import dns.message
+import dns.rcode
+import pytest
 from attrs import evolve
 
+from edgek.api.container import Capabilities, Container, SecurityContext
 from edgek.api.pod import PodDNSConfig, PodDNSConfigOption
 from edgek.api.podspec.options import COMPOSE_SERVICE
 from edgek.dns.answers import Answers, Ask
@@ -53,3 +56,25 @@ def test_whole_names_of_peers_resolve_only_for_a_compose_pod():
     assert find("example.org") == find("web.default") == find(".") == "outside"
     for other in ("10.42.0.9", "10.42.1.2", "192.0.2.1"):
         assert find("api.example.org", other) == find("web", other) == "outside"
+
+
+@pytest.mark.parametrize(
+    ("capability", "servers", "forwarded"),
+    [("NET_ADMIN", ("10.8.0.1",), False), ("NET_ADMIN", (), True), ("CHOWN", ("10.8.0.1",), True)],
+)
+def test_the_host_asks_nobody_for_a_vpn_client_with_name_servers(capability, servers, forwarded):
+    context = SecurityContext(capabilities=Capabilities(add=(capability,)))
+    containers = (Container(name="vpn", security_context=context), Container(name="app"))
+    config = evolve(NDOTS, nameservers=servers)
+    made = pod("vpn", "10.42.0.30", containers=containers, dns_config=config)
+    index = project()
+    index.put(evolve(made, metadata=meta("vpn", **{COMPOSE_SERVICE: "vpn"})))
+
+    def respond(name):
+        wire = dns.message.make_query(name, "A").to_wire()
+        return server(index).respond(wire, udp=True, client="10.42.0.30")
+
+    assert addresses(dns.message.from_wire(respond("web"))) == {"10.43.0.7"}
+    reply = respond("example.org")
+    assert isinstance(reply, Ask) is forwarded
+    assert forwarded or dns.message.from_wire(reply).rcode() == dns.rcode.SERVFAIL
