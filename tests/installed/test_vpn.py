@@ -16,6 +16,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.installed import environments
 from tests.installed.host import AS_EDGEK, Host, eventually
 
 pytestmark = pytest.mark.long
@@ -210,8 +211,8 @@ def host(boot):
     for path in set(re.findall(r"=> (/\S+)", linked)):
         if not re.search(r"/lib(c|m|resolv)\.so", path):  # The rig has its own C library.
             copy(host, path, "/var/image/usr/lib")
-    host.fetch_wheel()
-    host.run(f"v/bin/edgek install; edgek host device /dev/net/tun; {IMAGE}")
+    environments.install(host)
+    host.run(f"edgek host device /dev/net/tun; {IMAGE}")
     host.run("cat > /var/world.sh", WORLD_UP)
     host.run("cat > /etc/systemd/system/world.service; systemctl enable --now world", UNIT)
     host.run("mkdir -p /srv/media; cat > /srv/media/compose.yaml", PROJECT)
