@@ -13,6 +13,8 @@ import select
 import time
 from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import suppress
+from fnmatch import fnmatchcase
+from itertools import starmap
 from pathlib import Path
 from shlex import quote
 
@@ -68,6 +70,7 @@ class HostDisks:
                 raise Unavailable(_missing(path, point, named))
         for pool in _pools(path, whole, table):
             branches, had = await self._get_disks().branches(pool), self._seen.of_pool(pool)
+            branches = branches or _branches_in_fstab(pool, named, seen)
             table = await self._automounted(_of_pool(branches, had.all(), named, seen))
             await _note(had, branches, table)
             if problem := _pool_problem(pool, branches, self._seen, named, table):
@@ -171,6 +174,7 @@ def missing_disk(path: Path, folder: Folder | None, record: SeenDisks) -> str:
             branches = [Path(branch) for branch in on_disk.branches(str(pool))]
         except OSError as error:
             return f"the pool {pool} does not respond ({error.strerror}). Mount it again"
+        branches = branches or _branches_in_fstab(pool, named, seen)
         table = _looked_at(_of_pool(branches, record.of_pool(pool).all(), named, seen))
         if problem := _pool_problem(pool, branches, record, named, table):
             return problem
@@ -207,6 +211,25 @@ def _pools(path: Path, whole: bool, table: Table) -> list[Path]:
         if mount.device in devices and mount.root == Path("/"):
             tops.setdefault(mount.device, mount.point)
     return sorted(tops.values())
+
+
+def _branches_in_fstab(
+    pool: Path, named: Sequence[HostMount], seen: Collection[Path]
+) -> list[Path]:
+    """Return the expected disks that hold the branches of a pool which cannot be asked. Its source
+    is a list of patterns, such as `/mnt/disk*/media=RW:/ssd`."""
+    texts = (
+        text for mount in named if Path(mount.point) == pool for text in mount.source.split(":")
+    )
+    patterns = [Path(text.partition("=")[0]).parts for text in texts]
+    return [
+        point
+        for point in expected(Path("/"), True, named, seen)
+        for pattern in patterns
+        if point != pool
+        and len(point.parts) <= len(pattern)
+        and all(starmap(fnmatchcase, zip(point.parts, pattern, strict=False)))
+    ]
 
 
 def _of_pool(

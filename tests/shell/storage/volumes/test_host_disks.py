@@ -142,6 +142,20 @@ async def test_a_new_pool_needs_the_disks_that_fstab_names_for_its_branches(tmp_
     await pool.check(Path("/mnt/pool/films"))
 
 
+@pytest.mark.parametrize("source", ["/mnt/disk[12]/media", "/mnt/disk1=RW:/mnt/disk2/media=NC"])
+async def test_a_pool_that_cannot_be_asked_needs_the_disks_of_its_line_in_fstab(
+    tmp_path, monkeypatch, source
+):
+    pool = Pool(tmp_path, monkeypatch)
+    lines = [f"LABEL={n} /mnt/disk{n} ext4 nofail" for n in "123"]
+    pool.fstab.write_text("\n".join([*lines, f"{source} /mnt/pool fuse.mergerfs xattr=nosys"]))
+    pool.set(mounted="1", joined="")
+    with pytest.raises(Unavailable, match="needs the disk at /mnt/disk2"):
+        await pool.check(Path("/mnt/pool/films"))
+    pool.set(mounted="12", joined="")
+    await pool.check(Path("/mnt/pool/films"))
+
+
 @pytest.mark.parametrize(("path", "whole"), [("/mnt/pool/a", False), ("/srv", True)])
 @pytest.mark.parametrize(
     ("mounted", "joined", "message"),
