@@ -16,17 +16,17 @@ GROUPS = {
     "Start": "install tour adopt clusters",
     "Concepts": "concepts settledness failures security",
     "Guides": """
-        workloads statefulsets daemonsets updates image-updates jobs containers images manifests
-        compose from-docker python-apps git autoscaling quotas grants folders devices shares
+        compose from-docker updates protecting-data recovery
+        workloads statefulsets daemonsets jobs containers images manifests
+        python-apps git autoscaling quotas grants folders devices shares
         monitoring volumes volume-files moving-volumes
-        protecting-data restore-points snapshots replicas backup offsite host-state recovery
         networking ingress gateway annotations logins certificates firewalls lan
         remote-access kubernetes-clients helm roles service-accounts
         dashboard notifications troubleshooting moving-to-kubernetes
     """,
     "Reference": """
-        cli configuration fields compose-keys verdicts sensors metrics limits compatibility
-        performance
+        cli configuration fields compose-keys update-policies snapshots backup
+        verdicts sensors metrics limits compatibility performance
     """,
     "Development": "architecture adding-a-kind test-hosts soak",
 }
@@ -35,8 +35,13 @@ ALIASES = {
     "acme": "certificates",
     "compose-routes": "compose",
     "gpus": "devices",
+    "host-state": "troubleshooting",
+    "image-updates": "updates",
     "loops": "settledness",
+    "offsite": "backup",
     "overlays": "manifests",
+    "replicas": "snapshots",
+    "restore-points": "updates",
     "scale-to-zero": "autoscaling",
     "server-side-apply": "kubernetes-clients",
     "text": "limits",
@@ -57,7 +62,7 @@ def _complete(_ctx: click.Context, _param: click.Parameter, incomplete: str) -> 
     "help",
     epilog=options.examples("""
 edgek help                  list the commands and the topics
-edgek help backup           read one page of the manual
+edgek help updates          read one page of the manual
 edgek help rollout status   the same as edgek rollout status --help
 """),
 )

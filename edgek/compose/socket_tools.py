@@ -7,7 +7,7 @@ import re
 from edgek.compose.reading.loading import DISABLED
 
 _OPTIONAL = "it also works without this mount, if you remove that"
-_UPDATES = "(`edgek help image-updates`)"
+_UPDATES = "(`edgek help updates`)"
 # By a pattern for the image's name, what does the tool's job. The first match counts.
 _INSTEAD = {
     "socket-proxy|dockerproxy": "the tools behind it cannot see edgek's containers",

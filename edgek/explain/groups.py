@@ -70,7 +70,7 @@ def _lack_warnings(workload: Workload, update: Update, snapshot: Snapshot) -> It
         text = f"the last update of {namespace} went ahead with no copy of {', '.join(names)}"
         if group.why_without:
             text += f" ({group.why_without})"
-        remedy = "see `edgek help protecting-data`"
+        remedy = "see `edgek help updates`"
         claims = {claim.key.name for claim in snapshot.list(PersistentVolumeClaim, namespace)}
         if claims.isdisjoint(names):
             leave_out = partial_points.leave_out_command(namespace, names)

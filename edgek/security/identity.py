@@ -90,8 +90,8 @@ def _refuse_if_lost(path: Path, node_name: str) -> None:
     raise StoreUnavailable(
         f"open state directory {path.parent}: it has a store, but {path.name} is missing",
         hint=f"keep the store; restore {path.name}, node.key and cluster/ from the same backup "
-        f"(see host-state.md). If there is no copy, write this into {path}, with the name that the "
-        f"node had: {content}",
+        f"(see `edgek help troubleshooting`). If there is no copy, write this into {path}, with "
+        f"the name that the node had: {content}",
     )
 
 

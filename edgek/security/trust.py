@@ -50,7 +50,7 @@ class Trust:
         if not self.key_path.exists() and not self.founder:
             raise Invalid(
                 f"read {self.key_path}: this node's key is missing, and other members require it",
-                hint="restore the file from a backup (see host-state.md)",
+                hint="restore the file from a backup (see `edgek help troubleshooting`)",
             )
         self.key: NodeKey = nodekey.ensure(state_dir)
         self.tokens = TokenFile(self.folder)

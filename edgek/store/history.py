@@ -155,7 +155,7 @@ def _open_identity(txn: Txn, cluster_id: str, node_key: str, new_epoch: int) -> 
             raise StoreUnavailable(
                 f"open store: it belongs to another {what} ({identity[field]}, not {ours})",
                 hint="keep the store; restore identity.json, node.key and cluster/ from the same "
-                "backup as the store. If they are missing, run `edgek help host-state`",
+                "backup as the store. If they are missing, run `edgek help troubleshooting`",
             )
     return int(identity["epoch"])
 

@@ -36,8 +36,10 @@ from tests.installed import cache
 NAME = "recovery"
 HOME = Path("/var/lib/edgek-clusters") / NAME
 DISK_BYTES, SMALL_DISK_BYTES = 32 << 30, 512 << 20
-PAGE = (ROOT / "edgek" / "docs" / "recovery.md").read_text()
-COMMANDS = re.findall(r"^(?:\$ )?(edgek .*)", "".join(re.findall(r"(?s)```.*?```", PAGE)), re.M)
+# test_guides.py runs the commands before this section.
+PAGE = (ROOT / "edgek" / "docs" / "recovery.md").read_text().partition("\n## One claim\n")[2]
+BLOCKS = "".join(re.findall(r"(?s)```.*?```", PAGE))
+COMMANDS = re.findall(r"^(?:\$ )?(edgek .*?)(?: +#.*)?$", BLOCKS, re.M)
 ADVICE = f"edgek volume recover default/{CLAIM}"
 REPLICA = f"""\
 apiVersion: edgek.dev/v1
@@ -63,8 +65,6 @@ class Database:
         self.excused = set[int]()  # rows that an earlier fault has accounted for
         # test_lost_host.py has a repository, and recovers from a backup.
         self.unused = {each for each in COMMANDS if "--from backup-" not in each}
-        # The soak test runs the commands for its whole project.
-        self.unused -= {"edgek node failover node1", "edgek project dismiss ledger"}
         self._rows, self._done = itertools.count(1), threading.Event()
 
     @contextmanager

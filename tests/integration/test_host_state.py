@@ -1,4 +1,4 @@
-"""The commands of docs/host-state.md, run against real agents in a network namespace.
+"""The manual's commands for a host's state, run against real agents in a network namespace.
 
 The commands are read from the page. Their paths get the test's folder as a prefix, `sudo` runs its
 arguments, and `systemctl` stops and starts the test's agent.
@@ -21,7 +21,7 @@ from tests.support import netns
 
 pytestmark = pytest.mark.netns
 
-PAGE = (Path(edgek.__file__).parent / "docs" / "host-state.md").read_text()
+PAGE = (Path(edgek.__file__).parent / "docs" / "troubleshooting.md").read_text()
 EDGEK = [sys.executable, "-c", "from edgek.cli.main import main; main()"]
 DROPPED = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: dropped}\n"
 # The agent holds the lock for as long as it runs.
@@ -131,14 +131,14 @@ def test_a_lone_host_is_restored_on_a_new_disk(hosts):
     rows = host.state / "volumes/pvc-1/rows"
     rows.parent.mkdir(parents=True)
     rows.write_text("old")
-    host.follow("Make a backup")
+    host.follow("Save a host's state")
     assert host.objects() == before
     host.follow("The data in volumes")
     host.lose_disk()
     host.sh(re.sub(r"(?<=\s)/", f"{host.root}/", re.search(r"`(sudo tar -xzf .*?)`", PAGE)[1]))
     assert rows.read_text() == "old"
     rows.write_text("new")
-    host.follow("Restore")
+    host.follow("Restore a host's state")
     assert rows.read_text() == "new", "restoring the state leaves the data in volumes alone"
     assert host.objects() == before
     assert (host.etc / "app.yaml").read_text() == DROPPED
@@ -146,7 +146,7 @@ def test_a_lone_host_is_restored_on_a_new_disk(hosts):
 
     archive = host.root / "var/backups/edgek/state.tar.gz"
     archive.write_bytes(archive.read_bytes()[:-100])
-    assert host.follow("Restore", check=False) != 0
+    assert host.follow("Restore a host's state", check=False) != 0
     assert host.objects().keys() == {*before, "later"}, "a cut archive changes nothing"
 
 
@@ -163,13 +163,13 @@ def test_a_member_is_restored_and_catches_up(hosts):
         member.sh(f"flock -w 120 {member.root}/lock true; systemctl start edgek")
     assert join.returncode == 0
     member.objects(lambda found: found == before)
-    member.follow("Make a backup")
+    member.follow("Save a host's state")
     member.objects()
     member.edgek("create", "configmap", "since")
     first.objects(lambda found: "since" in found)
     member.lose_disk()
     first.edgek("delete", "secret", "login")
-    member.follow("Restore")
+    member.follow("Restore a host's state")
     now = member.objects(lambda found: found.keys() == {"dropped", "since"})
     assert now == first.objects()
     member.edgek("create", "configmap", "after")

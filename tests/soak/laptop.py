@@ -69,7 +69,7 @@ class _Handler(gitserver.Http):
                 self.answer(200)
             case ["v2"]:
                 self.answer(200)
-            case ["v2", "ledger", _, reference] if reference in content:
+            case ["v2", _, _, reference] if reference in content:
                 self._send(content[reference])
             case _ if self.path.startswith(f"{self.server.git.path}/"):
                 body = self.rfile.read(int(self.headers.get("Content-Length", 0)))

@@ -19,16 +19,17 @@ from edgek.config import Config
 ROOT = Path(__file__).parents[2]
 MANUAL = sorted((ROOT / "edgek" / "docs").glob("*.md"))
 PAGES = pytest.mark.parametrize("page", [ROOT / "README.md", *MANUAL], ids=lambda page: page.name)
-# The topics and aliases of 2026.12.2. One whose page is merged or renamed becomes an alias.
+# The topics and aliases of all releases. One whose page is merged or renamed becomes an alias.
 RELEASED = """
-    acme adding-a-kind annotations architecture autoscaling backup certificates cli clusters
+    acme adding-a-kind adopt annotations architecture autoscaling backup certificates cli clusters
     compatibility compose compose-keys compose-routes concepts configuration containers daemonsets
-    dashboard devices failures fields firewalls folders gateway git gpus grants helm host-state
-    images ingress install jobs kubernetes-clients lan limits logins loops manifests metrics
-    monitoring moving-to-kubernetes moving-volumes networking notifications offsite overlays
-    performance python-apps quotas recovery remote-access replicas roles scale-to-zero security
-    sensors server-side-apply service-accounts settledness shares snapshots statefulsets text
-    troubleshooting updates volume-disks volume-files volumes workloads
+    dashboard devices failures fields firewalls folders from-docker gateway git gpus grants helm
+    host-state image-updates images ingress install jobs kubernetes-clients lan limits logins
+    loops manifests metrics monitoring moving-to-kubernetes moving-volumes networking
+    notifications offsite overlays performance protecting-data python-apps quotas recovery
+    remote-access replicas roles scale-to-zero security sensors server-side-apply service-accounts
+    settledness shares snapshots statefulsets text troubleshooting updates verdicts volume-disks
+    volume-files volumes workloads
 """
 
 

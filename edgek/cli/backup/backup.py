@@ -77,7 +77,7 @@ def backup(
     """Write the whole cluster into one encrypted file, or verify such a file.
 
     The file gets its name only when it is complete, verified and on disk. `edgek restore` reads it.
-    `list` shows the points in time that BackupSchedules have saved; see `edgek help offsite`.
+    `list` shows the points in time that BackupSchedules have saved; see `edgek help backup`.
     """
     if words == ("list",) and passphrase_file is None:  # With one, it is the name of a file.
         repository.show(source["schedule"], source["repository"], source["credentials"], form)

@@ -37,7 +37,7 @@ _HEAD = """\
 #   2. Copy this file there, and run:  sudo edgek restore --kit THIS_FILE
 #
 # If the repository has moved, add --repository with its new address. It is an ordinary restic
-# repository: `edgek help offsite` shows how to read it with restic and the values below.
+# repository: `edgek help backup` shows how to read it with restic and the values below.
 
 """
 

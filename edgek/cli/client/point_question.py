@@ -187,7 +187,7 @@ def _warn(gaps: Gaps) -> None:
     else:
         outcome = "A rollback leaves that as it is"
     names = [it["name"] for it in (*lacks, *gaps.offers) if not it["isDatabase"]]
-    remedy = "See `edgek help protecting-data`"
+    remedy = "See `edgek help updates`"
     if names:
         remedy = f"To leave that out from now on, run `{_command(project, '--leave-out', names)}`"
     warn(f"the restore point of {project} lacks {'; and '.join(texts)}. {outcome}. {remedy}")

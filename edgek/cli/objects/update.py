@@ -50,7 +50,7 @@ def update(
 
     An update is on probation. If it fails, it is undone with its data, and the exit code is 1. The
     wait shows its log, and the keys a, e and u accept, extend and undo it. The
-    timeout counts for each project. See `edgek help image-updates`.
+    timeout counts for each project. See `edgek help updates`.
     """
     source = click.get_current_context().get_parameter_source("namespace")
     is_named = bool(args) or source is ParameterSource.COMMANDLINE

@@ -31,5 +31,5 @@ def project() -> None:
     """List projects, move them, and take them back to an earlier time.
 
     A project is a Compose project or a namespace. In or below a Compose project's folder, you can
-    leave its name out. `edgek help restore-points` has more.
+    leave its name out. `edgek help updates` and `edgek help recovery` have more.
     """

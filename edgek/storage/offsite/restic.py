@@ -68,7 +68,7 @@ _CAUSES = (
         "Damaged",
         "contains errors|damaged|ciphertext|decrypting|invalid data"
         "|does not (match|exist)|not found",
-        "is damaged; repair it as `edgek help offsite` says, or use a new repository",
+        "is damaged; repair it as `edgek help backup` says, or use a new repository",
     ),
 )
 

@@ -34,7 +34,7 @@ _DISK_ERRORS = (lmdb.MapFullError, lmdb.DiskError, lmdb.ReadonlyError, lmdb.Lock
 # LMDB raises these for a corrupt page, and for later use of that transaction.
 _DAMAGE = (lmdb.CorruptedError, lmdb.PageNotFoundError, lmdb.BadTxnError)
 _DISK_ERRNOS = (errno.ENOSPC, errno.EROFS, errno.EIO, errno.EDQUOT)
-_RESTORE = "restore it from a backup or from the other hosts (see `edgek help host-state`)"
+_RESTORE = "restore it from a backup or from the other hosts (see `edgek help troubleshooting`)"
 
 
 def _open(folder: Path, map_bytes: int, how: dict[str, Any]) -> Any:

@@ -92,7 +92,7 @@ def _lost() -> StoreUnavailable:
     return StoreUnavailable(
         "read store: the key that encrypts its Secrets is missing",
         hint="restore secrets.key in the state directory (or the credential edgek-secrets-key) "
-        "from a backup; the store itself is not damaged (see `edgek help host-state`)",
+        "from a backup; the store itself is not damaged (see `edgek help troubleshooting`)",
     )
 
 

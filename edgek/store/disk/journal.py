@@ -59,7 +59,8 @@ def check_header(block: bytes) -> None:
     if not whole:
         raise StoreUnavailable(
             "open store: its journal is damaged",
-            hint="check dmesg for disk errors, and restore a backup (see `edgek help host-state`). "
+            hint="check dmesg for disk errors, and restore a backup "
+            "(see `edgek help troubleshooting`). "
             "If you have none, move only the file named journal out of the store; this loses "
             "the writes since the last checkpoint",
         )

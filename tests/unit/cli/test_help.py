@@ -40,8 +40,13 @@ def test_the_topics_are_listed_in_their_groups(capsys):
 @pytest.mark.parametrize(
     ("topic", "heading"),
     [
+        ("host-state", "Save a host's state"),
+        ("image-updates", "Unattended updates"),
         ("loops", "Control loops"),
+        ("offsite", "Read it without edgek"),  # Recovery kits send their readers there.
         ("overlays", "Overlays"),
+        ("replicas", "Replicas"),
+        ("restore-points", "Restore points"),
         ("scale-to-zero", "Scale to zero"),
         ("server-side-apply", "Server-side apply"),
         ("text", "How text is printed"),
