@@ -219,6 +219,8 @@ class Driver:
             name = self._alias(job) + (f"[{index}]" if index else "")
         elif labels.get("app") == "agent":
             name = "agent" if "any-node" in labels else f"agent@{_target_node(pod)}"
+        elif labels.get("app") == "web":
+            name = "web"
         return f"{name} {_image(pod)}"
 
     def _name(self, doc: dict) -> str:

@@ -13,8 +13,11 @@ from tests.reference.sides import Edgek
 DIFFERENCES = {
     "claim-any-node": "A hostPath volume that could be on any node is bound with its first pod.",
     "claim-reclaim-delete": "edgek never removes a static volume's files, so it does not try to.",
+    "daemonset-raised-min-ready": "maxUnavailable also protects pods that are only ready so far.",
     "daemonset-taints": "Kubernetes notices a NoSchedule taint only at its next reconcile.",
     "deletion-namespace": "edgek goes on when the last pod has ended. Kubernetes polls for that.",
+    "deployment-raised-min-ready": "The reason of Progressing moves on once a new pod exists.",
+    "deployment-young-pods": "A pod that is not ready goes before one that serves.",
     "job-backoff-limit-per-index": "During a backoff, Kubernetes' counts are too low.",
     "job-deadline-while-suspended": (
         "Resuming a Job restarts its deadline. Kubernetes documents that too, but fails a Job that "

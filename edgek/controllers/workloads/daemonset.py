@@ -253,15 +253,19 @@ class _Step:
         self.deletions += ended
 
     def _roll(self, outdated: Sequence[tuple[DaemonNode, Pod]], busy: int) -> None:
-        """Replace the old pods that are unavailable anyway, and others within the limit."""
+        """Replace the old pods that do not serve anyway, and others within the limit.
+
+        Unlike in Kubernetes, the limit also protects a ready pod that is not yet available.
+        Otherwise a higher minReadySeconds could stop the old pods on all nodes at once.
+        """
         if not self.surge and not self.unavailable:
             return
         room = (self.surge or self.unavailable) - busy
-        for node, pod in outdated:
+        for node, pod in sorted(outdated, key=lambda each: self._is_available(each[1])):
             surging = any(self._is_current(p) and not podstate.is_deleting(p) for p in node.pods)
             if self.surge and (node.excluded or surging):
                 continue
-            if self._is_available(pod):
+            if self._serves(pod):
                 if room <= 0:
                     continue
                 room -= 1
@@ -277,13 +281,17 @@ class _Step:
         is left beside it. Otherwise a broken template could spread to every node.
         """
         failed = any(podstate.is_terminal(p) and not podstate.is_deleting(p) for p in node.pods)
-        return failed or not active or not all(map(self._is_available, active))
+        well = (self._is_available(p) if self._is_current(p) else self._serves(p) for p in active)
+        return failed or not active or not all(well)
 
     def _is_current(self, pod: Pod) -> bool:
         return pod.metadata.labels.get(REVISION_HASH) == self.revision
 
     def _is_available(self, pod: Pod) -> bool:
         return podstate.is_available(pod, self.min_ready_s, self.now)
+
+    def _serves(self, pod: Pod) -> bool:
+        return podstate.is_available(pod, 0, self.now)
 
 
 def _new_pod(step: _Step, node: str, failed: int, snapshot: Snapshot) -> Pod:

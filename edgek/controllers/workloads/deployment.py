@@ -195,16 +195,19 @@ class Rollout:
         return progress.counted(d, sets, self.new, self.limits, self.now)
 
     def sized(self, rs: ReplicaSet) -> Sized:
-        """Count the available pods now, capped at the number in the ReplicaSet's status."""
+        """Count the available pods now, capped at the number in the ReplicaSet's status.
+
+        As in Kubernetes, an old ReplicaSet keeps its own minReadySeconds."""
         size = rs.spec.replicas or 0
-        min_ready_s = self.d.spec.min_ready_seconds or 0
-        pods = self.snapshot.owned(Pod, rs.metadata.uid or "")
-        available = sum(
-            podstate.is_active(p)
-            and away_since(p, self.snapshot.presence) is None
-            and podstate.is_available(p, min_ready_s, self.now)
-            for p in pods
-        )
+        min_ready_s = rs.spec.min_ready_seconds or 0
+        ready = [
+            pod
+            for pod in self.snapshot.owned(Pod, rs.metadata.uid or "")
+            if podstate.is_active(pod)
+            and away_since(pod, self.snapshot.presence) is None
+            and podstate.is_available(pod, 0, self.now)
+        ]
+        available = sum(podstate.is_available(pod, min_ready_s, self.now) for pod in ready)
         at = rs.metadata.creation_timestamp
         return Sized(
             uid=rs.metadata.uid or rs.metadata.name,
@@ -212,6 +215,7 @@ class Rollout:
             available=min(size, available, rs.status.available_replicas or 0),
             order=(times.to_wire(at) if at else "~", rs.metadata.name),
             max_before=_number(rs.metadata.annotations.get(MAX)) or 0,
+            ready=min(size, len(ready)),
         )
 
     def create_new(self) -> None:

@@ -37,6 +37,7 @@ class Sized:
     available: int  # pods available now, never more than `size`
     order: tuple[str, str] = ("", "")  # creation time and name: oldest first
     max_before: int = 0  # replicas + surge when it was last sized; 0: not known
+    ready: int = 0  # pods that serve, even if not yet for minReadySeconds; never more than `size`
 
 
 def resolve(value: IntOrString | None, replicas: int, *, up: bool) -> int:
@@ -73,7 +74,9 @@ def new_size(replicas: int, limits: Bounds, sizes: Sequence[Sized], new: int) ->
 
 def old_sizes(replicas: int, limits: Bounds, old: Sequence[Sized], new: Sized) -> dict[str, int]:
     """Return the next size, by uid, of each old ReplicaSet that shrinks now, oldest first.
-    Unavailable pods are removed first, then as many available ones as maxUnavailable allows."""
+
+    Unavailable pods are removed first, then as many available ones as maxUnavailable allows. Unlike
+    in Kubernetes, unready pods go before those that serve but are not yet available."""
     total = sum(s.size for s in old) + new.size
     floor = replicas - limits.unavailable
     spare = total - floor - (new.size - new.available)
@@ -83,7 +86,11 @@ def old_sizes(replicas: int, limits: Bounds, old: Sequence[Sized], new: Sized) -
     ordered = sorted(old, key=lambda s: s.order)
     left = spare
     for s in ordered:
-        cut = min(left, s.size - s.available)
+        cut = min(left, s.size - max(s.ready, s.available))
+        sizes[s.uid] -= cut
+        left -= cut
+    for s in ordered:
+        cut = min(left, sizes[s.uid] - s.available)
         sizes[s.uid] -= cut
         left -= cut
     available = sum(s.available for s in old) + new.available
