@@ -5,6 +5,7 @@ The spec of such a kind has `replicas`, `min_ready_seconds`, `selector` and `tem
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Mapping
 from typing import Any
@@ -49,9 +50,11 @@ def template_selector(
     """Checks that spec.selector is well formed, is not empty and matches the template."""
     before = len(found.errors)
     if value is None:
-        found.missing("spec.selector")
+        hint = _selector_hint(template_labels)
+        found.bad("spec.selector", "required field is missing", hint, "FieldValueRequired")
     elif value in (LabelSelector(), {}):
-        found.bad("spec.selector", "expected a selector that is not empty: it would own every pod")
+        message = "expected a selector that is not empty: it would own every pod"
+        found.bad("spec.selector", message, _selector_hint(template_labels))
     elif isinstance(value, LabelSelector):
         selector(found, "spec.selector", value)
     else:
@@ -61,6 +64,13 @@ def template_selector(
             "spec.template.metadata.labels",
             "must match spec.selector, or the workload would not own its pods",
         )
+
+
+def _selector_hint(template_labels: StrMap) -> str:
+    """A ReplicationController, whose selector has another form, lacks one only without labels."""
+    if not template_labels:
+        return "give the pods a label in spec.template.metadata.labels, and select it here"
+    return f"write `selector: {{matchLabels: {json.dumps(dict(template_labels))}}}` under spec"
 
 
 def count_or_percent(found: Findings, at: str, value: IntOrString | None) -> int | None:

@@ -5,8 +5,10 @@ from __future__ import annotations
 import base64
 
 import pytest
+import yaml
 
 from edgek.api.machinery.decode import admit, examine
+from edgek.errors import Invalid
 from tests.support.apikit import container, deployment, obj, one_refusal, pod, refused, service
 
 C = "spec.containers[0]"
@@ -84,6 +86,26 @@ def test_owners():
 
 
 # --- deployments, services, data -------------------------------------------------------------
+
+
+@pytest.mark.parametrize("kind", ["Deployment", "ReplicaSet", "StatefulSet", "DaemonSet"])
+@pytest.mark.parametrize("given", [{}, {"selector": {}}])
+def test_the_hint_for_a_missing_selector_works_as_printed(kind, given):
+    template = deployment()["spec"]["template"]
+    template["metadata"]["labels"] = {"app": "web", "edition": "1"}
+    doc = obj(kind, spec={"template": template, **given})
+    with pytest.raises(Invalid) as caught:
+        admit(doc, create=True)
+    (error,) = caught.value.errors
+    doc["spec"] |= yaml.safe_load(error.hint.split("`")[1])
+    admit(doc, create=True)
+
+
+@pytest.mark.parametrize("kind", ["ReplicaSet", "ReplicationController"])
+def test_a_template_without_labels_cannot_be_selected(kind):
+    with pytest.raises(Invalid) as caught:
+        admit(obj(kind, spec={"template": {"spec": {"containers": [container()]}}}), create=True)
+    assert caught.value.errors[0].hint.startswith("give the pods a label")
 
 
 @pytest.mark.parametrize(
