@@ -5,6 +5,9 @@ is well. A client can cause such a line, so it counts only while the agent's own
 The agent connects, and if the server took a request without answering, it also sends a request, to
 which any status will do. That finds the cause, and ends the report without further clients.
 
+HAProxy also logs each 5xx. That is a backend's own affair, but a login server's closes the route.
+So the agent asks it as the proxy would for a visitor, and takes a 5xx for a failure.
+
 Source: HAProxy 2.6 configuration manual, §8.5 (termination states).
 """
 
@@ -16,6 +19,7 @@ import ssl
 import time
 from collections.abc import Mapping
 from pathlib import Path
+from string import Template
 
 import trio
 from attrs import define, evolve
@@ -54,6 +58,10 @@ ONLY_TLS = (
 SILENT = (
     "{} takes connections but gives no HTTP answer",
     "restart it if it hangs, or correct the port or protocol, such as backend-protocol for gRPC",
+)
+ERRS = (
+    "{} answers with a server error (5xx)",
+    "read its log, and check the path in its URL",
 )
 AUTHORITY = (
     "the certificate of {} has expired, or its CA is not trusted",
@@ -102,22 +110,26 @@ class Failures:
         self._users: dict[tuple[str, ObjectKey], bool] = {}  # (server, route) -> for its login
         self._questions: dict[str, dict[str, float]] = {}  # server -> request -> seconds to wait
         self._since: dict[str, str] = {}  # by the lines of the report
-        self._streaks: dict[str, _Streak] = {}
+        self._logins: dict[str, dict[str, str]] = {}  # login server -> path -> a request for it
+        self._streaks: dict[tuple[str, bool], _Streak] = {}  # by server, and whether it is of 5xx
         self._unusable: Mapping[str, Fault] = {}
         self._scope = trio.CancelScope()
 
     def follow(self, routes: Routes, unusable: Mapping[str, Fault]) -> None:
         """Say what the proxy serves, and which outside names it cannot use."""
         self._servers, self._users, self._questions, self._unusable = {}, {}, {}, unusable
+        self._logins = {}
         for route in routes.routes:
             logins = {step.server: step for step in route.filters if isinstance(step, ForwardLogin)}
             wait_s = math.inf if route.timeout_s == 0 else max(route.timeout_s or 0, IDLE_S)
             for backend in route.servers:
                 self._servers[name := name_of(backend)] = backend
-                self._users[name, route.source] = backend not in route.backends
+                self._users[name, route.source] = backend in logins or backend not in route.backends
                 asked = self._questions.setdefault(name, {})
                 if login := logins.get(backend):
-                    asked[f"GET {login.path} HTTP/1.1\r\nHost: {login.host}\r\n\r\n"] = ANSWER_S
+                    by_path = self._logins.setdefault(name, {})
+                    request = by_path.setdefault(login.path, _login_request(login, route.host))
+                    asked[request] = ANSWER_S
                 else:
                     for request in (_HTTP2,) if backend.http2 else (_OPTIONS, _WEBSOCKET):
                         asked[request] = max(asked.get(request, 0), wait_s)
@@ -143,14 +155,15 @@ class Failures:
             return
         state, name, nowhere = found.groups()
         unanswered = state in ("SH", "sH", "PH")
-        name = name if unanswered or state in ("SC", "sC") else nowhere
+        erred = state == "--" and name in self._logins
+        name = name if unanswered or erred or state in ("SC", "sC") else nowhere
         if self._matters(name):
             now = trio.current_time()
-            if name not in self._streaks:
+            if (name, erred) not in self._streaks:
                 unresolved = name == nowhere and not self._servers[name].service
-                self._streaks[name] = _Streak(now, now, UNRESOLVED if unresolved else None)
-                nursery.start_soon(self._probe, name)
-            streak = self._streaks[name]
+                self._streaks[name, erred] = _Streak(now, now, UNRESOLVED if unresolved else None)
+                nursery.start_soon(self._probe, name, erred)
+            streak = self._streaks[name, erred]
             streak.last, streak.count = now, streak.count + 1
             streak.unanswered |= unanswered
             self._report()
@@ -164,33 +177,37 @@ class Failures:
         ready = any(endpoint.conditions.ready is not False for endpoint in endpoints)
         return is_login or ready or bool(server.alias)
 
-    async def _probe(self, name: str) -> None:
-        streak = self._streaks[name]
+    async def _probe(self, name: str, erred: bool) -> None:
+        streak = self._streaks[name, erred]
         await trio.sleep(PROBE_S_MIN)  # Clients must not set the pace.
-        while self._matters(name):
+        while name in self._logins if erred else self._matters(name):
             quiet_s = trio.current_time() - streak.last
             # HAProxy does not read /etc/hosts, so its own word on a name counts for a while.
             if streak.cause != UNRESOLVED or quiet_s > 6 * FAILING_S:
                 asked = self._questions[name] if streak.unanswered else {"": 0}
+                if erred:
+                    asked = dict.fromkeys(self._logins[name].values(), ANSWER_S)
                 if streak.cause == SILENT:  # A long wait would hide that it is back.
                     asked = {request: min(wait_s, IDLE_S) for request, wait_s in asked.items()}
-                fault = await _fault(self._servers[name], asked)
+                fault = await _fault(self._servers[name], asked, erred)
                 if fault is None or (quiet_s > FORGET_S and not streak.lasting):
                     break
                 if streak.cause not in (fault, UNRESOLVED):
                     streak.cause = fault
                     self._report()
             await trio.sleep(min(PROBE_S_MIN + quiet_s / 10, PROBE_S_MAX))
-        del self._streaks[name]
+        del self._streaks[name, erred]
         self._report()
 
     def _report(self) -> None:
         lines = {}
         details = {}
         for (name, source), is_login in self._users.items():
-            server, streak = self._servers[name], self._streaks.get(name)
+            server = self._servers[name]
+            streaks = (self._streaks.get((name, erred)) for erred in (False, is_login))
+            causes = (streak.cause for streak in streaks if streak and streak.lasting)
             alias = server.alias[0] if server.alias else ""
-            if cause := self._unusable.get(alias) or (streak and streak.lasting and streak.cause):
+            if cause := self._unusable.get(alias) or next(filter(None, causes), None):
                 fault, remedy = cause
                 title = alias or (f"Service {server.service}" if server.service else server.address)
                 title = f"the login server ({title})" if is_login else title
@@ -208,12 +225,31 @@ class Failures:
         )
 
 
-async def _fault(server: Backend, asked: Mapping[str, float]) -> Fault | None:
-    """None if some endpoint answers one of the requests."""
+def _login_request(login: ForwardLogin, route_host: str) -> str:
+    """Return a question about the route's start page. Without its headers, some servers say 500."""
+    host = route_host.replace("*", "www") or "localhost"
+    path = Template(login.path).safe_substitute(
+        scheme="https",
+        host=host,
+        http_host=host,
+        request_method="GET",
+        request_uri="/",
+        escaped_request_uri="%2F",
+    )
+    return (
+        f"GET {path} HTTP/1.1\r\nHost: {login.host}\r\n"
+        f"X-Original-URL: https://{host}/\r\nX-Original-Method: GET\r\n"
+        f"X-Forwarded-Proto: https\r\nX-Forwarded-Host: {host}\r\n"
+        "X-Forwarded-Uri: /\r\nX-Forwarded-Method: GET\r\n\r\n"
+    )
+
+
+async def _fault(server: Backend, asked: Mapping[str, float], strict: bool) -> Fault | None:
+    """None if some endpoint answers one of the requests. With `strict`, a 5xx does not count."""
     fault: Fault | None = CONNECT
     for place in [(server.address, server.port)] if server.address else server.endpoints or ():
         for request, wait_s in asked.items():
-            if (fault := await _attempt(server, place, request, wait_s)) is None:
+            if (fault := await _attempt(server, place, request, wait_s, strict)) is None:
                 return None
         if fault == SILENT and not server.tls:
             fault = SILENT if await _attempt(evolve(server, tls=BackendTls()), place) else ONLY_TLS
@@ -221,7 +257,11 @@ async def _fault(server: Backend, asked: Mapping[str, float]) -> Fault | None:
 
 
 async def _attempt(
-    server: Backend, place: tuple[str, int], request: str = "", wait_s: float = 0
+    server: Backend,
+    place: tuple[str, int],
+    request: str = "",
+    wait_s: float = 0,
+    strict: bool = False,
 ) -> Fault | None:
     """Connect as HAProxy does. Without a request, that is all."""
     fault = CONNECT
@@ -238,9 +278,11 @@ async def _attempt(
                     return None
                 fault, limit.deadline = SILENT, trio.current_time() + wait_s
                 await stream.send_all(request.encode())
-                answer = b""
-                while len(answer) < 4 and (more := await stream.receive_some()):
+                answer, needed = b"", len("HTTP/1.1 5" if strict else "HTTP")
+                while len(answer) < needed and (more := await stream.receive_some()):
                     answer += more
+                if strict and re.match(rb"HTTP/1\.\d 5", answer):
+                    return ERRS
                 if answer[3:4] == b"\4" if server.http2 else answer.startswith(b"HTTP"):
                     return None
     except (OSError, ValueError, trio.BrokenResourceError, trio.TooSlowError) as error:

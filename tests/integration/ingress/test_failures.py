@@ -124,6 +124,36 @@ async def test_a_login_server_that_is_down_is_reported_until_it_is_back(world, a
         await answers(world, "/", (200, "web"))
 
 
+async def test_a_login_server_that_always_errs_is_reported_until_it_is_mended(world):
+    async def login(stream):
+        head = (await read_head(stream)).lower()
+        is_understood = b"x-forwarded-host: web.test" in head and b"/crash" not in head
+        status = b"401" if is_understood and is_mended else b"500"
+        await stream.send_all(b"HTTP/1.1 %s X\r\nContent-Length: 0\r\n\r\n" % status)
+
+    is_mended = False
+    for obj in (
+        service("web", TWO),
+        service("login", ONE),
+        annotated(auth_url="http://login:8080/"),
+    ):
+        world.put(obj)
+    async with running(world) as nursery:
+        await listen(nursery, ONE, login)
+        while not said(world):
+            assert (await get(world, "/"))[0] == 500
+            await trio.sleep(0.05)
+        assert "the login server (Service login) answers with a server error" in said(world)
+        is_mended = True
+        await until(partial(is_quiet, world))  # without another request
+        changes = []
+        world.board.listen(lambda: changes.append(said(world)))
+        for _ in range(12):  # A client that can cause errors raises no alarm.
+            assert (await get(world, "/crash"))[0] == 500
+            await trio.sleep(0.05)
+        assert changes == []
+
+
 async def test_https_to_a_plain_backend_is_reported_until_the_route_is_corrected(world):
     for obj in (service("web", ONE), endpoints("web", ONE), annotated(backend_protocol="HTTPS")):
         world.put(obj)

@@ -201,7 +201,8 @@ CASES = (
         remedy="install haproxy", causes=("Node",),
     ),
     Case(
-        kind="Ingress", field="`rules`", when="A host keeps getting no answer to its requests.",
+        kind="Ingress", field="`rules`",
+        when="A host keeps getting no answer to its requests, or only 5xx from a login server.",
         healthy=applied(*SITE), broken=failing, words="fail on host n2: it takes no connection",
         remedy="start it",
     ),
