@@ -70,7 +70,7 @@ class Conflict(EdgekError):
 class ConfigError(EdgekError):
     """A ConfigMap, Secret, key or field that a container refers to is missing or unusable.
 
-    The container is tried again when one of them changes."""
+    The container is tried again when one of them changes, or after a minute."""
 
     reason = "CreateContainerConfigError"
     status = 422

@@ -21,6 +21,8 @@ from edgek.api.kinds.pod import (
     FOLDERS_WRITABLE,
     PORTS_FREE,
     PORTS_OPEN,
+    PROBE_REJECTED,
+    PROBES_PASSING,
     VOLUMES_KEPT,
 )
 from edgek.api.kinds.workloadpolicy import LAN_ADDRESS, SETTINGS
@@ -305,12 +307,22 @@ def _active(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
 
             return published.judged(pod, ready)
         return ready
-    reason = _not_ready(pod, condition)
+    return _unready(pod, since_s, snapshot, now)
+
+
+def _unready(pod: Pod, since_s: float, snapshot: Snapshot, now: float) -> Settled:
+    """Return the verdict of a pod that is not ready, although no container is stuck or crashes."""
+    probes = get_condition(pod.status.conditions, PROBES_PASSING)
+    answer = f": {probes.message}" if probes is not None else ""
+    reason = _not_ready(pod, podstate.ready_condition(pod)) + answer
     if failing := _no_longer_ready(pod, since_s, now):
-        reason = f"{named('container', failing)} stopped passing the readiness probe"
+        reason = f"{named('container', failing)} stopped passing the readiness probe{answer}"
         if since_s < GRACE_S:
             return Settled(SETTLING, reason, since_s, changes_in_s=GRACE_S - since_s)
         return Settled(UNSETTLED, reason, since_s, remedy=remedies.of_unready(pod, snapshot))
+    if probes is not None and probes.reason == PROBE_REJECTED:
+        remedy = f"{remedies.of_unready(pod, snapshot)}; a slow start needs a startupProbe"
+        return Settled(UNSETTLED, reason, since_s, remedy=remedy)
     if remedy := remedies.of_stopped_dependency(pod, snapshot):
         if since_s < GRACE_S:
             return Settled(SETTLING, reason, since_s, changes_in_s=GRACE_S - since_s)
@@ -548,6 +560,7 @@ def _why(pod: Pod, snapshot: Snapshot, now: float) -> Iterator[str]:
         yield from _container(container, now)
         if container.name in specs:
             yield from _advice(pod, specs[container.name], container, snapshot)
+    yield from _messages((pod,), PROBES_PASSING)
     yield from _messages((pod,), LIMITS_ENFORCED)
     yield from _older_values((pod,), snapshot)
     ready = podstate.ready_condition(pod)

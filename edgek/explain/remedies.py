@@ -224,6 +224,9 @@ def waiting(pod: Pod, container: ContainerStatus, snapshot: Snapshot) -> Settled
         return Settled(
             UNSETTLED, remedy=f"add the key {state.fact('key')}: {command('edit', source)}"
         )
+    if cause == "EmptyVariable":
+        remedy = f"set the label, annotation or key that {name} is read from, or define it: {edit}"
+        return Settled(UNSETTLED, remedy=remedy)
     if reason == "CrashLoopBackOff":
         return Settled(UNSETTLED, remedy=of_exit(pod, container, snapshot))
     if cause == "Disk":
@@ -307,8 +310,9 @@ def of_stopped_dependency(pod: Pod, snapshot: Snapshot) -> str:
 
 def of_unready(pod: Pod, snapshot: Snapshot) -> str:
     statuses = pod.status.container_statuses
-    unready = {c.name: c for c in statuses if c.state.running and not c.ready}
-    for spec in pod.spec.containers:
+    every = podstate.container_statuses(pod)
+    unready = {c.name: c for c in every if c.state.running and not c.ready}
+    for spec in (*pod.spec.init_containers, *pod.spec.containers):
         if spec.name in unready:
             starts = spec.startup_probe if not unready[spec.name].started else None
             if probe := starts or spec.readiness_probe:
@@ -330,5 +334,7 @@ def probe_condition(probe: Probe) -> str:
     if probe.http_get is not None:
         where = f"port {probe.http_get.port} path {probe.http_get.path or '/'}"
         return f"HTTP GET on {where} returns a status from 200 to 399 {timeout}"
+    if probe.grpc is not None:
+        return f"the gRPC health service on port {probe.grpc.port} reports SERVING {timeout}"
     port = probe.tcp_socket.port if probe.tcp_socket is not None else "?"
     return f"TCP port {port} accepts a connection {timeout}"

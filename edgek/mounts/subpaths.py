@@ -132,9 +132,12 @@ def _path(mount: Mount, env: Mapping[str, str]) -> str:
     assert mount.part is not None
     path = mount.part.path
     if mount.part.expands:
-        unknown = missing(path, env)
+        # An empty variable counts as missing only where it would make the path absolute.
+        is_absolute = expand(path, env).startswith("/")
+        unknown = missing(path, {k: v for k, v in env.items() if v or not is_absolute})
         if unknown:
-            raise ConfigError(f'failed to expand subPath: missing value for "{unknown[0]}"')
+            message = f'failed to expand subPath: missing value for "{unknown[0]}"'
+            raise ConfigError(message).with_facts(cause="EmptyVariable", name=unknown[0])
         path = expand(path, env)
     if path.startswith("/"):
         raise ConfigError(f"error SubPath `{path}` must not be an absolute path")

@@ -2,7 +2,8 @@
 
 Results are recorded in the pod's state. A failure becomes a `WaitingReason` for the action's
 target, which either names the time of the next try or waits for an outside change, such as a
-missing ConfigMap being created.
+missing ConfigMap being created. Unless the store is sure to announce that change, the action is
+also retried once a minute.
 """
 
 from __future__ import annotations
@@ -105,6 +106,7 @@ RETRY_S_MAX = 60.0
 GUARD_TIMEOUT_S = 10.0  # for network policies to apply, which normally takes milliseconds
 HELD_RECHECK_S = 5.0  # for an image that waits; a change of its project's history ends that sooner
 ERR_SHOWN_S = 1.0  # how long ErrImagePull is shown before it turns into ImagePullBackOff
+_ANNOUNCED = ("MissingObject", "MissingKey", "MissingItem")  # Only a change in the store ends them.
 
 
 @frozen
@@ -165,11 +167,7 @@ class ActionRunner:
         config = isinstance(error, ConfigError)
         reason = _reason(target, "CreateContainerConfigError" if config else "CreateContainerError")
         if config and not isinstance(error, PathRefused):
-            state.blocked[target] = WaitingReason(reason, error.message, None, facts)
-            if target.startswith("container"):
-                self._context.event("Warning", "Failed", f"Error: {error.message}")
-            elif target in _EVENTS:
-                self._context.event("Warning", _EVENTS[target], error.message)
+            self._await_change(target, WaitingReason(reason, error.message, None, facts))
             return
         failures = state.failures[target] = state.failures.get(target, 0) + 1
         if isinstance(error, ImageUnavailable):
@@ -187,6 +185,24 @@ class ActionRunner:
         if not isinstance(error, StoreUnavailable):
             self._context.event("Warning", _EVENTS.get(target.split()[0], "Failed"), error.message)
         log.warning("podman.step_failed pod=%s target=%s error=%s", state.key, target, error)
+
+    def _await_change(self, target: str, waiting: WaitingReason) -> None:
+        before = self._state.blocked.get(target)
+        self._state.blocked[target] = waiting
+        if waiting.facts.get("cause") not in _ANNOUNCED:
+            self._context.background(self._retry_later, target, waiting)
+        if before is not None and before.message == waiting.message:
+            return  # A retry that finds the same writes no Event.
+        if target.startswith("container"):
+            self._context.event("Warning", "Failed", f"Error: {waiting.message}")
+        elif target in _EVENTS:
+            self._context.event("Warning", _EVENTS[target], waiting.message)
+
+    async def _retry_later(self, target: str, waiting: WaitingReason) -> None:
+        await trio.sleep(RETRY_S_MAX)
+        if self._state.blocked.get(target) is waiting:
+            self._state.blocked[target] = evolve(waiting, retry_at=trio.current_time())
+            self._context.wake()
 
     # --- before the containers ---------------------------------------------------------------
 

@@ -164,9 +164,10 @@ class Probing(Protocol):
         report: Callable[[ProbeFacts], None],
         event: Callable[[str, str, str], None],
         unhealthy_s: float,
+        started_at: float,
     ) -> None:
         """`address` is called for each probe, because a hostNetwork pod's address can change.
-        `unhealthy_s` is as in `probes.schedule.Probes`."""
+        `unhealthy_s` and `started_at` are as in `probes.schedule.Probes`."""
         ...
 
 

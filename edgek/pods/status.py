@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Mapping
 
 from edgek import released_texts
 from edgek.api.container import Container
-from edgek.api.kinds.pod import HEALTHY
+from edgek.api.kinds.pod import HEALTHY, PROBE_REJECTED, PROBES_PASSING
 from edgek.api.machinery import times
 from edgek.api.meta import Condition, get_condition, set_condition
 from edgek.api.pod import (
@@ -138,6 +138,13 @@ def health_condition(probes: Mapping[str, ProbeFacts]) -> Condition | None:
         if facts.unhealthy
     )
     return _condition(HEALTHY, False, "Unhealthy", message) if message else None
+
+
+def probes_condition(probes: Mapping[str, ProbeFacts]) -> Condition | None:
+    failing = {name: facts for name, facts in sorted(probes.items()) if facts.failing}
+    message = "; ".join(f"{name}'s {facts.failing}" for name, facts in failing.items())
+    reason = PROBE_REJECTED if any(facts.rejected for facts in failing.values()) else "Failing"
+    return _condition(PROBES_PASSING, False, reason, message) if failing else None
 
 
 def _counts(amounts: Resources) -> Resources:

@@ -35,6 +35,7 @@ from edgek.api.kinds.pod import (
     LISTENING,
     PORTS_FREE,
     PORTS_OPEN,
+    PROBES_PASSING,
     UNKEPT_PATHS,
     VOLUMES_KEPT,
     unkept_message,
@@ -85,7 +86,13 @@ from edgek.pods.plan import awaits_its_turn, finished, plan
 from edgek.pods.probes.listening import PortWatch
 from edgek.pods.probes.state import ProbeTasks
 from edgek.pods.state import Context, PodState
-from edgek.pods.status import StatusInputs, health_condition, limits_condition, status
+from edgek.pods.status import (
+    StatusInputs,
+    health_condition,
+    limits_condition,
+    probes_condition,
+    status,
+)
 from edgek.pods.status_writer import StatusWriter
 from edgek.pods.termination import STOP_MARGIN_S, grace_s
 from edgek.runtime.interface import Listed
@@ -482,8 +489,8 @@ class PodWorker:
             return
         found = self._deps.snapshot.find(state.key)
         if isinstance(found, Pod) and found.metadata.uid == state.uid:
-            if has_downward_api(found) and _downward_fields(found) != _downward_fields(state.pod):
-                state.refresh_volumes()
+            if _downward_fields(found) != _downward_fields(state.pod):
+                self.retry_blocked(volumes=has_downward_api(found))
             if found.spec.ephemeral_containers != state.pod.spec.ephemeral_containers:
                 state.refresh_volumes()  # for the new container's mounts
             state.pod = self.eviction.apply(found)
@@ -814,6 +821,7 @@ class PodWorker:
         now = _with_condition(now, DEVICES_CURRENT, self.devices.late)
         now = _with_condition(now, CONFIG_CURRENT, older)
         now = _with_condition(now, HEALTHY, health_condition(state.probes))
+        now = _with_condition(now, PROBES_PASSING, probes_condition(state.probes))
         if state.unwritable:
             from edgek.pods.host import unwritable
 
@@ -879,7 +887,7 @@ def _with_condition(now: PodStatus, type_: str, new: Condition | None) -> PodSta
 
 
 def _downward_fields(pod: Pod) -> tuple[StrMap, StrMap]:
-    """Return the fields of a running pod that a downward API volume must follow."""
+    """Return the fields of a running pod that its volumes and new variables must follow."""
     return pod.metadata.labels, pod.metadata.annotations
 
 

@@ -143,6 +143,8 @@ class ProbeFacts:
     failed: str = ""  # why a liveness or startup probe failed, if one did
     grace_s: int | None = None  # the failed probe's own terminationGracePeriodSeconds
     unhealthy: str = ""  # the last check's output, while Docker would call the container unhealthy
+    failing: str = ""  # which probe has kept it unready for a while, and with what answer
+    rejected: bool = False  # that answer blames the readiness probe itself, and has lasted
 
 
 @frozen

@@ -30,6 +30,9 @@ LIMITS_ENFORCED = "edgek.dev/LimitsEnforced"
 PORTS_FREE = "edgek.dev/PortsFree"  # Only False: one of its host ports is in use.
 # A ready pod has it only while a port that it publishes, or that its Services need, is closed.
 PORTS_OPEN = "edgek.dev/PortsOpen"
+# Only False: a probe has kept a container unready for a while. The message has the probe's answer.
+PROBES_PASSING = "edgek.dev/ProbesPassing"
+PROBE_REJECTED = "Rejected"  # its reason if a lasting answer blames the probe, as HTTP 404 does
 # Only on probation: whether a service without a health check listens where its old version did.
 LISTENING = "edgek.dev/Listening"
 # On a restored workload: a line for each host folder that its backup lacked.

@@ -39,6 +39,8 @@ log = logging.getLogger(__name__)
 PROBE_BODY_BYTES_MAX = 10 << 10  # As in the kubelet, the rest of a body is ignored.
 REDIRECTS_MAX = 10
 OUTPUT_CHARACTERS_MAX = 1024  # An Event quotes this much of a command's output.
+NOT_RUNNABLE = (126, 127)  # exit codes for a program that cannot be run or is not found
+TRY_AGAIN = (408, 425, 429)  # HTTP's client errors that do not blame the request
 
 Outcome = tuple[Result, str]
 
@@ -68,6 +70,7 @@ class Prober:
         report: Callable[[ProbeFacts], None],
         emit: Callable[[str, str, str], None],
         unhealthy_s: float = float("inf"),
+        started_at: float = float("-inf"),
     ) -> None:
         """Probe one run of a container until it fails or this is cancelled. `report` is called at
         once and on every change, and `emit` with the type, reason and message of each Event."""
@@ -76,7 +79,9 @@ class Prober:
         probes = Probes(
             container,
             now=now,
-            started_at=now - age,
+            # The runtime creates the process before it starts the container. The process's age is
+            # only a bound, for an adopted container whose start was read from a clock that jumped.
+            started_at=min(now, max(started_at, now - age)),
             rng=self._rng,
             was_started=was.started,
             was_ready=was.ready,
@@ -138,7 +143,8 @@ class Prober:
             return Result.FAILURE, f"command timed out after {timeout_s:g}s: {output}".rstrip(": ")
         if done.exit_code == 0:
             return Result.SUCCESS, output
-        return Result.FAILURE, output or f"command ended with exit code {done.exit_code}"
+        result = Result.REJECTED if done.exit_code in NOT_RUNNABLE else Result.FAILURE
+        return result, output or f"command ended with exit code {done.exit_code}"
 
 
 class _ProbeLoop:
@@ -198,6 +204,8 @@ class _ProbeLoop:
             failed=p.failed,
             grace_s=p.grace_s,
             unhealthy=p.unhealthy,
+            failing=p.failing,
+            rejected=p.rejected,
         )
 
 
@@ -213,7 +221,9 @@ async def probe_http(
     status, why = await ask_http(action, container, address, timeout_s)
     if 200 <= status < 400:
         return Result.SUCCESS, ""
-    return Result.FAILURE, why or f"HTTP probe failed with statuscode: {status}"
+    is_wrong = 400 <= status < 500 and status not in TRY_AGAIN
+    result = Result.REJECTED if is_wrong else Result.FAILURE
+    return result, why or f"HTTP probe failed with statuscode: {status}"
 
 
 async def ask_http(

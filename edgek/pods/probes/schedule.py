@@ -12,6 +12,9 @@ Unlike in kubelet, a startup or readiness probe is retried during its first peri
 then at doubling intervals, and only the successes of these retries count. A container that listens
 after 300 ms is therefore ready in half a second instead of after `periodSeconds`.
 
+A probe that keeps a container unready is described in `failing`. That goes into the pod's status,
+so it is set late and changes seldom: a normal start, or output that varies, causes no writes.
+
 Source: Kubernetes, pkg/kubelet/prober/worker.go; API reference, Probe.
 """
 
@@ -30,6 +33,9 @@ EARLY_FACTOR = 2.0
 # The second regular try comes up to this part of a period early, so that pods started together
 # do not stay in step for ever.
 SPREAD = 0.1
+FAILING_S = 30.0  # A probe's answer is reported once it has lasted so long.
+REJECTED_S = 120.0  # Some servers answer 404 until they have loaded their application.
+ANSWER_CHARS_MAX = 200
 
 
 class Kind(Enum):
@@ -41,6 +47,7 @@ class Kind(Enum):
 class Result(Enum):
     SUCCESS = "success"
     FAILURE = "failure"
+    REJECTED = "rejected"  # a failure that blames the probe itself, such as HTTP 404
     UNKNOWN = "unknown"  # edgek could not run the probe
 
 
@@ -73,6 +80,9 @@ class _Track:
     last: Result | None = None
     run: int = 0  # how often `last` came in a row
     succeeded: bool = False  # at least once, threshold reached
+    failing_since: float = inf  # when its tries began to end without success
+    answer: str = ""  # of the last such try
+    answer_since: float = inf
 
     @property
     def period_s(self) -> float:
@@ -99,6 +109,8 @@ class Probes:
         ready is unhealthy if it was ready before, or fails a probe at that age or later."""
         self._unhealthy_s = unhealthy_s
         self.unhealthy = ""  # the output of the probe that last found it so
+        self.failing = ""  # as in `ProbeFacts`
+        self.rejected = False
         self._started_at = started_at
         self._rng = rng
         self._tracks: dict[Kind, _Track] = {}
@@ -147,7 +159,8 @@ class Probes:
         track.in_flight = False
         if self.failed:
             return ()
-        regular = track.regular
+        regular, is_rejected = track.regular, result is Result.REJECTED
+        result = Result.FAILURE if is_rejected else result
         events: tuple[ProbeEvent, ...] = ()
         if result is Result.FAILURE and regular:
             events = (ProbeEvent("Warning", "Unhealthy", f"{kind.value} probe failed: {message}"),)
@@ -159,9 +172,30 @@ class Probes:
         elif events and self._unhealthy_s < inf:
             is_due = track.succeeded or now - self._started_at >= self._unhealthy_s
             self.unhealthy = message if is_due else ""
+        if kind is not Kind.LIVENESS and self._unhealthy_s == inf:
+            self._note_answer(track, result, message, is_rejected, now)
         if not must_kill:
             self._schedule(track, now)
         return events
+
+    def _note_answer(
+        self, track: _Track, result: Result, message: str, is_rejected: bool, now: float
+    ) -> None:
+        """Update `failing` and `rejected`."""
+        if result is Result.SUCCESS:
+            track.failing_since = track.answer_since = inf
+            self.failing, self.rejected = "", False
+            return
+        track.failing_since = min(track.failing_since, now)
+        if message != track.answer or track.answer_since == inf:
+            track.answer, track.answer_since = message, now
+        since = track.answer_since if self.failing else track.failing_since
+        if self.ready or now - since < FAILING_S:
+            return
+        self.failing = f"{track.kind.value.lower()} probe fails with {message[:ANSWER_CHARS_MAX]!r}"
+        # A startup probe has its own time limit, after which the container is restarted.
+        has_lasted = track.kind is Kind.READINESS and now - track.answer_since >= REJECTED_S
+        self.rejected = is_rejected and has_lasted
 
     def _count(self, track: _Track, result: Result, message: str, now: float) -> bool:
         """Count a result, and return whether the container must be killed."""

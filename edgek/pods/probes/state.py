@@ -5,7 +5,6 @@ from __future__ import annotations
 from math import inf
 
 import trio
-from attrs import evolve
 
 from edgek.api.podspec.options import HEALTHCHECK
 from edgek.pods.dependencies import Probing
@@ -52,6 +51,7 @@ class ProbeTasks:
                     report,
                     context.event,
                     unhealthy_s,
+                    c.since,
                 )
 
         context.background(run)
@@ -60,7 +60,9 @@ class ProbeTasks:
         """Mark a stopping container as not ready. A failed probe's grace period is kept."""
         known = self._state.probes.get(name)
         if known is not None:
-            self._state.probes[name] = evolve(known, started=False, ready=False, unhealthy="")
+            self._state.probes[name] = ProbeFacts(
+                started=False, ready=False, failed=known.failed, grace_s=known.grace_s
+            )
         scope = self._scopes.pop(name, None)
         if scope is not None:
             scope.cancel()

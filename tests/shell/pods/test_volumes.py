@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import json
 import threading
+import time
 from pathlib import Path
 
 import pytest
@@ -15,6 +16,7 @@ from edgek.api.apps import Deployment
 from edgek.api.core import Secret
 from edgek.api.kinds.pod import CONFIG_CURRENT
 from edgek.api.meta import ObjectKey, get_condition
+from edgek.behaviours import registry as behaviours
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.mounts import staleness
 from edgek.pods import actions
@@ -142,6 +144,38 @@ async def test_a_part_that_is_refused_is_tried_again(tmp_path, autojump_clock):
         rig.root.refuse = ""
         await rig.until_phase("web", "Running")
         assert mounted(rig).parts[-3:] == ("sub-path", "main", "0")
+
+
+async def test_a_sub_path_waits_quietly_for_an_annotation(tmp_path, autojump_clock):
+    room = {"fieldRef": {"fieldPath": "metadata.annotations['room']"}}
+    spec = volume({"emptyDir": {}}, env=[{"name": "ROOM", "valueFrom": room}])
+    spec["container"]["volumeMounts"][0]["subPathExpr"] = "$(ROOM)/x"
+    async with running_rig(tmp_path) as rig:
+        rig.create(pod_document("web", **spec))
+        await rig.until(lambda: bool(rig.events("Failed")))
+        await trio.sleep(30)
+        stored = rig.store.get(key("web")), rig.store.list("Event").docs
+        await trio.sleep(600)
+        assert (rig.store.get(key("web")), rig.store.list("Event").docs) == stored
+        pod = rig.pod("web")
+        rig.store.commit_now(edit(pod, with_annotations(pod, {"room": "a"})))
+        monotonic = trio.current_time()
+        await rig.until(lambda: bool(rig.root.asked))
+        assert rig.root.asked[-1]["path"] == "a/x"
+        assert trio.current_time() - monotonic < 20
+        await rig.until_phase("web", "Running")
+        verdict = behaviours.settled(pod, rig.cache.snapshot, time.time())
+        assert 'missing value for "ROOM"' in verdict.reason
+        assert verdict.remedy.startswith("set the label, annotation or key that ROOM is read from")
+
+
+async def test_a_mount_that_the_host_refused_is_tried_again(tmp_path, autojump_clock):
+    async with running_rig(tmp_path) as rig:
+        rig.root.refuse = "out of memory"
+        rig.create(pod_document("web", **volume({"emptyDir": {"medium": "Memory"}})))
+        await rig.until(lambda: bool(rig.events("FailedMount")))
+        rig.root.refuse = ""
+        await rig.until_phase("web", "Running")
 
 
 async def test_a_path_of_the_host_that_comes_late_is_found(tmp_path, autojump_clock):

@@ -73,7 +73,15 @@ def http(port, path="/", **more):
 
 @pytest.mark.parametrize(
     ("status", "result"),
-    [(200, "success"), (204, "success"), (399, "success"), (400, "failure"), (503, "failure")],
+    [
+        (200, "success"),
+        (204, "success"),
+        (399, "success"),
+        (400, "rejected"),
+        (404, "rejected"),
+        (429, "failure"),
+        (503, "failure"),
+    ],
 )
 async def test_status_decides(status, result):
     async with served(answer(f"HTTP/1.1 {status} X\r\ncontent-length: 0\r\n\r\n")) as port:
@@ -316,6 +324,27 @@ async def test_a_container_becomes_ready(autojump_clock):
          "web: Readiness probe failed: command ended with exit code 1"),
     ]  # fmt: skip
     assert trio.current_time() < 1.0
+
+
+async def test_the_initial_delay_counts_from_the_containers_start(autojump_clock, monkeypatch):
+    monkeypatch.setattr("edgek.pods.probes.runner.process_age_s", lambda pid: 8.0)
+    late = Probe(exec=EXEC.exec, initial_delay_seconds=10)
+    container, heard = Container(name="web", readiness_probe=late), Heard()
+    prober, start = Prober(FakeZygote(Completed(0, b""))), trio.current_time()
+    with trio.move_on_after(9):
+        await prober.run(Pod(), container, 5, lambda: HOST, heard.report, heard.tell, 60, start)
+    assert heard.facts == [ProbeFacts(ready=False)]
+
+
+async def test_a_command_that_does_not_exist_is_rejected(autojump_clock):
+    c = Container(name="web", readiness_probe=EXEC)
+    zygote = FakeZygote(Completed(127, b"curl: not found"))
+    heard = await drive(c, zygote, until=lambda f: f.rejected or trio.current_time() > 200)
+    failing = "readiness probe fails with 'curl: not found'"
+    assert heard.facts[1:] == [
+        ProbeFacts(ready=False, failing=failing),
+        ProbeFacts(ready=False, failing=failing, rejected=True),
+    ]
 
 
 async def test_a_container_is_given_up(autojump_clock):

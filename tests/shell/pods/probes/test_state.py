@@ -27,7 +27,7 @@ class GivesUp:
     async def run(
         self, pod: Pod, container: Container, pid: int, address: Callable[[], str],
         report: Callable[[ProbeFacts], None], tell: Callable[[str, str, str], None],
-        unhealthy_s: float,
+        unhealthy_s: float, started_at: float,
     ) -> None:  # fmt: skip
         self.runs += 1
         if self.runs == 1:

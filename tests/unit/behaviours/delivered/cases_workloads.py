@@ -19,6 +19,8 @@ from edgek.api.pod import (
     Pod,
 )
 from edgek.controllers.runtime.writes import put_status
+from edgek.pods.status import probes_condition
+from edgek.runtime.model import ProbeFacts
 from tests.support import jobkit
 from tests.support.quotakit import quota
 from tests.support.storagekit import manifest, on, report
@@ -84,6 +86,11 @@ def turns_unready(ran_s):
         cluster._status(jobkit.active(cluster)[0], ready=False, container_statuses=(container,))
 
     return step
+
+
+def gets_404(*, rejected):
+    facts = ProbeFacts(ready=False, failing="readiness probe fails with '404'", rejected=rejected)
+    return steps(turns_unready(ran_s=2), condition(probes_condition({"c": facts})))
 
 
 def exits(code):
@@ -223,6 +230,11 @@ CASES = (
     of_pod("`readinessProbe`", "It was ready, and has not been for 30 s, without a restart.",
            steps(turns_unready(ran_s=60), later(31)), "stopped passing", "TCP port 80",
            healthy=applied(pod(readinessProbe={"tcpSocket": {"port": 80}})), mended=runs),
+    of_pod("`readinessProbe`", "It has been [rejected](workloads.md#probes) for 2 minutes.",
+           gets_404(rejected=True), "c's readiness probe fails with '404'", "port 80 path /up",
+           healthy=applied(pod(readinessProbe={"httpGet": {"port": 80, "path": "/up"}})),
+           mended=runs),
+    of_pod("`readinessProbe`", STARTS, gets_404(rejected=False), "'404'", state="Settling"),
     of_pod("`readinessProbe`", STARTS, steps(turns_unready(ran_s=60), later(28)),
            "stopped passing", state="Settling"),
     of_pod("`readinessProbe`", STARTS, steps(turns_unready(ran_s=2), later(500)),

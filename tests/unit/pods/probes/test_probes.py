@@ -278,3 +278,44 @@ def test_readiness_is_the_last_long_enough_row(answers, failures, successes, per
             if row >= (successes if answer is OK else failures):
                 expected = answer is OK
         assert p.ready is expected
+
+
+def reports(c, answer, until_s=600):
+    """Return each (age, failing, rejected) that is new. `answer(age)` is a result and its text."""
+    probes, found = Probes(c, now=0, started_at=0, rng=Random(7)), [(0, "", False)]
+    while (now := probes.next_at()) is not None and now < until_s:
+        for due in probes.due(now):
+            probes.finished(due.kind, *answer(now), now)
+        if (probes.failing, probes.rejected) != found[-1][1:]:
+            found.append((round(now), probes.failing, probes.rejected))
+    return found[1:]
+
+
+EACH_SECOND = container(readiness=probe(period_seconds=1))
+NOT_FOUND = (Result.REJECTED, "404")
+
+
+def test_a_rejection_is_named_and_then_believed_until_the_probe_passes():
+    said = "readiness probe fails with '404'"
+    found = reports(EACH_SECOND, lambda age: NOT_FOUND if age < 300 else (OK, ""))
+    assert found == [(31, said, False), (121, said, True), (301, "", False)]
+
+
+def test_a_normal_start_reports_nothing():
+    assert reports(EACH_SECOND, lambda age: NOT_FOUND if age < 29 else (OK, "")) == []
+
+
+def test_a_slow_start_is_not_rejected():
+    def answer(age):
+        return (BAD, "refused") if age < 200 else NOT_FOUND if age < 310 else (OK, "")
+
+    found = reports(EACH_SECOND, answer)
+    assert [failing.partition("with ")[2] for _, failing, _ in found] == ["'refused'", "'404'", ""]
+    assert not any(rejected for _, _, rejected in found)
+    patient = container(startup=probe(period_seconds=1, failure_threshold=1000))
+    assert reports(patient, lambda _: NOT_FOUND) == [(31, "startup probe fails with '404'", False)]
+
+
+@pytest.mark.parametrize("result", [BAD, UNKNOWN])
+def test_output_that_varies_is_reported_once(result):
+    assert len(reports(EACH_SECOND, lambda age: (result, f"not at {age}"))) == 1
