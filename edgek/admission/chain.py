@@ -66,7 +66,8 @@ def validate(request: Request) -> Request:
         stated_replicas=not request.apply,
         validated=request.validated,
     )
-    return evolve(request, doc=doc, validated=None)
+    found = podsecurity.label_warnings(request.doc)
+    return evolve(request, doc=doc, validated=None, warnings=(*request.warnings, *found))
 
 
 def _keep_applied_fields(request: Request, old: Mapping[str, Any]) -> Request:

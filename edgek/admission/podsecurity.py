@@ -14,6 +14,7 @@ from edgek.api.meta import ObjectKey, StrMap
 from edgek.api.pod import Pod, PodSpec
 from edgek.api.podspec import sysctls
 from edgek.api.podspec.validation_security import BASELINE_CAPABILITIES, capability
+from edgek.document import Document
 from edgek.errors import FieldError
 
 ENFORCE = "pod-security.kubernetes.io/enforce"
@@ -35,6 +36,17 @@ def enforce(request: Request) -> Request:
         if why := violations(namespace.metadata.labels, pod.spec):
             raise Denied(f'pods "{key.name}" is forbidden: {why}', FieldError("spec", why))
     return request
+
+
+def label_warnings(doc: Document) -> tuple[str, ...]:
+    """Warns of SELinux labels in a valid document as it was sent, since decoding drops them."""
+    spec = doc.get("spec") or {}
+    for part in ("jobTemplate", "spec", "template", "spec"):
+        spec = spec.get(part) or spec
+    holders = (spec, *(spec.get("containers") or ()), *(spec.get("initContainers") or ()))
+    if any((each.get("securityContext") or {}).get("seLinuxOptions") for each in holders):
+        return ("seLinuxOptions is ignored: on a host with SELinux, Podman chooses the label",)
+    return ()
 
 
 def violations(labels: StrMap, spec: PodSpec) -> str:

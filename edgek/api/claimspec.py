@@ -29,7 +29,10 @@ class PersistentVolumeClaimSpec:
         "dataSource dataSourceRef": "a new volume is empty; use `edgek volume clone` or `import`",
         "volumeAttributesClassName": "edgek has no cloud or storage drivers",
     }
-    IGNORED: ClassVar[dict[str, Any]] = {"volumeAttributesClassName": ("",)}
+    IGNORED: ClassVar[dict[str, Any]] = {
+        "dataSource": ({},),
+        "volumeAttributesClassName": ("",),
+    }
 
 
 @frozen(kw_only=True)

@@ -100,7 +100,10 @@ class VolumeMount:
     mount_propagation: str | None = None  # None, HostToContainer
 
     UNSUPPORTED = {"bindMountOptions recursiveReadOnly": "mounts are read-write or readOnly"}
-    IGNORED: ClassVar[dict[str, Any]] = {"recursiveReadOnly": ("Disabled",)}
+    IGNORED: ClassVar[dict[str, Any]] = {
+        "bindMountOptions": ([],),
+        "recursiveReadOnly": ("Disabled", "IfPossible"),
+    }
 
     @property
     def follows_host(self) -> bool:
@@ -189,8 +192,8 @@ class SecurityContext:
     IGNORED: ClassVar[dict[str, Any]] = {
         "appArmorProfile": ({"type": "Unconfined"},),
         "procMount": ("Default",),
-        "seLinuxOptions": ({},),
-        "windowsOptions": ({},),
+        "seLinuxOptions": (dict,),
+        "windowsOptions": (dict,),
     }
 
 
@@ -219,10 +222,10 @@ class PodSecurityContext:
     }
     IGNORED: ClassVar[dict[str, Any]] = {
         "appArmorProfile": ({"type": "Unconfined"},),
-        "seLinuxChangePolicy": ("Recursive",),
-        "seLinuxOptions": ({},),
+        "seLinuxChangePolicy": ("MountOption", "Recursive"),
+        "seLinuxOptions": (dict,),
         "supplementalGroupsPolicy": ("Merge",),
-        "windowsOptions": ({},),
+        "windowsOptions": (dict,),
     }
 
 
@@ -278,7 +281,8 @@ class Container:
         "volumeDevices": "raw block volumes are not available",
     }
     IGNORED: ClassVar[dict[str, Any]] = {
-        "resizePolicy": ([],),
+        "resizePolicy": (list,),
+        "restartPolicyRules": ([],),
         "stdinOnce": (False, True),
         "volumeDevices": ([],),
     }
@@ -296,3 +300,4 @@ class EphemeralContainer(Container):
     target_container_name: str | None = None  # It sees this container's processes.
 
     UNSUPPORTED = Container.UNSUPPORTED
+    IGNORED: ClassVar[dict[str, Any]] = Container.IGNORED

@@ -34,6 +34,7 @@ class Endpoint:
     node_name: str | None = None
 
     UNSUPPORTED = {"deprecatedTopology hints zone": "endpoints carry no topology information"}
+    IGNORED = {"deprecatedTopology": (dict,), "hints": (dict,), "zone": (str,)}
 
 
 @frozen(kw_only=True)

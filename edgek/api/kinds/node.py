@@ -63,6 +63,7 @@ class NodeSpec:
         "externalID providerID": "edgek has no cloud or storage drivers",
         "podPreemptionPolicy": "PriorityClasses decide about preemption",
     }
+    IGNORED = {"externalID": (str,), "providerID": (str,)}
 
 
 @frozen(kw_only=True)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any, ClassVar
+
 from edgek.api.machinery.kind import Kind
 from edgek.api.machinery.rules import Findings, label_problem
 from edgek.api.meta import Object
@@ -21,6 +23,7 @@ class RuntimeClass(Object):
         "overhead": "add the overhead to the requests of the pod's containers",
         "scheduling": "set nodeSelector and tolerations in the pod",
     }
+    IGNORED: ClassVar[dict[str, Any]] = {"overhead": ({},), "scheduling": ({},)}
 
 
 def handler_of(name: str, found: RuntimeClass | None) -> str:

@@ -6,8 +6,9 @@ A class declares its own fields in two attributes, which are not inherited:
     UNSUPPORTED = {"hostIPC hostPID": "the reason"}     wire names, separated by spaces
     IGNORED = {"hostIPC": (False,)}                     values that are dropped instead of refused
 
-A value is ignored when it asks only for what edgek does anyway. Manifests exported with
-`kubectl get -o yaml` are full of those. The type `int` as a value stands for any integer.
+A value is ignored when it asks only for what edgek does anyway, or when Kubernetes would ignore it
+on a Linux host without SELinux, zones or a cloud. Charts and exported manifests are full of those.
+A type such as `int` stands for all its values.
 A test checks that every field and kind in `schema/reference.json` is implemented or has a reason.
 """
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any, ClassVar
+
 from edgek.api.affinity import Affinity, TopologySpreadConstraint
 from edgek.api.container import Container, EphemeralContainer, PodSecurityContext
 from edgek.api.meta import ObjectMeta, StrMap, merged, wire
@@ -99,12 +101,15 @@ class PodSpec:
             "the scheduler places each pod on its own, without gates or groups"
         ),
     }
-    IGNORED = {
+    IGNORED: ClassVar[dict[str, Any]] = {
+        "evictionResponders": ([],),
         "hostIPC": (False,),
-        "hostUsers": (False,),
+        "hostUsers": (False, True),
         "os": ({"name": "linux"},),
         "priority": (0,),
         "readinessGates": ([],),
+        "resourceClaims": ([],),
+        "resources": ({},),
         "schedulingGates": ([],),
     }
 

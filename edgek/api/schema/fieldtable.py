@@ -18,8 +18,12 @@ HEAD = """# Kubernetes kinds and fields
 
 edgek supports the Kubernetes kinds below, and all their fields except those in the last table.
 A manifest with a refused kind or field is rejected with the reason shown, unless the field has a
-value that is marked as ignored. `edgek explain` lists every kind, with edgek's own, and
-`edgek explain KIND.FIELD` describes each field. `scripts/fields` generates this page.
+value that is marked as ignored. Such a value asks for what edgek does anyway, or for what
+Kubernetes ignores on a Linux host without SELinux, zones or a cloud. It is not stored, so it is
+missing when you read the object.
+
+`edgek explain` lists every kind, with edgek's own, and `edgek explain KIND.FIELD` describes each
+field. `scripts/fields` generates this page.
 """
 Row = tuple[str, str, str]  # the type that has the field (empty for a kind), the name, the reason
 
@@ -45,10 +49,15 @@ def _refused() -> Iterator[Row]:
         for wire in sorted(types[name].fields.keys() - set(fields.wire_names(cls))):
             shown = wire + " (planned)" * (f"{name}.{wire}" in unsupported.PLANNED)
             if values := unsupported.ignored_values(cls).get(wire):
-                words = {int: "any number", dict: "any value"}
-                each = (words[v] if isinstance(v, type) else f"`{json.dumps(v)}`" for v in values)
+                each = (_ignored(value) for value in values)
                 shown += f" (ignored: {', '.join(each)})"
             yield name, shown, unsupported.reasons(cls).get(wire, "")
+
+
+def _ignored(value: object) -> str:
+    if isinstance(value, type):
+        return "any number" if value is int else "any value"
+    return f"`{json.dumps(value)}`"
 
 
 def _kinds() -> Iterator[Row]:

@@ -1,5 +1,10 @@
 """Writes that are accepted with a warning, and one that looks harmless and is refused."""
 
+from functools import partial
+
+import pytest
+
+from tests.shell.server.test_roles import cluster, pod, workload
 from tests.support.serverkit import serving
 
 
@@ -39,3 +44,14 @@ async def test_an_endpoint_address_with_a_zone_is_refused():
         answer = await client.ask("POST", path, doc)
     assert answer.status == 422
     assert "endpoints[0].addresses[0]" in answer.json()["message"]
+
+
+@pytest.mark.parametrize("kind", ["Pod", "Deployment", "CronJob"])
+async def test_an_editor_may_state_an_selinux_label_and_is_told_that_it_is_ignored(kind):
+    make = pod if kind == "Pod" else partial(workload, kind)
+    async with cluster() as it:
+        for name, label, warns in (("a", {"type": "spc_t"}, True), ("b", {}, False)):
+            sent = make(name, container={"securityContext": {"seLinuxOptions": label}})
+            answer = await it.create("ed", sent)
+            assert (answer.status, b"spc_t" in answer.body) == (201, False)
+            assert ("seLinuxOptions is ignored" in answer.headers.get("warning", "")) == warns

@@ -186,9 +186,9 @@ def test_documents_of_no_kind(doc, path, part):
 
 
 def test_a_kubernetes_field_that_is_not_there_is_refused_by_name():
-    messages = errors_of(pod(resizePolicy=[{}], volumeDevices=[{"name": "a"}]))
-    assert messages["spec.containers[0].resizePolicy"].startswith(
-        "resizePolicy is a Kubernetes field that edgek does not implement yet: "
+    messages = errors_of(pod(restartPolicyRules=[{}], volumeDevices=[{"name": "a"}]))
+    assert messages["spec.containers[0].restartPolicyRules"].startswith(
+        "restartPolicyRules is a Kubernetes field that edgek does not implement yet: "
     )
     assert len(messages) == 2
 

@@ -36,7 +36,8 @@ def test_only_refused_fields_have_harmless_values():
         harmless = unsupported.ignored_values(cls)
         assert harmless.keys() <= unsupported.reasons(cls).keys()
         for field, values in harmless.items():
-            assert all(unsupported.is_ignored(cls, field, 1 if v is int else v) for v in values)
+            samples = (v() if isinstance(v, type) else v for v in values)
+            assert all(unsupported.is_ignored(cls, field, v) for v in samples)
     assert not unsupported.is_ignored(pod.PodSpec, "hostIPC", True)
     assert not unsupported.is_ignored(pod.PodSpec, "hostIPC", 0)
     assert unsupported.is_ignored(pod.PodSpec, "hostIPC", None)

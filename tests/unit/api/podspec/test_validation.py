@@ -362,9 +362,26 @@ def test_other_spellings_of_security_settings_are_stored_as_the_usual_ones():
     assert admit(doc, create=True) == admit(pod(container(securityContext=usual)), create=True)
 
 
-def test_no_spelling_hides_sys_admin_or_a_label():
+def test_no_spelling_hides_sys_admin():
     said = {"allowPrivilegeEscalation": False, "capabilities": {"add": ["cap_sys_admin"]}}
     at = f"{C}.securityContext"
     one_refusal(pod(container(securityContext=said)), f"{at}.allowPrivilegeEscalation", "SYS_ADMIN")
-    said = {"seLinuxOptions": {"type": "spc_t"}}
-    one_refusal(pod(container(securityContext=said)), f"{at}.seLinuxOptions", "SELinux label")
+
+
+def test_an_selinux_label_is_not_stored_so_it_opens_nothing():
+    said = {"seLinuxOptions": {"type": "spc_t"}, "runAsUser": 1}
+    plain = pod(container(securityContext={"runAsUser": 1}))
+    assert admit(pod(container(securityContext=said)), create=True) == admit(plain, create=True)
+
+
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        ("appArmorProfile", {"type": "RuntimeDefault"}),
+        ("appArmorProfile", {"type": "Localhost", "localhostProfile": "strict"}),
+        ("supplementalGroupsPolicy", "Strict"),
+        ("seLinuxOptions", "spc_t"),
+    ],
+)
+def test_a_protection_that_would_be_lost_is_refused(name, value):
+    one_refusal(pod(securityContext={name: value}), f"spec.securityContext.{name}", name)
