@@ -13,10 +13,12 @@ from typing import Any, cast, get_args, get_origin
 
 import attrs
 
+from edgek.api.container import ResourceRequirements
 from edgek.api.duration import Duration
 from edgek.api.machinery import fields
 from edgek.api.meta import Object
-from edgek.api.quantity import Quantity
+from edgek.api.podspec.qos import qos_of
+from edgek.api.quantity import Quantity, Resources
 from edgek.api.registry import KINDS
 
 Part = Mapping[str, Any]
@@ -98,8 +100,24 @@ def present(doc: Part) -> Part:
         return doc
     if kind.name == "Namespace" and "deletionTimestamp" in doc["metadata"]:
         doc = {**doc, "status": {**doc.get("status", {}), "phase": "Terminating"}}
+    if kind.name == "Pod" and "spec" in doc and "qosClass" not in doc.get("status", ()):
+        doc = {**doc, "status": {**doc.get("status", {}), "qosClass": qos_class(doc)}}
     presenter = _presenter(cast("Any", kind.cls), "")
     return doc if presenter is None else cast("Part", presenter(doc))
+
+
+def qos_class(pod: Part) -> str:
+    """Returns the class that the pod's node will report."""
+
+    def amounts(container: Part, side: str) -> Resources:
+        stated = container.get("resources", {}).get(side, {})
+        return {name: Quantity.parse(str(amount)) for name, amount in stated.items()}
+
+    spec = pod.get("spec", {})
+    return qos_of(
+        ResourceRequirements(limits=amounts(each, "limits"), requests=amounts(each, "requests"))
+        for each in (*spec.get("initContainers", ()), *spec.get("containers", ()))
+    )
 
 
 def as_stored(doc: Any, old: Part) -> Any:

@@ -21,6 +21,19 @@ from edgek.errors import BadRequest
 
 SELECTOR_CHARS_MAX = 8192  # of a typed selector; a request line cannot carry more either
 NOTHING_SAID: StrMap = {}
+# Kubernetes' field selectors that are not simply a stored field, by kind and name. Each has the
+# paths of which the first with a value counts, and the value for an object that has none of them.
+_SELECTABLE: Mapping[tuple[str, str], tuple[tuple[str, ...], str]] = {
+    ("Event", "source"): (("source.component", "reportingComponent"), ""),
+    ("Job", "status.successful"): (("status.succeeded",), "0"),
+    ("Pod", "spec.host"): (("spec.nodeName",), ""),
+    ("Pod", "spec.serviceAccountName"): (("spec.serviceAccountName",), "default"),
+    ("Pod", "status.nominatedNodeName"): ((), ""),
+    ("Pod", "status.phase"): (("status.phase",), "Pending"),
+    ("Pod", "status.podIPs"): ((), ""),
+    ("Namespace", "status.phase"): (("status.phase",), "Active"),
+    ("ReplicationController", "status.replicas"): (("status.replicas",), "0"),
+}
 
 
 def matches(selector: LabelSelector | StrMap | None, labels: StrMap) -> bool:
@@ -107,9 +120,19 @@ class FieldQuery:
     """A parsed field selector. Call it with a document. Missing and false fields compare as ""."""
 
     terms: tuple[tuple[tuple[str, ...], bool, str], ...]  # (path, equal?, value)
+    kind: str = ""
 
     def __call__(self, doc: Mapping[str, Any]) -> bool:
-        return all((_text_at(doc, path) == value) is equal for path, equal, value in self.terms)
+        return all((self._text(doc, path) == value) is equal for path, equal, value in self.terms)
+
+    def _text(self, doc: Mapping[str, Any], path: tuple[str, ...]) -> str:
+        row = _SELECTABLE.get((self.kind, ".".join(path)))
+        if row is None:
+            return _text_at(doc, path)
+        if self.kind == "Namespace" and "deletionTimestamp" in doc["metadata"]:
+            return "Terminating"
+        paths, unset = row
+        return next(filter(None, (_text_at(doc, tuple(p.split("."))) for p in paths)), unset)
 
     def value_of(self, field: str) -> str | None:
         """The value that `field` must equal, or None: lets a list by name be a get."""
@@ -188,7 +211,8 @@ def parse_field_selector(text: str | None, cls: type[Object] | None = None) -> F
     if not text or not text.strip():
         return FieldQuery(())
     _bound(text, "field")
-    return FieldQuery(tuple(_field_term(term.strip(), cls) for term in text.split(",")))
+    terms = tuple(_field_term(term.strip(), cls) for term in text.split(",") if term)
+    return FieldQuery(terms, cls.KIND if cls is not None else "")
 
 
 def _field_term(term: str, cls: type[Object] | None) -> tuple[tuple[str, ...], bool, str]:
@@ -208,6 +232,8 @@ def _field_term(term: str, cls: type[Object] | None) -> tuple[tuple[str, ...], b
 
 def _type_of(cls: type[Object], path: tuple[str, ...]) -> Any:
     """Raises BadRequest if the field does not exist or is not a scalar."""
+    if (cls.KIND, ".".join(path)) in _SELECTABLE:
+        return str
     at: Any = cls
     for step in path:
         if not attrs.has(at) or step not in fields.by_wire(at):

@@ -27,8 +27,8 @@ from edgek.api.pod import (
 )
 from edgek.api.podspec.devices import ClosedDevices, closed_by_container, closed_facts
 from edgek.api.podspec.hooks import POST_START_ERROR
+from edgek.api.podspec.qos import qos_of
 from edgek.api.podspec.state import COMPLETED, LEASED, has_ended
-from edgek.api.quantity import Resources
 from edgek.classes import evolve, field, frozen
 from edgek.explain import start_errors
 from edgek.runtime.image_names import with_digest
@@ -45,8 +45,6 @@ from edgek.runtime.podman.payload import unenforced
 
 MESSAGE_CHARS_MAX = 4096  # as Kubernetes bounds a termination message
 UNKNOWN_EXIT = 137  # Kubernetes' exit code for a container whose exit was not observed
-# `adopt` recognises this text in stored statuses, so it must not change.
-_QOS = ("cpu", "memory")  # the resources that determine the QoS class
 SIGNAL_BASE = 128  # crun and shells report death by signal n as 128 + n
 
 
@@ -96,15 +94,7 @@ def status(pod: Pod, observed: ObservedPod, inputs: StatusInputs) -> PodStatus:
 
 
 def qos_class(pod: Pod) -> str:
-    """Return Guaranteed, Burstable or BestEffort. Only non-zero cpu and memory amounts count."""
-    every = [c.resources for c in (*pod.spec.init_containers, *pod.spec.containers)]
-    amounts = [(_counts(r.limits), _counts(r.requests)) for r in every]
-    if not any(limits or requests for limits, requests in amounts):
-        return "BestEffort"
-    for limits, requests in amounts:
-        if len(limits) < len(_QOS) or any(requests.get(n, v) != v for n, v in limits.items()):
-            return "Burstable"
-    return "Guaranteed"
+    return qos_of(c.resources for c in (*pod.spec.init_containers, *pod.spec.containers))
 
 
 def limits_condition(
@@ -147,23 +137,19 @@ def probes_condition(probes: Mapping[str, ProbeFacts]) -> Condition | None:
     return _condition(PROBES_PASSING, False, reason, message) if failing else None
 
 
-def _counts(amounts: Resources) -> Resources:
-    return {name: v for name, v in amounts.items() if name in _QOS and v.value}
-
-
 # --- one container -------------------------------------------------------------------------
 
 
 def _init_container(
     pod: Pod, spec: Container, observed: ObservedPod, inputs: StatusInputs
 ) -> ContainerStatus:
-    return _container(
-        pod,
-        spec,
-        ContainerKind.SIDECAR if spec.is_sidecar else ContainerKind.INIT,
-        observed,
-        inputs,
-    )
+    kind = ContainerKind.SIDECAR if spec.is_sidecar else ContainerKind.INIT
+    found = _container(pod, spec, kind, observed, inputs)
+    waiting = found.state.waiting
+    if waiting is None or waiting.reason != "ContainerCreating":
+        return found
+    # This is kubelet's word for it, which kubectl shows as Init:0/1.
+    return evolve(found, state=ContainerState(waiting=evolve(waiting, reason="PodInitializing")))
 
 
 def _container(

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from edgek.api import records
+from edgek.api.presentation import qos_class
 from edgek.controllers.workloads.deployment import LAST_APPLIED
 from edgek.printers.pod_summary import pod_status
 from edgek.printers.tables import NONE
@@ -118,7 +119,7 @@ def pod(page: Page, doc: Document, _now: float) -> None:
         _containers(page, title, spec.get(field) or (), by_name)
     conditions(page, status.get("conditions"), ("Type", "Status", "Reason"))
     _volumes(page, spec.get("volumes") or ())
-    page.field("QoS Class", status.get("qosClass") or NONE)
+    page.field("QoS Class", status.get("qosClass") or qos_class(doc))
     mapping(page, "Node-Selectors", spec.get("nodeSelector"))
 
 

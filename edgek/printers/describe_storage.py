@@ -128,10 +128,7 @@ def storage_class(page: Page, doc: Document, reader: Reader, now: float) -> None
 
 
 def built_in(kind: str, reader: Reader) -> dict[str, Document]:
-    """Return the built-in classes that no stored class replaces, by name.
-
-    They appear only in output for people, because a program could not change or delete them.
-    """
+    """Return the built-in classes that no stored class replaces, by name."""
     if kind != StorageClass.KIND:
         return {}
     stored = reader.list(kind).docs

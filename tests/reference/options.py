@@ -4,14 +4,9 @@ from __future__ import annotations
 
 from tests.reference.exchanges import JSON, MERGE, Script, collection, sample
 
-CASE = "options"
 MAPS, PODS, SERVICES = map(collection, ("ConfigMap", "Pod", "Service"))
 NAMESPACES = "/api/v1/namespaces"
 AGGREGATED = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList"
-
-
-def script(server, case: str) -> Script:
-    return Options(server) if case == CASE else Script(server, case)
 
 
 class Options(Script):

@@ -12,7 +12,7 @@ from urllib.parse import urlsplit
 
 import trio
 
-from tests.reference import exchanges, options
+from tests.reference import exchanges, scripts
 from tests.support import kubernetes
 
 
@@ -47,13 +47,13 @@ class Server:
 def main(prefixes: list[str]) -> None:
     if why := kubernetes.why_not():
         sys.exit(f"scripts/reference {why} (see --help)")
-    known = (*filter(exchanges.kind_of, exchanges.OBJECTS), options.CASE)
+    known = (*filter(exchanges.kind_of, exchanges.OBJECTS), *scripts.SPECIAL)
     cases = [case for case in known if case.startswith(tuple(prefixes) or "")]
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # It stops the server too.
     with kubernetes.control_plane(controllers=False) as plane:
         header = f"# Recorded from Kubernetes {plane.version()} by scripts/reference --api.\n"
         for case in cases:
-            answers = trio.run(options.script(Server(plane), case).play)
+            answers = trio.run(scripts.script(Server(plane), case).play)
             exchanges.recording(case).write_text(header + exchanges.dumps(answers))
             print(f"recorded {case}", flush=True)
 

@@ -12,7 +12,7 @@ import pytest
 from edgek.api.registry import KINDS
 from edgek.controllers.networking import service
 from edgek.controllers.runtime import task as runtime
-from tests.reference import exchanges, options
+from tests.reference import exchanges, scripts
 from tests.reference.driver import FOLDER
 from tests.support.serverkit import serving
 
@@ -28,7 +28,7 @@ INTENDED = {
     "Zero values": r"replicas: None -> 0|(scale \| spec|^Deployment .* status): {} ->|divisor: '0'",
     "Home": r"edgek.dev/home: None ->",
     "Dry run of a Service": r"^Service.* create, dry run \| spec.(clusterIP|ports.0.nodePort)",
-    "Pod defaults": r"^Pod .* (spec.(tolerations|priority|preemptionP)|status.qosClass).* -> None",
+    "Pod defaults": r"^Pod .* spec.(tolerations|priority|preemptionP).* -> None",
     "Service links": r"enableServiceLinks: \w+ -> False",
     "Job selector": r"^Job .*(controller-uid: .* -> None|selector.*job-name: None ->)",
     "Unreported fields": r"(daemonEndpoints|lastPhaseTransitionTime|template.generation).* -> None",
@@ -69,7 +69,7 @@ async def allocating(**options):
 async def differences(case: str) -> list[str]:
     """Lines such as 'Pod | get | spec.priority: 0 -> None', with Kubernetes' value first."""
     async with allocating() as world:
-        played = await options.script(Server(world, await world.client()), case).play()
+        played = await scripts.script(Server(world, await world.client()), case).play()
     recorded, found = exchanges.load(case), []
     for step in {**recorded, **played}:
         theirs, ours = recorded.get(step, {}), played.get(step, {})
@@ -88,7 +88,7 @@ def explanation(difference: str) -> str | None:
 
 @pytest.mark.slow
 async def test_edgek_answers_as_kubernetes_did():
-    found = [line for case in (*CASES, options.CASE) for line in await differences(case)]
+    found = [line for case in (*CASES, *scripts.SPECIAL) for line in await differences(case)]
     assert [line for line in found if not explanation(line)] == []
     assert set(map(explanation, found)) == set(INTENDED)
 
@@ -102,7 +102,10 @@ def test_every_kubernetes_kind_has_a_recording():
     add_ons = {"cert-manager.io", "gateway.networking.k8s.io", "metallb.io", "traefik.io"}
     official = {kind.name for kind in KINDS.kinds if kind.group not in {"edgek.dev", *add_ons}}
     assert official - set(CASES) == set(), "add an object, and run scripts/reference --api KIND"
-    assert {file.stem for file in FOLDER.glob("api/*.txt")} == {*exchanges.OBJECTS, options.CASE}
+    assert {file.stem for file in FOLDER.glob("api/*.txt")} == {
+        *exchanges.OBJECTS,
+        *scripts.SPECIAL,
+    }
 
 
 @pytest.mark.slow

@@ -44,6 +44,7 @@ FOREIGN = {
     "runtime.exec.oci": 2,
     "runtime.podman.client": 1,
     "runtime.podman.pullstream": 2,
+    "server.rest.read": 1,
     "storage.archive": 1,
     "storage.copies.receiver": 1,
     "storage.copies.restoring": 1,

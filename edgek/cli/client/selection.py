@@ -70,4 +70,5 @@ def described(files: Sequence[str], namespace: str, deleter: Client | None = Non
 def _all_of(client: Client, target: Target, namespace: str, selector: str) -> list[Chosen]:
     query = f"?{urlencode({'labelSelector': selector})}" if selector else ""
     metas = [doc["metadata"] for doc in client.get(target.kind.path(namespace) + query)["items"]]
-    return [(Target(target.kind, meta["name"]), meta.get("namespace", "")) for meta in metas]
+    stored = (meta for meta in metas if "uid" in meta)  # Built-in objects cannot be changed.
+    return [(Target(target.kind, meta["name"]), meta.get("namespace", "")) for meta in stored]

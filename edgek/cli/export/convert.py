@@ -135,6 +135,8 @@ def _is_made(doc: Doc, selecting: Collection[str], sets: Sequence[Doc]) -> bool:
             return is_own or name == "default/kubernetes"
         case "ClusterRole" | "ClusterRoleBinding":
             return "kubernetes.io/bootstrapping" in labels_of(doc)
+        case "StorageClass":
+            return name in storageclass.BUILT_IN and "uid" not in meta
         case "PersistentVolume":
             return persistentvolume.PROVISIONED_BY in annotations_of(doc)
         case "PersistentVolumeClaim":

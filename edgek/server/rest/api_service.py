@@ -21,14 +21,14 @@ from edgek.server.context import Context
 from edgek.store.api import Document, Event, EventType, Listing, Revision, Store, Watcher
 
 NAMESPACE, NAME = "default", "kubernetes"
-_SOURCES = ("Node", "ServiceAccount", "Service")
+_SOURCES = ("Node", "Service")
 
 
 def computed(context: Context, kind: str) -> Document | None:
-    """Returns the object of one of the three kinds, unless it is stored or not in use."""
+    """Returns the object of one of the three kinds, unless it is stored."""
     store, config = context.store, context.config
     home = store.get(ObjectKey("Namespace", "", NAMESPACE))
-    if home is None or store.get(_key(kind)) or store.get(_key("Service")) or not _in_use(context):
+    if home is None or store.get(_key(kind)) or store.get(_key("Service")):
         return None
     service = unstructure(accounts.api_service(accounts.api_address(config), config.api_port))
     meta = service["metadata"] | {
@@ -50,13 +50,6 @@ def computed(context: Context, kind: str) -> Document | None:
     meta |= {"labels": {SERVICE_NAME_LABEL: NAME}, "generation": 1}
     endpoints = [{"addresses": [ip], "conditions": {"ready": True}} for ip in found]
     return head | {"addressType": "IPv4", "endpoints": endpoints, "ports": ports}
-
-
-def _in_use(context: Context) -> bool:
-    """Like `accounts.api_needed`, but by the store, of which a watch hears before the cache."""
-    pods = context.cache.snapshot.on_node(context.config.node_name)
-    stored = context.store.list("ServiceAccount", limit=1).docs
-    return bool(stored) or any(accounts.has_token(pod, None) for pod in pods)
 
 
 def _address(node: Document) -> str:
@@ -148,7 +141,7 @@ class _Watch:
 
 
 def _is_source(key: ObjectKey) -> bool:
-    return key.kind in ("Node", "ServiceAccount") or key == _key(key.kind)
+    return key.kind == "Node" or key == _key(key.kind)
 
 
 def _at(doc: Document | None, revision: Revision) -> Document | None:

@@ -65,8 +65,7 @@ async def _find(context: Context, route: Route, request: Request) -> Document:
             if doc["metadata"]["name"] == route.name and not route.subresource:
                 return doc
         found = built_in(kind_of(route).name, context.store).get(route.name)
-        for_people = wanted(request).shape in ("Table", "Text")
-        if found is not None and (for_people or found["kind"] == "ClusterRole"):
+        if found is not None and (found["kind"] == "ClusterRole" or _only_reads(request)):
             return found
         if route.subresource or kind_of(route).name != "Event":
             raise
@@ -74,6 +73,13 @@ async def _find(context: Context, route: Route, request: Request) -> Document:
         if far is None:
             raise
         return far
+
+
+def _only_reads(request: Request) -> bool:
+    """Whether the client may find a built-in StorageClass by its name. Helm and `kubectl apply`
+    must not, or they could not create the class that replaces it."""
+    is_for_people = wanted(request).shape in ("Table", "Text")
+    return is_for_people or request.header("kubectl-command") in ("kubectl get", "kubectl describe")
 
 
 def unstored(context: Context, kind: str, namespace: str) -> list[Document]:
@@ -117,7 +123,8 @@ async def list_(context: Context, route: Route, request: Request) -> Answer:
     docs = await _with_readings(context, route, request, docs)
     if kind.name == "Event" and want.shape in ("Table", "Text"):
         docs.sort(key=last_seen)  # Tables show Events in time order.
-    if (want.shape in ("Table", "Text") or kind.name == "ClusterRole") and "continue" not in meta:
+    with_built_in = kind.name == "ClusterRole" or not selection.name or _only_reads(request)
+    if with_built_in and "continue" not in meta:
         docs += filter(selection.selects, built_in(kind.name, context.store).values())
     # A program that lists Services would try to change or delete the built-in one.
     hidden = kind.name in API_SERVICE_KINDS and want.shape not in ("Table", "Text")

@@ -38,6 +38,7 @@ from edgek.server.context import (
 )
 from edgek.server.http.messages import Reply, Request
 from edgek.server.native.insight import caught_up
+from edgek.server.rest import status_metadata
 from edgek.server.rest.bodies import ensure_object, read_body
 from edgek.server.rest.patch import PATCH_ATTEMPTS_MAX, patched
 from edgek.server.rest.write import DeleteOptions, check_identity, conflict, known_fields, preview
@@ -48,34 +49,41 @@ from edgek.util.timeslice import offload
 
 
 async def status(context: Context, route: Route, request: Request) -> Reply:
-    """GET, PUT or PATCH of the status register; the rest of the body is ignored."""
+    """GET, PUT or PATCH of the status. Of the rest, only labels and annotations are written."""
     if route.verb == "get":
         return Reply.json(fetch(context, route))
-    kind = kind_of(route)
+    kind, key = kind_of(route), key_of(route)
     for _ in range(PATCH_ATTEMPTS_MAX):
         old = fetch(context, route)
         doc = as_stored(await _changed(old, request, route), old)
         expected = _expected(doc, old, route)
+        marked = status_metadata.changed(kind, old, doc, removes=route.verb == "patch")
         # Operators such as kopf note their progress in fields of their own.
         sent = {"status": doc.get("status")}
         doc, warnings = await known_fields(request, kind, sent, default="Warn")
+        result, writes, uid = old, list[Write](), old["metadata"].get("uid")
+        # Annotations can restore data or open a route, so the right to `status` is not enough.
+        if marked is not None and not (context.may("patch", key) or context.may("update", key)):
+            warnings = (*warnings, status_metadata.NOT_ALLOWED)
+        elif marked is not None:
+            admitted = await admission(context).admit(marked, old)
+            writes.append(Replace(key, admitted, expected, uid, old, manager_of(request)))
+            result, expected = preview(admitted, old), None  # The first write checks the revision.
+        if (doc.get("status") or {}) != old.get("status", {}):
+            new = await offload(partial(_with_status, old, doc.get("status") or {}), old, doc)
+            await admission(context).admit(new, old, subresource=route.subresource)
+            writes.append(PutStatus(key, new.get("status", {}), uid=uid, expected=expected))
+            result = {**result, "status": new.get("status", {})}
         headers = statuses.warning_headers(warnings)
-        if (doc.get("status") or {}) == old.get("status", {}):
-            return Reply.json(old, 200, headers)
-        new = await offload(partial(_with_status, old, doc.get("status") or {}), old, doc)
-        await admission(context).admit(new, old, subresource=route.subresource)
-        if dry_run(request):
-            return Reply.json({**old, "status": new.get("status", {})}, 200, headers)
-        write = PutStatus(
-            key_of(route), new.get("status", {}), uid=old["metadata"].get("uid"), expected=expected
-        )
+        if not writes or dry_run(request):
+            return Reply.json(result, 200, headers)
         try:
-            (written,) = await context.store.commit([write])
+            written = await context.store.commit(writes)
         except Conflict:
             if route.verb == "replace":
                 break
             continue
-        return Reply.json(written.doc, 200, headers)
+        return Reply.json(written[-1].doc, 200, headers)
     raise conflict(kind, route.name)
 
 

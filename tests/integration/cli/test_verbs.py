@@ -116,7 +116,10 @@ async def test_apply_get_diff_delete(edgek):
     assert await edgek("get", "deploy/web", "cm/cm", "-o", "name") == (
         "deployment.apps/web\nconfigmap/cm\n"
     )
-    assert "No resources found in namespace default" in await edgek("get", "svc")
+    assert "No resources found in namespace default" in await edgek("get", "jobs")
+    assert re.search(r"kubernetes +ClusterIP", await edgek("get", "svc"))
+    assert "is-default-class" in await edgek("get", "sc", "-o", "yaml")
+    assert await edgek("delete", "svc,sc", "--all") == "nothing to delete\n"
     assert "would be deleted" in await edgek("delete", "cm", "cm", "--dry-run")
     assert "configmap/cm deleted" in await edgek("delete", "-f", file)
     assert 'configmaps "cm" not found' in await edgek("get", "cm", "cm", code=1)

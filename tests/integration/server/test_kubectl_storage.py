@@ -14,6 +14,12 @@ async def test_storage_kinds(kubectl):  # noqa: F811
     assert "IsDefaultClass" in await kubectl(
         "get", "--raw", "/apis/edgek.dev/v1/describe/StorageClass/-/local"
     )
+    marked = "{.metadata.annotations.storageclass\\.kubernetes\\.io/is-default-class}"
+    assert await kubectl("get", "sc", "local", f"-o=jsonpath={marked}") == "true"
+    listed = await kubectl("get", "sc", f"-o=jsonpath={{range .items[*]}}{marked};{{end}}")
+    assert listed == "true;;"
+    assert re.search(r"IsDefaultClass: +Yes", await kubectl("describe", "sc"))
+    await kubectl("delete", "sc", "--all")
     kubectl.manifest.write_text(
         "---\n".join([class_yaml("local-path"), volume_yaml(), claim_yaml()])
     )

@@ -139,13 +139,10 @@ async def test_a_watch_follows_the_nodes(kind):
         assert await names(it, "prom", api_path(kind, False)) == []
 
 
-async def test_the_service_comes_and_goes_with_the_accounts():
+async def test_the_service_needs_no_account():
     async with discovered() as it:
-        receive = await watch(it, "/api/v1/services?watch=1")
-        assert (await receive())["type"] == "ADDED"
         assert await it.code("", "DELETE", path(doc("ServiceAccount"))) == 200
-        assert (await receive())["type"] == "DELETED"
-        await it.put(doc("ServiceAccount"))
+        receive = await watch(it, "/api/v1/services?watch=1")
         event = await receive()
         assert (event["type"], event["object"]["metadata"]["name"]) == ("ADDED", "kubernetes")
 

@@ -128,6 +128,15 @@ def test_the_end_is_final():
     assert (made.phase, made.reason, made.message) == ("Failed", "OutOfpods", "m")
 
 
+@pytest.mark.parametrize(
+    ("planned", "shown"), [("ContainerCreating", "PodInitializing"), ("ErrImagePull",) * 2]
+)
+def test_an_init_container_waits_with_kubelets_reason(planned, shown):
+    pod = make_pod(initContainers=[{"name": "one", "image": IMAGE}])
+    (one,) = said(pod=pod, waiting={"one": WaitingReason(planned, "why")}).init_container_statuses
+    assert (one.state.waiting.reason, one.state.waiting.message) == (shown, "why")
+
+
 def test_init_containers():
     inits = [{"name": "one", "image": IMAGE}]
     pod = make_pod(initContainers=inits)

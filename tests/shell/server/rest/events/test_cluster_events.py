@@ -12,6 +12,7 @@ from edgek.controllers.runtime.events import event_document, put_event
 from edgek.errors import PeerUnavailable
 from edgek.server.http.messages import Peer
 from edgek.server.rest.events import cluster_events
+from edgek.server.streams import forward
 from edgek.store.api import Create
 from tests.support.serverkit import Client, serving
 
@@ -302,3 +303,19 @@ async def test_a_line_without_end_is_given_up_and_few_nodes_are_followed(monkeyp
         await tell(near, "goes on", at=2000.0)
         assert await lines(client, 1) == [("ADDED", "goes on")]
         assert ways.asked.count("n3") == 1  # listed, not followed
+
+
+async def test_the_selector_source_works_with_a_member_that_does_not_know_it(monkeypatch):
+    asked, fetch = [], forward.fetch
+
+    async def noting(context, call, *more):
+        asked.append(call.query.get("fieldSelector"))
+        return await fetch(context, call, *more)
+
+    monkeypatch.setattr(forward, "fetch", noting)
+    async with cluster("n1", "n2") as (world, _):
+        client = await world.client()
+        for source, wanted in (("kubelet", ["from n1", "from n2"]), ("other", [])):
+            answer = await client.ask("GET", f"{EVENTS}?fieldSelector=source={source},type=Normal")
+            assert messages(answer) == wanted
+    assert asked == ["type=Normal"] * 2
