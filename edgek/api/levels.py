@@ -65,6 +65,7 @@ KIND_FIELDS: Mapping[str, Mapping[str, int]] = {
     "Notifier": {"spec.email": 3, "spec.heartbeat": 3, "spec.namespaces": 3, "spec.remindEvery": 3},
     "WorkloadPolicy": {
         "spec.update": 2,
+        'spec.update.order="OldestFirst"': 5,
         "spec.lan": 3,
         "spec.rollback": 3,
         "spec.restartOnChange": 3,
@@ -102,6 +103,7 @@ ANNOTATIONS: Mapping[str, Mapping[str, int]] = {
         options.HOSTNAME: 4,
         hooks.HOOKS: 5,
         options.ONE_OFF: 5,
+        options.VOLUME_FEATURES: 5,
     },
     "Service": dict.fromkeys((SOURCE_RANGES, ALIASES, NETWORKS), 3),
 }

@@ -12,6 +12,7 @@ from edgek.api.kinds.ingress_annotations import NGINX
 from edgek.api.kinds.persistentvolumeclaim import ANY_SIZE
 from edgek.api.kinds.traefik_rules import Match
 from edgek.api.machinery.fields import did_you_mean
+from edgek.api.podspec.options import VOLUME_FEATURES
 from edgek.api.quantity import Quantity
 from edgek.compose import labels, routers
 from edgek.compose.draft import Draft, Node, Unit
@@ -25,7 +26,8 @@ _PROJECT = {
     "update": object,  # `following.py` checks it.
 }
 _ROUTE = {"port": int, "tls": bool, "issuer": str, "login": str}
-_SERVICE = {"host": str, **_ROUTE, "claims": {"*": Quantity}, "data": {"*": bool}, **_PROJECT}
+_VOLUMES = {"claims": {"*": Quantity}, "data": {"*": bool}, "volumeFeatures": bool}
+_SERVICE = {"host": str, **_ROUTE, **_VOLUMES, **_PROJECT}
 _EXPECTED = {str: "a name or other text", int: "a port number", bool: "true or false"}
 _WORDS = {"true": True, "false": False, **BOOLEAN_WORDS}
 
@@ -84,6 +86,8 @@ def extend(draft: Draft) -> None:
             _set_claim_size(draft, unit, target, at, sizes)
         _replicate(draft, unit)
         _waive_protection(draft, unit)
+        if _WORDS.get(str(unit.node[KEY]["volumeFeatures"].value).lower()):
+            unit.annotate(VOLUME_FEATURES, unit.name)
         if router := _router(draft, unit, all_routers):
             all_routers.append(router)
         for key, at in setting(draft, unit, "nodeSelector").items():

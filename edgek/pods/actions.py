@@ -548,6 +548,7 @@ class ActionRunner:
             await gate.admit(state.pod, spec.name, action.image, image, deps, self._context.event)
         await self._note_values(spec)
         mounts = await self._bind_mounts(spec, prepared, env, user)
+        mounts += await self._features_mount(spec, prepared, first=not action.attempt)
         inputs = await self._inputs(action, spec, sandbox, image, env, mounts, ids)
         await self._check_access(spec, user, mounts, inputs)
         if state.failures.get(action.target, 0) >= REFUSALS_MAX:
@@ -580,6 +581,18 @@ class ActionRunner:
             state.images.pop(action.image, None)
         self._context.event("Normal", "Created", f"Created container {action.name}")
         await self._give_volumes(id, mounts, user)
+
+    async def _features_mount(
+        self, spec: Container, prepared: Prepared, *, first: bool
+    ) -> tuple[Mount, ...]:
+        """Return the mount of the file with its volumes' features, if the container asks for it."""
+        pod, mounts = self._state.pod, prepared.mounts.get(spec.name, ())
+        asking = options.listed(pod.metadata.annotations, options.VOLUME_FEATURES)
+        if spec.name not in asking or any(m.destination == options.FEATURES_FILE for m in mounts):
+            return ()
+        text = await self._deps.claims.features(pod, spec, mounts, first=first)
+        place = await self._write(partial(self._state.files.write_features, spec.name, text))
+        return (Mount(options.FEATURES_FILE, place, True),)
 
     async def _inputs(
         self,
@@ -737,10 +750,11 @@ class ActionRunner:
         return bound
 
     async def _bind_again(self, c: ObservedContainer) -> None:
-        """Mount the container's subPaths and pins again, because a reboot removed the mounts."""
+        """Provide the container's subPaths, pins and features again, which a reboot removed."""
         spec, prepared = self._state.spec(c.name), self._state.prepared
         if spec is None or prepared is None:
             return
+        await self._features_mount(spec, prepared, first=True)
         if any(m.part is not None or m.host_path for m in prepared.mounts.get(c.name, ())):
             image = await self._deps.runtime.image(c.image_id) if self._folders() else None
             named = options.user_named(self._state.pod.metadata.annotations, c.name)

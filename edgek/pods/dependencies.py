@@ -139,6 +139,13 @@ class Claims(Protocol):
         the pod has no containers yet. Raises PathRefused if a static volume is protected."""
         ...
 
+    async def features(
+        self, pod: Pod, container: Container, mounts: Sequence[Mount], *, first: bool
+    ) -> str:
+        """Return the text of the file that tells a container what its volumes support. `first`
+        means that this is not a restart."""
+        ...
+
     async def give(self, places: Iterable[Mount], uid: int) -> None:
         """Make a container's user the owner of new volumes, so that it can change their mode."""
         ...

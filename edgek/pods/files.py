@@ -39,6 +39,16 @@ class PodFiles:
         os.close(fd)
         return log, message
 
+    def write_features(self, container: str, text: str) -> Path:
+        """Write what the container's volumes support, on tmpfs, and return the file's path."""
+        place = run_pod_dir(self._config, self._uid) / "features" / container
+        place.parent.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        place.parent.mkdir(mode=0o700, exist_ok=True)
+        with atomic.draft(place, synced=False) as out:
+            out.write(text.encode())
+            os.fchmod(out.fileno(), 0o644)  # the container may read it as any user
+        return place
+
     def _forget(self, container: str, first: int) -> None:
         """Remove the files of all attempts before `first`, including those of removed sandboxes. A
         log's current file is removed last, because that tells a follower that the log has ended."""

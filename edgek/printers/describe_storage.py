@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from typing import cast
 
+from edgek.api import volume_features
 from edgek.api.codec import structure_lenient, unstructure
 from edgek.api.core import Node
 from edgek.api.kinds.node import NodeVolume
@@ -27,7 +28,7 @@ _MODES = {
 }
 
 
-def facts(volume: PersistentVolume, nodes: Iterable[Node]) -> Iterator[tuple[str, str]]:
+def facts(volume: PersistentVolume, nodes: Sequence[Node]) -> Iterator[tuple[str, str]]:
     """Yield the name and the value of each fact that the nodes report about a volume."""
     reports = reports_of(volume, nodes)
     working = {node: report for node, report in reports.items() if not report.problem}
@@ -41,17 +42,9 @@ def facts(volume: PersistentVolume, nodes: Iterable[Node]) -> Iterator[tuple[str
         yield "Path", path
     used = "not measured yet" if report.used_bytes is None else binary_size(report.used_bytes)
     yield "Used", f"{used} (of {volume.spec.capacity.get('storage', 0)})"
-    features = {
-        "atomic rename": report.atomic_rename,
-        "locks": report.locks,
-        "reflinks": report.reflinks,
-        "size enforced": report.size_enforced,
-        "shared between nodes": report.shared,
-    }
-    if known := [
-        f"{k}: {'yes' if has else 'no'}" for k, has in features.items() if has is not None
-    ]:
-        yield "Features", ", ".join(known)
+    features = volume_features.of_volume(volume, nodes).items()
+    words = (f"{volume_features.in_words(k)}: {volume_features.as_word(v)}" for k, v in features)
+    yield "Features", ", ".join(words)
     for node in sorted(reports.keys() - working.keys()):
         yield f"Problem on {node}", reports[node].problem or ""
 

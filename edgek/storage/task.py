@@ -6,13 +6,14 @@ Until a claim, a volume or a class exists, it only reports the built-in StorageC
 from __future__ import annotations
 
 import os
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, suppress
 from typing import TYPE_CHECKING
 
 import trio
 
 from edgek.api import digests, point_requests
+from edgek.api.container import Container
 from edgek.api.kinds.node import Node, NodeStorage
 from edgek.api.kinds.persistentvolume import STOPPED, UPDATES_PREFIX, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
@@ -164,6 +165,15 @@ class Storage:
         if first:
             await mounting.check_static(pod, volumes, snapshot, protected)
         return by_name | await mounting.sources(pod, volumes, snapshot, first=first)
+
+    async def features(
+        self, pod: Pod, container: Container, mounts: Sequence[Mount], *, first: bool
+    ) -> str:
+        """Return the text of the file that tells a container what its volumes support."""
+        from edgek.storage.volumes import container_features
+
+        volumes, snapshot = self.volumes.get(), self._context.snapshot
+        return await container_features.text(pod, container, mounts, volumes, snapshot, first=first)
 
     def _topmost(self, obj: Object) -> Object:
         """Return the object's topmost controller, such as a pod's Deployment, or the object."""

@@ -102,3 +102,35 @@ def test_data_outlives_its_pod_and_its_claim(node: Node) -> None:
         node.edgek("delete", "pod,pvc", "keeper")
     until(path.exists, False)
     assert (path.parent / ".edgek" / "trash" / path.name / "rows").read_text() == "row\nrow\n"
+
+
+def test_a_container_reads_what_its_volumes_support_at_its_first_start(node: Node) -> None:
+    script = (
+        "cp /.edgek-volumes.json /scratch/first; for d in /data /scratch /memory; do"
+        " touch $d/a; ln $d/a $d/b; done; exec sleep 1000"
+    )
+    claim, pod = map(json.loads, manifest("asker", script, runAsUser=999).split("\n---\n"))
+    pod["metadata"]["annotations"] = {"edgek.dev/volume-features": "main"}
+    (container,) = pod["spec"]["containers"]
+    container["securityContext"] = {"readOnlyRootFilesystem": True}
+    for name, source in (("scratch", {}), ("memory", {"medium": "Memory"})):
+        pod["spec"]["volumes"].append({"name": name, "emptyDir": source})
+        container["volumeMounts"].append({"name": name, "mountPath": f"/{name}"})
+    node.apply(f"{json.dumps(claim)}\n---\n{json.dumps(pod)}")
+    try:
+        links = "stat -c %h /data/b /scratch/b /memory/b"
+        until(lambda: inside(node, "asker", links).split(), ["2", "2", "2"])
+        told = json.loads(inside(node, "asker", "cat /scratch/first"))
+        assert list(told) == ["/data", "/scratch", "/memory"]
+        for path, features in told.items():
+            assert features["hardLinks"] is features["locks"] is features["atomicRename"] is True
+            assert (features["sizeEnforced"], features["shared"]) == (path == "/memory", False)
+        assert inside(node, "asker", "ls -A /data").split() == ["a", "b"]
+
+        name = directory(node, "asker").name
+        words = {key: str(has) for key, has in told["/data"].items()}
+        until(lambda: node.json("get", "pv", name)["status"].get("features"), words)
+        (item,) = node.json("volume", "status", "asker")["items"]
+        assert told["/data"].items() <= item.items()
+    finally:
+        node.edgek("delete", "pod,pvc", "asker")

@@ -17,7 +17,7 @@ spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 64Mi}}}
 ---
 apiVersion: v1
 kind: Pod
-metadata: {name: counter}
+metadata: {name: counter, annotations: {edgek.dev/volume-features: c}}
 spec:
   nodeName: node1
   containers:
@@ -28,6 +28,7 @@ spec:
         - sh
         - -c
         - |
+          grep -q '"/data": .*"hardLinks": true' /.edgek-volumes.json || echo untold >> log
           [ -e sum ] || { head -c 4000000 /dev/urandom > blob; md5sum blob > sum; }
           trap 'echo stop >> log; exit' TERM
           echo start >> log
@@ -63,6 +64,8 @@ def test_a_volume_moves_with_its_pod_and_a_drain_brings_it_back() -> None:
         cluster("restart", "node2", name=NAME)
         one.edgek("wait", "pod/counter", "--for=jsonpath={.spec.nodeName}=node2", "--timeout=100s")
         runs("node2", 2)
+        moved = f"pv/{two.json('get', 'pvc/data')['spec']['volumeName']}"
+        until(lambda: one.json("get", moved)["status"].get("features", {}).get("hardLinks"), "True")
         until(lambda: [e["node"] for e in two.json("volume", "trash")["items"]], ["node1"])
 
         drained = one.edgek("drain", "node2", "--move-volumes")

@@ -20,6 +20,7 @@ from edgek.api.kinds.cronjob import CronJob
 from edgek.api.kinds.persistentvolume import PLACING, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.volumereplica import VolumeReplica
+from edgek.api.kinds.workloadpolicy import UPDATE_ORDERS
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import Pod
 from edgek.cache import claims
@@ -112,8 +113,8 @@ class Operators:
         ttl = self.rng.choice(({}, {"ttlSecondsAfterFinished": 0}))
         stateful_set = partial(manifests.stateful_set, app, replicas, image)
         return {
-            "queue": lambda: [stateful_set(podManagementPolicy="Parallel")],
-            "sql": lambda: [stateful_set(claims=True)],
+            "queue": lambda: [stateful_set(podManagementPolicy="Parallel"), self._order(app)],
+            "sql": lambda: [stateful_set(claims=True), self._order(app)],
             "cache": lambda: [
                 stateful_set(claims=True, persistentVolumeClaimRetentionPolicy=DISPOSABLE)
             ],
@@ -130,6 +131,9 @@ class Operators:
             "sweep": lambda: [manifests.job(app, ttlSecondsAfterFinished=5)],
             "dump": lambda: [manifests.cron_job(app, policy, **ttl, **AT_MOST_ONCE)],
         }[app]()
+
+    def _order(self, app: str) -> Doc:
+        return manifests.policy(app, update={"order": self.rng.choice(UPDATE_ORDERS)})
 
     def apply(self, agent: Agent, *docs: Doc, from_file: bool = False) -> None:
         agent.pump()

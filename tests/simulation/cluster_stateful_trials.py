@@ -10,6 +10,7 @@ from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.statefulset import StatefulSet
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
+from edgek.api.podspec import state as podstate
 from edgek.controllers.partition.home import home_of
 from edgek.controllers.storage import losses
 from edgek.controllers.storage.problems import why_lost
@@ -228,6 +229,28 @@ def power_cut_everywhere(seed: int) -> None:
     world.calm()
 
 
+def update_by_uptime(seed: int) -> None:
+    """Pods are replaced in the policy's order, although the home node's agent restarts."""
+    for order, wanted in (("OldestFirst", [1, 0, 2]), ("NewestFirst", [2, 0, 1])):
+        world, (n1, n2, _) = fair(seed)
+        policy = manifests.policy("queue", update={"order": order})
+        world.operators.apply(n1, policy, manifests.stateful_set("queue", 3))
+        world.net.run(2 * SEEN_S)
+        for ordinal in (1, 0, 2):
+            world.operators.delete(n1, n1.snapshot.get(Pod, "default", f"queue-{ordinal}"))
+            world.net.run(SEEN_S)
+        world.operators.apply(n2, manifests.stateful_set("queue", 3, "img:2"))
+        world.net.run(world.rng.uniform(0.0, 5.0))
+        machine = n1.machine
+        world.stop(machine, power=False)
+        world.start(machine)
+        world.net.run(6 * SEEN_S)
+        pods = sorted(n2.snapshot.list(Pod), key=podstate.created_at)
+        replaced = [int(p.key.name[-1]) for p in pods if p.spec.containers[0].image == "img:2"]
+        expect(replaced == wanted, f"{order} replaces {replaced}")
+        world.calm()
+
+
 TRIALS = (
     unnoticed_partition,
     binding_lost,
@@ -241,6 +264,7 @@ TRIALS = (
     claim_lost_with_a_store,
     paused_home,
     power_cut_everywhere,
+    update_by_uptime,
 )
 
 

@@ -142,7 +142,8 @@ class NodeVolume:
     file_system: str = ""  # Identifies the file system, as in `storage`.
     used_bytes: int | None = None  # As last measured.
     atomic_rename: bool | None = None  # Whether a rename replaces a file atomically.
-    locks: bool | None = None  # Whether file locks work.
+    locks: bool | None = None  # Whether file locks hold among all pods that can use it.
+    hard_links: bool | None = None  # Whether a file can have several names in it.
     reflinks: bool | None = None  # Whether files can be copied without copying their data.
     size_enforced: bool | None = None  # Whether writes beyond the requested size fail.
     shared: bool | None = None  # Whether other nodes can use it too.

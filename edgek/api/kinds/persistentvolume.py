@@ -102,6 +102,9 @@ class PersistentVolumeStatus:
     reason: str | None = None
     message: str | None = None
     last_phase_transition_time: datetime | None = None
+    # What it supports, as its nodes report: atomicRename, locks, hardLinks, reflinks, sizeEnforced
+    # and shared. Each is True, False or Unknown.
+    features: StrMap = field(factory=dict)
     facts: StrMap = field(factory=dict)  # What the message says, for members. Answers omit it.
 
 

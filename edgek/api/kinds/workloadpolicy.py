@@ -19,7 +19,8 @@ from edgek.api.workload import WORKLOADS, OnNodeLost
 from edgek.classes import field, frozen
 
 ON_PARTITION = ("run", "stop", "witness")
-NEWEST_FIRST = "NewestFirst"
+NEWEST_FIRST, OLDEST_FIRST = "NewestFirst", "OldestFirst"
+UPDATE_ORDERS = ("Ordinal", NEWEST_FIRST, OLDEST_FIRST)
 RESTORE, KEEP = "Restore", "Keep"
 KEEP_SNAPSHOTS = 3
 PIN, TELL, APPLY = "Pin", "Tell", "Apply"
@@ -58,8 +59,8 @@ class PolicyTarget:
 class PolicyUpdate:
     """Sets how a StatefulSet's rolling update proceeds."""
 
-    # Which pod is replaced first. With Ordinal it is the one with the highest ordinal, and with
-    # NewestFirst the one with the least uptime.
+    # Which pod is replaced first. With Ordinal it is the one with the highest ordinal, with
+    # NewestFirst the one with the least uptime, and with OldestFirst the one with the most.
     order: str | None = None
 
 
@@ -176,7 +177,7 @@ def _validate(found: Findings, policy: WorkloadPolicy) -> None:
     if spec.update is not None:
         if spec.update.order is None:
             found.missing("spec.update.order")
-        found.one_of("spec.update.order", spec.update.order, ("Ordinal", NEWEST_FIRST))
+        found.one_of("spec.update.order", spec.update.order, UPDATE_ORDERS)
         if spec.targets.kind not in (None, "StatefulSet"):
             found.forbidden("spec.update", "applies only to the pods of a StatefulSet")
     if all(getattr(spec, name) is None for name in SETTINGS.values()):

@@ -1,4 +1,4 @@
-"""The annotations of a pod for what Docker offers and Kubernetes has no field for.
+"""The annotations of a pod for what Kubernetes has no field for. Docker offers most of it.
 
 Each value is a list with commas. `pods/options` carries them out.
 """
@@ -25,6 +25,8 @@ ONE_OFF = "edgek.dev/one-off"
 RESTART = "edgek.dev/restart"
 ULIMITS = "edgek.dev/ulimits"
 USERS = "edgek.dev/users"
+VOLUME_FEATURES = "edgek.dev/volume-features"
+FEATURES_FILE = "/.edgek-volumes.json"  # At the top, its mount point cannot be in a volume.
 COMPOSE_PROJECT = "edgek.dev/compose-project"  # a label of all objects of a Compose project
 COMPOSE_SERVICE = "edgek.dev/compose-service"  # a label; such a pod expects VOLUMEs to be kept
 COMPOSE_RUN = "edgek.dev/compose-run"  # a label of the pod of `compose run`, with its service
@@ -53,6 +55,7 @@ FORMS: Mapping[str, tuple[str, str, str]] = {
     RESTART: (f"{_NAME}=({RESTART_RULE})", "web=on-failure:3", "container"),
     ULIMITS: (f"{_NAME}:{_LIMIT}={_AMOUNT}:{_AMOUNT}", "web:nofile=1024:4096", "container"),
     USERS: (f"{_NAME}=({_ID}(?::{_ID})?)", "web=www-data:www-data", "container"),
+    VOLUME_FEATURES: (_NAME, "web", "container"),
 }
 
 

@@ -9,6 +9,7 @@ from typing import Any
 from edgek.admission.reserved import ENSURED, RECORDS_NAMESPACE, RECORDS_PREFIX
 from edgek.api import project_record
 from edgek.api.kinds import gateway, ingressclass, persistentvolume, storageclass
+from edgek.api.podspec.options import FEATURES_FILE, VOLUME_FEATURES
 from edgek.cli.export import autoscalers
 from edgek.cli.export.manifests import annotations_of, containers, labels_of, manifest_of, pod_of
 from edgek.document import Doc
@@ -197,6 +198,8 @@ def _attention(stored: Doc, manifest: Doc) -> Iterator[str]:
             ended = {c["type"] for c in status.get("conditions", ()) if c["status"] == "True"}
             if {*ended, status.get("phase")} & {"Complete", "Succeeded", "Failed"}:
                 yield "it has finished, and will run again unless you remove it from the output"
+    if VOLUME_FEATURES in annotations_of(pod_of(stored) or {}):
+        yield f"its containers get no {FEATURES_FILE}, so their volumes' features are unknown"
     pod = (pod_of(manifest) or {}).get("spec", {})
     if pod.keys() & {"nodeName", "nodeSelector"} or "nodeAffinity" in pod.get("affinity", ()):
         yield "it selects nodes, and their names and labels are not exported"

@@ -6,6 +6,7 @@ from typing import Any
 
 import click
 
+from edgek.api.volume_features import FIELDS, as_word, in_words
 from edgek.cli import options
 from edgek.cli.client.http import Client
 from edgek.cli.cluster import common as cluster
@@ -13,14 +14,6 @@ from edgek.cli.output import formats as output
 from edgek.cli.volumes import places
 from edgek.cli.volumes.places import size
 from edgek.printers.ages import human
-
-_FEATURES = {
-    "atomicRename": "atomic rename",
-    "locks": "locks",
-    "reflinks": "reflinks",
-    "sizeEnforced": "size enforced",
-    "shared": "shared",
-}
 
 
 @click.command(
@@ -68,8 +61,7 @@ def _details(item: dict[str, Any]) -> str:
         ("Used:", size(item["usedBytes"])),
         ("Requested:", size(item["requestedBytes"])),
     ]
-    for key, name in _FEATURES.items():
-        rows.append((f"{name.capitalize()}:", {True: "yes", False: "no", None: "-"}[item[key]]))
+    rows += [(f"{in_words(name).capitalize()}:", as_word(item.get(name))) for name in FIELDS]
     rows += [("Former claim:", item["formerClaim"])] if item.get("formerClaim") else []
     for replica in item.get("replicas", ()):
         state = f"{_age(replica)} old" if replica["time"] else "no copy yet"
@@ -85,7 +77,7 @@ def _volumes(items: list[dict[str, Any]], everywhere: bool) -> str:
     for item in items:
         name = f"{item['namespace']}/{item['claim']}" if everywhere else item["claim"]
         name = name if item["claim"] else f"pv/{item['volume']}"
-        features = ", ".join(text for key, text in _FEATURES.items() if item[key]) or "-"
+        features = ", ".join(in_words(key) for key in FIELDS if item.get(key)) or "-"
         sizes = size(item["usedBytes"]), size(item["requestedBytes"])
         rows.append(
             (name, item["phase"], item["node"] or "-", *sizes, features, item["path"] or "-")

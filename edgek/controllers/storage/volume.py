@@ -11,7 +11,9 @@ from collections.abc import Iterator
 
 from attrs import evolve
 
+from edgek.api import volume_features
 from edgek.api.cluster import Member
+from edgek.api.kinds.node import Node
 from edgek.api.kinds.persistentvolume import (
     HOLD,
     PROTECTION,
@@ -103,6 +105,8 @@ def _reconcile(volume: PersistentVolume, snapshot: Snapshot, me: str, now: float
     status = volume.status
     if phase != status.phase:
         status = evolve(status, phase=phase, last_phase_transition_time=times.from_epoch(now))
+    features = volume_features.of_volume(volume, snapshot.list(Node))
+    status = evolve(status, features=volume_features.as_status(features))
     protected = with_finalizer(volume, PROTECTION)
     return gate.plus(Result((*edit(volume, protected), *put_status(volume, status))))
 

@@ -6,9 +6,9 @@ here (`partition/failover.py` does that under a fencing lease). Only the home no
 ties it to one node, because both sides of a partition would put it there.
 
 Missing pods are created first, in ascending order. Then surplus pods are deleted and outdated ones
-are replaced, in descending order. With OrderedReady each step waits until the pods before it are
-available. Unlike in Kubernetes, an outdated pod that is broken does not wait for its turn, so a
-corrected template ends a stuck rollout.
+are replaced, in descending order, or by uptime if a policy says so. With OrderedReady each step
+waits until the pods before it are available. Unlike in Kubernetes, an outdated pod that is broken
+does not wait for its turn, so a corrected template ends a stuck rollout.
 
 Source: Kubernetes' pkg/controller/statefulset/stateful_set_control.go.
 """
@@ -27,7 +27,7 @@ from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.resourcequota import ResourceQuota
 from edgek.api.kinds.statefulset import PARALLEL, ROLLING, StatefulSet, StatefulSetStatus
-from edgek.api.kinds.workloadpolicy import NEWEST_FIRST, WorkloadPolicy
+from edgek.api.kinds.workloadpolicy import NEWEST_FIRST, OLDEST_FIRST, WorkloadPolicy
 from edgek.api.machinery import times
 from edgek.api.meta import LabelSelector, ObjectKey
 from edgek.api.pod import Pod
@@ -133,8 +133,11 @@ class State:
         ordinals = self.sts.ordinals()[self.sts.partition() :]
         pods = [pod for n, pod in reversed(self.pods.items()) if n in ordinals]
         pods = [pod for pod in pods if podstate.is_active(pod) and not self.is_updated(pod)]
-        if pods and _update_order(pods[0], self.snapshot) == NEWEST_FIRST:
+        order = _update_order(pods[0], self.snapshot) if pods else None
+        if order == NEWEST_FIRST:
             pods.sort(key=_started_at, reverse=True)
+        elif order == OLDEST_FIRST:  # A pod that has stopped for its snapshot must keep its turn.
+            pods.sort(key=lambda pod: (_started_at(pod) < math.inf, _started_at(pod)))
         return pods
 
     def is_updated(self, pod: Pod) -> bool:

@@ -366,7 +366,7 @@ class NodeCopies:
             problem = checks.provisioning(inspection, shared=shared, user=volumes.user)
             if problem:
                 raise Unavailable(problem)
-            volumes.state.directories[directory] = await volumes.disks.change("prepare", directory)
+            await volumes.disks.change("prepare", directory)
         volumes.state.directories.setdefault(directory, {})
         await volumes.state.save()
 

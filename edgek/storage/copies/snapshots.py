@@ -237,7 +237,7 @@ class Snapshots:
         if problem:
             raise Unavailable(problem)
         if not inspection.marked:
-            volumes.state.directories[directory] = await volumes.disks.change("prepare", directory)
+            await volumes.disks.change("prepare", directory)
         volumes.state.directories.setdefault(directory, {})
         prefix = f"{directory}/{MARKER}/import-"
         await self.discard_unused(prefix)

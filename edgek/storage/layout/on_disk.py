@@ -29,6 +29,7 @@ FREE_SPACE = (
 )
 VOLUME_MODE = 0o777  # any user of a container may write
 FICLONE = 0x40049409  # ioctl_ficlone(2)
+_UNSUPPORTED = ("EINVAL", "ENOLCK", "ENOSYS", "ENOTSUP", "ENOTTY", "EOPNOTSUPP", "EPERM", "EXDEV")
 
 
 def inspect(path: str, holds_volumes: bool, records: bool = False) -> dict[str, Any]:
@@ -65,30 +66,37 @@ def branches(path: str) -> list[str]:
     """Return the directories that the mergerfs pool at `path` joins, or none if it does not tell.
 
     Source: mergerfs(1), "Runtime config". The value is like `/mnt/a=RW:/mnt/b=NC,10G`."""
-    try:
-        listed = os.fsdecode(os.getxattr(f"{path}/.mergerfs", "user.mergerfs.branches"))
-    except OSError as error:
-        if error.errno in (errno.EACCES, errno.ENODATA, errno.ENOENT, errno.ENOTSUP):
-            return []
-        raise
+    listed = _pool_setting(path, "branches")
     return [branch.rsplit("=", 1)[0] for branch in listed.split(":") if branch]
 
 
-def create(path: str, name: str, record: Mapping[str, Any], mark: bool) -> dict[str, bool]:
-    """Create a volume in the directory `path`, and return the file system's features. Only with
-    `mark` may the directory and its marker be created."""
+def pool_settings(path: str) -> dict[str, str]:
+    """Return the settings of the mergerfs pool at `path` that decide where hard links work."""
+    return {name: _pool_setting(path, name) for name in ("func.create", "ignorepponrename")}
+
+
+def _pool_setting(path: str, name: str) -> str:
+    try:
+        return os.fsdecode(os.getxattr(f"{path}/.mergerfs", f"user.mergerfs.{name}"))
+    except OSError as error:
+        if error.errno in (errno.EACCES, errno.ENODATA, errno.ENOENT, errno.ENOTSUP):
+            return ""
+        raise
+
+
+def create(path: str, name: str, record: Mapping[str, Any], mark: bool) -> None:
+    """Create a volume in the directory `path`. Only with `mark` may the directory and its marker be
+    created."""
     if mark:
         prepare(path)
     write_record(path, name, record)
     make_directories(f"{path}/{name}", VOLUME_MODE)
-    return probe(f"{path}/{MARKER}")
 
 
-def prepare(path: str) -> dict[str, bool]:
-    """Create a class directory and its marker, and return the file system's features."""
+def prepare(path: str) -> None:
+    """Create a class directory and its marker."""
     make_directories(path, 0o700)
     make_directories(f"{path}/{MARKER}", _shared_mode(path))
-    return probe(f"{path}/{MARKER}")
 
 
 def copies(path: str) -> dict[str, Any]:
@@ -185,22 +193,33 @@ def write_entry(path: str, entry: str, record: Mapping[str, Any]) -> None:
 
 
 def probe(path: str) -> dict[str, bool]:
-    """Try out renames, locks and reflinks. The result is empty if `path` is not writable."""
-    one, two = (f"{path}/.edgek-probe-{os.urandom(6).hex()}" for _ in range(2))
+    """Try out locks, hard links and reflinks in a directory of edgek's own. The result lacks those
+    that fail for another reason, such as a full or read-only disk."""
+    one, two, link = (f"{path}/.edgek-probe-{os.urandom(6).hex()}" for _ in range(3))
     try:
         # FICLONE needs a source that is open for reading.
         with open(one, "x+b", buffering=0) as first, open(two, "xb", buffering=0) as second:
             first.write(b"1")
-            locks = _works(fcntl.lockf, first, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            reflinks = _works(fcntl.ioctl, second, FICLONE, first.fileno())
-        inode = os.stat(one).st_ino
-        renames = _works(os.rename, one, two) and os.stat(two).st_ino == inode
+            found = {
+                "locks": _is_supported(fcntl.lockf, first, fcntl.LOCK_EX | fcntl.LOCK_NB),
+                "hard_links": _is_supported(os.link, one, link),
+                "reflinks": _is_supported(fcntl.ioctl, second, FICLONE, first.fileno()),
+            }
     except OSError:
         return {}
     finally:
-        for probe_file in (one, two):
+        for probe_file in (one, two, link):
             _works(os.unlink, probe_file)
-    return {"atomic_rename": renames, "locks": locks, "reflinks": reflinks}
+    return {name: has for name, has in found.items() if has is not None}
+
+
+def _is_supported(call: Callable[..., object], *arguments: object) -> bool | None:
+    """Call a function, and return whether the file system can do that, or None if it is unclear."""
+    try:
+        call(*arguments)
+    except OSError as error:
+        return False if errno.errorcode.get(error.errno or 0) in _UNSUPPORTED else None
+    return True
 
 
 def trash(path: str, name: str, record: Mapping[str, Any]) -> bool:
@@ -449,6 +468,7 @@ VERBS: Mapping[str, Callable[..., Any]] = {
     for verb in (
         inspect,
         branches,
+        pool_settings,
         create,
         create_host_path,
         write_record,

@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from typing import Any, NamedTuple
 
+from edgek.api import volume_features
 from edgek.api.core import Node
 from edgek.api.kinds.node import NodeVolume
 from edgek.api.kinds.persistentvolume import PersistentVolume
@@ -90,6 +91,9 @@ def _item(
     if claim and volume and len(claims.volumes_of(claim, snapshot)) > 1:
         problem = f"pv/{volume.metadata.name} is one of several volumes of this claim"
     former = volume.claim_key() if volume and not claim and volume.claim_uid() else None
+    features: volume_features.Features = dict.fromkeys(volume_features.FIELDS)
+    if volume:
+        features = volume_features.of_volume(volume, snapshot.list(Node))
     deleted = subject.metadata.deletion_timestamp is not None
     return {
         "namespace": claim.key.namespace if claim else "",
@@ -101,11 +105,7 @@ def _item(
         "path": path,
         "usedBytes": reported.used_bytes,
         "requestedBytes": requested_bytes,
-        "atomicRename": reported.atomic_rename,
-        "locks": reported.locks,
-        "reflinks": reported.reflinks,
-        "sizeEnforced": reported.size_enforced,
-        "shared": volume.is_shared() if volume else None,
+        **features,
         "problem": problem,
         "formerClaim": f"{former.namespace}/{former.name}" if former else "",
         "replicas": _replicas(claim, snapshot) if claim else [],

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import pwd
-import stat
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
@@ -30,6 +29,7 @@ from edgek.storage.context import DIRECTORY, VOLUMES_FILE, Context
 from edgek.storage.layout import checks, mounts, records
 from edgek.storage.layout.checks import Inspection
 from edgek.storage.volumes.disks import Disks
+from edgek.storage.volumes.features import DiskFeatures
 from edgek.storage.volumes.host_disks import HostDisks
 from edgek.storage.volumes.state import VolumeState
 from edgek.storage.volumes.trash import Trash
@@ -49,6 +49,7 @@ class Directories:
         self.disks = Disks(context.root, context.shares)
         self.host_disks = HostDisks(context, lambda: self.disks)
         self.state = VolumeState(context.config.state_dir / VOLUMES_FILE)
+        self.features = DiskFeatures(self.disks, self.state)
         self.bin = Trash(context, self.disks, self.state)
         self.user = _agent_user_name()
         self.problems: dict[str, str] = {}  # by volume name, as of the last check
@@ -70,20 +71,21 @@ class Directories:
         self.touched.add(volume.metadata.name)
         return Path(path)
 
-    async def ensure(self, volume: PersistentVolume) -> Path:
+    async def ensure(self, volume: PersistentVolume, *, for_new_pod: bool = False) -> Path:
         """Check the volume now and return its path. Create it if it has never existed."""
         name = volume.metadata.name
         try:
             path = self.locate(volume)
             if directory := directory_of(volume):
-                await self._ensure_provisioned(volume, directory)
+                inspection = await self._ensure_provisioned(volume, directory)
             else:
-                await self._ensure_static(volume, path)
+                inspection = await self._ensure_static(volume, path)
         except Unavailable:
             if name not in self.problems:
                 self.recheck()
             raise
-        if self.problems.pop(name, None):
+        is_news = for_new_pod and await self.features.renew(path, inspection)
+        if self.problems.pop(name, None) or is_news:
             self.recheck()
         self.touched.add(name)
         return Path(path)
@@ -346,7 +348,7 @@ class Directories:
 
     # --- creating ------------------------------------------------------------------------------
 
-    async def _ensure_provisioned(self, volume: PersistentVolume, directory: str) -> None:
+    async def _ensure_provisioned(self, volume: PersistentVolume, directory: str) -> Inspection:
         """Check a provisioned volume's directory. If the volume is new, create the directory and
         mark the volume as created."""
         name = volume.metadata.name
@@ -356,7 +358,7 @@ class Directories:
             if CREATED in volume.metadata.annotations:
                 raise Unavailable(checks.missing_volume(f"{directory}/{name}"))
             _raise_if_problem(checks.provisioning(inspection, shared=shared, user=self.user))
-            self.state.directories[directory] = await self.disks.change(
+            await self.disks.change(
                 "create",
                 directory,
                 name=name,
@@ -366,22 +368,23 @@ class Directories:
             self.recheck()
         self.state.directories.setdefault(directory, {})
         if CREATED in volume.metadata.annotations:
-            return
+            return inspection
         await self.state.save()
         latest = self._context.snapshot.get(PersistentVolume, "", name)
         if latest is not None and latest.metadata.uid == volume.metadata.uid:
             volume = latest
         if writes := edit(volume, with_annotations(volume, {CREATED: "true"})):
             await self._context.store.commit(writes)
+        return inspection
 
-    async def _ensure_static(self, volume: PersistentVolume, path: str) -> None:
+    async def _ensure_static(self, volume: PersistentVolume, path: str) -> Inspection:
         """Check a static volume's path. At first use, create the path and remember its disk."""
         if volume.is_folder():
             _raise_if_problem(why_unfinished(volume, self._context.snapshot))
         inspection = await self.inspect_static(volume, path)
         uid = volume.metadata.uid or ""
         if uid in self.state.static:
-            return
+            return inspection
         point = self.folders().disk(inspection.mount.point)
         await self._check_restored_data(volume, path, inspection)
         if inspection.mode is None:
@@ -389,19 +392,14 @@ class Directories:
             is_file = source is not None and source.type == "FileOrCreate"
             mode = {"mode": DOCKER_MODE} if self.folders().keeps_owners(Path(path)) else {}
             await self.disks.change("create_host_path", inspection.path, file=is_file, **mode)
-            is_directory = not is_file
-        else:
-            is_directory = stat.S_ISDIR(inspection.mode)
-        features = {}
-        if is_directory and is_writable(volume):
-            features = await self.disks.change("probe", inspection.path)
-        self.state.static[uid] = {"mount": point, "features": features}
+        self.state.static[uid] = {"mount": point}
         try:
             await self.state.save()
         except Unavailable:
             self.state.static.pop(uid, None)
             raise
         self.recheck()
+        return inspection
 
     async def _check_restored_data(
         self, volume: PersistentVolume, path: str, inspection: Inspection

@@ -28,6 +28,7 @@ from edgek.mounts.seen_disks import SeenDisks
 from edgek.mounts.table import Table
 from edgek.storage.context import Context
 from edgek.storage.layout import on_disk
+from edgek.storage.layout.file_systems import POOL
 from edgek.storage.layout.mounts import HostMount
 from edgek.storage.volumes import disks
 
@@ -36,7 +37,6 @@ log = logging.getLogger(__name__)
 SETTLE_S = 0.5  # Changes of mounts come in groups.
 REFRESH_S = 10.0  # for root to update the views, before that counts as a problem
 ASK_AGAIN_S = 30.0  # An attempt that fails changes the mounts too, which must not cause the next.
-POOL = "fuse.mergerfs"
 
 
 class HostDisks:
@@ -68,7 +68,7 @@ class HostDisks:
         for point in expected(path, whole, named, seen):
             if not _is_there(point, table, seen):
                 raise Unavailable(_missing(path, point, named))
-        for pool in _pools(path, whole, table):
+        for pool in pools(path, whole, table):
             branches, had = await self._get_disks().branches(pool), self._seen.of_pool(pool)
             branches = branches or _branches_in_fstab(pool, named, seen)
             table = await self._automounted(_of_pool(branches, had.all(), named, seen))
@@ -169,7 +169,7 @@ def missing_disk(path: Path, folder: Folder | None, record: SeenDisks) -> str:
     for point in expected(path, whole, named, seen):
         if not _is_there(point, _looked_at([point]), seen):
             return _missing(path, point, named)
-    for pool in _pools(path, whole, disks.host_table()):
+    for pool in pools(path, whole, disks.host_table()):
         try:
             branches = [Path(branch) for branch in on_disk.branches(str(pool))]
         except OSError as error:
@@ -202,7 +202,7 @@ async def _note(record: SeenDisks, paths: Iterable[Path], table: Table) -> None:
                 log.warning("volumes.disk_not_noted point=%s error=%s", point, error)
 
 
-def _pools(path: Path, whole: bool, table: Table) -> list[Path]:
+def pools(path: Path, whole: bool, table: Table) -> list[Path]:
     """Return where the pools of a path are mounted. The path may be on a bind mount of a part."""
     used = (table.holding(path), *(table.below(path) if whole else ()))
     devices = {mount.device for mount in used if mount.type == POOL}

@@ -431,8 +431,9 @@ class Monitor:
                     at=inf, took_s=0, taken=_used_disk_bytes(inspection), left=0
                 )
                 self._start(self._measure, name)
-        static = volumes.state.static.get(volume.metadata.uid or "", {})
-        features = volumes.state.directories.get(directory) or static.get("features", {})
+        features = {}
+        if inspection is not None:
+            features = volumes.features.of(path, inspection, shared=volume.is_shared())
         before = self._reports.get(name)
         if before and before.problem_since:
             since = before.problem_since

@@ -64,7 +64,7 @@ async def _source(
     volume = claims.volume_of(claim, snapshot) if claim is not None else None
     if volume is None:
         raise Unavailable(f"the claim {name} is not bound")
-    path = await volumes.ensure(volume)
+    path = await volumes.ensure(volume, for_new_pod=first)
     if not directory_of(volume):
         await volumes.host_disks.remember(path)
     read_only = read_only or (volume.spec.nfs is not None and bool(volume.spec.nfs.read_only))

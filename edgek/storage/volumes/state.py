@@ -27,10 +27,12 @@ class VolumeState:
             stored = files.load(self._saved, FORMAT, str(path)) if self._saved else {}
         except EdgekError as error:  # The volumes' CREATED annotations still protect their data.
             log.warning("volumes.state_unreadable error=%s", error)
-        # class directory that had a marker -> the features of its file system
+        # The keys are the class directories that had a marker. Only older versions use the values.
         self.directories: dict[str, dict[str, bool]] = stored.get("directories", {})
-        # uid of a static volume that was used -> {"mount": its mount point, "features": ...}
+        # uid of a static volume that was used -> {"mount": its mount point}
         self.static: dict[str, dict[str, Any]] = stored.get("static", {})
+        # class directory or pool -> {"on": its file system, "found": what that supports}
+        self.features: dict[str, dict[str, Any]] = stored.get("features", {})
         # path of an entry of the trash -> its remaining seconds of uptime
         self.trash: dict[str, float] = stored.get("trash", {})
         # name of a snapshot's copy -> the uid of its claim. "" marks an unfinished or temporary
@@ -47,6 +49,8 @@ class VolumeState:
                 "static": self.static,
                 "trash": self.trash,
             }
+            if self.features:
+                parts |= {"features": self.features}
             if self.snapshots:
                 parts |= {"snapshots": self.snapshots}
             if self.attempted:

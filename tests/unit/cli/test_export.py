@@ -97,3 +97,11 @@ def test_edgeks_own_kinds_are_listed_and_not_exported():
     manifests, (note,) = for_kubernetes([policy], ())
     assert manifests == []
     assert note.startswith("WorkloadPolicy shop/p has no counterpart")
+
+
+def test_a_request_for_volume_features_is_dropped_with_a_note():
+    doc = stored(deployment_yaml())
+    doc["spec"]["template"]["metadata"]["annotations"] = {"edgek.dev/volume-features": "web"}
+    (manifest,), notes = for_kubernetes([doc], ())
+    assert "annotations" not in manifest["spec"]["template"]["metadata"]
+    assert "get no /.edgek-volumes.json" in notes[0]

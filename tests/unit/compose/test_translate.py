@@ -433,3 +433,10 @@ def test_only_a_hook_with_options_takes_the_annotation_and_it_shows_no_password(
     secret = result.docs["Secret/web-env"]["stringData"]
     words = [expand(word, secret) for word in (step.user, *step.command, *step.env)]
     assert words == ["root", "login", "sesame", "TOKEN=sesame", "A=b"]
+
+
+@pytest.mark.parametrize(("value", "wanted"), [("true", "web"), ("false", None)])
+def test_a_service_can_ask_for_the_features_of_its_volumes(value, wanted):
+    result = Result(f"services: {{web: {{image: a, x-edgek: {{volumeFeatures: {value}}}}}}}")
+    marks = result.docs["Deployment/web"]["spec"]["template"]["metadata"]["annotations"]
+    assert marks.get("edgek.dev/volume-features") == wanted

@@ -1,5 +1,7 @@
 """What a node reports about its volumes, and how rarely it walks trees and changes its status."""
 
+import os
+
 import pytest
 import trio
 
@@ -134,3 +136,28 @@ async def test_the_folders_of_a_disk_are_checked_by_one_helper(node, autojump_cl
         (tmp_path / "c").rmdir()
         await rig.until(lambda: any(report.problem for report in rig.board.volumes))
         assert [r.path for r in rig.board.volumes if r.problem] == [str(tmp_path / "c")]
+
+
+async def test_features_follow_the_disk_and_are_never_tried_out_among_data(node, autojump_clock):
+    async with node() as rig:
+        folder = rig.mounts.with_name("folder")
+        folder.mkdir()
+        os.utime(folder, (1, 1))
+        rig.mounts.write_text("1 0 0:51 / / rw - nfs4 nas:/a rw\n")
+        rig.claim("static", hostPath={"path": str(folder)})
+        await rig.use(claim="static")
+        await trio.sleep(70)
+        assert rig.report("pvc-static").hard_links is None, "edgek has no directory there"
+
+        rig.claim()
+        await rig.use()
+        await rig.restart()
+        rig.root.asked.clear()
+        await trio.sleep(70)
+        assert rig.report("pvc-static").hard_links is rig.report().hard_links is True
+        assert {request["do"] for request in rig.root.asked} == {"inspect"}
+        assert folder.stat().st_mtime == 1
+
+        rig.mounts.write_text("1 0 0:51 / / rw - nfs other:/b rw,nolock\n")
+        await trio.sleep(70)
+        assert (rig.report().hard_links, rig.report().locks) == (None, False)

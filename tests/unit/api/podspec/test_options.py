@@ -22,7 +22,8 @@ def test_the_example_of_each_option_is_valid_and_needs_its_level(key):
     doc = pod(container(name="web"), volumes=[{"name": "data", "emptyDir": {}}])
     admit(marked(doc, key, FORMS[key][1]), create=True)
     is_new = key.endswith(("/restart", "/healthcheck", "/docker-defaults", "/hostname"))
-    assert levels.needed("Pod", doc) == (4 if is_new else 3)
+    level = 5 if key == options.VOLUME_FEATURES else 4 if is_new else 3
+    assert levels.needed("Pod", doc) == level
 
 
 def test_a_one_off_needs_level_5_and_may_not_restart():

@@ -109,9 +109,12 @@ def test_a_claim_shows_what_its_node_reports(bench):
         kind = KINDS.of(type(obj))
         of_kind = registry.behaviour_of(kind).describe
         page = describe(kind, of_kind, bench.store.get(obj.key), bench.store, bench.now)
-        for fact in ("n2", "/ssd/x", "1.5 GiB (of 1Gi)", "locks: yes, size enforced: no"):
+        features = "locks: yes, hard links: unknown, reflinks: unknown, size enforced: no"
+        for fact in ("n2", "/ssd/x", "1.5 GiB (of 1Gi)", features):
             assert fact in page
             assert fact in why(bench, obj)
+    told = volumes(bench)[0].status.features
+    assert (told["locks"], told["sizeEnforced"], told["hardLinks"]) == ("True", "False", "Unknown")
     report(bench, "n2", volumes=[{**seen, "problem": "the disk is missing"}])
     assert "the disk is missing" in state(bench, claim(bench))
 

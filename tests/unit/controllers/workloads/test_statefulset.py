@@ -337,6 +337,55 @@ def test_newest_first_begins_with_the_least_uptime():
     assert steps(bench) == "-1 +1 -0 +0 -2 +2"
 
 
+def oldest_first(*started, **spec):
+    """Return a set with that policy, whose pods have started in this order."""
+    bench = running(**spec)
+    bench.apply(yaml.safe_dump(policy(update={"order": "OldestFirst"})))
+    for ordinal in started:
+        bench.advance(10)
+        bench.run_pod(pod(bench, ordinal))
+    return bench
+
+
+@pytest.mark.parametrize(
+    ("started", "spec", "wanted"),
+    [
+        ((1, 0, 2), {}, "-1 +1 -0 +0 -2 +2"),
+        ((1, 0, 2), PARALLEL, "-1 +1 -0 +0 -2 +2"),
+        ((), {}, "-2 +2 -1 +1 -0 +0"),
+        ((0, 1, 2), rolling(partition=1), "-1 +1 -2 +2"),
+    ],
+)
+def test_oldest_first_begins_with_the_most_uptime(started, spec, wanted):
+    bench = oldest_first(*started, **spec)
+    bench.apply(manifest("img:2", **spec))
+    bench.run_all()
+    assert steps(bench) == wanted
+
+
+def test_a_pod_that_restarts_during_an_update_by_age_goes_last():
+    bench = oldest_first(0, 1, 2)
+    bench.apply(manifest("img:2"))
+    bench.advance(10)
+    bench.run_pod(pod(bench, 1))
+    bench.run_all()
+    assert steps(bench) == "-0 +0 -2 +2 -1 +1"
+
+
+def test_a_stopped_pod_goes_before_the_oldest():
+    spec = PARALLEL | rolling(maxUnavailable=2)
+    bench = oldest_first(0, 1, 2, **spec)
+    bench.commit(PutStatus(pod(bench, 1).key, {"phase": "Running"}))
+    bench.apply(manifest("img:2", **spec))
+    assert steps(bench).startswith("-1")
+
+
+def test_oldest_first_needs_level_5():
+    for order, level in (("NewestFirst", 2), ("OldestFirst", 5)):
+        doc = admit(policy(update={"order": order}), create=True)
+        assert levels.needed_to_store("WorkloadPolicy", doc) == level
+
+
 @pytest.mark.parametrize("spec", [{}, PARALLEL])
 @pytest.mark.parametrize("corrected", ["1", "3"])
 def test_a_stuck_rollout_goes_on_when_the_template_is_corrected(spec, corrected):
