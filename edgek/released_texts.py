@@ -338,3 +338,9 @@ def backend_failure(message: str, key: str) -> dict[str, str]:
 def is_exec_without_command(message: str) -> bool:
     """Return whether an agent up to 2026.12.3 has refused an exec that it does not understand."""
     return message == "exec in pod: no command given"
+
+
+def is_attach_too_late(message: str) -> bool:
+    """Return whether an agent up to 2026.12.3 has refused an attach because the program ended."""
+    is_ended = message.endswith("the container is not running")
+    return is_ended or message.startswith("attach to container: ")

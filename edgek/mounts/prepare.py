@@ -156,6 +156,11 @@ def empty_dir(config: Config, uid: str, name: str) -> Path:
     return pod_dir(config, uid) / "volumes" / "empty-dir" / _component(name)
 
 
+def memory_dir(config: Config, uid: str, name: str) -> Path:
+    """Of an emptyDir in memory."""
+    return run_pod_dir(config, uid) / "memory" / _component(name)
+
+
 # --- volumes -------------------------------------------------------------------------------
 
 
@@ -176,7 +181,7 @@ def _volume(
     if group is not None:
         mode |= GROUP_DIR_MODE
     if source.medium == MEMORY:
-        place = run_pod_dir(config, uid) / "memory" / name
+        place = memory_dir(config, uid, name)
         size = memory_size(pod, name, objects.allocatable)
         _ask(
             root,

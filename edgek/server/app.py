@@ -229,6 +229,8 @@ def _occasional(verb: str) -> Verb:
             return partial(watches.serve, dispatch)
         case "processes":
             from edgek.server.native.processes import serve
+        case "files":
+            from edgek.server.streams.files import serve
         case "log":
             from edgek.server.streams.pods import log as serve
         case "exec":

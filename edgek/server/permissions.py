@@ -62,6 +62,13 @@ def _enter_pod(route: Route, _request: Request, rights: Rights) -> Iterator[Acce
     powers.refuse(key_of(route), rights)
 
 
+def _attach(route: Route, request: Request, rights: Rights) -> Iterator[Access]:
+    """A replay shows what is in the log."""
+    yield from _enter_pod(route, request, rights)
+    if request.query.flag("replay"):
+        yield Access.to("get", key_of(route), "log")
+
+
 def _as_exec(route: Route, _request: Request, rights: Rights) -> Iterator[Access]:
     """Require the rights of exec, with which a client could signal the processes itself."""
     yield Access.to("create", key_of(route), "exec")
@@ -165,7 +172,8 @@ RULES: dict[str, Rule] = {
     "eviction": _object,
     "exec": _enter_pod,
     "processes": _enter_pod,  # Command lines may hold passwords.
-    "attach": _enter_pod,
+    "files": _enter_pod,
+    "attach": _attach,
     "portforward": _enter_pod,
     "signal": _as_exec,
     "grace": _as_exec,

@@ -172,6 +172,9 @@ def _native(method: str, path: str, verb: str, rest: tuple[str, ...]) -> Route:
         case ("processes", namespace, pod, container):  # It needs the permission for exec.
             _allow(method, ("GET",))
             return Route(verb, KINDS.by_name["Pod"], namespace, pod, "exec", rest=(container,))
+        case ("files", namespace, pod, "ls" | "du" | "stat" | "download" | "upload" as action):
+            _allow(method, ("GET",))  # It needs the permission for exec too.
+            return Route(verb, KINDS.by_name["Pod"], namespace, pod, "exec", rest=(action,))
         case ("images",) if path == IMAGES:
             _allow(method, ("GET", "HEAD", "POST", "DELETE"))
         case ("rebalance",) | ("notify" | "drain", *_) | ("updates", "check" | "take"):

@@ -11,14 +11,16 @@ O_PATH descriptor has shown that it is a regular file.
 
 Both streams consist of records: one line of JSON each, with the key "op". A tree is sent as
 
-    tree = "link" | "skipped" | "file" "data"* "end" | "directory" tree* "end"
+    tree = "link" | "hardlink" | "skipped" | "file" "data"* "end" | "directory" tree* "end"
 
 and `size` raw bytes follow each "data" record. The answer ends with "done" or "error". Bytes of a
-name that are not UTF-8 travel as surrogate escapes.
+name that are not UTF-8 travel as surrogate escapes. Only a tar archive yields a "hardlink", whose
+`target` is an earlier file's path in the tree.
 """
 
 from __future__ import annotations
 
+import ctypes
 import errno
 import json
 import os
@@ -58,6 +60,9 @@ _SYSTEM_TREES = (
 )
 _SYSTEM_DIRS = ("/", "/home", "/media", "/mnt", "/opt", "/srv", "/tmp", "/var")
 _PARENTS_OF_OTHERS = ("/home", "/var")  # It also refuses /home/pi and /var/lib.
+_PROC_SUPER_MAGIC = 0x9FA0
+_LIBC = ctypes.CDLL(None)
+_TREES = ("file", "directory", "link", "hardlink")
 _TYPES = {
     stat.S_IFREG: "file",
     stat.S_IFDIR: "directory",
@@ -81,12 +86,19 @@ class Records:
         self._sink = sink
         self.on_data: Callable[[int], None] = lambda _size: None
         self.on_skipped: Callable[[Record], None] = lambda _record: None
+        self.on_file: Callable[[Record], None] = lambda _record: None  # It may change the record.
+
+    def announced(self, record: Record) -> Record:
+        """Pass a record that is sent or received to the callbacks, and return it."""
+        if record["op"] in _TREES:
+            self.on_file(record)
+        if record["op"] == "skipped":
+            self.on_skipped(record)
+        return record
 
     def send(self, op: str, **fields: Any) -> None:
         """Write one record."""
-        if op == "skipped":
-            self.on_skipped(fields)
-        self._sink.write(json.dumps({"op": op, **fields}).encode() + b"\n")
+        self._sink.write(json.dumps(self.announced({"op": op, **fields})).encode() + b"\n")
 
     def send_data(self, data: bytes) -> None:
         """Write a "data" record, followed by its bytes."""
@@ -105,9 +117,7 @@ class Records:
         record: Record = json.loads(line)
         if record["op"] == "error":
             raise Refused(record["message"])
-        if record["op"] == "skipped":
-            self.on_skipped(record)
-        return record
+        return self.announced(record)
 
     def until(self, op: str) -> Iterator[Record]:
         """Yield the records before the next one of type `op`, which is consumed."""
@@ -141,11 +151,14 @@ def opened(name: str, flags: int, directory: int | None = None) -> Iterator[int]
 
 
 @contextmanager
-def located(root: str, path: str, *, follow: bool = True) -> Iterator[tuple[int, str]]:
+def located(
+    root: str, path: str, *, follow: bool = True, is_container: bool = False
+) -> Iterator[tuple[int, str]]:
     """Yield a directory's descriptor and a name in it for `path`, which is beneath `root`.
 
     The name is "." if the path is a directory, and it need not exist. With `follow`, links are
-    followed while they stay beneath `root`. Raises Refused or OSError.
+    followed while they stay beneath `root`. In a container, "/" and "/.." are `root`, and the path
+    may not enter /proc. Raises Refused or OSError.
     """
     with ExitStack() as stack:
         parents = [stack.enter_context(opened(root, os.O_PATH | os.O_DIRECTORY))]
@@ -155,15 +168,18 @@ def located(root: str, path: str, *, follow: bool = True) -> Iterator[tuple[int,
         while parts:
             part = parts.pop(0)
             if part == "..":
-                if len(parents) == 1:
+                if len(parents) > 1:
+                    parents.pop()
+                elif not is_container:
                     raise Refused(f"{path} leads outside the volume")
-                parents.pop()
                 continue
             with _naming(path):
                 if not parts and _stat(parents[-1], part) is None:
                     name = part
                     break
                 fd = stack.enter_context(opened(part, os.O_PATH | os.O_NOFOLLOW, parents[-1]))
+            if is_container and _is_proc(fd):
+                raise Refused(f"{path} leads into /proc, which has no files to copy")
             mode = os.fstat(fd).st_mode
             if stat.S_ISDIR(mode):
                 parents.append(fd)
@@ -172,7 +188,9 @@ def located(root: str, path: str, *, follow: bool = True) -> Iterator[tuple[int,
                 links = links + 1
                 if not follow:
                     raise Refused(f"{path}: {part} is a symbolic link to {target}")
-                if target.startswith("/"):
+                if target.startswith("/") and is_container:
+                    del parents[1:]
+                elif target.startswith("/"):
                     raise Refused(f"{path} leads outside the volume: {part} is a link to {target}")
                 if links > LINKS_MAX:
                     raise Refused(f"{path}: {os.strerror(errno.ELOOP)}")
@@ -182,6 +200,28 @@ def located(root: str, path: str, *, follow: bool = True) -> Iterator[tuple[int,
             else:
                 name = part
         yield parents[-1], name
+
+
+@contextmanager
+def requested(job: Record, request: Record) -> Iterator[tuple[int, str]]:
+    """Like `located`, for a request's path. If its `follow` is false, the last name stays as it is,
+    also if it is a link or a directory."""
+    path = request["path"]
+    parent, name = os.path.split(path.rstrip("/"))
+    follows = request.get("follow", True) or name in ("", ".", "..")
+    is_container = job.get("isContainer", False)
+    with located(job["root"], path if follows else parent, is_container=is_container) as place:
+        directory, last = place
+        if not follows and last != ".":
+            code = errno.ENOTDIR if _stat(directory, last) else errno.ENOENT
+            raise FileError(code, os.strerror(code), parent)
+        yield directory, last if follows else name
+
+
+def _is_proc(fd: int) -> bool:
+    """Return whether a file is in a proc file system, whose contents depend on who reads them."""
+    status = (ctypes.c_ulong * 32)()  # a struct statfs, which begins with the type
+    return _LIBC.fstatfs(fd, status) == 0 and status[0] == _PROC_SUPER_MAGIC
 
 
 class _Level(NamedTuple):
@@ -360,6 +400,8 @@ def send_tree(records: Records, directory: int, name: str, path: str, depth: int
             return
         file_stat = os.fstat(fd)
         kind = _TYPES[stat.S_IFMT(file_stat.st_mode)]
+        if _is_proc(fd):
+            kind = "part of /proc"
         about = {"name": name, "mode": file_stat.st_mode & 0o777, "mtime": file_stat.st_mtime_ns}
         about |= {"uid": file_stat.st_uid, "gid": file_stat.st_gid}
         if kind == "link":
@@ -371,7 +413,7 @@ def send_tree(records: Records, directory: int, name: str, path: str, depth: int
             records.send("end")
         elif kind == "file":
             file = stack.enter_context(opened(f"/proc/self/fd/{fd}", os.O_RDONLY | os.O_NONBLOCK))
-            records.send(kind, **about)
+            records.send(kind, size=file_stat.st_size, **about)
             left = file_stat.st_size  # A file that keeps growing must not make the copy endless.
             while data := os.read(file, min(left, CHUNK_BYTES)):
                 records.send_data(data)
@@ -397,11 +439,14 @@ class Receiver:
         self._in_volume = in_volume
         self._owner = owner
         self._umask = umask
+        self._top = -1  # the descriptor of the tree's top directory
 
     def receive(self, directory: int, name: str, path: str, source_name: str) -> None:
         """Write the next tree to `name`, as cp does: if that is a directory ("."), the tree goes
         into it as `source_name`, or is merged into it if `source_name` is empty."""
         first = self._records.receive()
+        if first["op"] == "skipped":
+            return
         if name == "." and source_name:
             name = _checked(source_name)
             path = _join(path, source_name)
@@ -416,7 +461,7 @@ class Receiver:
         with _naming(path):
             old = _stat(directory, name)
             kind = _TYPES[stat.S_IFMT(old.st_mode)] if old else record["op"]
-            if kind != record["op"] and not {kind, record["op"]} <= {"file", "link"}:
+            if kind != record["op"] and not {kind, record["op"]} <= {"file", "link", "hardlink"}:
                 raise Refused(f"{path} is a {kind}, and a {record['op']} cannot replace it")
             owner, mode = self._attributes(record, os.fstat(directory), old)
             if record["op"] == "directory":
@@ -427,13 +472,19 @@ class Receiver:
                 if record["op"] == "link":
                     os.symlink(record["target"], temporary, dir_fd=directory)
                     self._chown(temporary, owner, dir_fd=directory, follow_symlinks=False)
+                elif record["op"] == "hardlink":
+                    self._hard_link(record["target"], directory, temporary)
                 else:
                     self._file(record, directory, temporary, owner, mode, replaces=old is not None)
                 os.rename(temporary, name, src_dir_fd=directory, dst_dir_fd=directory)
-            except BaseException:
+            finally:  # A rename also keeps the old name if both are links to one file.
                 with suppress(OSError):
                     os.unlink(temporary, dir_fd=directory)
-                raise
+
+    def _hard_link(self, target: str, directory: int, name: str) -> None:
+        """Give a file of the tree another name."""
+        with located(f"/proc/self/fd/{self._top}", target, follow=False) as (parent, first):
+            os.link(first, name, src_dir_fd=parent, dst_dir_fd=directory, follow_symlinks=False)
 
     def _directory(
         self,
@@ -449,6 +500,8 @@ class Receiver:
         if new_owner:
             os.mkdir(name, 0o700, dir_fd=parent)
         with opened(name, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW, parent) as fd:
+            if not depth:
+                self._top = fd
             if new_owner:
                 self._chown(fd, new_owner)
                 _chmod(fd, mode | 0o700)
@@ -605,7 +658,7 @@ def _check_changeable(directory: int, name: str, path: str) -> None:
                 os.chown(f"/proc/self/fd/{fd}", file_stat.st_uid, file_stat.st_gid)
 
 
-def _on_host(owner: Owner) -> list[int]:
+def on_host(owner: Owner) -> list[int]:
     """Return the host's ids for a container's. Raises Refused if one has none."""
     ids = []
     for id, kind in zip(owner, ("uid", "gid"), strict=True):
@@ -625,7 +678,7 @@ def _on_host(owner: Owner) -> list[int]:
 def _ls(records: Records, job: Record, request: Record) -> None:
     """Send an entry for each file of the requested directory, or for the requested file."""
     path = request["path"]
-    with located(job["root"], path) as (directory, name), _naming(path):
+    with requested(job, request) as (directory, name), _naming(path):
         for child in _children(directory, path) if name == "." else [name]:
             try:
                 file_stat = os.stat(child, dir_fd=directory, follow_symlinks=False)
@@ -654,7 +707,7 @@ def _du(records: Records, job: Record, request: Record) -> None:
     linked: set[int] = set()
     children: list[Record] = []
     total = {"path": path, "usedBytes": 0, "files": 0}
-    with located(job["root"], path) as (directory, name):
+    with requested(job, request) as (directory, name):
         for _, file_stat, place in walk(directory, name, path):
             if place != path and os.path.dirname(place) == _join(path, "").rstrip("/"):
                 children.append({"path": place, "usedBytes": 0, "files": 0})
@@ -673,7 +726,7 @@ def _du(records: Records, job: Record, request: Record) -> None:
 def _download(records: Records, job: Record, request: Record) -> None:
     """Send the requested tree to the client, after its total size if that is asked for."""
     path = request["path"]
-    with located(job["root"], path) as (directory, name):
+    with requested(job, request) as (directory, name):
         if request.get("measure"):
             records.send("total", size=size_of(directory, name, path))
         send_tree(records, directory, name, path)
@@ -684,7 +737,7 @@ def _upload(records: Records, job: Record, request: Record) -> None:
     path = request["path"]
     owner = request.get("owner")
     if owner:
-        _on_host(owner)
+        on_host(owner)
     with located(job["root"], path) as (directory, name):
         receiver = Receiver(records, in_volume=True, owner=owner)
         receiver.receive(directory, name, path, request["name"])
@@ -721,7 +774,7 @@ def _chown(records: Records, job: Record, request: Record) -> None:
     """
     path = request["path"]
     owner = request["owner"]
-    host_owner = _on_host(owner)
+    host_owner = on_host(owner)
     if job.get("provisioned"):
         with located(job["root"], path, follow=False) as (directory, name):
             records.send("changed", files=chown_tree(directory, name, path, owner))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
+from pathlib import Path
 from typing import Any, NamedTuple
 
 import trio
@@ -23,6 +24,12 @@ class Result(NamedTuple):
     code: int
     output: bytes
     errors: str
+
+
+def python_module(name: str) -> list[str]:
+    """Return the command that calls `main` of one of edgek's modules."""
+    start = f"import sys; sys.path.append(sys.argv.pop(1)); from {name} import main; main()"
+    return [*PYTHON, "-c", start, str(Path(__file__).parents[2])]
 
 
 async def run(

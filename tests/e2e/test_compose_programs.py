@@ -184,6 +184,15 @@ def test_copies_follow_the_same_rules_whether_or_not_the_service_runs(shop):
         assert os.readlink(copy / "link") == "a"
 
 
+def test_archives_go_through_standard_input_and_output(shop):
+    script = "mkdir -p /tmp/t/d; cd /tmp/t; echo a > d/a; ln d/a b; chown 7:8 b; tar -c d/a b"
+    shop.compose("cp - my_app:/www", input=shop.compose("exec -T my_app", script))
+    assert shop.compose("exec -T my_app", "busybox stat -c '%u:%g %h' /www/b") == b"7:8 2\n"
+    archive = shop.compose("cp my_app:/www/d -")
+    assert shop.compose("exec -T my_app", "tar -xO d/a", input=archive) == b"a\n"
+    shop.compose("cp - my_app:/www", input=b"no archive", code=1)
+
+
 def test_a_copy_that_a_restart_would_discard_gets_a_warning(shop):
     shop.compose("cp compose.yaml my_app:/data")
     assert b"in no volume" not in shop.errors

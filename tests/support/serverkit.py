@@ -19,7 +19,7 @@ from attrs import define, field
 from edgek.api.meta import ObjectKey
 from edgek.cache.cache import Cache
 from edgek.config import Config
-from edgek.errors import BadRequest, NotFound
+from edgek.errors import BadRequest, NotFound, UnknownRoute
 from edgek.node.usage import Measured, Sample, Use
 from edgek.server import task
 from edgek.server.context import Context
@@ -200,6 +200,8 @@ class FakePodIO:
         self.sessions.append(FakeSession(("cat",), False))
         return self.sessions[-1]
 
+    replay = attach
+
     async def dial(self, pod, port):
         """Port 7 echoes; on any other nothing listens."""
         self.asked.append({"pod": pod.metadata.name, "port": port})
@@ -280,6 +282,10 @@ async def start_here(argv):
 
 class BusyboxPodIO(FakePodIO):
     """Runs busybox's applets on this machine's files: what a small image has."""
+
+    async def files(self, *_):
+        """It answers as a member of an older release does."""
+        raise UnknownRoute()
 
     async def exec(self, pod, container, argv, **options):
         pipe = subprocess.PIPE

@@ -25,12 +25,20 @@ def or_first(client: Client, namespace: str, pod: str, container: str, do: Calla
     except Failure as refusal:
         if container or refusal.reason != "BadRequest":
             raise
-        doc = client.get(kinds.find("pods").path(namespace, pod))
-        names = [c["name"] for c in (doc.get("spec") or {}).get("containers") or ()]
-        if len(names) < 2:
+        name = default_of_several(client, namespace, pod)
+        if not name:
             raise
-        default = (doc["metadata"].get("annotations") or {}).get(DEFAULT, "")
-        if default in names:
-            return do(default)
-        sys.stderr.write(f'Defaulted container "{names[0]}" out of: {", ".join(names)}\n')
-        return do(names[0])
+        return do(name)
+
+
+def default_of_several(client: Client, namespace: str, pod: str) -> str:
+    """Return the pod's default or first container, or "" if it has only one."""
+    doc = client.get(kinds.find("pods").path(namespace, pod))
+    names: list[str] = [c["name"] for c in (doc.get("spec") or {}).get("containers") or ()]
+    if len(names) < 2:
+        return ""
+    default: str = (doc["metadata"].get("annotations") or {}).get(DEFAULT, "")
+    if default in names:
+        return default
+    sys.stderr.write(f'Defaulted container "{names[0]}" out of: {", ".join(names)}\n')
+    return names[0]

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import sys
+from functools import partial
 
 import click
 
+from edgek import released_texts
 from edgek.cli import options
-from edgek.cli.client import complete, pods
+from edgek.cli.client import complete, kinds, pods
 from edgek.cli.client.http import Client
 from edgek.cli.containers.exec import Printer, has_terminal, open_in, pump, raw_terminal, resizes
+from edgek.cli.failure import Failure
 
 
 @click.command(
@@ -42,11 +45,35 @@ def attach_to(
     stdin: bool,
     tty: bool,
     printer: Printer | None = None,
+    replay: bool = False,
 ) -> int:
     """Attach until the program ends, and return its exit code."""
     tty = tty and has_terminal()
     query = [("stdout", "true"), ("tty" if tty else "stderr", "true")]
     query += [("stdin", "true")] if stdin else []
+    query += [("replay", "true")] if replay else []
     socket = open_in(client, namespace, pod, container, "attach", query)
     with raw_terminal(tty and stdin), resizes(tty) as resized:
         return pump(socket, stdin=stdin, resized=resized, printer=printer)
+
+
+def attach_from_start(namespace: str, pod: str, container: str, *, stdin: bool, tty: bool) -> None:
+    """Show all output of a program that has just started, also if it has ended. Raises Failure."""
+    printer = Printer()
+    attach = partial(attach_to, Client(), namespace, pod, container, stdin=stdin, tty=tty)
+    try:
+        try:
+            attach(printer=printer, replay=True)
+        except Failure as failure:
+            if failure.reason != "Forbidden":
+                raise
+            attach(printer=printer)  # This user may not read logs.
+            return
+    except Failure as failure:
+        if not released_texts.is_attach_too_late(failure.message):
+            raise
+    if not printer.has_output:  # An agent up to 2026.12.3 replays nothing.
+        path = kinds.find("pods").path(namespace, pod, "log")
+        for chunk in Client().stream(f"{path}?container={container}", "text/plain").chunks():
+            sys.stdout.buffer.write(chunk)
+        sys.stdout.flush()

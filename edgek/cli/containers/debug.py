@@ -13,7 +13,7 @@ from edgek.cli import options
 from edgek.cli.client import complete, kinds, pods, targets
 from edgek.cli.client.http import Client
 from edgek.cli.client.watching import Deadline, timed_out, until
-from edgek.cli.containers.attach import attach_to
+from edgek.cli.containers.attach import attach_from_start
 from edgek.cli.failure import Failure
 from edgek.cli.output import formats as output
 
@@ -62,29 +62,33 @@ def debug(
     if not stdin and not tty:
         output.write(f"edgek logs -f {name} -c {container}{targets.namespace_flag(namespace)}\n")
         return
-    _await_start(client, namespace, name, container)
-    sys.stderr.write("edgek: attached; if you do not see a prompt, press Enter\n")
-    sys.exit(attach_to(client, namespace, name, container, stdin=stdin, tty=tty))
+    ended = _await_start(client, namespace, name, container)
+    if tty and not ended:
+        sys.stderr.write("edgek: attached; if you do not see a prompt, press Enter\n")
+    attach_from_start(namespace, name, container, stdin=stdin, tty=tty)
+    if ended.get("exitCode"):
+        cause = ended.get("message") or f"exit code {ended['exitCode']}"
+        raise Failure(f"{container} has already exited ({ended.get('reason')}): {cause}")
 
 
-def _await_start(client: Client, namespace: str, pod: str, container: str) -> None:
-    """Raises Failure when it cannot start, has already exited, or the time is up."""
+def _await_start(client: Client, namespace: str, pod: str, container: str) -> dict[str, Any]:
+    """Return how the container has ended, or nothing if it runs. Raises Failure when it cannot
+    start, or the time is up."""
+    ended: dict[str, Any] = {}
 
     def runs(doc: dict[str, Any] | None) -> bool:
         if doc is None:
             raise Failure(f"pod {pod} was deleted while waiting for it")
         statuses = (doc.get("status") or {}).get("ephemeralContainerStatuses") or ()
         state = next((s.get("state") or {} for s in statuses if s["name"] == container), {})
-        waiting, ended = state.get("waiting") or {}, state.get("terminated")
+        waiting = state.get("waiting") or {}
         reason = str(waiting.get("reason") or "")
         if reason.startswith("Err") or reason.endswith(("Error", "BackOff")):
             raise Failure(f"start {container}: {reason}: {waiting.get('message', '')}")
-        if ended is not None:
-            where = targets.namespace_flag(namespace)
-            hint = f"see its output: edgek logs {pod} -c {container}{where}"
-            raise Failure(f"{container} has already exited ({ended.get('reason')})", hint)
-        return state.get("running") is not None
+        ended.update(state.get("terminated") or {})
+        return bool(ended) or state.get("running") is not None
 
     pods = kinds.find("pods")
     if not until(client, pods, namespace, pod, runs, Deadline(START_TIMEOUT_S)):
         raise timed_out(f"{container} to start")
+    return ended

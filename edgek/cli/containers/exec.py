@@ -299,7 +299,9 @@ def exit_code(status: dict) -> int:  # type: ignore[type-arg]
         if cause.get("reason") == "ExitCode":
             return int(cause["message"])
     text, hint = released_texts.message_and_hint({"message": "exec failed", **status})
-    raise Failure(text, hint)
+    failure = Failure(text, hint)
+    failure.facts = released_texts.facts_of_status(status)
+    raise failure
 
 
 @contextmanager

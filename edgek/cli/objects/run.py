@@ -12,8 +12,7 @@ from edgek.cli import options
 from edgek.cli.client import kinds
 from edgek.cli.client.http import Client
 from edgek.cli.client.watching import Deadline, timed_out, until
-from edgek.cli.containers.attach import attach_to
-from edgek.cli.containers.exec import Printer
+from edgek.cli.containers.attach import attach_from_start
 from edgek.cli.failure import Failure
 from edgek.cli.objects.create import creation_options, make, new_object
 from edgek.cli.output import formats as output
@@ -112,25 +111,12 @@ def _remove(path: str, name: str) -> None:
 
 def _follow(client: Client, namespace: str, pod: str, *, tty: bool, ends: bool) -> int:
     """Attach until the program ends. Return its exit code, or 0 if the pod restarts it."""
-    state = _await(client, namespace, pod, ("running", "terminated"), START_TIMEOUT_S)
-    missed = "terminated" in state
-    if not missed:
-        try:
-            printer = Printer()
-            attach_to(Client(), namespace, pod, "", stdin=True, tty=tty, printer=printer)
-            missed = ends and not printer.has_output  # All its output came before we attached.
-        except Failure:
-            if not ends:
-                raise
-            missed = True  # it has just ended
-    if ends:
-        state = _await(client, namespace, pod, ("terminated",), END_TIMEOUT_S)
-    if missed:
-        log = client.stream(kinds.find("pods").path(namespace, pod, "log"), "text/plain")
-        for chunk in log.chunks():
-            sys.stdout.buffer.write(chunk)
-        sys.stdout.flush()
-    return int(state["terminated"].get("exitCode") or 0) if ends else 0
+    _await(client, namespace, pod, ("running", "terminated"), START_TIMEOUT_S)
+    attach_from_start(namespace, pod, pod, stdin=True, tty=tty)
+    if not ends:
+        return 0
+    state = _await(client, namespace, pod, ("terminated",), END_TIMEOUT_S)
+    return int(state["terminated"].get("exitCode") or 0)
 
 
 def _await(

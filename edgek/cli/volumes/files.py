@@ -7,11 +7,15 @@ import re
 import shlex
 import sys
 import time
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
 
 import click
 from click.shell_completion import CompletionItem
 
 from edgek.cli import options
+from edgek.cli.client.containers import default_of_several
+from edgek.cli.client.http import Client
 from edgek.cli.cluster import common as cluster
 from edgek.cli.failure import Failure
 from edgek.cli.output import formats as output
@@ -21,6 +25,37 @@ from edgek.cli.volumes.places import Place, one_line
 from edgek.cli.volumes.session import session
 from edgek.storage import file_access
 from edgek.storage.file_access import Owner, Record, Refused
+
+container_option = click.option(
+    "-c", "--container", metavar="NAME", default="", help="For pod/NAME.  [default: the first]"
+)
+user_option = click.option(
+    "-u",
+    "--user",
+    metavar="USER[:GROUP]",
+    default="",
+    help="For pod/NAME: act as this user.  [default: the container's]",
+)
+
+
+@contextmanager
+def _place(text: str, namespace: str, container: str, user: str) -> Iterator[Place]:
+    """Yield the place that an argument names, and explain it if an agent is too old for it."""
+    place = places.parse(text, namespace)
+    if place.kind != "pod":
+        if container or user:
+            raise Failure("--container and --user are only for pod/NAME:PATH")
+        yield place
+        return
+    with closing(Client()) as client:
+        container = container or default_of_several(client, namespace, place.name)
+    try:
+        yield place._replace(path=place.path or "/", container=container, user=user)
+    except Failure as failure:
+        if not failure.is_unknown_route():
+            raise
+        message = "the agent here or on the pod's host is too old to reach a container's files"
+        raise Failure(message, "upgrade both, or use `edgek cp`") from None
 
 
 def parse_owner(_ctx: click.Context, _param: click.Parameter, text: str | None) -> Owner | None:
@@ -44,18 +79,24 @@ def _claims_or_files(
 edgek volume ls                 list the volumes, as `edgek volume status` does
 edgek volume ls data            list the top directory of the claim named data
 edgek volume ls shop/db:pgdata  list a directory of a claim in the namespace shop
+edgek volume ls pod/web:/tmp    list a directory in the container of the pod web
 """)
 )
-@click.argument("target", metavar="[CLAIM[:PATH]]", default="", shell_complete=places.claims)
+@click.argument(
+    "target", metavar="[CLAIM[:PATH]|pod/NAME:PATH]", default="", shell_complete=places.claims
+)
+@container_option
+@user_option
 @options.namespace_option
 @options.all_namespaces_option
 @cluster.form_option
-def ls(target: str, namespace: str, everywhere: bool, form: str) -> None:
+def ls(target: str, container: str, user: str, namespace: str, everywhere: bool, form: str) -> None:
     """List files, with their owners as containers see them."""
     if not target:
         status.show("", namespace, everywhere, form)
         return
-    entries = _entries("ls", places.parse(target, namespace))
+    with _place(target, namespace, container, user) as place:
+        entries = _entries("ls", place)
     if form != "text":
         _show(entries, form)
         return
@@ -70,23 +111,28 @@ def ls(target: str, namespace: str, everywhere: bool, form: str) -> None:
 
 
 @click.command(epilog=options.examples("edgek volume cat data:config/app.ini"))
-@click.argument("target", metavar="CLAIM:PATH", shell_complete=places.claims)
+@click.argument("target", metavar="CLAIM:PATH|pod/NAME:PATH", shell_complete=places.claims)
+@container_option
+@user_option
 @options.namespace_option
-def cat(target: str, namespace: str) -> None:
+def cat(target: str, container: str, user: str, namespace: str) -> None:
     """Print a file."""
-    with session("download", places.parse(target, namespace)) as records:
+    with _place(target, namespace, container, user) as place, session("download", place) as records:
         if records.receive()["op"] != "file":
             raise Failure(f"{target} is a directory", f"list it: edgek volume ls {target}")
         sys.stdout.buffer.writelines(records.receive_data())
 
 
 @click.command(epilog=options.examples("edgek volume du data\nedgek volume du data:media -o json"))
-@click.argument("target", metavar="CLAIM[:PATH]", shell_complete=places.claims)
+@click.argument("target", metavar="CLAIM[:PATH]|pod/NAME:PATH", shell_complete=places.claims)
+@container_option
+@user_option
 @options.namespace_option
 @cluster.form_option
-def du(target: str, namespace: str, form: str) -> None:
+def du(target: str, container: str, user: str, namespace: str, form: str) -> None:
     """Measure the disk space of a directory and its entries."""
-    entries = _entries("du", places.parse(target, namespace))
+    with _place(target, namespace, container, user) as place:
+        entries = _entries("du", place)
     if form != "text":
         _show(entries, form)
         return
@@ -100,6 +146,7 @@ edgek volume cp data:/ backup                  copy the whole volume into ./back
 edgek volume cp backup/. data:/                copy the contents of ./backup back
 edgek volume cp data:logs/app.log .            copy one file out
 edgek volume cp --chown 999:999 dump.sql db:   copy a file in, for uid 999
+edgek volume cp pod/web:/cache .               copy a directory out of a container
 """)
 )
 @click.argument("source", shell_complete=_claims_or_files)
@@ -111,13 +158,17 @@ edgek volume cp --chown 999:999 dump.sql db:   copy a file in, for uid 999
     callback=parse_owner,
     help="The owner of uploaded files, as containers see it.  [default: that of their directory]",
 )
+@container_option
+@user_option
 @options.namespace_option
-def cp(source: str, target: str, owner: Owner | None, namespace: str) -> None:
+def cp(
+    source: str, target: str, owner: Owner | None, container: str, user: str, namespace: str
+) -> None:
     """Copy files and directories into and out of a volume.
 
-    One path is local, and the other is CLAIM:PATH. If TARGET is a directory, SOURCE is copied into
-    it. A SOURCE that ends in /. stands for its contents. Each file is replaced only when its copy
-    is complete.
+    One path is local, and the other is CLAIM:PATH or pod/NAME:PATH. If TARGET is a directory,
+    SOURCE is copied into it. A SOURCE that ends in /. stands for its contents. Each file is
+    replaced only when its copy is complete.
     """
     if places.is_local(source) == places.is_local(target):
         hint = "for example: edgek volume cp FILE CLAIM:PATH (write ./a:b for a local a:b)"
@@ -125,11 +176,13 @@ def cp(source: str, target: str, owner: Owner | None, namespace: str) -> None:
     if not source or not target:
         raise Failure("the local path is empty", "write . for the current directory")
     if places.is_local(source):
-        upload(source, places.parse(target, namespace), owner)
+        with _place(target, namespace, container, user) as place:
+            upload(source, place, owner)
     elif owner is not None:
         raise Failure("--chown is only for copies into a volume")
     else:
-        download(places.parse(source, namespace), target)
+        with _place(source, namespace, container, user) as place:
+            download(place, target)
 
 
 @click.command(
@@ -149,7 +202,10 @@ def rm(targets: tuple[str, ...], recursive: bool, namespace: str) -> None:
     A symbolic link is removed itself, and the top directory is refused. It stops at the first
     error.
     """
-    for place in [places.parse(target, namespace) for target in targets]:
+    parsed = [places.parse(target, namespace) for target in targets]
+    if any(place.kind == "pod" for place in parsed):
+        raise Failure("rm removes only the files of claims and volumes", "write CLAIM:PATH")
+    for place in parsed:
         with session("rm", place, recursive=recursive) as records:
             records.receive()
 

@@ -24,6 +24,8 @@ class Place(NamedTuple):
     namespace: str
     name: str
     path: str
+    container: str = ""  # of a pod; "" is its only one
+    user: str = ""  # who uses a container's files; "" is its own
 
 
 def parse(text: str, namespace: str) -> Place:

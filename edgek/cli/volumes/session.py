@@ -1,4 +1,4 @@
-"""Talks to `edgek.storage.file_access` on a volume's node, over the WebSocket protocol of exec."""
+"""Talks to `edgek.storage.file_access` on the files' node, over the WebSocket protocol of exec."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from typing import Any
-from urllib.parse import urlencode
+from urllib.parse import quote, urlencode
 
 from edgek.cli.client.http import Client
 from edgek.cli.containers.exec import ERROR, STDERR, STDIN, STDOUT, exit_code, open_socket
@@ -18,11 +18,16 @@ from edgek.cli.volumes.places import BASE, Place, one_line
 from edgek.storage.file_access import CHUNK_BYTES, Record, Records, Refused
 
 STDERR_BYTES_MAX = 2048
+POD_FILES = "/apis/edgek.dev/v1/files"
 CLOSE = 255  # the channel whose messages close another one
 
 
 def session(verb: str, place: Place, **arguments: Any) -> AbstractContextManager[Records]:
     """Start a verb, and yield the records of its input and output. Raises Failure."""
+    if place.kind == "pod" and verb not in ("chown", "rm"):
+        pod = "/".join(quote(it, safe="", errors="replace") for it in (place.namespace, place.name))
+        query = urlencode({"container": place.container, "user": place.user}, errors="replace")
+        return session_at(f"{POD_FILES}/{pod}/{verb}?{query}", path=place.path, **arguments)
     query = urlencode({place.kind: place.name, "namespace": place.namespace}, errors="replace")
     return session_at(f"{BASE}/{verb}?{query}", path=place.path, **arguments)
 
@@ -34,7 +39,7 @@ def session_at(target: str, **arguments: Any) -> Iterator[Records]:
         stream = _Stream(client, target)
         source, sink = io.BufferedReader(stream), io.BufferedWriter(stream, CHUNK_BYTES)
         records = Records(source, sink)
-        records.on_skipped = _report_skipped
+        records.on_skipped = report_skipped
         try:
             try:
                 records.send("request", **arguments)
@@ -59,7 +64,7 @@ def upload(client: Client, path: str, chunks: Iterator[bytes]) -> Record:
     return dict(json.loads(io.BufferedReader(stream).readline()))
 
 
-def _report_skipped(record: Record) -> None:
+def report_skipped(record: Record) -> None:
     sys.stderr.write(f"edgek: {one_line(record['path'])} is skipped: {record['reason']}\n")
 
 

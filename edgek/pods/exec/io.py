@@ -10,7 +10,7 @@ import os
 import select
 from collections.abc import AsyncGenerator, Mapping, Sequence
 from contextlib import ExitStack, aclosing
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 import trio
 
@@ -24,11 +24,14 @@ from edgek.node.usage import Measured, Sample
 from edgek.pods.exec.attach import Attached, attach, check_stdin
 from edgek.pods.exec.dialing import dial
 from edgek.pods.logs import reader as log_files
-from edgek.pods.logs.reader import LogOptions, log_path, read_log, since_time
+from edgek.pods.logs.reader import LogFile, LogOptions, log_path, read_log, since_time
 from edgek.pods.usage import Gauge
 from edgek.runtime.exec.nsexec import Session, Zygote
 from edgek.runtime.exec.oci import conmon_of
 from edgek.runtime.exec.overrides import NONE, Overrides
+
+if TYPE_CHECKING:
+    from edgek.pods.exec.replay import Replayed
 
 ADOPTION_WAIT_S = 10.0  # Podman's service starts within a second unless something is wrong.
 
@@ -145,6 +148,42 @@ class NodePodIO:
             raise Unavailable("cannot reach volumes: Podman has not created its user namespace yet")
         return await self._zygote.start(pid, argv, stdin=True, in_mntns=True)
 
+    async def files(self, pod: Pod, container: str, verb: str, overrides: Overrides) -> Session:
+        """See PodIO. Raises what `exec` does, but not for a container that does not run."""
+        from edgek.pods.exec.files import program
+
+        self._check(pod, container)
+        spec = _spec(pod, container)
+        assert spec is not None, "it was just checked"
+        running = await self._adopted(pod, container)
+        if running is not None:
+            await self._zygote.gates.wait_open([running.pid])
+            running = self._running(pod, container)
+        pid = running.pid if running is not None else 0
+        return await self.start_as_root(program(self._config, pod, spec, pid, verb, overrides))
+
+    async def replay(self, pod: Pod, container: str, *, stdin: bool = False) -> Replayed:
+        """See PodIO. Raises BadRequest (it has not started, or has no stdin) and NotFound."""
+        from edgek.pods.exec.replay import Replayed
+
+        self._check(pod, container)
+        spec = _spec(pod, container)
+        check_stdin(stdin, spec.stdin if spec is not None else None, _where(pod, container))
+        running = await self._adopted(pod, container)
+        attempt = running.attempt if running else self._attempt(pod, container, previous=False)
+        path = log_path(self._config.state_dir, pod.metadata.uid or "", container, attempt)
+        with ExitStack() as stack:
+            session = Replayed(stack.enter_context(LogFile(path)))
+            conmon = conmon_of(running.pid) if running is not None else None
+            if running is not None and conmon is not None:
+                try:
+                    session.live = await attach(conmon.bundle, stdin=stdin)
+                except Unavailable:
+                    if conmon_of(running.pid) is not None:
+                        raise
+            stack.pop_all()
+        return session
+
     async def attach(self, pod: Pod, container: str, *, stdin: bool = False) -> Attached:
         """See PodIO. Raises BadRequest (it does not run, or has no stdin) and Unavailable."""
         self._check(pod, container)
@@ -157,7 +196,11 @@ class NodePodIO:
                 return first
         conmon = conmon_of(running.pid) if running is not None else None
         if conmon is None:
-            raise BadRequest(f"attach to {_where(pod, container)}: the container is not running")
+            logs = f"edgek logs {pod.metadata.name} -c {container} -n {pod.metadata.namespace}"
+            raise BadRequest(
+                f"attach to {_where(pod, container)}: the container is not running",
+                hint=f"see its output: {logs}",
+            )
         return await attach(conmon.bundle, stdin=stdin)
 
     async def dial(self, pod: Pod, port: int) -> trio.SocketStream:

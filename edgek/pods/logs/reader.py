@@ -87,7 +87,7 @@ async def read_log(
         since=options.since, timestamps=options.timestamps, limit_bytes=options.limit_bytes
     )
     with ExitStack() as stack:
-        file = stack.enter_context(_LogFile(path))
+        file = stack.enter_context(LogFile(path))
         size = file.size()
         if options.tail is not None:
             file.at = await _tail_offset(file, options.tail, size)
@@ -143,7 +143,7 @@ async def _wait(inotify: Inotify, name: str, writer: Writer) -> bool:
     return over
 
 
-class _LogFile:
+class LogFile:
     """Presents an attempt's rotated files and its current file as one file, read from `at`."""
 
     def __init__(self, path: Path) -> None:
@@ -154,10 +154,13 @@ class _LogFile:
         self._base = sum(size for _, size in self._older)  # offset of the current file
         self.at = 0
 
-    def __enter__(self) -> _LogFile:
+    def __enter__(self) -> LogFile:
         return self
 
     def __exit__(self, *exc: object) -> None:
+        self.close()
+
+    def close(self) -> None:
         for fd, _ in (*self._older, (self._fd, 0)):
             os.close(fd)
 
@@ -256,7 +259,7 @@ def _one_more_follower() -> Iterator[None]:
         _followers -= 1
 
 
-async def _tail_offset(file: _LogFile, lines: int, size: int) -> int:
+async def _tail_offset(file: LogFile, lines: int, size: int) -> int:
     if lines <= 0:
         return size
     counter = TailCounter(lines, size)

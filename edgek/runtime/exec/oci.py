@@ -77,15 +77,8 @@ def exec_request(
         raise BadRequest("exec: an argument contains a NUL byte or is not valid UTF-8")
     if (size := sum(len(argument.encode()) + 1 for argument in argv)) > ARGUMENT_BYTES_MAX:
         raise TooLarge(f"exec: the command has {size} bytes; the limit is {ARGUMENT_BYTES_MAX}")
-    conmon = conmon_of(pid)
-    if conmon is None:
-        raise RuntimeFailed(
-            "the container's conmon has exited", hint="delete the pod to restart it"
-        )
-    try:
-        process = orjson.loads((conmon.bundle / "config.json").read_bytes())["process"]
-    except (OSError, ValueError) as error:
-        raise RuntimeFailed(f"cannot read the container's configuration: {error}") from error
+    conmon = _live_conmon(pid)
+    process = _main_process(conmon)
     process |= {"args": list(argv), "terminal": tty}
     if tty:
         set_variable(process, "TERM=xterm")
@@ -111,6 +104,29 @@ def exec_request(
         "detach": overrides.detach,
         "keep_running": overrides.keep_running,
     }
+
+
+def process_of(pid: int, overrides: Overrides) -> dict[str, Any]:
+    """Return the OCI process of an exec in the container of `pid`, except for its command."""
+    process = _main_process(_live_conmon(pid))
+    apply(overrides, process, pid)
+    return process
+
+
+def _live_conmon(pid: int) -> Conmon:
+    conmon = conmon_of(pid)
+    if conmon is None:
+        raise RuntimeFailed(
+            "the container's conmon has exited", hint="delete the pod to restart it"
+        )
+    return conmon
+
+
+def _main_process(conmon: Conmon) -> dict[str, Any]:
+    try:
+        return dict(orjson.loads((conmon.bundle / "config.json").read_bytes())["process"])
+    except (OSError, ValueError) as error:
+        raise RuntimeFailed(f"cannot read the container's configuration: {error}") from error
 
 
 def log_message(log: str) -> str:

@@ -84,6 +84,14 @@ class PodIO(Protocol):
         """Starts a program of the host as root in Podman's user and mount namespaces."""
         ...
 
+    async def files(self, pod: Pod, container: str, verb: str, overrides: Overrides) -> ExecSession:
+        """Starts `storage/container_files.py` for the container, with the rights of an exec."""
+        ...
+
+    async def replay(self, pod: Pod, container: str, *, stdin: bool = False) -> ExecSession:
+        """Like `attach`, with the output from the start. The process may have ended."""
+        ...
+
     async def attach(self, pod: Pod, container: str, *, stdin: bool = False) -> ExecSession:
         """Attaches to the container's main process. Leaving the session does not stop it."""
         ...

@@ -9,6 +9,7 @@ client sends `program` in place of `command`, so that an agent which would ignor
 With `envFollows`, the client's first message is on channel 254, and has NAME=VALUE entries with a
 zero byte between them. They are in neither the URL nor a header, because proxies log those.
 With `keepRunning`, which an older agent may ignore, the program goes on when its client is lost.
+An attach with `replay`, which an older agent ignores, begins with the output that is in the log.
 
 A log can also be read over WebSocket. Kubernetes' subprotocols carry only its bytes. The dashboard
 uses log.edgek.dev, with the channels 1 and 3, because a browser cannot read why a handshake failed.
@@ -100,7 +101,7 @@ async def _send_only(produce: Callable[[Socket], Awaitable[None]], socket: Socke
 
 def _log(context: Context, route: Route, request: Request) -> Stream:
     doc, query = fetch(context, route), request.query
-    pod, container = _pod_and_container(doc, query)
+    pod, container = pod_and_container(doc, query)
     since = _since(query, context.now())
     if node := forward.elsewhere(context, request, pod):
         return forward.stream(context, request, node)
@@ -125,7 +126,7 @@ def _log(context: Context, route: Route, request: Request) -> Stream:
 
 async def exec_(context: Context, route: Route, request: Request) -> Answer:
     doc, query = fetch(context, route), request.query
-    pod, container = _pod_and_container(doc, query)
+    pod, container = pod_and_container(doc, query)
     argv = query.all("program") or query.all("command")
     if not argv:
         raise BadRequest("exec in pod: no command given")
@@ -166,26 +167,32 @@ def _overrides(context: Context, query: Query, pod: Pod, container: str) -> Over
     keep_running = query.flag("keepRunning")
     if not query.all("program"):
         return Overrides(keep_running=keep_running)
-    spec = next(c for c in pod.spec.every_container if c.name == container)
-    rules = rules_of(pod.spec, spec)
-    namespace = context.cache.snapshot.get(Namespace, "", pod.key.namespace)
-    is_restricted = namespace is not None and namespace.metadata.labels.get(ENFORCE) == "restricted"
-    return Overrides(
+    return evolve(
+        user_rules(context, pod, container),
         user=query.get("user"),
         directory=query.get("workingDir"),
         detach=query.flag("detach"),
         keep_running=keep_running,
-        non_root=rules.non_root or is_restricted,
-        groups=rules.groups,
     )
+
+
+def user_rules(context: Context, pod: Pod, container: str) -> Overrides:
+    """Return the rules of the pod and of its namespace for the users of a container."""
+    spec = next(c for c in pod.spec.every_container if c.name == container)
+    rules = rules_of(pod.spec, spec)
+    namespace = context.cache.snapshot.get(Namespace, "", pod.key.namespace)
+    is_restricted = namespace is not None and namespace.metadata.labels.get(ENFORCE) == "restricted"
+    return evolve(rules, non_root=rules.non_root or is_restricted)
 
 
 async def attach(context: Context, route: Route, request: Request) -> Answer:
     """Like exec, but connects to the container's main process."""
-    pod, container = _pod_and_container(fetch(context, route), request.query)
+    pod, container = pod_and_container(fetch(context, route), request.query)
     options = Streams.of(request.query)
 
     async def start(_socket: Socket) -> ExecSession:
+        if request.query.flag("replay"):
+            return await context.pod_io.replay(pod, container, stdin=options.stdin)
         return await context.pod_io.attach(pod, container, stdin=options.stdin)
 
     return _session(context, request, pod, options, start)
@@ -311,7 +318,7 @@ def subprotocol_of(request: Request, supported: tuple[str, ...] = SUBPROTOCOLS) 
     raise BadRequest(f"reach pod: offer one of the subprotocols {names}")
 
 
-def _pod_and_container(doc: Document, query: Query) -> tuple[Pod, str]:
+def pod_and_container(doc: Document, query: Query) -> tuple[Pod, str]:
     """Raises BadRequest if the container is unknown or ambiguous, or the pod has no node."""
     pod = codec.structure_lenient(doc)
     assert isinstance(pod, Pod)

@@ -76,8 +76,12 @@ async def access(context: Context, request: Request, verb: str) -> Answer:
 
 async def connect(context: Context, argv: list[str], socket: Socket) -> None:
     """Run a program as root in Podman's namespaces, with the socket as its input and output."""
-    session = _Lingering(await context.pod_io.start_as_root(argv))
-    await run_exec(cast("ExecSession", session), socket, _STDOUT, closes=True)
+    await relay(await context.pod_io.start_as_root(argv), socket)
+
+
+async def relay(session: ExecSession, socket: Socket) -> None:
+    """Make the socket the input and output of a program that speaks in records."""
+    await run_exec(cast("ExecSession", _Lingering(session)), socket, _STDOUT, closes=True)
 
 
 async def import_(context: Context, request: Request) -> Answer:

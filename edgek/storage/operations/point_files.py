@@ -8,7 +8,6 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path, PurePosixPath
 
-import edgek
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.document import Doc
 from edgek.errors import BadRequest, Unavailable
@@ -19,14 +18,9 @@ from edgek.storage.offsite import layout, sender
 from edgek.storage.operations import other_points
 from edgek.storage.operations.context import Context, node_volumes
 from edgek.storage.point_files import JOURNALS
-from edgek.storage.programs import PYTHON, Send
+from edgek.storage.programs import Send, python_module
 from edgek.storage.volumes import room
 from edgek.updates.fetched_points import OtherPoint
-
-_START = (
-    "import sys; sys.path.append(sys.argv.pop(1)); "
-    "from edgek.storage.point_files import main; main()"
-)
 
 
 def checked(path: str) -> str:
@@ -42,7 +36,7 @@ def command(
 ) -> list[str]:
     """Return the command line of the program. `put` says which of the `mounts` are of a file."""
     job = json.dumps({"verb": verb, "root": str(root), "path": path, "mounts": mounts})
-    return [*PYTHON, "-c", _START, str(Path(edgek.__file__).parents[1]), job]
+    return [*python_module("edgek.storage.point_files"), job]
 
 
 async def has(context: Context, argv: Sequence[str]) -> Doc:

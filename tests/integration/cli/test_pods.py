@@ -14,10 +14,13 @@ from wsproto.events import BytesMessage
 
 from edgek.api.meta import ObjectKey
 from edgek.cli.client.websocket import WebSocket
-from edgek.cli.containers import cp, portforward
+from edgek.cli.containers import container_path, cp, older_cp, portforward
 from edgek.cli.containers.portforward import Port
+from edgek.cli.containers.tar_records import FromTar, ToTar, relay
 from edgek.cli.failure import Failure
+from edgek.cli.volumes.places import Place
 from edgek.errors import PeerUnavailable
+from edgek.storage.file_access import Refused
 from edgek.store.api import Bind, Delete, PutStatus
 from tests.integration.cli.test_verbs import COMMAND, POD, Edgek
 from tests.support.clients import needs_busybox
@@ -44,7 +47,7 @@ def tree(folder):
 
 
 @needs_busybox
-async def test_folders_and_files_go_in_and_out(edgek):
+async def test_folders_and_files_go_in_and_out_by_tar_through_an_older_agent(edgek):
     site, inside, out = (edgek.home / name for name in ("site", "inside", "out"))
     files = {"index.html": b"x" * 300_000, "a/b.txt": b"b", "a/empty": b""}
     twin = {"a/twin.txt": b"b"}
@@ -75,14 +78,13 @@ async def test_folders_and_files_go_in_and_out(edgek):
 @pytest.mark.parametrize("code", [0, 1])
 def test_cp_gets_the_result_of_a_program_that_ends_before_its_input(code, monkeypatch):
     near, far = socket.socketpair()
-    monkeypatch.setattr(cp, "Client", lambda: None)
-    monkeypatch.setattr(cp.pods, "running", lambda *_: "pod")
-    monkeypatch.setattr(cp, "open_in", lambda *_: WebSocket(near))
+    monkeypatch.setattr(older_cp, "Client", lambda: None)
+    monkeypatch.setattr(older_cp, "open_in", lambda *_: WebSocket(near))
     failed = {"details": {"causes": [{"reason": "ExitCode", "message": "1"}]}}
     status = {"status": "Failure", "reason": "NonZeroExitCode", **failed}
-    last = bytes([cp.ERROR]) + json.dumps(status if code else {"status": "Success"}).encode()
+    last = bytes([older_cp.ERROR]) + json.dumps(status if code else {"status": "Success"}).encode()
     with near:
-        remote = cp.Remote(cp.Place("default", "pod", "/"), "", ["test"], stdin=False)
+        remote = older_cp.Remote(Place("pod", "default", "pod", "/"), "test")
         with far:
             far.sendall(Connection(ConnectionType.SERVER).send(BytesMessage(last)))
         assert remote.finish() == code
@@ -120,28 +122,36 @@ def archive(*members):
             member.linkname = "/etc"
             made.addfile(member)
     data.seek(0)
-    return tarfile.open(fileobj=data, mode="r|")
+    return data
 
 
-@pytest.mark.parametrize(
-    "name", ["../x", "a/../../x", "/etc/x", "b", "a/link/x", "a/file"], ids=lambda n: n
-)
+@pytest.mark.parametrize("name", ["../x", "a/../../x", "/etc/x", "b", "a/link/x"], ids=lambda n: n)
 def test_what_would_end_up_elsewhere_is_refused(tmp_path, name):
     target, other = tmp_path / "a", tmp_path / "other"
     target.mkdir()
     other.mkdir()
     (target / "link").symlink_to(other)
-    (target / "file").symlink_to(other / "x")
-    with pytest.raises(Failure, match="refused"):
-        cp.extract(archive((name, tarfile.REGTYPE)), "a", target)
+    with pytest.raises(Refused, match=r"outside the copied path|is a link, and a directory"):
+        container_path.receive(FromTar(archive((name, tarfile.REGTYPE)), "a"), target)
     assert list(other.iterdir()) == []
 
 
-def test_links_and_devices_are_left_out(tmp_path, capsys):
-    found = archive(("a", tarfile.DIRTYPE), ("a/l", tarfile.SYMTYPE), ("a/f", tarfile.REGTYPE))
-    cp.extract(found, "a", tmp_path / "new")
-    assert [p.name for p in (tmp_path / "new").iterdir()] == ["f"]
-    assert "'a/l' is skipped" in capsys.readouterr().err
+def test_a_file_replaces_a_link_instead_of_following_it(tmp_path):
+    (tmp_path / "a").mkdir()
+    (tmp_path / "a/file").symlink_to(tmp_path / "x")
+    container_path.receive(FromTar(archive(("a/file", tarfile.REGTYPE)), "a"), tmp_path / "a")
+    assert not (tmp_path / "x").exists()
+    assert not (tmp_path / "a/file").is_symlink()
+
+
+def test_an_archive_in_any_order_keeps_its_members():
+    names = ("a/b/one", "c", "a/two", "a/fifo")
+    kinds = (tarfile.REGTYPE, tarfile.SYMTYPE, tarfile.REGTYPE, tarfile.FIFOTYPE)
+    out = io.BytesIO()
+    relay(FromTar(archive(*zip(names, kinds, strict=True)), "."), ToTar(out.write, ""))
+    out.seek(0)
+    with tarfile.open(fileobj=out) as made:
+        assert made.getnames() == ["a", "a/b", "a/b/one", "c", "a", "a/two"]
 
 
 async def forwarded(edgek, nursery, *words):

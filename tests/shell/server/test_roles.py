@@ -906,6 +906,9 @@ async def test_listing_processes_needs_the_permission_for_exec():
         await it.world.put_pod(status={"phase": "Running"})
         assert await it.code("ed", "GET", f"{NATIVE}/processes/default/web/c") == 200
         assert await it.code("vera", "GET", f"{NATIVE}/processes/default/web/c") == 403
+        files = f"{NATIVE}/files/default/web/download"
+        assert await it.code("ed", "GET", files) == 400, "only the WebSocket is missing"
+        assert await it.code("vera", "GET", files) == 403
 
 
 @pytest.mark.slow

@@ -94,14 +94,19 @@ def copy_folders(owner: Owner) -> None:
     up_unchanged(owner)
 
 
-@step(4, _uses_compose, ("exec", "run"), can_be_struck=False)
+@step(4, _uses_compose, ("exec", "run", "cp"), can_be_struck=False)
 def load_and_dump(owner: Owner, verb: str) -> None:
-    """Write a file through standard input, and read it back with `cp`."""
+    """Write a file through standard input or with `cp`, and read it back with `cp`."""
     sources.save(owner)
     text = f"loaded at {time.time()}\n" * 4000
-    command = "exec -T" if verb == "exec" else "run --rm -T"
-    owner.must(_compose(owner, f"{command} app sh -c 'busybox cat > /data/loaded'"), text)
     copy = f"{owner.hosts.project_dir(owner.home)}/dumped"
+    if verb == "cp":
+        owner.hosts.path(owner.home, copy).write_text(text)
+        owner.must(_compose(owner, f"cp {copy} app:/data/loaded"))
+        owner.hosts.path(owner.home, copy).unlink()
+    else:
+        command = "exec -T" if verb == "exec" else "run --rm -T"
+        owner.must(_compose(owner, f"{command} app sh -c 'busybox cat > /data/loaded'"), text)
     owner.must(_compose(owner, f"cp app:/data/loaded {copy}"))
     if owner.hosts.path(owner.home, copy).read_text() != text:
         owner.judge([Violation(5, "not-loaded", f"the input of {verb} has not come back whole")])

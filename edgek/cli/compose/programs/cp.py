@@ -1,6 +1,6 @@
 """`edgek compose cp`: copies files into and out of a service, by the path rules of `docker cp`.
 
-A running container's own tar does the work. Without one, only the service's volumes are reached.
+Without a running container, only the service's volumes are reached.
 """
 
 from __future__ import annotations
@@ -8,26 +8,27 @@ from __future__ import annotations
 import os
 import posixpath
 import shlex
-import shutil
 import sys
-import tarfile
 from pathlib import Path, PurePosixPath
 from typing import NamedTuple
 
 import click
 
-from edgek import released_texts
 from edgek.cli import options
 from edgek.cli.client.http import warn
 from edgek.cli.compose import progress, services
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.flags import harmless, refused
 from edgek.cli.compose.programs.exec import index_option
-from edgek.cli.containers.cp import NOT_FOUND, Place, Remote, receive
+from edgek.cli.containers import container_path
+from edgek.cli.containers.container_path import ContainerPath
+from edgek.cli.containers.older_cp import NO_TAR
+from edgek.cli.containers.tar_records import FromTar, ToTar, relay
 from edgek.cli.failure import Failure
 from edgek.cli.volumes import files as volume_files
 from edgek.cli.volumes.files import own_name
-from edgek.cli.volumes.places import Place as VolumePlace
+from edgek.cli.volumes.places import Place
+from edgek.storage.file_access import Record
 
 STREAM = "-"  # in place of the local path: a tar archive on standard input or output
 ID_MAX = 65_535  # the highest owner that every host's containers have
@@ -41,21 +42,6 @@ class _Copy(NamedTuple):
     local: str
     is_upload: bool
     follows_link: bool
-
-
-class _Tools(NamedTuple):
-    """Runs programs in one container."""
-
-    pod: Place
-    container: str
-    user: str  # "" is the container's own
-
-    def start(self, *argv: str, stdin: bool = False) -> Remote:
-        return Remote(self.pod, self.container, list(argv), stdin=stdin, user=self.user)
-
-    def test(self, operator: str, path: str) -> bool:
-        """Return what test(1) says about a path in the container."""
-        return self.start("test", operator, path).finish() == 0
 
 
 @click.command(
@@ -87,20 +73,20 @@ def cp(context: Context, source: str, target: str, index: int, follow_link: bool
     running = [container for container in service.containers if container.state == "running"]
     if running and (index or not copy.is_upload):
         running = [service.running(index)]
-    replicas = [_tools_of(context, container) for container in running]
-    if copy.local == STREAM and len(replicas) > 1:
+    if copy.local == STREAM and len(running) > 1:
         raise Failure("standard input can go to only one replica", "choose it with --index")
     if not running:
         hint = f"start it: edgek compose start {service.name}"
         _copy_by_volume(context, service, copy, Failure("is not running", hint))
-    for tools in replicas:
-        if tools is None:
+    for container in running:
+        path = _path_in(context, container, copy)
+        if path is None:
             hint = "use a path in one of its volumes"
             _copy_by_volume(context, service, copy, Failure("has no program tar", hint))
         elif copy.is_upload:
-            _upload(tools, copy)
+            _upload(path, copy, _copies_as_root(container))
         else:
-            _download(tools, copy)
+            _download(path, copy)
     if running and copy.is_upload and not _is_mounted(running[0], copy.inside):
         warn(f"{copy.inside} is in no volume, so `stop` or `restart` discards the copy")
     if copy.local != STREAM:
@@ -131,96 +117,78 @@ def _names_service(text: str) -> bool:
     return ":" in text and not text.startswith((".", "/"))
 
 
-def _tools_of(context: Context, container: services.Container) -> _Tools | None:
-    """Return how to copy in a container, or None if it has no tar.
-
-    Root copies, as in Docker, unless it is forbidden or may lack the rights of the files' owner."""
+def _copies_as_root(container: services.Container) -> bool:
+    """Root copies, as in Docker, unless it is forbidden or may lack the rights of the owner."""
     security = container.pod["spec"].get("securityContext", {}) | container.spec.get(
         "securityContext", {}
     )
-    is_confined = security.get("runAsNonRoot") or security.get("capabilities", {}).get("drop")
-    pod = Place(context.namespace, container.pod_name, "")
-    tools = _Tools(pod, container.container, "" if is_confined else "0")
+    return not (security.get("runAsNonRoot") or security.get("capabilities", {}).get("drop"))
+
+
+def _path_in(context: Context, container: services.Container, copy: _Copy) -> ContainerPath | None:
+    """Return the path in a container, or None if an older agent finds no tar there."""
+    user = "0" if _copies_as_root(container) else ""
+    pod = Place("pod", context.namespace, container.pod_name, copy.inside)
     try:
-        code = tools.start("tar", "--help").finish()
+        return container_path.reach(pod._replace(container=container.container, user=user))
     except Failure as failure:
-        if not released_texts.is_exec_without_command(failure.message):
+        if failure.reason != NO_TAR:
             raise
-        return tools._replace(user="")
-    return None if code == NOT_FOUND else tools
+        return None
 
 
-def _upload(tools: _Tools, copy: _Copy) -> None:
+def _upload(path: ContainerPath, copy: _Copy, as_root: bool) -> None:
     """Copy a local file, folder or archive into the container."""
-    folder, entries = (copy.inside, {}) if copy.local == STREAM else _destination(tools, copy)
-    remote = tools.start("tar", "-xf" if tools.user else "-xof", "-", "-C", folder, stdin=True)
-    if copy.local == STREAM:
-        shutil.copyfileobj(sys.stdin.buffer, remote)
-    else:
-        with tarfile.open(fileobj=remote, mode="w|") as archive:  # type: ignore[call-overload]
-            for name, path in entries.items():
-                archive.add(path, arcname=name, filter=_with_numeric_owner)
-    if remote.finish():
-        raise remote.failure()
+    source = None if copy.local == STREAM else _source(copy)
+    is_folder = source is not None and source.is_dir() and not source.is_symlink()
+    needs_folder = source is None or (not is_folder and copy.inside.endswith(("/", "/.")))
+    if needs_folder and not path.is_folder:
+        raise Failure(f"{copy.service}:{copy.inside}: no such folder")
+    name = "" if source is None else own_name(copy.local)
+    with path.upload(
+        name, follow=True, keeps=["mode", "owner"] if as_root else ["mode"]
+    ) as records:
+        records.on_file = _limit_owner
+        if source is None:
+            relay(FromTar(sys.stdin.buffer, "."), records)
+        else:
+            container_path.send(records, source)
 
 
-def _destination(tools: _Tools, copy: _Copy) -> tuple[str, dict[str, Path]]:
-    """Return the container's folder to unpack in, and the local paths by their names there."""
+def _source(copy: _Copy) -> Path:
+    """Return the local file to send. Raises OSError if there is none."""
     os.lstat(copy.local)
     source = Path(copy.local)
-    if copy.follows_link or copy.local.endswith(("/", "/.")):
-        source = source.resolve(strict=True)
-    if tools.test("-d", copy.inside):
-        if name := own_name(copy.local):
-            return copy.inside, {name: source}
-        return copy.inside, {entry.name: entry for entry in source.iterdir()}
-    is_folder = source.is_dir() and not source.is_symlink()
-    path = _resolved(tools, posixpath.normpath(copy.inside))
-    if is_folder and tools.test("-e", path):
-        raise Failure(f"cannot copy a folder to the file {copy.service}:{path}")
-    if not is_folder and copy.inside.endswith(("/", "/.")):
-        raise Failure(f"{copy.service}:{copy.inside}: no such folder")
-    folder, name = posixpath.split(path)
-    return folder, {name: source}
+    if copy.follows_link or copy.local.endswith("/") or not own_name(copy.local):
+        return source.resolve(strict=True)
+    return source
 
 
-def _with_numeric_owner(member: tarfile.TarInfo) -> tarfile.TarInfo:
-    """Remove the names of an entry's owner. Root gets those whose ids a container lacks."""
-    member.uname = member.gname = ""
-    if max(member.uid, member.gid) > ID_MAX:
-        member.uid = member.gid = 0
-    return member
+def _limit_owner(record: Record) -> None:
+    """Give root a file whose owner a container lacks."""
+    if max(record["uid"], record["gid"]) > ID_MAX:
+        record.update(uid=0, gid=0)
 
 
-def _resolved(tools: _Tools, path: str) -> str:
-    """Return where a path in the container leads, or the path itself if that is unknown."""
-    remote = tools.start("readlink", "-f", path)
-    return os.fsdecode(b"".join(iter(remote.read, b""))).removesuffix("\n") or path
-
-
-def _download(tools: _Tools, copy: _Copy) -> None:
+def _download(path: ContainerPath, copy: _Copy) -> None:
     """Copy a file or folder out of the container."""
-    path = posixpath.normpath(copy.inside)
-    if copy.follows_link or copy.inside.endswith(("/", "/.")):
-        path = _resolved(tools, path)
-    folder, name = posixpath.split(path) if own_name(copy.inside) else (path, ".")
-    argv = ("tar", "-cf", "-", "-C", folder, "--", name)
+    name = own_name(copy.inside)
+    follow = copy.follows_link or copy.inside.endswith(("/", "/."))
     if copy.local == STREAM:
-        remote = tools.start(*argv)
-        sys.stdout.buffer.writelines(iter(remote.read, b""))
-        if remote.finish():
-            raise remote.failure()
+        with path.download(follow=follow) as records:
+            relay(records, ToTar(sys.stdout.buffer.write, name or "."))
         return
     target = Path(copy.local)
     if target.is_dir():
-        target /= own_name(copy.inside)
-        if target.is_symlink() and own_name(copy.inside):  # An earlier copy may have made it.
+        target /= name
+        if target.is_symlink() and name:  # An earlier copy may have made it.
             raise Failure(f"{target} is a symbolic link", "remove it, or name another place")
     elif not target.parent.is_dir():
         raise Failure(f"{target.parent}: no such folder")
-    elif copy.local.endswith(("/", "/.")) and not tools.test("-d", path):
+    elif copy.local.endswith(("/", "/.")) and not path.is_folder:
         raise Failure(f"{copy.local}: no such folder")
-    receive(tools.start(*argv), name, target, exact=True)
+    with path.download(follow=follow) as records:
+        container_path.receive(records, target)
 
 
 def _copy_by_volume(
@@ -243,7 +211,7 @@ def _copy_by_volume(
         volume_files.download(place, copy.local)
 
 
-def _in_claim(context: Context, service: services.Service, copy: _Copy) -> VolumePlace | None:
+def _in_claim(context: Context, service: services.Service, copy: _Copy) -> Place | None:
     """Return where the container's path is in a claim, or None if it is in none."""
     pod = service.workload["spec"]["template"]["spec"]
     container = next(spec for spec in pod["containers"] if spec["name"] == service.container)
@@ -260,4 +228,4 @@ def _in_claim(context: Context, service: services.Service, copy: _Copy) -> Volum
     inner = PurePosixPath("/", mount.get("subPath", ""), path.relative_to(mount["mountPath"]))
     ending = next((end for end in ("/.", "/") if copy.inside.endswith(end)), "")
     claim = volume["persistentVolumeClaim"]["claimName"]
-    return VolumePlace("claim", context.namespace, claim, f"{inner}{ending}")
+    return Place("claim", context.namespace, claim, f"{inner}{ending}")

@@ -1,0 +1,91 @@
+"""A path in a container, which `edgek cp` and `edgek compose cp` copy to or from."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager
+from pathlib import Path
+from typing import Protocol
+
+from edgek.cli.failure import Failure
+from edgek.cli.volumes.places import Place
+from edgek.cli.volumes.session import session
+from edgek.storage import file_access
+from edgek.storage.file_access import Owner, Receiver, Record, Records, Refused
+
+
+class ContainerPath(Protocol):
+    """With `follow`, a symbolic link at the end of the path is followed. Both raise Failure."""
+
+    is_folder: bool
+
+    def upload(
+        self, name: str, *, follow: bool, keeps: Sequence[str]
+    ) -> AbstractContextManager[Records]:
+        """Yield where to send one tree. In a folder it gets `name`, or is merged if that is empty.
+        `keeps` names what the files keep: "mode", and perhaps "owner"."""
+
+    def download(self, *, follow: bool) -> AbstractContextManager[Records]:
+        """Yield the records of the tree."""
+
+
+def reach(place: Place) -> ContainerPath:
+    """Return the path of a pod's place. An older agent is served by the container's tar."""
+    try:
+        return _ByAgent(place)
+    except Failure as failure:
+        if not failure.is_unknown_route():
+            raise
+    from edgek.cli.containers.older_cp import ByTar
+
+    return ByTar(place)
+
+
+class _ByAgent:
+    def __init__(self, place: Place) -> None:
+        self._place = place
+        with session("stat", place) as records:
+            self.is_folder: bool = records.receive()["isDirectory"]
+
+    @contextmanager
+    def upload(self, name: str, *, follow: bool, keeps: Sequence[str]) -> Iterator[Records]:
+        with session("upload", self._place, name=name, follow=follow, keeps=keeps) as records:
+            yield records
+            records.flush()
+            records.receive()
+
+    def download(self, *, follow: bool) -> AbstractContextManager[Records]:
+        return session("download", self._place, follow=follow)
+
+
+def send(records: Records, source: Path) -> None:
+    """Send a local file, link or folder."""
+    with file_access.opened(str(source.parent), os.O_PATH) as directory:
+        file_access.send_tree(records, directory, source.name or ".", str(source))
+
+
+def receive(records: Records, target: Path) -> None:
+    """Write a tree as the local path `target`, which may be a link or a device. Raises Refused."""
+    if target.is_char_device() or target.is_fifo() or target == Path("/dev/stdout"):
+        if records.receive()["op"] != "file":
+            raise Refused(f"only a file can be written to {target}")
+        with target.open("wb") as file:
+            file.writelines(records.receive_data())
+        return
+    real = target.resolve()
+    umask = os.umask(0o077)
+    os.umask(umask)
+    with file_access.opened(str(real.parent), os.O_PATH) as directory:
+        receiver = _WithModes(records, in_volume=False, umask=umask)
+        receiver.receive(directory, real.name or ".", str(target), "")
+
+
+class _WithModes(Receiver):
+    """Gives each file the mode that it has in the container, and keeps folders writable."""
+
+    def _attributes(
+        self, record: Record, parent: os.stat_result, old: os.stat_result | None
+    ) -> tuple[Owner, int]:
+        owner, mode = super()._attributes(record, parent, old)
+        return owner, mode | 0o700 if record["op"] == "directory" else record["mode"] & 0o777

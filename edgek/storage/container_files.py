@@ -1,0 +1,163 @@
+"""The program that lists and copies a container's files, with the records of `file_access.py`.
+
+It starts as root in Podman's namespaces, and runs nothing of the image. It opens the container's
+root, and then takes the ids and capabilities that an exec would have, so that the kernel decides
+what it may read and write. If the container does not run, only its emptyDirs can be read.
+
+Sources: setns(2), capset(2), mount_namespaces(7).
+"""
+
+from __future__ import annotations
+
+import ctypes
+import encodings.ascii  # noqa: F401  The container's user may be unable to read Python's library.
+import os
+import posixpath
+import select
+import stat
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from pathlib import PurePosixPath
+
+from edgek.storage import file_access
+from edgek.storage.file_access import Owner, Receiver, Record, Records, Refused, located, opened
+
+Verb = Callable[[Records, Record, Record], None]
+
+# The capabilities that concern files, in the order of their numbers. All others are given up.
+_CAPABILITIES = ("CHOWN", "DAC_OVERRIDE", "DAC_READ_SEARCH", "FOWNER", "FSETID")
+_CAPABILITY_VERSION = 0x20080522
+_CLONE_NEWNS = 0x20000
+_PR_SET_DUMPABLE = 4
+_PR_SET_KEEPCAPS = 8
+
+
+def _call(function: str, *arguments: object) -> None:
+    """Call a function of the C library that Python lacks. Raises OSError."""
+    if getattr(ctypes.CDLL(None, use_errno=True), function)(*arguments) != 0:
+        number = ctypes.get_errno()
+        raise file_access.FileError(number, os.strerror(number), function)
+
+
+def _enter(job: Record) -> bool:
+    """Make the container's root that of the job. Return False if the container does not run.
+
+    Outside its mount namespace, a rename would detach a mounted file instead of failing. The root
+    of this process is put back, so that nothing is ever loaded from the image."""
+    if not job["pid"]:
+        return False
+    try:
+        job["pidfd"] = os.pidfd_open(job["pid"])
+        namespace = os.open(f"/proc/{job['pid']}/ns/mnt", os.O_RDONLY)
+    except (ProcessLookupError, FileNotFoundError):
+        return False
+    with opened("/", os.O_PATH) as host:
+        _call("setns", namespace, _CLONE_NEWNS)
+        root = os.open("/", os.O_PATH)
+        os.fchdir(host)
+        os.chroot(".")
+    job.update(root=f"/proc/self/fd/{root}", isContainer=True)
+    return True
+
+
+def _enter_empty_dir(job: Record, path: str) -> str:
+    """Make the emptyDir that has `path` the job's root, and return the path in it."""
+    normal = PurePosixPath(posixpath.normpath(path))
+    above = [mount for mount in job["mounts"] if normal.is_relative_to(mount["path"])]
+    mount = max(above, key=lambda it: len(PurePosixPath(it["path"]).parts), default=None)
+    if job["verb"] == "upload":
+        raise Refused(f"{job['where']} is not running, so nothing can be copied into it")
+    if mount is None or not mount["emptyDir"]:
+        paths = ", ".join(it["path"] for it in job["mounts"] if it["emptyDir"]) or "it has none"
+        raise Refused(
+            f"{job['where']} is not running, so only its emptyDirs can be read ({paths}). "
+            "For a claim, write CLAIM:PATH with `edgek volume`"
+        )
+    if not os.path.isdir(mount["emptyDir"]):
+        raise Refused(f"{mount['path']} is gone: an emptyDir exists only until its pod has ended")
+    with located(mount["emptyDir"], mount["subPath"], follow=False) as (directory, name):
+        root = os.open(name, os.O_PATH | os.O_NOFOLLOW | os.O_DIRECTORY, dir_fd=directory)
+    job["root"] = f"/proc/self/fd/{root}"
+    return str(normal.relative_to(mount["path"]))
+
+
+def _become(job: Record) -> None:
+    """Take the job's ids and capabilities for good."""
+    uid = job["uid"]
+    gid = job["gid"]
+    held = sum(1 << n for n, name in enumerate(_CAPABILITIES) if f"CAP_{name}" in job["holds"])
+    _call("prctl", _PR_SET_KEEPCAPS, ctypes.c_ulong(1))
+    os.setgroups(job["groups"])
+    os.setresgid(gid, gid, gid)
+    os.setresuid(uid, uid, uid)
+    _call("prctl", _PR_SET_DUMPABLE, ctypes.c_ulong(0))  # A pod with hostPID sees this process.
+    header = (ctypes.c_uint32 * 2)(_CAPABILITY_VERSION, 0)
+    _call("capset", header, (ctypes.c_uint32 * 6)(held, held))
+
+
+def _stat(records: Records, job: Record, request: Record) -> None:
+    """Say whether the path leads to a directory."""
+    is_directory = False
+    with suppress(OSError), file_access.requested(job, request) as (_, name):
+        is_directory = name == "."
+    records.send("entry", isDirectory=is_directory)
+
+
+class _IntoContainer(Receiver):
+    """Writes files as the container's user would."""
+
+    def __init__(self, records: Records, request: Record) -> None:
+        umask = 0o022 if os.getuid() else 0  # As in tar.
+        super().__init__(records, in_volume=True, owner=request.get("owner"), umask=umask)
+        self._keeps = request.get("keeps", ())  # The source's "mode" and "owner" may be among them.
+
+    def _attributes(
+        self, record: Record, parent: os.stat_result, old: os.stat_result | None
+    ) -> tuple[Owner, int]:
+        """Return the owner and the mode that a received file is to get."""
+        owner = (record["uid"], record["gid"]) if "owner" in self._keeps else (-1, -1)
+        mode = record["mode"] & 0o777 & ~self._umask
+        if old is not None and stat.S_ISREG(old.st_mode) and "mode" not in self._keeps:
+            owner = (old.st_uid, old.st_gid)
+            mode = old.st_mode & 0o777
+        if record["op"] == "directory":
+            mode |= parent.st_mode & stat.S_ISGID
+        return self._owner or owner, mode
+
+
+def _upload(records: Records, job: Record, request: Record) -> None:
+    """Receive a tree from the client. It fails if the container stops meanwhile."""
+
+    def check_running(_size: int = 0) -> None:
+        if select.select([job["pidfd"]], [], [], 0)[0]:
+            raise Refused(f"{job['where']} has stopped during the copy")
+
+    records.on_data = check_running
+    if request.get("owner"):
+        file_access.on_host(request["owner"])
+    with file_access.requested(job, request) as (directory, name):
+        _IntoContainer(records, request).receive(directory, name, request["path"], request["name"])
+    check_running()
+
+
+def _in_container(verb: Verb, records: Records, job: Record, request: Record) -> None:
+    """Carry out a verb on the container's files. A relative path starts where an exec does."""
+    path = posixpath.join(job["cwd"], request["path"])
+    if not _enter(job):
+        path = _enter_empty_dir(job, path)
+    _become(job)
+    verb(records, job, request | {"path": path})
+
+
+VERBS: dict[str, Verb] = {
+    "ls": file_access.VERBS["ls"],
+    "du": file_access.VERBS["du"],
+    "download": file_access.VERBS["download"],
+    "stat": _stat,
+    "upload": _upload,
+}
+
+
+def main() -> None:
+    file_access.main({name: partial(_in_container, verb) for name, verb in VERBS.items()})
