@@ -46,12 +46,12 @@ async def text(
             continue
         shared = _is_shared(pod, entry, snapshot)
         in_memory = entry.empty_dir is not None and entry.empty_dir.medium == MEMORY
-        fields: dict[str, Any]
+        fields: dict[str, Any] = {"size_enforced": in_memory, "shared": shared}
         if in_memory:
-            fields = file_systems.features(_TMPFS, _TMPFS, {}, shared=False)
+            fields |= file_systems.features(_TMPFS, _TMPFS, {}, shared=False)
         else:
-            fields = await _of_mount(mount, volumes, shared=shared, renew=first)
-        report = NodeVolume(name=entry.name, size_enforced=in_memory, shared=shared, **fields)
+            fields |= await _of_mount(mount, volumes, shared=shared, renew=first)
+        report = NodeVolume(name=entry.name, **fields)
         features = volume_features.of_report(report)
         lines.append(f"  {json.dumps(wanted.mount_path)}: {json.dumps(features)}")
     return "{\n" + ",\n".join(lines) + "\n}\n"

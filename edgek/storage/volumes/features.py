@@ -32,7 +32,7 @@ class DiskFeatures:
         """Return the features as fields of a `NodeVolume`. This touches no disk."""
         disk = _disk(path, inspection)
         records = (r for r in self._state.features.values() if r["on"] == _identity(disk))
-        found = next((record["found"] for record in records), {})
+        found: dict[str, bool] = next((record["found"] for record in records), {})
         return file_systems.features(disk, inspection.mount, found, shared=shared)
 
     async def renew(self, path: str, inspection: Inspection) -> bool:
