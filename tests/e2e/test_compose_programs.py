@@ -228,6 +228,23 @@ def test_a_one_off_outlasts_a_point_but_not_a_restore(host):
     host.edgek("delete", "namespace", "wiki")
 
 
+def test_a_restore_ends_a_copy_into_the_service(host):
+    news = Project(host, "news")
+    news.compose("up -d")
+    point = host.edgek("project", "snapshot", "news").split()[-1]
+    archive = archives.tar({"whole": b"1", "half": bytes(4 << 20)})
+    with news.start("cp - my_app:/data") as client:
+        client.stdin.write(archive[: 2 << 20])
+        client.stdin.flush()
+        until(lambda: b"whole" in news.compose("exec my_app ls /data"), host)
+        host.edgek("project", "restore", "news", point, "--yes")
+        _, errors = client.communicate(archive[2 << 20 :], timeout=60)
+    assert client.returncode == 1
+    assert b"being moved or replaced" in errors
+    assert host.json("volume", "ls", "news/data")["items"] == []
+    host.edgek("delete", "namespace", "news")
+
+
 def test_a_one_off_does_not_run_again_after_a_power_cut(host, shop):
     shop.compose("exec my_app rm -f /data/log")
     with shop.start(
