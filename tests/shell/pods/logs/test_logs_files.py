@@ -252,6 +252,6 @@ def test_lines_that_are_written_just_before_a_rotation_are_followed(tmp_path, mo
         (tmp_path / "new").replace(path)
         return data
 
-    with logs._LogFile(path) as file:
+    with logs.LogFile(path) as file:
         monkeypatch.setattr(os, "pread", then_rotate)
         assert list(iter(file.news, None)) == [(b"last\n", False), (b"first\n", True)]
