@@ -202,6 +202,9 @@ def add_program(fresh: Path, site: Path) -> None:
         launcher.chmod(0o755)
     shutil.copytree(PACKAGE / "docs", fresh / "share" / "docs", copy_function=shutil.copyfile)
     shutil.copyfile(sample.FILES / "hello.yaml", fresh / "share" / "hello.yaml")
+    shutil.copytree(
+        sample.FILES / "notes", fresh / "share" / "notes", copy_function=shutil.copyfile
+    )
 
 
 def _try(fresh: Path) -> None:

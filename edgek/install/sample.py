@@ -15,14 +15,20 @@ from edgek.install import packages
 from edgek.install.system import InstallError, run
 
 IMAGE = "localhost/edgek-hello:1"
+SECOND_IMAGE = "localhost/edgek-hello:2"
 FILES = Path(__file__).parent / "hello"
+_SETTINGS = {"Entrypoint": ["/entrypoint"], "ExposedPorts": {"8080/tcp": {}}}
 _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 
 
 def archive() -> bytes:
     """Return the image as a docker archive. The same busybox always gives the same bytes."""
-    settings = {"Entrypoint": ["/entrypoint"], "ExposedPorts": {"8080/tcp": {}}}
-    return as_image(IMAGE, root_tar(), settings)
+    return as_image(IMAGE, root_tar(), _SETTINGS)
+
+
+def second_version() -> bytes:
+    """Return the image that the sample project is upgraded to. Only its environment differs."""
+    return as_image(SECOND_IMAGE, root_tar(), {**_SETTINGS, "Env": ["VERSION=2"]})
 
 
 def as_image(name: str, layer: bytes, settings: Mapping[str, object]) -> bytes:

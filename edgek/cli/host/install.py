@@ -76,7 +76,8 @@ def install(token: str | None, with_sample: bool, root: Path | None, agreed: boo
         if agreed or sys.stdin.isatty():
             _offer_packages(extra, agreed)
         if with_sample and packages.locate(packages.BUSYBOX):
-            image = sample.archive()  # Now: a repair replaces the directory that we run from.
+            # Now, because a repair replaces the directory that we run from.
+            images = [sample.archive(), sample.second_version()]
         host.install(_step, _wait_for_node, also_needed=extra)
         if token is not None:
             _join(token)
@@ -87,7 +88,7 @@ def install(token: str | None, with_sample: bool, root: Path | None, agreed: boo
         elif ledger.lacks_docker():
             _offer_grant("docker", _DOCKER_BLOCKS)
         if with_sample:
-            _run_sample(image)
+            _run_sample(images)
         membership = json.loads(run(_EDGEK, "members", "-o", "json", check=False).stdout or "{}")
     click.echo(f"\nedgek {__version__} is running as node {node}.")
     if manager.package_differs():
@@ -100,9 +101,11 @@ def install(token: str | None, with_sample: bool, root: Path | None, agreed: boo
     if packages.locate(packages.HAPROXY) is None:
         click.echo(f"To serve Ingresses, run: {packages.install_command([packages.HAPROXY])}")
     click.echo(
-        f"  edgek status                   shows whether everything has settled\n"
-        f"  edgek doctor                   checks this host\n"
-        f"  sudo cp app.yaml {MANIFESTS}/   runs an application\n"
+        f"  sudo edgek adopt               takes over the projects that Docker runs\n"
+        f"  sudo edgek compose up -d       starts the project of the current folder\n"
+        f"  sudo cp app.yaml {MANIFESTS}/   runs a Kubernetes manifest\n"
+        f"  sudo edgek status              shows what is wrong, and what to do\n"
+        f"  sudo edgek doctor              checks this host\n"
         f"  sudo usermod -aG {USER} $USER   lets you use edgek without sudo from your next login"
     )
 
@@ -226,9 +229,10 @@ def _wait_for_node() -> str:
     return node
 
 
-def _run_sample(image: bytes) -> None:
+def _run_sample(images: list[bytes]) -> None:
     _step("Starting the sample")
-    _edgek("image", "import", "-", stdin=image)
+    for image in images:
+        _edgek("image", "import", "-", stdin=image)
     # A Deployment of that name may be the user's own, or the sample with the user's changes.
     if run(_EDGEK, "get", "deployment", "hello", check=False).returncode != 0:
         _edgek("apply", "-f", str(VENV / "share" / "hello.yaml"))
