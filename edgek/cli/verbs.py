@@ -1,10 +1,24 @@
 """The table of verbs, and the overview that `edgek --help` prints from it. It imports nothing."""
 
+FOR_OWNERS = "Run and protect your projects"
 # Each verb has the place of its command below edgek.cli, and a summary.
 SECTIONS = {
+    FOR_OWNERS: {
+        "adopt": ("adopt.command:adopt", "Take over the Compose projects that Docker runs"),
+        "compose": ("compose.group:compose", "Run a project with the commands of Docker Compose"),
+        "status": ("inspect.status:status", "Show what is wrong, and what to do about it"),
+        "dashboard": ("host.dashboard:dashboard", "Open the projects' live pages in a browser"),
+        "update": ("objects.update:update", "List newer images, or update to them safely"),
+        "project": ("projects.group:project", "List, snapshot, restore or move projects"),
+        "protect": ("protect.command:protect", "Set up backups and replicas for every project"),
+        "data": ("inspect.data:data", "List where projects keep data, and what protects it"),
+        "node": ("cluster.node:node", "Add, upgrade, fail over or remove hosts"),
+        "restore": ("backup.restore:restore", "Start again from a backup or a recovery kit"),
+        "doctor": ("host.doctor:doctor", "Check this host, and show how to fix each problem"),
+        "help": ("help:help_", "Read the manual"),
+    },
     "Work with objects": {
         "apply": ("objects.apply:apply", "Create or update objects from manifests"),
-        "compose": ("compose.group:compose", "Run a project with the commands of Docker Compose"),
         "diff": ("objects.diff:diff", "Show what an apply would change"),
         "plan": ("objects.plan:plan", "Show the changes, and where the new pods would run"),
         "get": ("objects.get:get", "List objects, or print them as YAML or JSON"),
@@ -28,8 +42,6 @@ SECTIONS = {
         "start": ("objects.stopping:start", "Start what was stopped"),
         "autoscale": ("objects.autoscale:autoscale", "Scale a workload by its cpu or memory use"),
         "rollout": ("objects.rollout:rollout", "Follow, undo, restart or pause a rollout"),
-        "update": ("objects.update:update", "List newer images, or update to them safely"),
-        "project": ("projects.group:project", "List projects, or restore their data and versions"),
         "sync": ("objects.sync:sync", "Fetch and apply a GitSource's repository now"),
         "explain": ("manifests.explain:explain", "Show the documentation of a kind or a field"),
         "api-resources": ("inspect.api_resources:api_resources", "List the kinds of the API"),
@@ -43,8 +55,6 @@ SECTIONS = {
         "export": ("export.command:export", "Write the objects as manifests for Kubernetes"),
     },
     "Inspect and debug": {
-        "status": ("inspect.status:status", "Show the agent's health and unsettled objects"),
-        "dashboard": ("host.dashboard:dashboard", "Open the live page in a browser"),
         "why": ("inspect.why:why", "Explain the state of an object"),
         "loops": ("inspect.loops:loops", "List what each control loop wants, sees and did"),
         "notify": ("inspect.notify:notify", "Send a test message through a Notifier"),
@@ -58,16 +68,13 @@ SECTIONS = {
         "attach": ("containers.attach:attach", "Connect to a container's input and output"),
         "cp": ("containers.cp:cp", "Copy files into and out of containers"),
         "volume": ("volumes.group:volume", "Inspect, copy and restore the data of volumes"),
-        "data": ("inspect.data:data", "List where workloads keep data, and what protects it"),
         "port-forward": ("containers.portforward:port_forward", "Forward local ports to a pod"),
         "debug": ("containers.debug:debug", "Add a container with debugging tools to a pod"),
     },
     "Manage this host": {
         "install": ("host.install:install", "Install or upgrade edgek on this host"),
         "uninstall": ("host.install:uninstall", "Remove edgek from this host, but keep its data"),
-        "adopt": ("adopt.command:adopt", "Take over the Compose projects that Docker runs"),
         "host": ("grants.group:host", "Grant pods devices, folders or networks of this host"),
-        "doctor": ("host.doctor:doctor", "Check this host, and show how to fix each problem"),
         "agent": ("host.agent:agent", "Run this host's agent"),
         "image": ("host.image:image", "Import, list or remove this host's images"),
         "proxy": ("host.proxy:proxy", "Serve the API on 127.0.0.1 for kubectl and other clients"),
@@ -85,18 +92,14 @@ SECTIONS = {
         "taint": ("cluster.taint:taint", "Add or remove taints of nodes"),
         "drain": ("cluster.drain:drain", "Evict the pods of nodes before maintenance"),
         "rebalance": ("cluster.rebalance:rebalance", "Spread pods over the nodes again"),
-        "node": ("cluster.node:node", "Add, upgrade or remove hosts"),
         "voters": ("cluster.voters:voters", "Show or set the hosts that grant fencing leases"),
         "keys": ("cluster.keys:keys", "List or rotate the keys that encrypt gossip"),
-        "protect": ("protect.command:protect", "Set up backups and replicas for every project"),
         "backup": (
             "backup.backup:backup",
             "Write or check a backup file, or list off-site backups",
         ),
-        "restore": ("backup.restore:restore", "Rebuild a cluster or a namespace from a backup"),
     },
     "Other": {
-        "help": ("help:help_", "Read the manual"),
         "completion": ("host.completion:completion", "Print a shell completion script"),
         "version": ("inspect.version:version", "Show the versions of this command and the agent"),
     },
@@ -105,8 +108,13 @@ VERBS = {verb: row for section in SECTIONS.values() for verb, row in section.ite
 
 HEAD = """Usage: edgek [--socket PATH] VERB [OPTIONS] [ARGS]...
 
-  edgek runs Kubernetes manifests on a few small machines, in rootless
-  containers and without a control plane.
+  edgek runs your Compose projects on a few small machines, undoes bad upgrades
+  and protects their data. It also runs Kubernetes manifests.
+"""
+FIRST_STEPS = """First steps:
+  sudo edgek adopt              take over the projects that Docker runs
+  sudo edgek compose up -d      start or upgrade the project of this folder
+  sudo edgek protect --to PATH  back up every project, now and every night
 """
 TAIL = """Options, before or after the verb:
   -n NAME            The namespace  [env: EDGEK_NAMESPACE]
@@ -116,20 +124,16 @@ TAIL = """Options, before or after the verb:
   --version          Show the version and exit
   -h, --help         Show this help and exit
 
-First steps:
-  edgek apply -f hello/      apply a directory of manifests
-  edgek wait --settled       wait until everything runs as described
-  edgek get all              list what is running
-
 `edgek VERB --help` shows a verb's options and examples.
 `edgek help` lists the topics of the manual, and `edgek help TOPIC` shows one.
 """
 
 
 def overview() -> str:
-    lines = [HEAD]
-    for title, verbs in SECTIONS.items():
-        lines.append(f"{title}:")
-        lines += [f"  {verb:<15}{summary}" for verb, (_, summary) in verbs.items()]
-        lines.append("")
-    return "\n".join([*lines, TAIL])
+    for_owners, *others = map(_section, SECTIONS)
+    return "\n".join([HEAD, for_owners, FIRST_STEPS, *others, TAIL])
+
+
+def _section(title: str) -> str:
+    rows = [f"  {verb:<15}{summary}\n" for verb, (_, summary) in SECTIONS[title].items()]
+    return f"{title}:\n{''.join(rows)}"

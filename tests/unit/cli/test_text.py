@@ -387,6 +387,14 @@ def test_the_overview_names_every_verb():
     assert sum(map(len, SECTIONS.values())) == len(VERBS)
 
 
+def test_the_first_screen_of_the_overview_is_for_the_owner_of_projects():
+    screen = overview().splitlines()[:24]
+    verbs = {line.split()[0] for line in screen if line.startswith("  ")} & VERBS.keys()
+    assert verbs >= {"adopt", "compose", "status", "update", "project", "protect", "restore"}
+    assert len(verbs) == 12
+    assert "First steps:" in screen
+
+
 def test_progress_in_a_pipe_is_news_only(capsys):
     live = Live()
 
