@@ -11,7 +11,7 @@ from edgek.cli import options
 from edgek.cli.failure import Failure
 from edgek.cli.verbs import VERBS, overview
 
-# The topics in reading order. A test holds the README's list equal to this one.
+# The topics in reading order. A test holds that the README lists the same ones.
 GROUPS = {
     "Start": "install tour adopt clusters",
     "Concepts": "concepts settledness failures security",

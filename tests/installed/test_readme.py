@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import json
 import re
+import shlex
+import shutil
 import subprocess
 from dataclasses import dataclass, field
 from pathlib import Path
 
 import pytest
 
-from tests.installed import differences
+from tests.installed import differences, environments
 from tests.installed.cache import ROOT
 from tests.installed.host import Host, eventually
 from tests.support.storagekit import claim_yaml, manifest, pod_spec
@@ -20,13 +22,18 @@ README, DOCS = ROOT / "README.md", ROOT / "edgek" / "docs"
 INSTALL = DOCS / "install.md", "Install"  # in test_bare.py
 WHEEL = DOCS / "install.md", "From a wheel"
 QUICKSTART = README, "Run it and test it"
-SECOND_HOST = README, "Add a second host"  # in test_bare.py
-ONE_HOST = DOCS / "tour.md", "Ten minutes"
+OWNER = README, "From Docker to a protected site"
+SECOND_HOST = README, "Add a second host"
+INSTALLING = 2  # So many of its steps install that host, and are run in test_bare.py.
+PROJECT = DOCS / "tour.md", "A Compose project"
+ONE_HOST = DOCS / "tour.md", "Kubernetes manifests"
 WORKERS = DOCS / "autoscaling.md", "Workers that follow a queue"  # in e2e/test_queue_workers.py
 OVERLAYS = DOCS / "manifests.md", "Overlays"
 TWO_HOSTS = DOCS / "clusters.md", "Add a host"
 CLUSTER = DOCS / "clusters.md", "Three hosts on one machine"
-TOURS = {INSTALL, WHEEL, QUICKSTART, SECOND_HOST, ONE_HOST, WORKERS, OVERLAYS, TWO_HOSTS, CLUSTER}
+TOURS = {QUICKSTART, OWNER, SECOND_HOST}
+TOURS |= {INSTALL, WHEEL, PROJECT, ONE_HOST, WORKERS, OVERLAYS, TWO_HOSTS, CLUSTER}
+KIT = "/home/pi/edgek-kit-offsite.txt"
 
 
 @dataclass
@@ -51,7 +58,7 @@ def tours() -> dict[tuple[Path, str], list[Step]]:
             for line in block.splitlines() if language == "console" else ():
                 if typed := re.fullmatch(r"(\w*)\$ +(.*)", line):
                     found.setdefault((page, heading), []).append(Step(*typed.groups()))
-                else:
+                elif not re.match(r"# \d\. ", line):  # the title of the next steps
                     found[page, heading][-1].shown.append(line)
     return found
 
@@ -68,6 +75,17 @@ def follow(host: Host, step: Step, folder: str = "/root") -> str:
     assert done.returncode == 0, f"{step.line}: exit {done.returncode}\n{done.stdout}{done.stderr}"
     assert not step.shown or done.stdout.splitlines() == step.shown
     return done.stdout
+
+
+def on_a_terminal(host: Host, step: Step, user: str = "pi") -> None:
+    """Type a step in the folder where the last one ended, and answer its questions with yes."""
+    line = f'cd "$(cat ~/.folder 2> /dev/null)"; {step.command} && pwd > ~/.folder'
+    terminal = f"script -qec {shlex.quote(line)} /dev/null"
+    keys = "" if step.shown else "y\n" * 3
+    done = host.attempt(f"runuser -l {user} -c {shlex.quote(terminal)}", keys)
+    print(f"$ {step.command}\n{done.stdout}")
+    assert done.returncode == 0, step.line
+    assert not step.shown or done.stdout.splitlines() == step.shown
 
 
 def ready(host: Host, edgek: str = "edgek") -> list[dict]:
@@ -114,6 +132,14 @@ def first(boot) -> Host:
 def test_a_light_host_differs_only_as_the_manual_says(first):
     found = differences.unlisted(first)
     assert not found, json.dumps(found, indent=1)
+
+
+def test_the_tour_of_a_project(first):
+    try:
+        for step in tours()[PROJECT]:
+            on_a_terminal(first, step, user="root")
+    finally:
+        first.run("edgek delete namespace notes --ignore-not-found")
 
 
 def test_ten_minutes(first):
@@ -199,6 +225,49 @@ def test_a_shutdown_by_systemd_leaves_a_final_replica(first, third):
     )
     assert "Nothing is lost" in first.run("edgek volume promote notes")
     eventually(lambda: rows().startswith("start\nend\n"), "the last write is in the claim")
+
+
+@pytest.mark.long
+@pytest.mark.skipif(not shutil.which("restic"), reason="needs restic")
+def test_an_owner_upgrades_undoes_protects_and_recovers_a_project(boot):
+    def new_host(name: str, options: str, token: str = "") -> Host:
+        host = boot(name)
+        host.run("useradd -m -s /bin/bash pi; chmod 700 /home/pi")
+        host.run("echo 'pi ALL=(ALL) NOPASSWD: ALL' > /etc/sudoers.d/pi")
+        shutil.copy(shutil.which("restic"), host.path("/usr/bin/restic"))
+        environments.install(host, options, token)
+        return host
+
+    def assert_has_the_notes(host: Host) -> None:
+        assert host.run("cat /home/pi/notes/data/index.html") == "Buy milk.\n"
+        eventually(lambda: host.attempt("curl localhost:8080").stdout == "Buy milk.\n", "the page")
+
+    *on_the_first_host, emptying, restoring = tours()[OWNER]
+    lost = new_host("lost", "--sample")
+    for step in on_the_first_host:
+        on_a_terminal(lost, step)
+        if step.command == "sudo edgek project dismiss notes":
+            lost.settle()
+            assert_has_the_notes(lost)
+    saved = lost.run(f"tar -cP /mnt/backups {KIT} | base64")
+    lost.down()
+
+    cellar = new_host("cellar", "--sample")
+    cellar.run("base64 -d | tar -xP", saved)
+    for step in (emptying, restoring):
+        on_a_terminal(cellar, step)
+    assert_has_the_notes(cellar)
+    cellar.settle()
+
+    hosts = {"cellar": cellar}
+    hosts["attic"] = new_host("attic", "--join -", cellar.run("edgek token create"))
+    protecting, failing_over = tours()[SECOND_HOST][INSTALLING:]
+    on_a_terminal(hosts[protecting.prompt], protecting)
+    cellar.down()
+    attic = hosts[failing_over.prompt]
+    eventually(lambda: re.search(r"^cellar +dead", attic.run("edgek members"), re.M), "its death")
+    on_a_terminal(attic, failing_over)
+    assert_has_the_notes(attic)
 
 
 def assert_shares_the_sample(host: Host) -> None:

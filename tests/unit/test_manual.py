@@ -11,9 +11,9 @@ import pytest
 from edgek import updates
 from edgek.api import manifest
 from edgek.api.registry import KINDS
-from edgek.cli.help import ALIASES, GROUPS, TOPICS
+from edgek.cli.help import ALIASES, TOPICS
 from edgek.cli.root import run
-from edgek.cli.verbs import VERBS
+from edgek.cli.verbs import FOR_OWNERS, SECTIONS, VERBS
 from edgek.config import Config
 
 ROOT = Path(__file__).parents[2]
@@ -75,11 +75,22 @@ def test_a_released_topic_still_opens_a_page(topic, capsys):
     assert capsys.readouterr().out.startswith("# ")  # A verb of that name would print its usage.
 
 
-def test_the_readme_lists_the_topics_as_help_does():
+def test_the_readme_lists_every_topic_once():
     manual = (ROOT / "README.md").read_text().partition("\n## The manual\n")[2]
-    groups = re.findall(r"^\| \*\*(\w+)\*\*(.*(?:\n\| \|.*)*)", manual, re.M)
-    listed = [(name, re.findall(r"\(edgek/docs/([\w-]+)\.md\)", text)) for name, text in groups]
-    assert listed == [(name, topics.split()) for name, topics in GROUPS.items()]
+    assert sorted(re.findall(r"\[([\w-]+)\]\(edgek/docs/\1\.md\)", manual)) == sorted(TOPICS)
+
+
+def test_the_readme_has_only_figures_that_were_measured():
+    section = (ROOT / "README.md").read_text().partition("\n## Figures and limits\n")[2]
+    figures = re.findall(r"\d[\d.,]* (?:s|MB|kB|%)(?!\w)", section)
+    measured = (ROOT / "edgek" / "docs" / "performance.md").read_text()
+    assert figures
+    assert [figure for figure in figures if f" {figure} |" not in measured] == []
+
+
+def test_the_page_on_the_command_opens_with_the_verbs_that_its_help_opens_with():
+    opening = (ROOT / "edgek" / "docs" / "cli.md").read_text().partition("\n## ")[0]
+    assert re.findall(r"^\| `([\w-]+)` \|", opening, re.M) == list(SECTIONS[FOR_OWNERS])
 
 
 @pytest.mark.slow
