@@ -79,7 +79,8 @@ def _only_reads(request: Request) -> bool:
     """Whether the client may find a built-in StorageClass by its name. Helm and `kubectl apply`
     must not, or they could not create the class that replaces it."""
     is_for_people = wanted(request).shape in ("Table", "Text")
-    return is_for_people or request.header("kubectl-command") in ("kubectl get", "kubectl describe")
+    command = request.header("kubectl-command") or request.header("user-agent")
+    return is_for_people or command in ("kubectl get", "kubectl describe", "edgek get")
 
 
 def unstored(context: Context, kind: str, namespace: str) -> list[Document]:

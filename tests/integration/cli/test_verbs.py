@@ -119,6 +119,7 @@ async def test_apply_get_diff_delete(edgek):
     assert "No resources found in namespace default" in await edgek("get", "jobs")
     assert re.search(r"kubernetes +ClusterIP", await edgek("get", "svc"))
     assert "is-default-class" in await edgek("get", "sc", "-o", "yaml")
+    assert "is-default-class" in await edgek("get", "sc", "local", "-o", "yaml")
     assert await edgek("delete", "svc,sc", "--all") == "nothing to delete\n"
     assert "would be deleted" in await edgek("delete", "cm", "cm", "--dry-run")
     assert "configmap/cm deleted" in await edgek("delete", "-f", file)
