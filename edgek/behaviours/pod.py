@@ -454,13 +454,25 @@ def _last_exits(pod: Pod) -> str:
 def _not_ready(pod: Pod, condition: Condition | None) -> str:
     starting = [c for c in podstate.container_statuses(pod) if c.state.waiting is not None]
     if starting:
-        return _waiting_reason(starting[0])
+        return _initializing(pod, starting[0]) or _waiting_reason(starting[0])
     unready = [c.name for c in pod.status.container_statuses if not c.ready]
     if unready:
         return f"waiting for {named('container', unready)} to become ready"
     if condition is not None and condition.message:
         return condition.message
     return f"waiting for node {pod.spec.node_name} to start it"
+
+
+def _initializing(pod: Pod, first: ContainerStatus) -> str | None:
+    """Name the running init container, if the first waiting container only waits for its turn."""
+    waiting = first.state.waiting or ContainerStateWaiting()
+    if waiting.reason != "PodInitializing" or waiting.message:
+        return None
+    sidecars = {spec.name for spec in pod.spec.init_containers if spec.is_sidecar}
+    for container in pod.status.init_container_statuses:
+        if container.state.running is not None and container.name not in sidecars:
+            return f"waiting for init container {container.name} to finish"
+    return None
 
 
 def worst_pod(

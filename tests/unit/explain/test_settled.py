@@ -152,6 +152,17 @@ def test_what_a_container_waits_for_before_it_can_be_made_is_said_in_short(bench
     assert state(bench, bench.deployment())[1].endswith(f"; {pod.key}: {expected}")
 
 
+def test_the_init_container_that_runs_is_named_not_the_next_one(bench):
+    bench.settle()
+    pod = container(bench, bench.pods()[0], waiting="PodInitializing", message="")
+    (main,) = pod.status.container_statuses
+    running = ContainerState(running=ContainerStateRunning())
+    inits = (attrs.evolve(main, name="migrate", state=running), attrs.evolve(main, name="next"))
+    pod = attrs.evolve(pod, status=attrs.evolve(pod.status, init_container_statuses=inits))
+    verdict = settled(pod, bench.snapshot, bench.now)
+    assert verdict.reason == "waiting for init container migrate to finish"
+
+
 def test_up_again_but_not_at_rest(bench):
     bench.run_all()
     pod = container(bench, bench.pods()[0], restarts=3, code=1, ready=True, up_s=5)
