@@ -16,7 +16,7 @@ import posixpath
 import select
 import stat
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import PurePosixPath
 
@@ -104,13 +104,32 @@ def _stat(records: Records, job: Record, request: Record) -> None:
     records.send("entry", isDirectory=is_directory)
 
 
+def _is_trusted_link(directory: int, name: str) -> bool:
+    with suppress(OSError):
+        found = os.lstat(name, dir_fd=directory)
+        return stat.S_ISLNK(found.st_mode) and found.st_uid in (0, os.getuid())
+    return False
+
+
 class _IntoContainer(Receiver):
     """Writes files as the container's user would."""
 
-    def __init__(self, records: Records, request: Record) -> None:
+    def __init__(self, records: Records, root: str, request: Record) -> None:
         umask = 0o022 if os.getuid() else 0  # As in tar.
         super().__init__(records, in_volume=True, owner=request.get("owner"), umask=umask)
         self._keeps = request.get("keeps", ())  # The source's "mode" and "owner" may be among them.
+        self._root = root
+
+    def _tree(self, record: Record, directory: int, name: str, path: str, depth: int) -> None:
+        """Merge a directory into the one that a link leads to, such as /lib. The link must be
+        root's or the writer's own, so that a program cannot redirect what root copies."""
+        with ExitStack() as stack:
+            if record["op"] == "directory" and _is_trusted_link(directory, name):
+                with suppress(OSError, Refused):
+                    place = stack.enter_context(located(self._root, path, is_container=True))
+                    if place[1] == ".":
+                        directory, name = place
+            super()._tree(record, directory, name, path, depth)
 
     def _attributes(
         self, record: Record, parent: os.stat_result, old: os.stat_result | None
@@ -137,7 +156,8 @@ def _upload(records: Records, job: Record, request: Record) -> None:
     if request.get("owner"):
         file_access.on_host(request["owner"])
     with file_access.requested(job, request) as (directory, name):
-        _IntoContainer(records, request).receive(directory, name, request["path"], request["name"])
+        receiver = _IntoContainer(records, job["root"], request)
+        receiver.receive(directory, name, request["path"], request["name"])
     check_running()
 
 

@@ -405,7 +405,7 @@ def send_tree(records: Records, directory: int, name: str, path: str, depth: int
         about = {"name": name, "mode": file_stat.st_mode & 0o777, "mtime": file_stat.st_mtime_ns}
         about |= {"uid": file_stat.st_uid, "gid": file_stat.st_gid}
         if kind == "link":
-            records.send(kind, target=os.readlink("", dir_fd=fd), **about)
+            records.send(kind, target=os.readlink("", dir_fd=fd), path=path, **about)
         elif kind == "directory":
             records.send(kind, **about)
             for child in _children(fd, path, depth):

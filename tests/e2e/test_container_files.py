@@ -122,10 +122,18 @@ def test_a_tree_goes_in_and_out_as_the_containers_user(bare):
     bare.run("cp tree bare:/work -c user")
     big = bare.entries("pod/bare:/work/tree/link -c root")["big"]
     assert (big["uid"], big["gid"], big["mode"]) == (1000, 1001, "-rwxr-x---")
-    assert "link is skipped" in bare.run("cp bare:work/tree back").stderr
+    assert "/work/tree/link is skipped" in bare.run("cp bare:work/tree back").stderr
     assert (bare.folder / "back/sub/big").read_bytes() == data
     assert os.listdir(bare.folder / "back") == ["sub"]
     assert "tree/sub" in bare.out("volume du pod/bare:/work/tree")
+    remedy = "edgek volume ls -n bare -c user pod/bare:/work/tree"
+    assert remedy in bare.refusal("volume cat pod/bare:/work/tree -c user")
+
+    (bare.folder / "more/tree/link").mkdir(parents=True)
+    (bare.folder / "more/tree/link/added").write_text("through")
+    assert "is a link" in bare.refusal("cp more/tree bare:/work -c root")  # The link is 1000's.
+    bare.run("cp more/tree bare:/work -c user")
+    assert bare.out("volume cat pod/bare:/work/tree/sub/added") == "through"
 
 
 @pytest.mark.long

@@ -121,4 +121,4 @@ def _as_kubectl_saves(record: Record) -> None:
     if record["op"] == "directory":
         record["mode"] = 0o777
     elif record["op"] == "link":
-        record.update(op="skipped", path=record["name"], reason="it is not a file or a folder")
+        record.update(op="skipped", reason="it is not a file or a folder")

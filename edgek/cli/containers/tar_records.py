@@ -138,7 +138,7 @@ class FromTar(Records):
         if member.isdir():
             return {"op": "directory", **about}
         if member.issym():
-            return {"op": "link", "target": member.linkname, **about}
+            return {"op": "link", "target": member.linkname, "path": member.name, **about}
         if member.islnk():
             return {"op": "hardlink", "target": "/".join(self._parts(member.linkname)), **about}
         return {"op": "skipped", "path": member.name, "reason": "it is not a file or a folder"}

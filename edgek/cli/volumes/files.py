@@ -119,7 +119,10 @@ def cat(target: str, container: str, user: str, namespace: str) -> None:
     """Print a file."""
     with _place(target, namespace, container, user) as place, session("download", place) as records:
         if records.receive()["op"] != "file":
-            raise Failure(f"{target} is a directory", f"list it: edgek volume ls {target}")
+            flags = {"-n": "" if namespace == "default" else namespace, "-c": container, "-u": user}
+            given = [word for flag in flags.items() if flag[1] for word in flag]
+            command = shlex.join(["edgek", "volume", "ls", *given, target])
+            raise Failure(f"{target} is a directory", f"list it: {command}")
         sys.stdout.buffer.writelines(records.receive_data())
 
 
