@@ -115,8 +115,9 @@ class WebSocket:
         """Send the closing frame, and drop input for up to `linger_s`. It may be called twice."""
         if self._protocol.state is ConnectionState.OPEN:
             await self._finish(CloseConnection(code=1000))
-            with trio.move_on_after(linger_s):
-                await self._discard_input()
+            if linger_s:  # Without it, another task may be receiving.
+                with trio.move_on_after(linger_s):
+                    await self._discard_input()
         self._closed = True
 
     async def _discard_input(self) -> None:
