@@ -49,10 +49,10 @@ _LASTING = (
 )
 # What helps, by the code of the scheduler's refusal. The first that applies counts.
 _UNSCHEDULABLE = {
-    "Architecture": "name another image with `{edit}`, or see why no host takes this one: {why}",
+    "Architecture": "name another image: {edit}; or see why no host takes this one: {why}",
     "VolumeNode": "bring that host back, or follow the claim's line of `edgek status`",
     "Claim": "create its claim, or correct claimName: {edit}",
-    "Requests": "lower its requests with `{edit}`, stop other pods, or add a host",
+    "Requests": "stop other pods, add a host, or lower its requests: {edit}",
     "Device": "attach the device, or stop the pod that has it; see `edgek get devices`",
     "Port": "publish another port, stop the pod that has it, or add a host",
     "Spread": "add a host, run fewer replicas, or relax the rule: {edit}",
