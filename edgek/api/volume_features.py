@@ -49,5 +49,8 @@ def of_volume(volume: PersistentVolume, nodes: Iterable[Node]) -> Features:
 
 
 def as_status(features: Features) -> dict[str, str]:
-    """Return the features with the three values of a condition's status."""
+    """Return the features with the three values of a condition's status, or none while no node
+    has reported any."""
+    if all(has is None for name, has in features.items() if name != "shared"):
+        return {}
     return {name: "Unknown" if has is None else str(has) for name, has in features.items()}

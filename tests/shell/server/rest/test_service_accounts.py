@@ -36,13 +36,9 @@ async def test_the_default_account_is_stored_only_when_it_is_changed():
         assert listed["imagePullSecrets"] == PULL["imagePullSecrets"]
 
 
-async def test_the_kubernetes_service_appears_with_the_first_account():
+async def test_the_kubernetes_service_exists_without_an_account_and_cannot_be_changed():
     async with serving() as world:
         client = await world.client()
-        assert (await client.ask("GET", f"{SERVICES}/kubernetes")).status == 404
-        with world.cache.changes((KINDS.by_name["ServiceAccount"].cls,)) as changes:
-            assert (await client.ask("PATCH", f"{ACCOUNTS}/default", PULL)).status == 200
-            await changes.wait()
         spec = (await client.ask("GET", f"{SERVICES}/kubernetes")).json()["spec"]
         assert (spec["clusterIP"], spec["ports"][0]["port"]) == ("10.43.0.10", 443)
         assert (await client.ask("DELETE", f"{SERVICES}/kubernetes")).status == 403
