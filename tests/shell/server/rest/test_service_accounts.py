@@ -3,7 +3,6 @@
 import pytest
 
 from edgek.api.meta import ObjectKey
-from edgek.api.registry import KINDS
 from edgek.security import nodekey
 from edgek.store.api import Create
 from tests.support.serverkit import serving
