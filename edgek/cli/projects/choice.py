@@ -64,6 +64,7 @@ def newest(history: Doc, moment: datetime) -> tuple[Doc, list[Doc]]:
     own = [each for each in points if not each.get("foreign")]
     usable = [each for each in own if not each["problem"]]
     whole = [each for each in usable if not each.get("partial")]
+    wanted = [each for each in whole if not _was_rewound(each, moment)]
     if not own:
         project = history["project"]
         hint = f"`edgek project history {project}` lists its points and snapshots"
@@ -74,14 +75,28 @@ def newest(history: Doc, moment: datetime) -> tuple[Doc, list[Doc]]:
             command = f"edgek project restore {project} {points[-1]['name']}"
             hint = f"for the data of another cluster's {project}, run: {command}"
         raise Failure(f"{project} has no restore point that is so old", hint)
-    chosen = (whole or usable or own)[-1]
+    chosen = (wanted or whole or usable or own)[-1]
     return chosen, [each for each in points if each["takenAt"] > chosen["takenAt"]]
+
+
+def _was_rewound(point: Doc, moment: datetime) -> bool:
+    """Return whether a point has what a restore or a rollback took back before the moment."""
+    is_undo_point = point.get("reason") == "BeforeRestore"
+    return is_undo_point and datetime.fromisoformat(point["takenAt"]) < moment
 
 
 def _passed_over_lines(points: list[Doc]) -> Iterator[str]:
     for each in points[-PASSED_OVER_MAX:]:
-        why = each["problem"] or f"it lacks {', '.join(each['lacks']) or 'some data'}"
-        if each.get("foreign"):
-            why = "it is of another cluster"
         taken = local_time.show(each["takenAt"])
-        yield f"{each['name']} of {taken} is newer, but is passed over: {why}."
+        yield f"{each['name']} of {taken} is newer, but is passed over: {_flaw(each)}."
+
+
+def _flaw(point: Doc) -> str:
+    """Return why a point is passed over."""
+    if point.get("foreign"):
+        return "it is of another cluster"
+    if point["problem"]:
+        return str(point["problem"])
+    if point.get("partial"):
+        return f"it lacks {', '.join(point['lacks']) or 'some data'}"
+    return "it has what a restore or a rollback took back"

@@ -38,6 +38,13 @@ def test_a_partial_point_is_better_than_none():
     assert chosen(9, point("backup", 2, partial=True)) == ["backup-2"]
 
 
+def test_what_a_restore_took_back_does_not_return_by_a_later_time():
+    undone = point("local", 2, reason="BeforeRestore")
+    assert chosen(9, point("backup", 1), undone) == ["backup-1", "local-2"]
+    assert chosen(2, point("backup", 1), undone) == ["local-2"]
+    assert chosen(9, undone) == ["local-2"]
+
+
 def test_no_part_is_newer_than_the_time():
     assert chosen(3, point("local", 1), point("backup", 2, newestPartAt=at(4))) == ["local-1"]
 
