@@ -13,6 +13,7 @@ from edgek.api.core import Node
 from edgek.api.groups import PROJECT, RESTORE, REVERTING, STOPPING, Group
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import HISTORY, ProjectHistory
 from edgek.api.machinery import times
 from edgek.api.podspec import state as podstate
@@ -20,7 +21,7 @@ from edgek.cache.snapshot import Snapshot
 from edgek.classes import evolve
 from edgek.controllers.runtime.naming import short_hash
 from edgek.controllers.runtime.writes import edit, with_annotations
-from edgek.controllers.storage import move
+from edgek.controllers.storage import folders, move
 from edgek.projects import wording
 from edgek.store.api import Write
 from edgek.updates import coverage, group_waits, groups
@@ -146,7 +147,7 @@ def _awaited_of(
     """Return what the volume's node has yet to do in this phase, or None."""
     group = attempt.group
     if problem := groups.problem_of(volume, group):
-        return Wait(problem, _remedy(name, volume, attempt))
+        return Wait(problem, _remedy(name, volume, attempt, snapshot))
     claim = wording.claim_title(attempt.namespace, name, snapshot)
     if group.phase == STOPPING:
         is_saved = groups.is_saved(volume, group)
@@ -166,7 +167,7 @@ def _awaited_of(
     return Wait(f"{claim} is being moved or restored", "") if is_busy else None
 
 
-def _remedy(name: str, volume: PersistentVolume, attempt: Attempt) -> str:
+def _remedy(name: str, volume: PersistentVolume, attempt: Attempt, snapshot: Snapshot) -> str:
     """Return what a person can do about the problem that the volume's node has reported."""
     group = attempt.group
     goes_on = group.phase == REVERTING or not group.request
@@ -174,15 +175,18 @@ def _remedy(name: str, volume: PersistentVolume, attempt: Attempt) -> str:
     if group.purpose != RESTORE:
         return remedy
     if groups.marks_of(volume, group).is_unsaved:
-        return f"{remedy}; or, {_without_saving(attempt)}"
+        return f"{remedy}; or, {_without_saving(attempt, snapshot)}"
     return f"{remedy}; or restore another point; or, {_without(name, attempt)}"
 
 
-def _without_saving(attempt: Attempt) -> str:
+def _without_saving(attempt: Attempt, snapshot: Snapshot) -> str:
     """Return the advice on how to discard the present data, or to keep it on another disk."""
     project = attempt.namespace
     group = attempt.group
     discard = f"edgek project restore {project} {group.target} --discard-present"
+    claims = (snapshot.get(PersistentVolumeClaim, project, name) for name in group.rewound)
+    if any(folders.is_removed(claim, snapshot) for claim in claims if claim):
+        return f"if the folder is gone for good, restore without saving the present: `{discard}`"
     copies = (f"`edgek volume cp -n {project} {claim}:/ {claim}`" for claim in group.rewound)
     return (
         f"to lose the present data for good, run `{discard}`. To keep its files on another disk, "

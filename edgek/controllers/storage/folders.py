@@ -79,14 +79,17 @@ def _other_users(volume: PersistentVolume, snapshot: Snapshot) -> Iterator[str]:
                 yield f"the pod {pod.key.namespace}/{pod.key.name}"
 
 
-def is_abandoned(claim: PersistentVolumeClaim, snapshot: Snapshot) -> bool:
-    """Return whether nothing mounts a project's folder any more, and a person has removed it."""
+def is_removed(claim: PersistentVolumeClaim, snapshot: Snapshot) -> bool:
+    """Return whether a person has removed the project's folder that a claim stands for."""
     volume = claims.volume_of(claim, snapshot) if claim.folder() else None
     node = snapshot.get(Node, "", volume.node()) if volume and volume.is_folder() else None
     report = report_on(node, volume) if node and volume else None
-    if report is None or report.reason() != "FolderMissing":
-        return False
-    return not any(_users(claim, snapshot))
+    return report is not None and report.reason() == "FolderMissing"
+
+
+def is_abandoned(claim: PersistentVolumeClaim, snapshot: Snapshot) -> bool:
+    """Return whether nothing mounts a project's folder any more, and a person has removed it."""
+    return is_removed(claim, snapshot) and not any(_users(claim, snapshot))
 
 
 def stale(claim: PersistentVolumeClaim, snapshot: Snapshot) -> list[PersistentVolume]:
