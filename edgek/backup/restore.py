@@ -234,5 +234,5 @@ def require_empty(context: Context) -> None:
         more = f" and {len(held) - NAMED_MAX} more" if len(held) > NAMED_MAX else ""
         raise Conflict(
             f"restore: this host already has objects: {', '.join(held[:NAMED_MAX])}{more}",
-            hint=hint,
+            hint=f"if you do not need them, remove them with `edgek delete`; or {hint}",
         )

@@ -10,6 +10,7 @@ from edgek.cache.snapshot import Snapshot
 from edgek.classes import evolve
 from edgek.explain import rewinds
 from edgek.explain.settled import SETTLED, UNSETTLED, Caution, Settled
+from edgek.projects import wording
 from edgek.updates import probation, services, undone
 
 
@@ -28,6 +29,8 @@ def verdict(workload: Workload, own: Settled, snapshot: Snapshot) -> Settled:
     runs = " and ".join(named.running.image for named in edited)
     reason = f"its file names {names}, which was undone, so it runs {runs}"
     put_back = f"put {runs} back into the file and apply it"
+    if wording.service_of(workload, snapshot):
+        put_back += " (edgek compose up -d)"
     is_rolled_back = update.state == ROLLED_BACK and probation.is_current(update, workload)
     if own.state == UNSETTLED and is_rolled_back:
         return evolve(own, reason=f"{reason}; {own.reason}", remedy=f"{put_back}; or {own.remedy}")

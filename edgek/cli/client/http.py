@@ -307,7 +307,8 @@ class Client:
             made.close()
             raise Failure(
                 f"connect to {self.path}: permission denied",
-                "add yourself to group edgek: sudo usermod -aG edgek $USER, then log in again",
+                "put sudo in front, or add yourself to group edgek: "
+                "sudo usermod -aG edgek $USER, then log in again",
                 reason="Forbidden",
             ) from error
         except OSError as error:

@@ -98,7 +98,7 @@ def _health(part: Part) -> list[str]:
 
 def _data(part: Part) -> list[str]:
     bare = part["unscheduled"]
-    saved = f"{bare} in no BackupSchedule" if bare else "all in a BackupSchedule"
+    saved = f"{bare} without scheduled backups" if bare else "all with scheduled backups"
     command = "edgek protect" if bare else "edgek data -A"
     return [f"{counted(part['places'], 'place')}, {saved}; see `{command}`"]
 

@@ -74,7 +74,7 @@ async def test_only_copies_of_this_cluster_and_this_claim_count(monkeypatch):
         assert answer["table"][1][-1] == "scheduled"
         assert answer["warnings"][0].endswith("nightly are unknown: it is not mounted")
         status = (await client.ask("GET", "/apis/edgek.dev/v1/status")).json()
-    assert "5 places, 2 in no BackupSchedule" in "".join(status_page.lines(status))
+    assert "5 places, 2 without scheduled backups" in "".join(status_page.lines(status))
 
 
 @pytest.mark.parametrize("saves", ["true", "false"])
