@@ -185,9 +185,11 @@ def _without_saving(attempt: Attempt, snapshot: Snapshot) -> str:
     group = attempt.group
     discard = f"edgek project restore {project} {group.target} --discard-present"
     claims = (snapshot.get(PersistentVolumeClaim, project, name) for name in group.rewound)
-    if any(folders.is_removed(claim, snapshot) for claim in claims if claim):
+    removed = {claim.key.name for claim in claims if claim and folders.is_removed(claim, snapshot)}
+    intact = [name for name in group.rewound if name not in removed]
+    if not intact:
         return f"if the folder is gone for good, restore without saving the present: `{discard}`"
-    copies = (f"`edgek volume cp -n {project} {claim}:/ {claim}`" for claim in group.rewound)
+    copies = (f"`edgek volume cp -n {project} {claim}:/ {claim}`" for claim in intact)
     return (
         f"to lose the present data for good, run `{discard}`. To keep its files on another disk, "
         f"go to an empty folder there and run `edgek stop -n {project} --all`, "

@@ -1,6 +1,7 @@
 """The rules for restoring, replicating and moving a person's folder."""
 
 import pytest
+from attrs import evolve
 
 from edgek import released_texts
 from edgek.api import levels
@@ -170,6 +171,10 @@ def test_a_projects_folder_that_was_removed_with_its_mount_is_in_no_backup(is_mo
     advice = project_attempts._without_saving(Attempt("default", group, (), 1, 0), bench.snapshot)
     assert "monday --discard-present" in advice
     assert "volume cp" not in advice
+    group = evolve(group, rewound=(*group.rewound, "db"))
+    advice = project_attempts._without_saving(Attempt("default", group, (), 1, 0), bench.snapshot)
+    assert "to lose the present data for good" in advice
+    assert (advice.count("volume cp"), "db:/ db" in advice) == (1, True)
 
 
 def test_a_claim_whose_static_volume_was_given_up_can_still_be_recovered():
