@@ -115,9 +115,12 @@ def survey(top: Path, until: float) -> Iterator[tuple[str, os.stat_result]]:
                     raise TimeoutError(errno.ETIMEDOUT, "It is too large")
                 with suppress(FileNotFoundError):
                     found = entry.stat(follow_symlinks=False)
-                    if found.st_dev == first.st_dev and not entry.name.startswith(_VOLUMES):
+                    is_directory = stat.S_ISDIR(found.st_mode)
+                    # On an overlay, a file has the device of its layer and not of its directory.
+                    is_mount = is_directory and found.st_dev != first.st_dev
+                    if not is_mount and not entry.name.startswith(_VOLUMES):
                         yield entry.path, found
-                        todo += [entry.path] if stat.S_ISDIR(found.st_mode) else []
+                        todo += [entry.path] if is_directory else []
 
 
 def may_enter(
