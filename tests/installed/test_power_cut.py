@@ -2,7 +2,6 @@
 
 import pytest
 
-from tests.installed import environments
 from tests.installed.host import Host, eventually
 from tests.support import disks
 
@@ -14,7 +13,8 @@ def host(boot) -> Host:
     if reason := disks.lacking():
         pytest.skip(reason)
     host = boot("cut")
-    environments.install(host, "--sample")
+    host.fetch_wheel()
+    host.run("v/bin/edgek install --sample")
     return host
 
 
