@@ -84,8 +84,12 @@ def test_an_edited_tag_is_an_update_and_stays_undone(host):
     project.edgek("compose down")
     assert "put localhost/edited:2 back" in project.edgek("compose up -d", 1).stderr
     assert project.versions() == {"one", "two"}
+    containers = project.edgek("compose ps -q").stdout
     project.write(app=good, db=shell(RUN))
-    project.edgek("compose up -d")
+    output = project.edgek("compose up -d").stderr
+    assert "app  Running" in output
+    assert "Recreate" not in output
+    assert project.edgek("compose ps -q").stdout == containers
 
 
 def test_a_mistyped_tag_changes_nothing_of_a_project_that_is_down(host):

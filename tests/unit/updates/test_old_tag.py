@@ -3,11 +3,13 @@
 import pytest
 
 from edgek.api.apps import Deployment
+from edgek.api.codec import unstructure
 from edgek.api.groups import REVERTING
 from edgek.api.kinds.restorepoint import ImageVersion, RestorePoint
 from edgek.api.updates import FAULT_PREFIX, update_of
 from edgek.behaviours import project_reports, starts
 from edgek.classes import evolve
+from edgek.cli.compose.starting import applying
 from edgek.cli.projects import listing
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.projects.project import Project
@@ -113,6 +115,21 @@ def test_correcting_a_tag_that_never_started_rewinds_nothing(meanwhile, db_versi
     site.work(200)
     assert (site.restored, site.running()) == ([], {"web:1", f"db:{db_version}"})
     assert (site.warnings, site.summary().causes) == ("", ())
+
+
+@pytest.mark.parametrize(("edited", "value"), [("a", "a"), ("b", "b"), ("b", "c")])
+def test_up_recreates_nothing_for_the_tag_that_runs_after_an_undo(edited, value):
+    site = OnProbation()
+    site.work(200)
+    site.restore(site.point)
+    site.up(service("web", 2, edited))
+    pod = site.pod_of("web")
+    before = unstructure(site.deployment("web"))
+    site.up(service("web", 1, value))
+    after = {**before, "spec": unstructure(site.deployment("web"))["spec"]}
+    preview = {"kind": "Deployment", "outcome": "configured", "before": before, "after": after}
+    is_replaced = site.pod_of("web").key != pod.key
+    assert applying._recreates(preview) == is_replaced == (value != edited)
 
 
 def test_the_failure_of_a_tag_that_never_started_takes_back_only_the_tag():

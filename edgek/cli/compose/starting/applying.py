@@ -7,7 +7,7 @@ import sys
 from collections.abc import Collection, Mapping, Sequence
 from datetime import UTC, datetime
 from functools import partial
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple, cast
 
 from edgek.api import records
 from edgek.cli.client import kinds, point_question
@@ -31,6 +31,9 @@ from edgek.document import Doc
 from edgek.projects import stopping
 from edgek.projects.membership import service_of
 from edgek.projects.start_report import Report, Stage
+
+if TYPE_CHECKING:
+    from edgek.api.workload import Workload
 
 
 class ApplyFlags(NamedTuple):
@@ -342,9 +345,20 @@ def _recreates(preview: Doc) -> bool:
     after = preview["after"]
     if not containers_of(after) or preview["outcome"] == "unchanged":
         return False
-    if before is None or before["spec"]["template"] != after["spec"]["template"]:
+    if before is None or _takes_image(preview):
         return True
-    return _takes_image(preview)
+    is_edited = before["spec"]["template"] != after["spec"]["template"]
+    return is_edited and not _runs_already(before, after)
+
+
+def _runs_already(before: Doc, after: Doc) -> bool:
+    """Return whether an edit asks for the template that runs, as it may after an undo."""
+    from edgek.api.codec import structure_lenient
+    from edgek.api.updates import as_run, wanted
+
+    old = cast("Workload", structure_lenient(before))
+    new = cast("Workload", structure_lenient(after))
+    return as_run(old).template() == wanted(new)
 
 
 def _takes_image(preview: Doc) -> bool:
