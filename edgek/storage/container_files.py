@@ -16,7 +16,7 @@ import posixpath
 import select
 import stat
 from collections.abc import Callable
-from contextlib import ExitStack, suppress
+from contextlib import AbstractContextManager, ExitStack, suppress
 from functools import partial
 from pathlib import PurePosixPath
 
@@ -117,12 +117,15 @@ class _IntoContainer(Receiver):
     def __init__(self, records: Records, root: str, request: Record) -> None:
         umask = 0o022 if os.getuid() else 0  # As in tar.
         super().__init__(records, in_volume=True, owner=request.get("owner"), umask=umask)
-        self._keeps = request.get("keeps", ())  # The source's "mode" and "owner" may be among them.
+        self._keeps = request.get("keeps", ())  # of the source's "mode", "specialBits" and "owner"
         self._root = root
+        self._top_path = ""
 
     def _tree(self, record: Record, directory: int, name: str, path: str, depth: int) -> None:
         """Merge a directory into the one that a link leads to, such as /lib. The link must be
         root's or the writer's own, so that a program cannot redirect what root copies."""
+        if not depth:
+            self._top_path = path
         with ExitStack() as stack:
             if record["op"] == "directory" and _is_trusted_link(directory, name):
                 with suppress(OSError, Refused):
@@ -131,12 +134,17 @@ class _IntoContainer(Receiver):
                         directory, name = place
             super()._tree(record, directory, name, path, depth)
 
+    def _written(self, target: str) -> AbstractContextManager[tuple[int, str]]:
+        """The file may be in a directory that was merged through a link."""
+        request = {"path": posixpath.join(self._top_path, target), "follow": False}
+        return file_access.requested({"root": self._root, "isContainer": True}, request)
+
     def _attributes(
         self, record: Record, parent: os.stat_result, old: os.stat_result | None
     ) -> tuple[Owner, int]:
         """Return the owner and the mode that a received file is to get."""
         owner = (record["uid"], record["gid"]) if "owner" in self._keeps else (-1, -1)
-        mode = record["mode"] & 0o777 & ~self._umask
+        mode = record["mode"] & (0o7777 if "specialBits" in self._keeps else 0o777) & ~self._umask
         if old is not None and stat.S_ISREG(old.st_mode) and "mode" not in self._keeps:
             owner = (old.st_uid, old.st_gid)
             mode = old.st_mode & 0o777

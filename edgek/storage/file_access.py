@@ -14,8 +14,8 @@ Both streams consist of records: one line of JSON each, with the key "op". A tre
     tree = "link" | "hardlink" | "skipped" | "file" "data"* "end" | "directory" tree* "end"
 
 and `size` raw bytes follow each "data" record. The answer ends with "done" or "error". Bytes of a
-name that are not UTF-8 travel as surrogate escapes. Only a tar archive yields a "hardlink", whose
-`target` is an earlier file's path in the tree.
+name that are not UTF-8 travel as surrogate escapes. The `target` of a "hardlink" is an earlier
+file's path in the tree.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ import os
 import stat
 import sys
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import ExitStack, closing, contextmanager, suppress
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, suppress
 from pathlib import PurePosixPath
 from typing import IO, Any, NamedTuple
 
@@ -388,13 +388,26 @@ def _naming(path: str) -> Iterator[None]:
 # --- copying ------------------------------------------------------------------------------------
 
 
-def send_tree(records: Records, directory: int, name: str, path: str, depth: int = 0) -> None:
-    """Send a file, a link or a directory with its contents. Other files are reported as skipped."""
+def send_tree(
+    records: Records,
+    directory: int,
+    name: str,
+    path: str,
+    below: tuple[str, ...] = (),
+    *,
+    may_skip: bool = False,
+    linked: dict[tuple[int, int], str] | None = None,
+) -> None:
+    """Send a file, a link or a directory with its contents. Other files are reported as skipped,
+    but at the top they are refused unless `may_skip`. `below` has the names from the top on.
+
+    With `linked`, which collects the first path of each inode, hard links and the setuid, setgid
+    and sticky bits are sent too, as in a tar archive."""
     with _naming(path), ExitStack() as stack:
         try:
             fd = stack.enter_context(opened(name, os.O_PATH | os.O_NOFOLLOW, directory))
         except FileNotFoundError:
-            if not depth:
+            if not below:
                 raise
             records.send("skipped", path=path, reason="it was removed during the copy")
             return
@@ -402,14 +415,21 @@ def send_tree(records: Records, directory: int, name: str, path: str, depth: int
         kind = _TYPES[stat.S_IFMT(file_stat.st_mode)]
         if _is_proc(fd):
             kind = "part of /proc"
-        about = {"name": name, "mode": file_stat.st_mode & 0o777, "mtime": file_stat.st_mtime_ns}
+        mode = file_stat.st_mode & (0o777 if linked is None else 0o7777)
+        about = {"name": name, "mode": mode, "mtime": file_stat.st_mtime_ns}
         about |= {"uid": file_stat.st_uid, "gid": file_stat.st_gid}
+        inode = (file_stat.st_dev, file_stat.st_ino)
+        if kind == "file" and linked is not None and file_stat.st_nlink > 1:
+            if inode in linked:
+                records.send("hardlink", target=linked[inode], **about)
+                return
+            linked[inode] = "/".join(below)
         if kind == "link":
             records.send(kind, target=os.readlink("", dir_fd=fd), path=path, **about)
         elif kind == "directory":
             records.send(kind, **about)
-            for child in _children(fd, path, depth):
-                send_tree(records, fd, child, _join(path, child), depth + 1)
+            for child in _children(fd, path, len(below)):
+                send_tree(records, fd, child, _join(path, child), (*below, child), linked=linked)
             records.send("end")
         elif kind == "file":
             file = stack.enter_context(opened(f"/proc/self/fd/{fd}", os.O_RDONLY | os.O_NONBLOCK))
@@ -419,7 +439,7 @@ def send_tree(records: Records, directory: int, name: str, path: str, depth: int
                 records.send_data(data)
                 left -= len(data)
             records.send("end")
-        elif depth:
+        elif below or may_skip:
             records.send("skipped", path=path, reason=f"it is a {kind}")
         else:
             raise Refused(f"{path} is a {kind}, not a file or a directory")
@@ -483,8 +503,12 @@ class Receiver:
 
     def _hard_link(self, target: str, directory: int, name: str) -> None:
         """Give a file of the tree another name."""
-        with located(f"/proc/self/fd/{self._top}", target, follow=False) as (parent, first):
+        with self._written(target) as (parent, first):
             os.link(first, name, src_dir_fd=parent, dst_dir_fd=directory, follow_symlinks=False)
+
+    def _written(self, target: str) -> AbstractContextManager[tuple[int, str]]:
+        """Locate an earlier file by its path in the tree."""
+        return located(f"/proc/self/fd/{self._top}", target, follow=False)
 
     def _directory(
         self,
@@ -729,7 +753,7 @@ def _download(records: Records, job: Record, request: Record) -> None:
     with requested(job, request) as (directory, name):
         if request.get("measure"):
             records.send("total", size=size_of(directory, name, path))
-        send_tree(records, directory, name, path)
+        send_tree(records, directory, name, path, may_skip=request.get("maySkip", False))
 
 
 def _upload(records: Records, job: Record, request: Record) -> None:

@@ -4,6 +4,7 @@ import io
 import json
 import os
 import shutil
+import stat
 import subprocess
 import tarfile
 from pathlib import Path
@@ -134,6 +135,24 @@ def test_a_tree_goes_in_and_out_as_the_containers_user(bare):
     assert "is a link" in bare.refusal("cp more/tree bare:/work -c root")  # The link is 1000's.
     bare.run("cp more/tree bare:/work -c user")
     assert bare.out("volume cat pod/bare:/work/tree/sub/added") == "through"
+
+
+def test_cp_treats_hard_links_and_special_bits_and_files_as_it_did_with_tar(bare):
+    tools = bare.folder / "tools"
+    (tools / "lib").mkdir(parents=True)
+    (tools / "lib").chmod(0o3775)
+    (tools / "a").write_text("program")
+    (tools / "a").chmod(0o6755)
+    os.link(tools / "a", tools / "lib/b")
+    os.mknod(tools / "socket", stat.S_IFSOCK)
+    assert "socket is skipped" in bare.run("cp tools bare:/work").stderr
+    modes = {name: it["mode"] for name, it in bare.entries("pod/bare:/work/tools").items()}
+    assert modes == {"a": "-rwsr-sr-x", "lib": "drwxrwsr-t"}
+
+    bare.run("cp bare:/work/tools tools-back")
+    saved = (bare.folder / "tools-back/lib/b").stat()
+    assert (stat.S_IMODE(saved.st_mode), saved.st_nlink) == (0o755, 1)
+    assert "fifo is skipped" in bare.run("cp bare:/work/fifo .").stderr
 
 
 @pytest.mark.long

@@ -24,10 +24,11 @@ class ContainerPath(Protocol):
         self, name: str, *, follow: bool, keeps: Sequence[str]
     ) -> AbstractContextManager[Records]:
         """Yield where to send one tree. In a folder it gets `name`, or is merged if that is empty.
-        `keeps` names what the files keep: "mode", and perhaps "owner"."""
+        `keeps` names what the files keep: "mode", and perhaps "specialBits" or "owner"."""
 
-    def download(self, *, follow: bool) -> AbstractContextManager[Records]:
-        """Yield the records of the tree."""
+    def download(self, *, follow: bool, may_skip: bool = False) -> AbstractContextManager[Records]:
+        """Yield the records of the tree. Without `may_skip`, a path that is a special file may be
+        refused."""
 
 
 def reach(place: Place) -> ContainerPath:
@@ -55,14 +56,17 @@ class _ByAgent:
             records.flush()
             records.receive()
 
-    def download(self, *, follow: bool) -> AbstractContextManager[Records]:
-        return session("download", self._place, follow=follow)
+    def download(self, *, follow: bool, may_skip: bool = False) -> AbstractContextManager[Records]:
+        return session("download", self._place, follow=follow, maySkip=may_skip)
 
 
-def send(records: Records, source: Path) -> None:
-    """Send a local file, link or folder."""
+def send(records: Records, source: Path, *, as_tar: bool = False) -> None:
+    """Send a local file, link or folder. With `as_tar`, hard links and the setuid, setgid and
+    sticky bits are sent too, and a `source` that is a special file is skipped."""
+    name = source.name or "."
+    linked: dict[tuple[int, int], str] | None = {} if as_tar else None
     with file_access.opened(str(source.parent), os.O_PATH) as directory:
-        file_access.send_tree(records, directory, source.name or ".", str(source))
+        file_access.send_tree(records, directory, name, str(source), may_skip=as_tar, linked=linked)
 
 
 def receive(records: Records, target: Path) -> None:

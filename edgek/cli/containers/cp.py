@@ -95,9 +95,9 @@ def _upload(source: Path, place: Place, container: str) -> None:
     if place.path.endswith("/") and not path.is_folder:
         raise Failure(f"{place.pod}:{place.path}: no such folder")
     name = source.name if source.name not in ("", "..") else source.resolve().name
-    with path.upload(name, follow=path.is_folder, keeps=["mode"]) as records:
+    with path.upload(name, follow=path.is_folder, keeps=["mode", "specialBits"]) as records:
         records.on_file = _touch
-        container_path.send(records, source.resolve())
+        container_path.send(records, source.resolve(), as_tar=True)
 
 
 def _download(place: Place, target: Path, container: str) -> None:
@@ -106,7 +106,8 @@ def _download(place: Place, target: Path, container: str) -> None:
         target /= own_name(normal)
     elif not target.parent.is_dir():
         raise Failure(f"{target.parent}: no such folder")
-    with _in_pod(place._replace(path=normal), container).download(follow=False) as records:
+    path = _in_pod(place._replace(path=normal), container)
+    with path.download(follow=False, may_skip=True) as records:
         records.on_file = _as_kubectl_saves
         container_path.receive(records, target)
 

@@ -63,7 +63,7 @@ class ByTar:
             yield records
 
     @contextmanager
-    def download(self, *, follow: bool) -> Iterator[Records]:
+    def download(self, *, follow: bool, may_skip: bool = False) -> Iterator[Records]:
         folder, name = posixpath.split(self._path(follow))
         if name in ("", ".."):
             folder, name = self._place.path, "."

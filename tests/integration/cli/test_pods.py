@@ -5,6 +5,7 @@ import json
 import os
 import re
 import socket
+import stat
 import tarfile
 
 import pytest
@@ -57,12 +58,17 @@ async def test_folders_and_files_go_in_and_out_by_tar_through_an_older_agent(edg
         (site / name).write_bytes(data)
     os.link(site / "a/b.txt", site / "a/twin.txt")
     files |= twin
+    (site / "a/b.txt").chmod(0o4755)
+    os.mknod(site / "socket", stat.S_IFSOCK)
     await edgek("cp", str(site), f"pod:{inside}")
     assert tree(inside / "site") == files, "into a folder that is there, under its own name"
+    copied = (inside / "site/a/twin.txt").stat()
+    assert (stat.S_IMODE(copied.st_mode), copied.st_nlink) == (0o4755, 2)
     await edgek("cp", str(site), f"default/pod:{inside}/www")
     assert tree(inside / "www") == files
     await edgek("cp", f"pod:{inside}/site", str(out))
     assert tree(out / "site") == files
+    assert stat.S_IMODE((out / "site/a/twin.txt").stat().st_mode) == 0o755
     await edgek("cp", f"pod:{inside}/site/a/b.txt", str(out / "c.txt"))
     assert (out / "c.txt").read_bytes() == b"b"
     (edgek.home / "now").symlink_to(site / "a/b.txt")

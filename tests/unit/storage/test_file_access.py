@@ -5,12 +5,15 @@ import io
 import json
 import os
 import resource
+import stat
 import subprocess
 import sys
 
 import pytest
 
+from edgek.cli.containers import container_path
 from edgek.storage import file_access
+from edgek.storage.container_files import _IntoContainer
 from edgek.storage.file_access import Receiver, Records, Refused, located, opened, send_tree
 
 
@@ -79,6 +82,41 @@ def test_links_in_the_target_are_not_followed(places):
         unpack(packed(source), target)
     assert (target / "a").read_text() == "new"
     assert {path.name: path.read_text() for path in outside.iterdir()} == {"a": "old"}
+
+
+def copy_into_container(source, root, path, *, as_tar=True):
+    sink = io.BytesIO()
+    container_path.send(Records(io.BytesIO(), sink), source, as_tar=as_tar)
+    records = Records(io.BytesIO(sink.getvalue()), io.BytesIO())
+    request = {"keeps": ["mode", "specialBits"]}
+    with located(str(root), path, is_container=True) as (directory, name):
+        _IntoContainer(records, str(root), request).receive(directory, name, path, "")
+
+
+@pytest.mark.parametrize(("as_tar", "mode", "links"), [(True, 0o6755, 2), (False, 0o755, 1)])
+def test_hard_links_and_special_bits_go_in_also_through_a_merged_link(places, as_tar, mode, links):
+    source, root, _ = places
+    (root / "usr/lib").mkdir(parents=True)
+    (root / "app").mkdir()
+    (root / "app/lib").symlink_to("/usr/lib")
+    (source / "lib").mkdir()
+    (source / "lib/first").write_text("program")
+    (source / "lib/first").chmod(0o6755)
+    os.link(source / "lib/first", source / "second")
+    for _ in range(2):  # The second copy replaces the files.
+        copy_into_container(source, root, "/app", as_tar=as_tar)
+        copied = (root / "app/second").stat()
+        assert (stat.S_IMODE(copied.st_mode), copied.st_nlink) == (mode, links)
+        assert (root / "usr/lib/first").samefile(root / "app/second") == as_tar
+
+
+def test_a_special_file_that_is_named_itself_is_skipped_only_as_by_tar(places):
+    source, root, _ = places
+    os.mkfifo(source / "fifo")
+    copy_into_container(source / "fifo", root, "/fifo")
+    assert not os.listdir(root)
+    with pytest.raises(Refused, match="is a fifo"):
+        copy_into_container(source / "fifo", root, "/fifo", as_tar=False)
 
 
 def test_a_directory_that_becomes_a_link_after_the_lookup_is_still_the_same_one(places):
