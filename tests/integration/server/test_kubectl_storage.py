@@ -20,11 +20,13 @@ async def test_storage_kinds(kubectl):  # noqa: F811
     assert listed == "true;;"
     assert re.search(r"IsDefaultClass: +Yes", await kubectl("describe", "sc"))
     await kubectl("delete", "sc", "--all")
+    kubectl.manifest.write_text(class_yaml("local"))
+    assert "created" in await kubectl("create", "-f", str(kubectl.manifest))
     kubectl.manifest.write_text(
         "---\n".join([class_yaml("local-path"), volume_yaml(), claim_yaml()])
     )
     file, disk = str(kubectl.manifest), ObjectKey("PersistentVolume", "", "disk")
-    await kubectl("apply", "-f", file)
+    assert "local-path created" in await kubectl("apply", "-f", file)
     ref = {"namespace": "default", "name": "gone", "uid": "u"}
     await kubectl.world.store.commit([Allocate(disk, {"spec.claimRef": ref})])
     await kubectl("apply", "-f", file)
