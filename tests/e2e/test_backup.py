@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import signal
 import subprocess
 from functools import partial
 from pathlib import Path
@@ -156,7 +157,13 @@ def test_a_restore_continues_after_a_power_cut() -> None:
 
         with subprocess.Popen([*new.prefix, "edgek", "restore", *file, "--bandwidth=2M"]) as first:
             until(begun, 2)
-            cluster("kill", new.name, name=f"{NAME}r")
+            first.send_signal(signal.SIGSTOP)  # On a busy machine it would finish before the cut.
+            try:
+                # The cut loses what is not on the disk, and there would be nothing to continue.
+                subprocess.run(["sync", "-f", new.state_dir], check=True)
+                cluster("kill", new.name, name=f"{NAME}r")
+            finally:
+                first.send_signal(signal.SIGCONT)
         assert first.returncode
         cluster("restart", new.name, name=f"{NAME}r")
         restored = new.run("edgek", "restore", *file)
