@@ -62,7 +62,9 @@ class Group:
     target: str = ""  # the point that a restore goes back to
     discards: bool = False  # The restore does not save the present.
     gaps: tuple[str, ...] = ()  # "SINCE UNTIL" of the spans that restores have cut out of the data
-    without: tuple[str, ...] = ()  # what it leaves out after a failed snapshot: CLAIM or CLAIM/PATH
+    # What its point leaves out, as CLAIM or CLAIM/PATH: in an update after a failed snapshot, and
+    # in a restore because the folder was removed.
+    without: tuple[str, ...] = ()
     why_without: str = ""  # that failure
     lacks: tuple[str, ...] = ()  # the places of which an update has no copy, with no kept answer
     ran: tuple[str, ...] = ()  # the names of members whose new version ran before a further edit
@@ -95,6 +97,10 @@ class Group:
     @property
     def runs_new(self) -> bool:
         return self.phase in (SWITCHING, PROBATION)
+
+    def point_with(self, claim: str) -> str:
+        """Return the point in which a restore has saved the claim's present data, or ""."""
+        return "" if self.discards or claim in self.without else self.snapshot
 
     def rule(self) -> PolicyRollback:
         probation, deadline = (

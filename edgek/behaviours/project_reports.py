@@ -34,13 +34,14 @@ from edgek.cache.snapshot import Snapshot
 from edgek.controllers.storage import losses, move, replicas
 from edgek.document import Doc
 from edgek.explain.settled import SETTLED, UNSETTLED, at_rest, summarise
-from edgek.projects import state
+from edgek.projects import state, wording
 from edgek.projects.project import Project, every_project, updatable
 from edgek.updates import (
     coverage,
     group_waits,
     history,
     last_update,
+    new_points,
     project_attempts,
     restore_plan,
     saved_config,
@@ -159,7 +160,7 @@ def _data_changes(project: Project) -> Iterator[Wait]:
         if volume and FROM_COPY in volume.metadata.annotations:
             progress, is_stalled = move.state(volume, snapshot)
             remedy = f"see `edgek why pvc/{name} -n {project.name}`" if is_stalled else ""
-            yield Wait(f"the claim {name}: {progress}", remedy)
+            yield Wait(f"{wording.claim_title(project.name, name, snapshot)}: {progress}", remedy)
 
 
 def points_of(project: Project) -> list[RestorePoint]:
@@ -182,6 +183,10 @@ def history_of(project: Project) -> Doc:
         "items": [_point_item(point, project.snapshot) for point in points],
         "beforeUpdate": before_update.key.name if before_update else "",
         "restoring": restore.target if restore else "",
+        "restores": [
+            {"at": times.epoch_to_wire(at), "to": times.epoch_to_wire(to)}
+            for at, to in new_points.restores(project.name, project.snapshot)
+        ],
     }
 
 
@@ -189,14 +194,18 @@ def _point_item(point: RestorePoint, snapshot: Snapshot) -> Doc:
     spec = point.spec
     nodes = sorted({claim.node for claim in spec.claims})
     sub_folders = [f"{claim.name}/{path}" for claim in spec.claims for path in claim.left_out]
+    lacks = [*spec.lacks, *sub_folders]
+    namespace = point.key.namespace
+    covered = coverage.of(namespace, snapshot).claims
     return {
         "name": point.key.name,
         "store": LOCAL,
         "foreign": spec.reason == FROM_OTHER_CLUSTER,
         "takenAt": _taken_at(point),
+        "partial": any(claim.name in spec.lacks for claim in covered),
         "reason": spec.reason,
         "versions": [
-            {"workload": _title(workload.key_in(point.key.namespace)), **_image_item(image)}
+            {"workload": _title(workload.key_in(namespace)), **_image_item(image)}
             for workload in spec.workloads
             for image in workload.images
         ],
@@ -207,7 +216,8 @@ def _point_item(point: RestorePoint, snapshot: Snapshot) -> Doc:
         "emptyClaims": [claim.name for claim in spec.claims if claim.size_bytes == 0],
         "sizeBytes": _total([claim.size_bytes for claim in spec.claims]),
         "writtenBytes": _total([claim.written_bytes for claim in spec.claims]),
-        "lacks": [*spec.lacks, *sub_folders],
+        "lacks": lacks,
+        "lacksAsInFile": [wording.place_name(namespace, name, snapshot) for name in lacks],
         "problem": restore_plan.of(point, snapshot).refusal,
     }
 
@@ -260,7 +270,8 @@ def described_plan(project: Project, point: RestorePoint, plan: restore_plan.Pla
     item = _point_item(point, snapshot)
     claims = snapshot.list(PersistentVolumeClaim, project.name)
     folders = {claim.key.name: claim.folder() for claim in claims}
-    kept = (f"{place} is not in the point, and keeps its present data" for place in item["lacks"])
+    lacks = item["lacksAsInFile"]
+    kept = (f"{place} is not in the point, and keeps its present data" for place in lacks)
     done = _restore_in_force(point, snapshot)
     return {
         "project": project.name,
@@ -334,6 +345,9 @@ def request_item(project: Project, progress: RequestState, now: float) -> Doc:
     """Say how far a request is. After a restore, add what it spared and what is not ready yet."""
     request = progress.request
     is_restored = request.purpose == groups.RESTORE and request.outcome == DONE
+    notes = list[str]()
+    if is_restored:
+        notes = [*_removed_notes(project, request.point), *_spared_notes(project, request.target)]
     return {
         "request": request.id,
         "phase": progress.phase,
@@ -343,9 +357,17 @@ def request_item(project: Project, progress: RequestState, now: float) -> Doc:
         "point": request.point,
         "problem": request.problem,
         "remedy": request.remedy or progress.remedy,
-        "notes": list(_spared_notes(project, request.target)) if is_restored else [],
+        "notes": notes,
         "unready": list(unready(project, now)) if is_restored else [],
     }
+
+
+def _removed_notes(project: Project, undo_point: str) -> Iterator[str]:
+    """Name the folders that the last restore has found removed, if it took this point."""
+    last = project_attempts.last(project.name, project.snapshot)
+    for name in last.group.without if last and last.group.snapshot == undo_point else ():
+        place = wording.place_name(project.name, name, project.snapshot)
+        yield f"{place} was gone, so {undo_point} lacks it, and an undo leaves it as it is."
 
 
 def _spared_notes(project: Project, target: str) -> Iterator[str]:

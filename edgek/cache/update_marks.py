@@ -41,6 +41,7 @@ class Taken:
     size_bytes: int | None = None
     written_bytes: int | None = None
     left_out: Sequence[str] | None = None
+    is_removed: bool | None = None  # A restore found the folder removed, so there is no snapshot.
 
 
 @frozen(kw_only=True)

@@ -91,12 +91,13 @@ def caution(workload: Workload) -> Caution:
 
 
 def _rewinds(project: str, snapshot: Snapshot) -> list[Loss]:
-    """Return the undismissed losses from going back to restore points, the latest last."""
+    """Return the undismissed losses from going back to restore points, the latest last. Of one
+    rewind, those whose writes are in a point come last."""
     if not snapshot.has(ProjectHistory, project):
         return []
     claims = snapshot.list(PersistentVolumeClaim, project)
     every_loss = (loss for claim in claims for loss in losses.of(claim))
-    return sorted(filter(_is_rewind, every_loss), key=lambda loss: (loss.until, loss.since))
+    return sorted(filter(_is_rewind, every_loss), key=lambda it: (it.until, it.since, it.point))
 
 
 def _is_rewind(loss: Loss) -> bool:

@@ -51,12 +51,26 @@ def claim_title(namespace: str, name: str, snapshot: Snapshot) -> str:
     claim = snapshot.get(PersistentVolumeClaim, namespace, name)
     if claim is None or COMPOSE_PROJECT not in claim.metadata.labels:
         return f"the claim {name}"
+    path = _path_in_file(claim)
+    return f"the folder {path}" if path else f"the volume {name}"
+
+
+def place_name(namespace: str, name: str, snapshot: Snapshot) -> str:
+    """Return "./data" for a folder's claim and "./data/a" for CLAIM/a. Other names stay."""
+    claim_name, slash, inside = name.partition("/")
+    claim = snapshot.get(PersistentVolumeClaim, namespace, claim_name)
+    path = _path_in_file(claim) if claim else ""
+    return f"{path}{slash}{inside}" if path else name
+
+
+def _path_in_file(claim: PersistentVolumeClaim) -> str:
+    """Return the path by which a Compose file names the claim's folder, or ""."""
+    if COMPOSE_PROJECT not in claim.metadata.labels:
+        return ""
     from edgek.compose.host import SOURCE
 
-    path = claim.metadata.annotations.get(SOURCE)
-    if not path:
-        return f"the volume {name}"
-    return f"the folder {path}" if path.startswith((".", "/")) else f"the folder ./{path}"
+    path = claim.metadata.annotations.get(SOURCE, "")
+    return path if not path or path.startswith((".", "/")) else f"./{path}"
 
 
 def compose_command(verb: str, obj: Object, snapshot: Snapshot, container: str = "") -> str:

@@ -40,7 +40,10 @@ def write(
     name = attempt.group.snapshot
     claims = []
     moments = []
+    removed = removed_folders(attempt, snapshot)
     for claim, volume in attempt.volumes(snapshot).items():
+        if claim in removed:
+            continue
         taken = groups.taken_of(volume, attempt.group)
         assert taken is not None
         moments.append(taken.at)
@@ -55,13 +58,14 @@ def write(
             )
         )
     captured = versions.capture(namespace, name, snapshot)
+    lacks = coverage.of(namespace, snapshot).lack_names([claim.name for claim in claims])
     spec = RestorePointSpec(
         taken_at=times.from_epoch(min(moments, default=now)),
         reason=reason,
         claims=tuple(claims),
         workloads=captured.workloads,
         next_images=tuple(next_images),
-        lacks=coverage.of(namespace, snapshot).lack_names([claim.name for claim in claims]),
+        lacks=tuple(sorted({*lacks, *removed})),
     )
     own = history.of(namespace, snapshot)
     annotations = (
@@ -72,6 +76,13 @@ def write(
         annotations[GAPS] = "\n".join(last.group.gaps)
     meta = ObjectMeta(name=name, namespace=namespace, annotations=annotations)
     return create(RestorePoint(metadata=meta, spec=spec)), *captured.writes
+
+
+def removed_folders(attempt: Attempt, snapshot: Snapshot) -> tuple[str, ...]:
+    """Return the claims of which a restore has saved nothing, because their folders are gone."""
+    volumes = attempt.volumes(snapshot)
+    marks = {claim: groups.taken_of(volume, attempt.group) for claim, volume in volumes.items()}
+    return tuple(claim for claim, taken in marks.items() if taken and taken.is_removed)
 
 
 def new_images(attempt: Attempt) -> list[ImageVersion]:
@@ -119,6 +130,16 @@ def _before_first_run(attempt: Attempt, snapshot: Snapshot) -> RestorePoint | No
     names = (mark.point for mark in marks if mark.service in changed)
     points = (snapshot.get(RestorePoint, attempt.namespace, name) for name in names)
     return min(filter(None, points), key=taken_at, default=None)
+
+
+def restores(namespace: str, snapshot: Snapshot) -> list[tuple[float, float]]:
+    """Return when the project was restored and to which instant, oldest first, as far as the gaps
+    in its present data and in its points tell."""
+    last = project_attempts.last(namespace, snapshot)
+    gaps = set(last.group.gaps if last else ())
+    for point in snapshot.list(RestorePoint, namespace):
+        gaps.update(point.metadata.annotations.get(GAPS, "").splitlines())
+    return sorted((float(until), float(since)) for since, until in map(str.split, gaps))
 
 
 def taken_at(point: RestorePoint) -> float:

@@ -13,7 +13,6 @@ from edgek.api.core import Node
 from edgek.api.groups import PROJECT, RESTORE, REVERTING, STOPPING, Group
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
-from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import HISTORY, ProjectHistory
 from edgek.api.machinery import times
 from edgek.api.podspec import state as podstate
@@ -21,7 +20,7 @@ from edgek.cache.snapshot import Snapshot
 from edgek.classes import evolve
 from edgek.controllers.runtime.naming import short_hash
 from edgek.controllers.runtime.writes import edit, with_annotations
-from edgek.controllers.storage import folders, move
+from edgek.controllers.storage import move
 from edgek.projects import wording
 from edgek.store.api import Write
 from edgek.updates import coverage, group_waits, groups
@@ -101,7 +100,8 @@ def waits(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
     for name, volume in attempt.volumes(snapshot).items():
         awaited = _awaited_of(name, volume, attempt, snapshot)
         if awaited and snapshot.get(Node, "", volume.node()) is None:
-            yield Wait(f"the node of the claim {name} has been removed", _without(name, attempt))
+            claim = wording.claim_title(attempt.namespace, name, snapshot)
+            yield Wait(f"the node of {claim} has been removed", _without(name, attempt))
         elif awaited and volume.node() in snapshot.presence.away:
             yield unreachable(volume.node())
         elif awaited:
@@ -146,28 +146,28 @@ def _awaited_of(
 ) -> Wait | None:
     """Return what the volume's node has yet to do in this phase, or None."""
     group = attempt.group
+    if group.phase == REVERTING and name not in group.rewound:
+        return None
     if problem := groups.problem_of(volume, group):
-        return Wait(problem, _remedy(name, volume, attempt, snapshot))
+        return Wait(problem, _remedy(name, volume, attempt))
     claim = wording.claim_title(attempt.namespace, name, snapshot)
     if group.phase == STOPPING:
         is_saved = groups.is_saved(volume, group)
         return None if is_saved else Wait(f"{claim} is being saved", "")
-    if group.phase == REVERTING and name not in group.rewound:
-        return None
     state, is_stalled = move.state(volume, snapshot)
     if is_stalled:
         remedy = f"see `edgek why pvc/{name} -n {attempt.namespace}`"
         if group.phase == REVERTING and not group.discards and group.target != group.snapshot:
             undo = f"edgek project restore {attempt.namespace} {group.snapshot}"
             remedy += f"; or, to return to the state before this restore, run `{undo}`"
-        return Wait(f"the claim {name}: {state}", remedy)
+        return Wait(f"{claim}: {state}", remedy)
     is_busy = bool(volume.metadata.annotations.keys() & _IN_TRANSIT)
     if group.phase == REVERTING and (is_busy or not is_restored(volume, group)):
         return Wait(f"{claim} is being restored", "")
     return Wait(f"{claim} is being moved or restored", "") if is_busy else None
 
 
-def _remedy(name: str, volume: PersistentVolume, attempt: Attempt, snapshot: Snapshot) -> str:
+def _remedy(name: str, volume: PersistentVolume, attempt: Attempt) -> str:
     """Return what a person can do about the problem that the volume's node has reported."""
     group = attempt.group
     goes_on = group.phase == REVERTING or not group.request
@@ -175,21 +175,16 @@ def _remedy(name: str, volume: PersistentVolume, attempt: Attempt, snapshot: Sna
     if group.purpose != RESTORE:
         return remedy
     if groups.marks_of(volume, group).is_unsaved:
-        return f"{remedy}; or, {_without_saving(attempt, snapshot)}"
+        return f"{remedy}; or, {_without_saving(attempt)}"
     return f"{remedy}; or restore another point; or, {_without(name, attempt)}"
 
 
-def _without_saving(attempt: Attempt, snapshot: Snapshot) -> str:
+def _without_saving(attempt: Attempt) -> str:
     """Return the advice on how to discard the present data, or to keep it on another disk."""
     project = attempt.namespace
     group = attempt.group
     discard = f"edgek project restore {project} {group.target} --discard-present"
-    claims = (snapshot.get(PersistentVolumeClaim, project, name) for name in group.rewound)
-    removed = {claim.key.name for claim in claims if claim and folders.is_removed(claim, snapshot)}
-    intact = [name for name in group.rewound if name not in removed]
-    if not intact:
-        return f"if the folder is gone for good, restore without saving the present: `{discard}`"
-    copies = (f"`edgek volume cp -n {project} {claim}:/ {claim}`" for claim in intact)
+    copies = (f"`edgek volume cp -n {project} {claim}:/ {claim}`" for claim in group.rewound)
     return (
         f"to lose the present data for good, run `{discard}`. To keep its files on another disk, "
         f"go to an empty folder there and run `edgek stop -n {project} --all`, "

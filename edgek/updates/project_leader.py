@@ -2,7 +2,8 @@
 
     Fetching     The leader has chosen the claims, and waits until the other nodes know that.
     Stopping     Each host saves its claims. For a restore, it first checks that it can restore
-                 them, and their pods stay stopped. The commit that ends this creates the point.
+                 them, and their pods stay stopped. The commit that ends this creates the point,
+                 which lacks the folders that a restore has found removed.
     Reverting    Only in a restore: the workloads have the target's versions, none may run, and
                  each host rewinds its claims.
 
@@ -38,6 +39,7 @@ from edgek.classes import evolve
 from edgek.controllers.partition import home
 from edgek.controllers.runtime.types import DONE, Result
 from edgek.controllers.runtime.writes import delete
+from edgek.projects import wording
 from edgek.store.api import Write
 from edgek.updates import (
     coverage,
@@ -160,6 +162,8 @@ class ProjectLeader:
         writes = list[Write]()
         if group.phase == STOPPING and not group.discards:
             writes += new_points.write(attempt, BEFORE_RESTORE, self.snapshot, self.now)
+            removed = new_points.removed_folders(attempt, self.snapshot)
+            attempt = evolve(attempt, group=evolve(group, without=removed))
         writes += rewind.begin(self.history, attempt, target, self.snapshot, self.now, self.me)
         return Result(tuple(writes))
 
@@ -194,10 +198,12 @@ class ProjectLeader:
         if plan.refusal:
             return Result(self.refuse(request, Wait(plan.refusal, plan.remedy)))
         if unsaved := sorted(set(plan.claims) - set(group.claims)):
-            why = f"the unfinished restore of {group.target} has not saved the claim {unsaved[0]}"
+            claim = wording.claim_title(self.namespace, unsaved[0], self.snapshot)
+            why = f"the unfinished restore of {group.target} has not saved {claim}"
             return Result(self.refuse(request, Wait(why, "choose a point without that claim")))
         if lacking := self._not_put_back(stuck, request.target, plan):
-            why = f"the unfinished restore may have rewound {lacking[0]}, which that point lacks"
+            place = wording.place_name(self.namespace, lacking[0], self.snapshot)
+            why = f"the unfinished restore may have rewound {place}, which that point lacks"
             return Result(self.refuse(request, Wait(why, "choose a point that has it")))
         retargeted = evolve(group, request=request.id, target=request.target, rewound=plan.claims)
         writes = self._rewind(evolve(stuck, group=retargeted, number=stuck.number + 1)).writes
@@ -206,11 +212,13 @@ class ProjectLeader:
         return Result(writes)
 
     def _not_put_back(self, stuck: Attempt, target: str, plan: restore_plan.Plan) -> list[str]:
-        """Return the claims and sub-folders that the attempt rewinds, and `target` would not."""
+        """Return the claims and sub-folders that the attempt rewinds, and `target` would not.
+
+        A folder that was removed has no earlier state to get back."""
         other = evolve(stuck, group=evolve(stuck.group, target=target))
         names = partial_points.left_out(other, self.snapshot)
         names -= partial_points.left_out(stuck, self.snapshot)
-        return sorted(names | set(stuck.group.rewound).difference(plan.claims))
+        return sorted(names | set(stuck.group.rewound).difference(plan.claims, stuck.group.without))
 
     def _finish(self, attempt: Attempt) -> tuple[Write, ...]:
         """Return the writes that end the attempt as Passed, and its request as done."""

@@ -16,8 +16,9 @@ from edgek.api.updates import as_run
 from edgek.cache import update_marks
 from edgek.cache.snapshot import Snapshot
 from edgek.classes import frozen
-from edgek.controllers.storage import move_checks
+from edgek.controllers.storage import folders, move_checks
 from edgek.controllers.workloads import snapshots
+from edgek.projects import wording
 from edgek.updates import (
     coverage,
     group_waits,
@@ -61,20 +62,24 @@ def of(point: RestorePoint, snapshot: Snapshot) -> Plan:
     notes = list[str]()
     for claim in point.spec.claims:
         present = snapshot.get(PersistentVolumeClaim, namespace, claim.name)
+        title = wording.claim_title(namespace, claim.name, snapshot)
         if present is None:
-            notes.append(f"the claim {claim.name} has been deleted since, and is not brought back")
+            notes.append(f"{title} has been deleted since, and is not brought back")
         elif claim.name in left_out:
-            notes.append(f"the claim {claim.name} {_LEFT_OUT}")
+            notes.append(f"{title} {_LEFT_OUT}")
         else:
             rewound.append(claim)
-            if claim.size_bytes == 0:
-                place = present.folder() or f"the claim {claim.name}"
-                notes.append(f"this empties {place}, which had no data then")
-            folders = sorted(set(covered.left_out(claim.name)).difference(claim.left_out))
-            notes += (f"{claim.name}/{folder} {_LEFT_OUT}" for folder in folders)
+            if folders.is_removed(present, snapshot):
+                notes.append(f"{title} is gone: this brings it back, and an undo leaves it there")
+            elif claim.size_bytes == 0:
+                notes.append(f"this empties {present.folder() or title}, which had no data then")
+            for folder in sorted(set(covered.left_out(claim.name)).difference(claim.left_out)):
+                place = wording.place_name(namespace, f"{claim.name}/{folder}", snapshot)
+                notes.append(f"{place} {_LEFT_OUT}")
     known = {*(claim.name for claim in point.spec.claims), *point.spec.lacks}
-    added = (claim.name for claim in covered.claims if claim.name not in known)
-    notes += (f"the claim {name} is not in the point, and keeps its present data" for name in added)
+    for name in (claim.name for claim in covered.claims if claim.name not in known):
+        title = wording.claim_title(namespace, name, snapshot)
+        notes.append(f"{title} is not in the point, and keeps its present data")
     notes += (f"at this point, {overtaken.problem(mark)}" for mark in history.overtaken(point))
     refusal = next(_refusals(namespace, rewound, snapshot), Wait("", ""))
     return Plan(
@@ -131,7 +136,7 @@ def _claim_refusals(
     namespace: str, claim: ClaimSnapshot, snapshot: Snapshot, *, spans_hosts: bool
 ) -> Iterator[Wait]:
     """Yield why the claim cannot get its snapshot back, if there is a reason."""
-    subject = f"the claim {claim.name}"
+    subject = wording.claim_title(namespace, claim.name, snapshot)
     volume = update_marks.volume_named(namespace, claim.name, snapshot.find)
     without = (
         "to run the earlier versions on that claim as it is, first run "

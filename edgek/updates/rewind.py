@@ -93,11 +93,11 @@ def _report_losses(restore: Attempt, gaps: list[str], snapshot: Snapshot) -> Ite
     """Yield the writes that report the gaps on each rewound claim, until they are dismissed."""
     group = restore.group
     cause = f"it was restored to {group.target}" if group.request else released_texts.ROLLED_BACK
-    saved = "" if group.discards else group.snapshot
     for name, volume in restore.volumes(snapshot).items():
         claim = snapshot.get(PersistentVolumeClaim, restore.namespace, name)
         if claim is None or name not in group.rewound:
             continue
+        saved = group.point_with(name)
         marks = losses.regained_from(claim, group.target)
         for gap in gaps:
             since, until = map(float, gap.split())

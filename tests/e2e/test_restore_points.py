@@ -5,7 +5,10 @@ from __future__ import annotations
 import json
 import os
 import shlex
+import shutil
 from pathlib import Path
+
+import pytest
 
 from tests.e2e.conftest import Node
 from tests.support import archives
@@ -22,6 +25,16 @@ services:
     healthcheck: {test: "[ -e /up ]", interval: 1s}
     volumes: ["./data:/data"]
     x-edgek: {data: {/data: true}}
+"""
+TWO_FOLDERS = """\
+services:
+  web:
+    image: localhost/edgek-hello:1
+    restart: always
+    stop_grace_period: 0s
+    entrypoint: [sleep, "9999"]
+    volumes: ["./data:/data", "./config:/config"]
+    x-edgek: {data: {/data: true, /config: true}}
 """
 
 
@@ -86,3 +99,40 @@ def test_an_edited_tag_is_undone_with_its_data(node: Node, tmp_path: Path) -> No
     finally:
         node.edgek("delete", "namespace", "diary")
     assert "diary" not in node.edgek("get", "restorepoints,projecthistories,secrets", "-A")
+
+
+@pytest.mark.long
+def test_a_removed_folder_comes_back_and_the_others_are_saved(node: Node) -> None:
+    folder = node.projects_dir / "album"
+    data = folder / "data"
+    config = folder / "config"
+    owner = node.state_dir.stat()
+    for path in (folder, data, config):
+        path.mkdir()
+        os.chown(path, owner.st_uid, owner.st_gid)
+    (folder / "compose.yaml").write_text(TWO_FOLDERS)
+
+    def sh(script: str) -> str:
+        return node.edgek("exec", "-n", "album", "deploy/web", "--", "sh", "-c", script)
+
+    try:
+        node.edgek("apply", "-f", str(folder), "--wait")
+        sh("echo old >/data/file; echo old >/config/file")
+        point = node.json("project", "snapshot", "album")["point"]["name"]
+        sh("echo later >/config/file")
+        shutil.rmtree(data)
+
+        restored = node.json("project", "restore", "album", point, "--yes")
+        assert sh("cat /data/file /config/file").split() == ["old", "old"]
+        assert restored["notes"][0].startswith(f"./data was gone, so {restored['undoPoint']} lacks")
+        (cause,) = (it for it in node.json("status")["causes"] if "album was" in it["reason"])
+        assert restored["undoCommand"] in cause["remedy"]
+
+        printed = node.run(*shlex.split(restored["undoCommand"]), "--yes").stdout
+        assert "./data is not in the point, and keeps its present data" in printed
+        assert sh("cat /data/file /config/file").split() == ["old", "later"]
+        printed = node.edgek("project", "restore", "album", "--at", "now", "--dry-run")
+        assert "is passed over: it lacks ./data." in printed
+        assert f"puts it back to {point}" in printed
+    finally:
+        node.edgek("delete", "namespace", "album")

@@ -23,6 +23,8 @@ pytestmark = pytest.mark.slow
         long(COMPOSE, points.there_and_back, points.stop_and_start),
         long(TAGS, points.there_and_back, trials.partition),
         long(ONE_HOST, points.there_and_back, trials.blackout),
+        long(COMPOSE, points.removed_folder, trials.power_cut),
+        long(ONE_HOST, points.removed_folder, trials.crash),
         long(FILES, points.snapshot_by_hand, trials.power_cut),
         long(ONE_HOST, points.snapshot_by_hand, trials.crash),
         long(FILES, points.failed_update, trials.power_cut),

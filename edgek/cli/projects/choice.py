@@ -64,7 +64,7 @@ def newest(history: Doc, moment: datetime) -> tuple[Doc, list[Doc]]:
     own = [each for each in points if not each.get("foreign")]
     usable = [each for each in own if not each["problem"]]
     whole = [each for each in usable if not each.get("partial")]
-    wanted = [each for each in whole if not _was_rewound(each, moment)]
+    wanted = [each for each in whole if not _was_rewound(each, history, moment)]
     if not own:
         project = history["project"]
         hint = f"`edgek project history {project}` lists its points and snapshots"
@@ -79,10 +79,15 @@ def newest(history: Doc, moment: datetime) -> tuple[Doc, list[Doc]]:
     return chosen, [each for each in points if each["takenAt"] > chosen["takenAt"]]
 
 
-def _was_rewound(point: Doc, moment: datetime) -> bool:
-    """Return whether a point has what a restore or a rollback took back before the moment."""
-    is_undo_point = point.get("reason") == "BeforeRestore"
-    return is_undo_point and datetime.fromisoformat(point["takenAt"]) < moment
+def _was_rewound(point: Doc, history: Doc, moment: datetime) -> bool:
+    """Return whether a point has what a restore or a rollback took back before the moment.
+
+    It has not if the last restore up to then went to that point, and so undid the other one."""
+    if point.get("reason") != "BeforeRestore" or datetime.fromisoformat(point["takenAt"]) >= moment:
+        return False
+    restores = history.get("restores", ())
+    targets = [each["to"] for each in restores if datetime.fromisoformat(each["at"]) <= moment]
+    return point["takenAt"] not in targets[-1:]
 
 
 def _passed_over_lines(points: list[Doc]) -> Iterator[str]:
@@ -98,5 +103,5 @@ def _flaw(point: Doc) -> str:
     if point["problem"]:
         return str(point["problem"])
     if point.get("partial"):
-        return f"it lacks {', '.join(point['lacks']) or 'some data'}"
+        return f"it lacks {common.lacked(point) or 'some data'}"
     return "it has what a restore or a rollback took back"

@@ -97,11 +97,16 @@ def change_line(change: Doc) -> str:
     return f"{change['workload']}: {text}"
 
 
+def lacked(point: Doc) -> str:
+    """Return what a point lacks. A local one names its folders as the Compose file does."""
+    return ", ".join(point.get("lacksAsInFile", point["lacks"]))
+
+
 def cautions(point: Doc) -> list[str]:
     """Return a sentence on what a point lacks, and on why its parts may not fit together."""
     lines = []
     if point["lacks"]:
-        lines.append(f"{point['name']} lacks {', '.join(point['lacks'])}.")
+        lines.append(f"{point['name']} lacks {lacked(point)}.")
     if point.get("partTimes"):
         times = (f"{name} is of {local_time.show(at)}" for name, at in point["partTimes"].items())
         lines.append(f"{point['name']} is not of one instant: {', '.join(times)}.")

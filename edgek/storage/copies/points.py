@@ -246,19 +246,20 @@ class Points:
         name: str,
         finish: Callable[[Sequence[PersistentVolume]], Sequence[Write]],
         *,
-        saved: str,
+        saved: Mapping[str, str],
         left_out: Mapping[str, Sequence[str]] = {},
     ) -> None:
         """Begin to rewind all the volumes or none to their snapshot `name`.
 
-        The snapshot `saved` must have their present files, which are discarded if it is "". The
-        sub-folders that either snapshot lacks stay as they are, and so do those in `left_out`.
+        `saved` names, by claim uid, the snapshot that must have the present files, which are
+        discarded if it is "". The sub-folders that either snapshot lacks stay as they are, and so
+        do those in `left_out`.
         `finish` returns the commit that switches to the successors. The mover then calls `write`.
         Ask `bytes_to_restore` first whether the rewind is possible. It takes the place of an
         unfinished one, whose pods are waiting already.
         """
         snapshots = self._snapshots
-        keys = [copy_name(v.claim_uid(), used) for v in volumes for used in (name, saved)]
+        keys = [copy_name(uid, used) for uid in saved for used in (name, saved[uid])]
         plans = dict[str, Rewind]()
         in_use = [volume for volume in volumes if rewinds.of(volume) is None]
 
@@ -272,9 +273,11 @@ class Points:
         with snapshots.using(*keys):
             async with snapshots.holding(in_use, holds.Cause.REPLACEMENT) as stop:
                 for volume in volumes:
+                    present = saved[volume.claim_uid()]
                     unsaved = left_out.get(volume.claim_uid(), ())
-                    stored = await self._find(volume, name, saved)
-                    plans[volume.key.name] = await self._plan(volume, name, saved, unsaved, stored)
+                    stored = await self._find(volume, name, present)
+                    plan = await self._plan(volume, name, present, unsaved, stored)
+                    plans[volume.key.name] = plan
                 await stop()
                 await snapshots.commit(begin)
 

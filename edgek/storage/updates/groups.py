@@ -35,6 +35,7 @@ from edgek.controllers.runtime.writes import edit
 from edgek.controllers.storage import switch
 from edgek.controllers.storage.losses import ROLLBACK, Gap
 from edgek.errors import Conflict, EdgekError, NoRoom, NotFound
+from edgek.projects import wording
 from edgek.storage.context import Context
 from edgek.storage.obstacles import Obstacle
 from edgek.storage.updates.points import PointWork
@@ -248,7 +249,8 @@ class Groups:
         verb = {STOPPING: "take", REVERTING: "restore"}.get(step.group.phase)
         if work and group.target and not work.is_saving_present:
             verb = "restore"
-        claims = ", ".join(step.volumes)
+        snapshot = self._context.snapshot
+        claims = ", ".join(wording.place_name(key.namespace, it, snapshot) for it in step.volumes)
         text = f"cannot {verb or 'remove'} a snapshot of {claims}: {with_hint(error)}"
         log.warning("volumes.group_step_failed policy=%s error=%s", "/".join(key), text)
 

@@ -46,6 +46,7 @@ class PointWork:
         self._group = attempt.group
         self._volumes = volumes
         self._is_due = is_due
+        self._present = dict(volumes)  # without the folders that a restore finds removed
         self._copied_bytes = 0
         answers = partial_points.left_out(attempt, context.snapshot)
         self._left_out = {
@@ -65,7 +66,7 @@ class PointWork:
             await self._rewind()
             return
         await self._require_room()
-        if group.discards:
+        if group.discards or not self._present:
             await self._local.snapshots.commit(lambda: self._saved({}))
             return
         if self._local.renew_replicas and self._precedes_new_images():
@@ -113,9 +114,9 @@ class PointWork:
     async def _take(self) -> None:
         """Take the snapshots at one instant, and record them."""
         group = self._group
-        self._local.room.leftovers.expect_point(self._volumes.values(), group.snapshot)
+        self._local.room.leftovers.expect_point(self._present.values(), group.snapshot)
         await self._local.points.take(
-            [*self._volumes.values()],
+            [*self._present.values()],
             group.snapshot,
             self._saved,
             stops=self._is_replaced if group.freezes else None,
@@ -138,15 +139,22 @@ class PointWork:
         here. Nothing has been copied or stopped yet."""
         group = self._group
         room = self._local.room
-        volumes = [*self._volumes.values()]
         if group.purpose != RESTORE:
-            await room.require_for_point(volumes, self._left_out)
+            await room.require_for_point([*self._volumes.values()], self._left_out)
             return
         rewound = [volume for claim, volume in self._volumes.items() if claim in group.rewound]
         growth = await room.require_for_restore(rewound, group.target, self._left_out)
         if not group.discards:
+            await self._pass_over_removed()
             self.is_saving_present = True
-            await room.require_for_present(volumes, self._left_out, growth)
+            await room.require_for_present([*self._present.values()], self._left_out, growth)
+
+    async def _pass_over_removed(self) -> None:
+        """Take the folders that were removed out of what is to be saved. Raises Unavailable."""
+        for claim, volume in self._volumes.items():
+            must_return = claim in self._group.rewound
+            if await self._local.folder_restore.is_removed(volume, must_return=must_return):
+                del self._present[claim]
 
     async def _rewind(self) -> None:
         """Switch the claims to the target. The volumes' mover then writes the files."""
@@ -157,11 +165,17 @@ class PointWork:
             self._check_due()
             return point_steps.restored(group, successors, self._context.snapshot)
 
+        saved = {}
+        for claim, volume in self._volumes.items():
+            # A removed folder may have been put back since. With the target as its saved state,
+            # the rewind stops at any file that it would lose.
+            is_removed = claim in group.without
+            saved[volume.claim_uid()] = group.target if is_removed else group.point_with(claim)
         await self._local.points.restore(
             [*self._volumes.values()],
             group.target,
             switched,
-            saved="" if group.discards else group.snapshot,
+            saved=saved,
             left_out=self._left_out,
         )
 
@@ -173,6 +187,8 @@ class PointWork:
             taken = Taken(
                 name=self._group.snapshot, epoch=volume.epoch(), at=time.time(), attempt=1
             )
+            if claim not in self._present:
+                taken = evolve(taken, is_removed=True)
             if copy := copies.get(volume.claim_uid()):
                 taken = evolve(
                     taken,

@@ -25,7 +25,7 @@ from edgek.classes import asdict, frozen
 from edgek.controllers.runtime.writes import with_annotations
 from edgek.controllers.storage import folder_restore, folders, move
 from edgek.controllers.storage.folder_restore import Findings
-from edgek.errors import Conflict, EdgekError, PathDenied, Unavailable
+from edgek.errors import Conflict, EdgekError, FolderMissing, PathDenied, Unavailable
 from edgek.mounts.folders import command, to_grant
 from edgek.projects import spared_files
 from edgek.projects.spared_files import Scope
@@ -166,6 +166,22 @@ class FolderRestore:
             return await self._volumes.inspect_directory(directory_of(volume), shared=False)
         used = volume if volume.metadata.uid in self._volumes.state.static else None
         return await self._check_disk(volume, volume.path(), used)
+
+    async def is_removed(self, volume: PersistentVolume, *, must_return: bool) -> bool:
+        """Return whether the volume is a folder that was removed from its disk.
+
+        Raises Unavailable if a disk is missing instead, or if the folder `must_return` and edgek
+        may not create it."""
+        if not volume.is_folder():
+            return False
+        with suppress(FolderMissing):
+            await self._volumes.ensure(volume)
+            return False
+        inspection = await self.writable_disk(volume)  # It also knows the disks that came later.
+        if must_return and not inspection.writable:
+            problem = f"{volume.path()} is missing, and edgek may not create it"
+            raise Unavailable(problem, hint=_grant_hint(volume, volume.path()))
+        return True
 
     async def carry_over(self, volume: PersistentVolume, new: PersistentVolume) -> PersistentVolume:
         """Copy into the rewound volume `new` the present files that a rewind must keep, for a

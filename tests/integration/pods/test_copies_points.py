@@ -46,7 +46,9 @@ class Project:
         def finish(successors):
             return switch.switch(successors, self.snapshot, keep=False)
 
-        await self.volumes.points.restore([self.rig.volume()], name, finish, saved=saved)
+        await self.volumes.points.restore(
+            [self.rig.volume()], name, finish, saved={self.uid: saved}
+        )
 
     async def until(self, condition):
         with trio.fail_after(60):

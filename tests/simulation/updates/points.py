@@ -12,6 +12,7 @@ from __future__ import annotations
 import copy
 import itertools
 import os
+import shutil
 from collections.abc import Callable
 
 from edgek.api.kinds.persistentvolume import PersistentVolume
@@ -59,6 +60,7 @@ class PointData(ProjectData):
         self._directories: dict[str, str] = {}  # by claim uid
         self._held: dict[str, set[int]] = {}  # what was last read there
         self._states = {frozenset[int]()}  # all that the claims have ever held together
+        self.is_mixed = False  # A person has restored a point that lacks a claim.
 
     def present(self) -> frozenset[int]:
         """Return the writes that the claims hold now. A move changes none of them."""
@@ -66,6 +68,14 @@ class PointData(ProjectData):
             if os.path.isdir(directory):
                 self._held[uid] = drive.read(directory)
         return frozenset().union(*self._held.values())
+
+    def removed_by_hand(self, folder: str) -> None:
+        """A person removes a folder, whose pods run on."""
+        self.present()
+        self.destroying(folder)
+        shutil.rmtree(folder)
+        self._held |= {uid: set() for uid, path in self._directories.items() if path == folder}
+        self._states.add(self.present())
 
     def mounted(self, agent: Agent, mount: Mount, volume: PersistentVolume) -> None:
         self._directories[mount.claim_uid] = agent.machine.drive.real(mount.path)
@@ -82,7 +92,7 @@ class PointData(ProjectData):
 
     def check(self) -> None:
         present = self.present()
-        if present not in self._states:
+        if present not in self._states and not self.is_mixed:
             raise Broken(f"one instant: a pod runs on the writes {sorted(present)}")
         newest = max((self.formats[number] for number in present), default=0)
         for version in {version_of(box.pod) for _, box in self._boxes()} - {0}:
@@ -251,6 +261,34 @@ def there_and_back(world: PointWorld, accident: Callable | None = None, at: int 
     world.insist(saved)
     world.await_running(SECOND)
     expect(written <= world.data.present(), "the undo of the restore lacks writes")
+    world.calm()
+    return len(steps)
+
+
+def removed_folder(world: PointWorld, accident: Callable | None = None, at: int = 0) -> int:
+    """Restore a point after the application's folder was removed, and undo that. The database
+    then has all its writes again, and the folder keeps its own. Return the number of steps."""
+    point = world.insist()
+    world.net.run(60.0)
+    folder = world.machines[world.hosts[APP]].drive.real(f"{drive.FOLDERS}/{APP}")
+    world.data.removed_by_hand(folder)
+    in_database = world.data.present()
+    steps = trials.plan_accident(world, accident, at)
+    saved = world.insist(point)
+    world.await_running(FIRST)
+    world.on_step = None
+    world.net.run(trials.AWAY_S[-1] + 30.0)
+    in_folder = drive.read(folder)
+    expect(min(in_folder) < max(in_database), "the folder lacks what the point has")
+    expect(not in_database <= world.data.present(), "the database was not rewound")
+    spec = world.agents[0].snapshot.get(RestorePoint, PROJECT, saved).spec
+    expect(spec.lacks == (APP,), f"the point of the present lacks {spec.lacks}")
+
+    world.data.is_mixed = True
+    world.insist(saved)
+    world.await_running(FIRST)
+    expect(in_database <= world.data.present(), "the undo of the restore lacks writes")
+    expect(in_folder <= drive.read(folder), "the undo has rewound the folder")
     world.calm()
     return len(steps)
 

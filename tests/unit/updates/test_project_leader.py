@@ -42,6 +42,7 @@ class WithPoints(Project):
     def __init__(self, *manifests, policy=None):
         self.fails_in = ""  # the phase in which the node cannot do its part of a restore
         self.restored = []  # the targets
+        self.is_removed = None  # The node finds the claim's folder removed.
         super().__init__(*manifests, policy=policy)
 
     def _turn(self):
@@ -63,6 +64,7 @@ class WithPoints(Project):
             taken = Taken(name=group.snapshot, epoch=volume.epoch(), at=self.now, attempt=1)
             left_out = partial_points.left_out(step.attempt, self.snapshot)
             taken = evolve(taken, left_out=coverage.sub_folders("tables", left_out))
+            taken = evolve(taken, is_removed=self.is_removed)
             return point_steps.saved(step.attempt, {"tables": taken}, self.snapshot)
         else:
             self.restored.append(group.target)
@@ -151,6 +153,31 @@ def test_a_restore_that_cannot_save_the_present_changes_nothing():
     assert request.outcome == REFUSED
     assert f"{point} --discard-present" in request.remedy
     assert (bench.running(), bench.restored, bench.losses()) == (NEW, [], [])
+
+
+def test_a_rollback_goes_on_without_a_removed_folder_and_its_point_says_so():
+    bench = WithHistory()
+    bench.update()
+    bench.is_removed = True
+    bench.crash("web")
+    bench.work()
+    point, saved = bench.points()
+    assert (bench.running(), bench.restored) == (OLD, [point])
+    spec = bench.snapshot.get(RestorePoint, "default", saved).spec
+    assert (spec.claims, spec.lacks) == ((), ("tables",))
+    assert [loss.point for loss in bench.losses()] == [""]
+    assert bench.restore(saved).request.outcome == DONE
+    assert (bench.running(), bench.restored) == (NEW, [point])
+
+
+def test_a_stuck_restore_of_a_removed_folder_can_be_undone():
+    bench = WithHistory()
+    bench.update()
+    bench.is_removed = True
+    bench.fails_in = REVERTING
+    bench.restore(bench.points()[0])
+    assert bench.restore(bench.points()[1]).request.outcome == DONE
+    assert (bench.running(), bench.restored) == (NEW, [])
 
 
 def test_a_rollback_that_cannot_save_the_present_waits_for_a_discard():

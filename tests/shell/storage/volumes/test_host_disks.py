@@ -109,6 +109,29 @@ async def test_no_copy_is_made_of_a_folder_whose_inner_disk_is_missing(
         assert await volumes.source_of(rig.volume()) == str(inner.parent)
 
 
+@pytest.mark.parametrize("disk_came_later", [False, True])
+async def test_a_folder_whose_disk_is_missing_does_not_pass_for_removed(
+    node, autojump_clock, tmp_path, disk_came_later
+):
+    usb = tmp_path / "usb"
+    (folder := usb / "data").mkdir(parents=True)
+    async with node() as rig:
+        if not disk_came_later:
+            rig.mount(usb)
+        rig.claim(hostPath={"path": str(folder)})
+        await rig.use()
+        SeenDisks(rig.config.state_dir).add(usb)
+        restore = rig.pods.storage.volumes.get().folder_restore
+        rig.mounts.write_text(ROOT_MOUNT)
+        folder.rmdir()
+        with pytest.raises(Unavailable, match=f"at {usb}"):
+            await restore.is_removed(rig.volume(), must_return=False)
+        rig.mount(usb)
+        assert await restore.is_removed(rig.volume(), must_return=True)
+        folder.mkdir()
+        assert not await restore.is_removed(rig.volume(), must_return=True)
+
+
 class Pool:
     """A pool at /mnt/pool, with a part of it at /srv/films. test_mounts.py has real ones."""
 

@@ -1,20 +1,16 @@
 """The rules for restoring, replicating and moving a person's folder."""
 
 import pytest
-from attrs import evolve
 
 from edgek import released_texts
 from edgek.api import levels
 from edgek.api.cluster import Member
-from edgek.api.groups import PROJECT, STOPPING, Group
 from edgek.api.kinds import persistentvolume as pv
 from edgek.behaviours import registry
 from edgek.cache import claims
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import folder_restore, folders, losses, places, recovery, switch
 from edgek.errors import Conflict
-from edgek.updates import project_attempts
-from edgek.updates.groups import Attempt
 from tests.support.storagekit import (
     claim,
     claim_yaml,
@@ -167,14 +163,6 @@ def test_a_projects_folder_that_was_removed_with_its_mount_is_in_no_backup(is_mo
     assert any(place.is_data() for place in places.of(bench.snapshot)) == is_mounted
     remedy = registry.settled(claim(bench), bench.snapshot, bench.now).remedy
     assert ("edgek delete" in remedy) != is_mounted
-    group = Group(policy=PROJECT, phase=STOPPING, target="monday", rewound=(claim(bench).key.name,))
-    advice = project_attempts._without_saving(Attempt("default", group, (), 1, 0), bench.snapshot)
-    assert "monday --discard-present" in advice
-    assert "volume cp" not in advice
-    group = evolve(group, rewound=(*group.rewound, "db"))
-    advice = project_attempts._without_saving(Attempt("default", group, (), 1, 0), bench.snapshot)
-    assert "to lose the present data for good" in advice
-    assert (advice.count("volume cp"), "db:/ db" in advice) == (1, True)
 
 
 def test_a_claim_whose_static_volume_was_given_up_can_still_be_recovered():
