@@ -103,6 +103,10 @@ def _data(part: Part) -> list[str]:
     return [f"{counted(part['places'], 'place')}, {saved}; see `{command}`"]
 
 
+def _probation(part: Part) -> list[str]:
+    return [f"the update of {name} has not passed yet" for name in part]
+
+
 def _role(part: Part) -> list[str]:
     if part != "witness":
         return _plain(part)
@@ -306,6 +310,7 @@ def _plain(part: Part) -> list[str]:
 
 
 _PARTS: dict[str, Callable[[Part], list[str]]] = {
+    "probation": _probation,
     "data": _data,
     "health": _health,
     "store": _store,

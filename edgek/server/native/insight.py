@@ -14,10 +14,13 @@ from attrs import evolve
 
 from edgek.api import levels
 from edgek.api.cluster import Member
+from edgek.api.groups import PROBATION
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.registry import Kind
+from edgek.api.updates import update_of
+from edgek.api.workload import WORKLOADS
 from edgek.behaviours.registry import explain, settled, summary, summary_around
 from edgek.cache.history import Finding
 from edgek.explain.findings import evidence
@@ -68,6 +71,7 @@ def status(context: Context, *, every: bool = False) -> dict[str, Any]:
         "unsettled": entries,
         "unsettledCount": len(whole.objects),
         "causes": [_cause(cause) for cause in whole.causes],
+        **_probation(context),
         **_data(context),
         **_host_status(context),
     }
@@ -89,6 +93,18 @@ def visible_places(context: Context) -> list[Place]:
         for place in places.of(context.cache.snapshot)
         if all(context.may("list", ObjectKey(kind, place.namespace, "")) for kind in DATA_KINDS)
     ]
+
+
+def _probation(context: Context) -> Document:
+    """The projects whose update is on probation. They may be Settled all the same."""
+    snapshot = context.cache.snapshot
+    names = set[str]()
+    for workload in (it for cls in WORKLOADS.values() for it in snapshot.list(cls)):
+        update = update_of(workload)
+        is_tried = update and update.new and update.group and update.group.phase == PROBATION
+        if is_tried and context.may("get", workload.key):
+            names.add(workload.key.namespace)
+    return {"probation": sorted(names)} if names else {}
 
 
 def _data(context: Context) -> Document:

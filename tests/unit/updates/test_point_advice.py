@@ -1,5 +1,6 @@
 """What a person is told before and during a project's snapshot, restore or rollback."""
 
+from datetime import UTC, datetime
 from types import SimpleNamespace
 
 import pytest
@@ -9,15 +10,16 @@ from edgek.api.groups import REVERTING, STOPPING
 from edgek.api.kinds.restorepoint import RestorePoint
 from edgek.behaviours import project_reports
 from edgek.behaviours.project_reports import activity
-from edgek.cli.output import causes
-from edgek.cli.projects import restore
+from edgek.cli.output import causes, status_page
+from edgek.cli.projects import choice, restore
 from edgek.errors import Conflict
 from edgek.explain import rewinds
 from edgek.projects.project import Project
-from edgek.server.native import projects
+from edgek.server.native import insight, projects
 from edgek.updates import project_attempts, restore_plan
 from tests.support.controllerkit import NODE
 from tests.support.groupkit import member
+from tests.support.rollbackkit import PROBATION_S
 from tests.support.storagekit import manifest
 from tests.unit.updates.test_project_leader import WithHistory
 
@@ -82,6 +84,41 @@ def test_the_age_of_a_rewind_does_not_pass_for_its_length():
     (reason,) = (cause.reason for cause in bench.summary().causes if "rewound" in cause.reason)
     assert causes.age({"reason": reason, "sinceSeconds": 30}) == " (reported 30s ago)"
     assert causes.age({"reason": "it crashes", "sinceSeconds": 30}) == " (30s)"
+
+
+def test_a_time_finds_the_point_from_before_a_restore_while_that_restore_is_undone():
+    bench = WithHistory()
+    first = bench.take()
+    moments = []
+
+    def go_to(point):
+        saved = bench.restore(point).request.point
+        bench.work(60)
+        moments.append(datetime.fromtimestamp(bench.now - 30, UTC))
+        return saved
+
+    saved = go_to(first)
+    go_to(saved)
+    go_to(first)
+    history = project_reports.history_of(Project("default", bench.snapshot))
+    chosen = [choice.newest(history, moment)[0]["name"] for moment in moments]
+    assert chosen == [first, saved, first]
+
+
+def test_the_status_names_a_project_for_as_long_as_it_is_on_probation():
+    bench = WithHistory()
+
+    def shown(*, may=True):
+        context = SimpleNamespace(cache=bench.cache, may=lambda *_: may)
+        report = {"node": NODE, "settled": {"state": "Settled"}, "unsettled": []}
+        return status_page.lines(report | insight._probation(context))[2:]
+
+    assert shown() == []
+    bench.update()
+    assert shown() == ["Probation:   the update of default has not passed yet"]
+    assert shown(may=False) == []
+    bench.work(PROBATION_S + 1)
+    assert shown() == []
 
 
 def test_the_question_says_that_a_stuck_restore_has_already_saved_the_present():
