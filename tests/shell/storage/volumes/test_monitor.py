@@ -103,6 +103,18 @@ async def test_a_problem_keeps_the_time_at_which_it_began(node, autojump_clock, 
         assert rig.report().problem_since is None
 
 
+async def test_a_removed_folder_is_reported_within_a_minute(node, autojump_clock, tmp_path):
+    (folder := tmp_path / "data").mkdir()
+    async with node() as rig:
+        rig.claim(hostPath={"path": str(folder)})
+        rig.user()
+        await rig.until_phase("web", "Running")
+        await trio.sleep(600)
+        folder.rmdir()
+        await trio.sleep(61)
+        assert rig.report().reason() == "FolderMissing"
+
+
 @pytest.mark.slow
 async def test_a_pod_does_not_wait_for_the_checks_of_other_folders(node, autojump_clock, tmp_path):
     async with node() as rig:
