@@ -32,6 +32,7 @@ from edgek.behaviours.registry import behaviour_of, settled
 from edgek.cache import update_marks
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.storage import losses, move, replicas
+from edgek.controllers.storage.folders import is_removed
 from edgek.document import Doc
 from edgek.explain.settled import SETTLED, UNSETTLED, at_rest, summarise
 from edgek.projects import state, wording
@@ -196,13 +197,12 @@ def _point_item(point: RestorePoint, snapshot: Snapshot) -> Doc:
     sub_folders = [f"{claim.name}/{path}" for claim in spec.claims for path in claim.left_out]
     lacks = [*spec.lacks, *sub_folders]
     namespace = point.key.namespace
-    covered = coverage.of(namespace, snapshot).claims
     return {
         "name": point.key.name,
         "store": LOCAL,
         "foreign": spec.reason == FROM_OTHER_CLUSTER,
         "takenAt": _taken_at(point),
-        "partial": any(claim.name in spec.lacks for claim in covered),
+        "partial": _is_partial(point, snapshot),
         "reason": spec.reason,
         "versions": [
             {"workload": _title(workload.key_in(namespace)), **_image_item(image)}
@@ -220,6 +220,15 @@ def _point_item(point: RestorePoint, snapshot: Snapshot) -> Doc:
         "lacksAsInFile": [wording.place_name(namespace, name, snapshot) for name in lacks],
         "problem": restore_plan.of(point, snapshot).refusal,
     }
+
+
+def _is_partial(point: RestorePoint, snapshot: Snapshot) -> bool:
+    """Return whether a point lacks a claim that a new one would have, or whose folder is gone."""
+    namespace = point.key.namespace
+    wanted = {claim.name for claim in coverage.of(namespace, snapshot).claims}
+    claims = snapshot.list(PersistentVolumeClaim, namespace)
+    wanted.update(claim.key.name for claim in claims if is_removed(claim, snapshot))
+    return not wanted.isdisjoint(point.spec.lacks)
 
 
 def other_item(other: OtherPoint, snapshot: Snapshot) -> Doc:

@@ -13,6 +13,7 @@ from edgek.api.core import Node
 from edgek.api.kinds.node import DISKS_HAVE_ROOM, PATH
 from edgek.api.kinds.persistentvolume import DISCARD, FROM_COPY, MOVE_FAILED, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import ANY_SIZE, PersistentVolumeClaim
+from edgek.api.kinds.restorepoint import RestorePoint
 from edgek.api.kinds.storageclass import StorageClass
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.meta import Object, ObjectKey, get_condition
@@ -24,7 +25,7 @@ from edgek.controllers.scheduler.controller import SCHEDULED
 from edgek.controllers.storage import claim as claim_controller
 from edgek.controllers.storage import folder_claims, known_copies, losses, matching, move, problems
 from edgek.controllers.storage import volume as volume_controller
-from edgek.controllers.storage.folders import is_abandoned, is_home, stale
+from edgek.controllers.storage.folders import is_abandoned, is_home, is_removed, stale
 from edgek.controllers.storage.planner import VolumePlanner
 from edgek.controllers.storage.protection import consumers
 from edgek.controllers.storage.replicas import is_lost
@@ -118,6 +119,8 @@ def _binding_state(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled:
         grant = folders.remedy(volume, users) if _is_denied(volume, snapshot) else ""
         if grant:
             return Settled(UNSETTLED, problem, remedy=grant)
+        if is_removed(claim, snapshot) and (restore := _restore_remedy(claim, snapshot)):
+            return Settled(UNSETTLED, problem, remedy=restore)
         advice = f"; {known_copies.advice(claim, snapshot)}" if volume.node() else ""
         remedy = f"bring its host or disk back, or {_recover(claim)}" if advice else _REPAIR
         if volume.node() in snapshot.presence.away.keys() - snapshot.presence.off:
@@ -159,6 +162,16 @@ def _binding_state(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled:
             ),
         )
     return Settled(SETTLED, f"bound to volume {volume.metadata.name}{where}")
+
+
+def _restore_remedy(claim: PersistentVolumeClaim, snapshot: Snapshot) -> str:
+    """Say how a restore point brings a removed folder back, or return "" if none has it."""
+    project = claim.key.namespace
+    points = snapshot.list(RestorePoint, project)
+    if all(part.uid != claim.metadata.uid for point in points for part in point.spec.claims):
+        return ""
+    restore = f"edgek project restore {project} --at now"
+    return f"put it back, or rewind the whole project with `{restore}`, or {_recover(claim)}"
 
 
 def _how_to_return(now: PersistentVolume, old: PersistentVolume, snapshot: Snapshot) -> str:

@@ -6,11 +6,14 @@ from edgek import released_texts
 from edgek.api import levels
 from edgek.api.cluster import Member
 from edgek.api.kinds import persistentvolume as pv
-from edgek.behaviours import registry
+from edgek.api.kinds.restorepoint import ClaimSnapshot, RestorePoint, RestorePointSpec
+from edgek.api.meta import ObjectMeta
+from edgek.behaviours import project_reports, registry
 from edgek.cache import claims
-from edgek.controllers.runtime.writes import edit, with_annotations
+from edgek.controllers.runtime.writes import create, edit, with_annotations
 from edgek.controllers.storage import folder_restore, folders, losses, places, recovery, switch
 from edgek.errors import Conflict
+from edgek.projects.project import Project
 from tests.support.storagekit import (
     claim,
     claim_yaml,
@@ -163,6 +166,17 @@ def test_a_projects_folder_that_was_removed_with_its_mount_is_in_no_backup(is_mo
     assert any(place.is_data() for place in places.of(bench.snapshot)) == is_mounted
     remedy = registry.settled(claim(bench), bench.snapshot, bench.now).remedy
     assert ("edgek delete" in remedy) != is_mounted
+    assert "edgek project restore" not in remedy
+
+    part = ClaimSnapshot(name=claim(bench).key.name, uid=claim(bench).metadata.uid, node="n1")
+    specs = {"a": RestorePointSpec(claims=(part,)), "b": RestorePointSpec(lacks=(part.name,))}
+    for name, spec in specs.items():
+        meta = ObjectMeta(name=name, namespace="default")
+        bench.commit(create(RestorePoint(metadata=meta, spec=spec)))
+    remedy = registry.settled(claim(bench), bench.snapshot, bench.now).remedy
+    assert ("`edgek project restore default --at now`" in remedy) == is_mounted
+    items = project_reports.history_of(Project("default", bench.snapshot))["items"]
+    assert {item["name"]: item["partial"] for item in items} == {"a": False, "b": True}
 
 
 def test_a_claim_whose_static_volume_was_given_up_can_still_be_recovered():
