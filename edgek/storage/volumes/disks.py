@@ -11,7 +11,7 @@ import errno
 import os
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Sequence
-from functools import partial
+from functools import lru_cache, partial
 from pathlib import Path
 from shlex import quote
 from typing import Any, TypeVar
@@ -180,7 +180,13 @@ def host_mounts() -> list[mounts.HostMount]:
 
 
 def host_table() -> table.Table:
-    return table.Table(table.parse(_read(HOST_MOUNTS)))
+    return _table_of(_read(HOST_MOUNTS))
+
+
+@lru_cache(maxsize=1)
+def _table_of(text: str) -> table.Table:
+    """Parse a mount table. Each volume's check reads it, and it seldom changes between them."""
+    return table.Table(table.parse(text))
 
 
 def named_mounts() -> list[mounts.HostMount]:
