@@ -23,7 +23,7 @@ from hypothesis.internal.conjecture import providers
 from trio.testing import MockClock
 
 from tests.support import isolation
-from tests.support.durations import Recorder
+from tests.support.durations import Recorder, Remainder
 
 EXAMPLES = int(os.environ.get("EDGEK_EXAMPLES", "100"))
 settings.register_profile("edgek", deadline=None, max_examples=EXAMPLES, derandomize=True)
@@ -68,11 +68,14 @@ def autojump_clock(monkeypatch: pytest.MonkeyPatch) -> MockClock:
 
 def pytest_addoption(parser):
     parser.addoption("--record", type=Path, help="append each test's result and duration to it")
+    parser.addoption("--skip-recorded", action="store_true", help="continue the run of --record")
 
 
 def pytest_configure(config):
     # A shell starts a background job with SIGINT ignored, which the tests' commands would inherit.
     signal.signal(signal.SIGINT, signal.default_int_handler)
+    if config.option.skip_recorded:
+        config.pluginmanager.register(Remainder(config.option.record, ("tests/simulation/",)))
     if hasattr(config, "workerinput"):
         # The kernel shares the processors among sessions first, and each container has its own.
         os.setsid()

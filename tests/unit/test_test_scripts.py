@@ -60,6 +60,55 @@ def test_it(name):
     tried.touch()
     assert name not in os.environ["FAILING"].split() or not (first or "always" in name)
 """
+INTERRUPTED = """import os, pytest
+@pytest.mark.parametrize("name", NAMES)
+def test_it(name):
+    if name == os.environ["STOP"]:
+        raise KeyboardInterrupt
+    with open("ran", "a") as ran:
+        print(name, end=" ", file=ran)
+    assert name != os.environ["FAILING"]
+"""
+
+
+def write_project(folder, tests):
+    for name, text in {
+        ".venv/bin/python": f'#!/bin/sh\nexec {sys.executable} "$@"',
+        "scripts/lib/report.py": (ROOT / "scripts/lib/report.py").read_text(),
+        "conftest.py": CONFTEST,
+        "pytest.ini": "",
+        **tests,
+    }.items():
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).write_text(text)
+        (folder / name).chmod(0o755)
+
+
+def run_stages(folder, stages, **variables):
+    script = f"set -euo pipefail; . {ROOT}/scripts/lib/stages.sh; {stages}; stages_end"
+    env = {**os.environ, **variables, "PYTHONPATH": str(ROOT)}
+    return subprocess.run(
+        ["bash", "-c", script], cwd=folder, env=env, capture_output=True, text=True
+    )
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("failing", "code"), [("", 0), ("b1", 1)])
+def test_an_interrupted_run_continues_with_its_unfinished_files(tmp_path, failing, code):
+    files = {
+        f"test_{file}.py": INTERRUPTED.replace("NAMES", f"['{file}1', '{file}2']") for file in "abc"
+    }
+    write_project(tmp_path, files)
+    stages = "stage first test_a.py; stage second test_b.py test_c.py"
+
+    def run(beginning, stop=""):
+        return run_stages(tmp_path, f"{beginning}; {stages}", STOP=stop, FAILING=failing)
+
+    assert run("stages_begin long", stop="c2").returncode == 2
+    assert "of another kind or of other code" in run("stages_continue all").stderr
+    done = run("stages_continue long")
+    assert done.returncode == code, done.stdout + done.stderr
+    assert (tmp_path / "ran").read_text() == "a1 a2 b1 b2 c1 c1 c2 "
 
 
 @pytest.mark.slow
@@ -75,23 +124,10 @@ def test_it(name):
     ],
 )
 def test_only_a_starved_host_earns_a_second_try(tmp_path, failing, code, said):
-    for name, text in {
-        ".venv/bin/python": f'#!/bin/sh\nexec {sys.executable} "$@"',
-        "scripts/lib/report.py": (ROOT / "scripts/lib/report.py").read_text(),
-        "conftest.py": CONFTEST,
-        "test_a.py": TESTS,
-        "test_b.py": f"assert 'import' not in {failing!r}\ndef test_it(): pass",
-        "pytest.ini": "",
-    }.items():
-        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
-        (tmp_path / name).write_text(text)
-        (tmp_path / name).chmod(0o755)
-    script = f"""set -euo pipefail; . {ROOT}/scripts/lib/stages.sh; stages_begin
-    stage first -n {int(failing == "starved")} --continue-on-collection-errors; stages_end"""
-    env = {**os.environ, "FAILING": failing, "PYTHONPATH": str(ROOT)}
-    done = subprocess.run(
-        ["bash", "-c", script], cwd=tmp_path, env=env, capture_output=True, text=True
-    )
+    second = f"assert 'import' not in {failing!r}\ndef test_it(): pass"
+    write_project(tmp_path, {"test_a.py": TESTS, "test_b.py": second})
+    options = f"-n {int(failing == 'starved')} --continue-on-collection-errors"
+    done = run_stages(tmp_path, f"stages_begin all; stage first {options}", FAILING=failing)
     assert done.returncode == code, done.stdout + done.stderr
     assert said in done.stdout
     assert " s stage first, from second " in done.stdout
