@@ -99,7 +99,7 @@ def change_line(change: Doc) -> str:
 
 def lacked(point: Doc) -> str:
     """Return what a point lacks. A local one names its folders as the Compose file does."""
-    return ", ".join(point.get("lacksAsInFile", point["lacks"]))
+    return ", ".join(point.get("lacksAsInFile") or point["lacks"])
 
 
 def cautions(point: Doc) -> list[str]:
