@@ -22,7 +22,7 @@ import os
 import socket
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -82,6 +82,8 @@ class Client:
         self._url = f"http+unix://{quote(str(config.podman_socket), safe='')}"
         self._timeout_s = config.podman_timeout_s
         self._change_timeout_s = config.podman_timeout_s * CHANGE_TIMEOUT_FACTOR
+        self._turns = trio.CapacityLimiter(config.podman_calls_max)
+        # This one also counts the threads of cancelled calls.
         self._limiter = trio.CapacityLimiter(config.podman_calls_max)
         self._pings = trio.CapacityLimiter(1)
         self._loads = trio.CapacityLimiter(1)  # separate, so that imports do not delay pods
@@ -460,16 +462,19 @@ class Client:
         timeout_s: float = 0.0,
         limiter: trio.CapacityLimiter | None = None,
     ) -> T:
-        """Run `ask` in a thread. Raises RuntimeFailed or RuntimeUnavailable, both with `verb`."""
+        """Run `ask` in a thread. Raises RuntimeFailed or RuntimeUnavailable, both with `verb`.
+
+        The timeout begins with the call's turn. A long queue says nothing about Podman's health."""
         timeout_s = timeout_s or self._timeout_s
-        with self._guarded(verb, timeout_s):
-            return await trio.to_thread.run_sync(
-                self._in_thread,
-                ask,
-                timeout_s,
-                abandon_on_cancel=True,
-                limiter=limiter or self._limiter,
-            )
+        async with nullcontext() if limiter else self._turns:
+            with self._guarded(verb, timeout_s):
+                return await trio.to_thread.run_sync(
+                    self._in_thread,
+                    ask,
+                    timeout_s,
+                    abandon_on_cancel=True,
+                    limiter=limiter or self._limiter,
+                )
 
     @contextmanager
     def _guarded(self, verb: str, timeout_s: float) -> Iterator[None]:

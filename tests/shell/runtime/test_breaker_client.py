@@ -222,6 +222,24 @@ async def test_calls_are_limited(config, nursery):
     nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
+async def test_the_wait_behind_other_calls_is_no_timeout(config, nursery):
+    """A slow host that starts many pods would else declare Podman unavailable again and again."""
+
+    async def slowly(stream: trio.SocketStream) -> None:
+        while await stream.receive_some():
+            await trio.sleep(config.podman_timeout_s / 20)
+            await stream.send_all(answer(b"[]"))
+
+    await nursery.start(listen, config.podman_socket, slowly)
+    with Client(config) as client:
+        async with trio.open_nursery() as calls:
+            for _ in range(25 * config.podman_calls_max):
+                calls.start_soon(client.images)
+        assert client.health.ok
+    nursery.cancel_scope.cancel()
+
+
 def test_stop_signals_of_images():
     assert [stop_signal(text) for text in ("SIGQUIT", "QUIT", "3")] == [3, 3, 3]
     assert [stop_signal(text) for text in ("SIGRTMIN+3", "RTMAX-1", "RTMIN")] == [37, 63, 34]
