@@ -1,10 +1,11 @@
 """Deletes active pods that do not tolerate a NoExecute taint of their node.
 
 Such a pod is deleted at once, with its grace period. A pod with `tolerationSeconds` is deleted that
-long after the taint's `timeAdded` or, if that is unset, after this agent first saw the taint. A pod
-with an unlimited toleration stays. Node conditions (such as a hung Podman) and absent nodes never
-cause an eviction. A pod with a local volume ignores `tolerationSeconds`, because its replacement
-would be placed on the same node and evicted again.
+long after the taint's `timeAdded` or, if that is unset, after this agent first saw the taint. For a
+pod that is younger than the taint, the time counts from its creation. A pod with an unlimited
+toleration stays. Node conditions (such as a hung Podman) and absent nodes never cause an eviction.
+A pod with a local volume ignores `tolerationSeconds`, because its replacement would be placed on
+the same node and evicted again.
 
 Source: Kubernetes' pkg/controller/tainteviction.
 """
@@ -59,7 +60,8 @@ def evict(node: Node, snapshot: Snapshot, now: float, seen: FirstSeen) -> Result
         tolerant = all(any(tolerates(mine, t) for mine in pod.spec.tolerations) for t in taints)
         if tolerant and keeps_data_on_node(pod, snapshot):
             continue
-        left_s = min(added[t] + tolerated_s(pod, t) - now for t in taints)
+        created = _created(pod, now)
+        left_s = min(max(added[t], created) + tolerated_s(pod, t) - now for t in taints)
         if left_s > 0:
             next_s = min(next_s, left_s)
         elif len(writes) < EVICTIONS_MAX:
@@ -82,6 +84,12 @@ def tolerated_s(pod: Pod, taint: Taint) -> float:
         if tolerates(t, taint)
     ]
     return min(bounds, default=0.0)
+
+
+def _created(pod: Pod, now: float) -> float:
+    """Return when the pod was created. Its creator's clock may be ahead of this host's."""
+    at = pod.metadata.creation_timestamp
+    return min(times.to_epoch(at), now) if at else 0.0
 
 
 def _added(node: Node, taint: Taint, now: float, seen: FirstSeen) -> float:

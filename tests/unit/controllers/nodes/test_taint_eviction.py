@@ -35,6 +35,10 @@ def staying(bench):
     return [p for p in bench.live() if p.spec.node_name == "n1"]
 
 
+def names(bench):
+    return {pod.key.name for pod in staying(bench)}
+
+
 def test_what_does_not_tolerate_leaves_at_once_with_its_grace():
     bench = bench_with()
     taint(bench, GONE)
@@ -56,32 +60,39 @@ def test_what_tolerates_for_ever_stays():
 def test_what_tolerates_for_a_while_leaves_when_it_has_passed():
     bench = bench_with("{key: gone, operator: Exists, effect: NoExecute, tolerationSeconds: 60}")
     taint(bench, GONE)
-    bench.advance(59)
-    assert len(staying(bench)) == 2
-    bench.advance(2)
-    assert staying(bench) == []
+    for _ in range(2):  # The replacements tolerate the taint too, and get the whole time.
+        before = names(bench)
+        bench.advance(59)
+        assert names(bench) == before
+        bench.advance(1)
+        assert len(names(bench) - before) == len(names(bench)) == 2
 
 
 @pytest.mark.slow
 def test_time_counts_from_when_the_taint_was_added_if_that_is_said():
     bench = bench_with("{key: gone, operator: Exists, effect: NoExecute, tolerationSeconds: 60}")
+    before = names(bench)
+    bench.advance(100)
     taint(bench, {**GONE, "timeAdded": times.epoch_to_wire(bench.now - 50)})
-    bench.advance(11)
-    assert staying(bench) == []
+    bench.advance(9)
+    assert names(bench) == before
+    bench.advance(2)
+    assert not names(bench) & before
 
 
 @pytest.mark.slow
 def test_a_taint_taken_away_in_time_evicts_nobody():
     bench = bench_with("{key: gone, operator: Exists, effect: NoExecute, tolerationSeconds: 60}")
+    before = names(bench)
     taint(bench, GONE)
     bench.advance(30)
     taint(bench)
     bench.advance(100)
     taint(bench, GONE)  # back again: its time starts afresh
     bench.advance(59)
-    assert len(staying(bench)) == 2
+    assert names(bench) == before
     bench.advance(2)
-    assert staying(bench) == []
+    assert not names(bench) & before
 
 
 @pytest.mark.parametrize("effect", ["NoSchedule", "PreferNoSchedule"])
