@@ -742,8 +742,7 @@ class PodWorker:
         self._nursery.start_soon(do, *args)
 
     async def _sync(self) -> None:
-        listed = adopting.by_uid(await self._deps.runtime.list()).get(self.state.uid, [])
-        self.observe(listed)
+        self.observe(await self._deps.runtime.list(self.state.uid))
         self.state.blocked = {t: v for t, v in self.state.blocked.items() if v.retry_at is not None}
 
     async def _finish(self) -> None:

@@ -102,8 +102,10 @@ class Blob:
 class Runtime(Protocol):
     async def info(self) -> Info: ...
 
-    async def list(self) -> tuple[Listed, ...]:
-        """Return every container with edgek's labels, of any cluster and in any state."""
+    async def list(self, uid: str = "") -> tuple[Listed, ...]:
+        """Return every container with edgek's labels, of any cluster and in any state.
+
+        With a `uid`, return only those of that pod."""
         ...
 
     async def create_pod(self, payload: Mapping[str, Any]) -> Created: ...

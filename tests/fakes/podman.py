@@ -103,9 +103,10 @@ class FakeRuntime:
         await self._called("info", "")
         return Info(version="fake", controllers=self.controllers)
 
-    async def list(self) -> tuple[Listed, ...]:
+    async def list(self, uid: str = "") -> tuple[Listed, ...]:
         await self._called("list", "")
-        return tuple(c for c in self.containers.values() if payloads.UID in c.labels)
+        ours = (c for c in self.containers.values() if payloads.UID in c.labels)
+        return tuple(c for c in ours if uid in ("", c.labels[payloads.UID]))
 
     async def create_pod(self, payload: Mapping[str, Any]) -> Created:
         await self._called("create_pod", str(payload["name"]))

@@ -101,6 +101,8 @@ class RuntimeContract:
     async def test_the_life_of_a_container(self, runtime, image, uid):
         pod, infra, container = await self.make(runtime, image, uid)
         mine = {c.id: c for c in await runtime.list() if c.labels[words.UID] == uid}
+        assert {c.id for c in await runtime.list(uid)} == mine.keys()
+        assert await runtime.list("of-no-pod") == ()
         assert set(mine) == {infra, container}
         assert {c.phase for c in mine.values()} == {Phase.CREATED}
         assert mine[infra].infra

@@ -134,8 +134,8 @@ class Client:
         )
         return info
 
-    async def list(self) -> tuple[Listed, ...]:
-        filters = json.dumps({"label": [payloads.UID]})
+    async def list(self, uid: str = "") -> tuple[Listed, ...]:
+        filters = json.dumps({"label": [f"{payloads.UID}={uid}" if uid else payloads.UID]})
         path = f"/containers/json?all=true&filters={quote(filters)}"
         listed = await self._call(
             "list containers", lambda api: tuple(responses.listed(c) for c in api.get(path))
