@@ -2,6 +2,7 @@
 
 import json
 import re
+import shutil
 import time
 from typing import Any
 
@@ -63,6 +64,22 @@ def restore_point(owner: Owner, way: str) -> None:
         return
     point = _usable(owner)[-1]
     go_to(owner, point, f"--at {owner.listed[point.name]['takenAt']}")
+
+
+def _can_lose_folder(owner: Owner) -> bool:
+    is_at_home = owner.is_well() and owner.data_node() == owner.home
+    return is_at_home and knows_data(owner) and bool(_usable(owner))
+
+
+@step(8, _can_lose_folder, cut_share=CUT_SHARE)
+def restore_removed_folder(owner: Owner) -> None:
+    """Remove ./data under the running application, and go back to the newest point."""
+    folder = owner.hosts.path(owner.home, f"{owner.hosts.project_dir(owner.home)}/data")
+    shutil.rmtree(folder.rename(folder.with_name("removed")))  # The application writes to it.
+    owner.hosts.sync(owner.home)
+    point = _usable(owner)[-1]
+    go_to(owner, point, point.name)
+    owner.before_restore = None  # That point lacks the database.
 
 
 @step(20, _can_undo_restore, cut_share=CUT_SHARE)

@@ -1,5 +1,6 @@
 """A pod with a hostPath waits for its disk, and none gets a view that shows other files."""
 
+import os
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -130,6 +131,22 @@ async def test_a_folder_whose_disk_is_missing_does_not_pass_for_removed(
         assert await restore.is_removed(rig.volume(), must_return=True)
         folder.mkdir()
         assert not await restore.is_removed(rig.volume(), must_return=True)
+
+
+async def test_a_removed_folder_that_edgek_may_not_create_names_the_grant(
+    node, autojump_clock, tmp_path, monkeypatch
+):
+    (folder := tmp_path / "app/data").mkdir(parents=True)
+    async with node() as rig:
+        rig.claim(hostPath={"path": str(folder)})
+        await rig.use()
+        restore = rig.pods.storage.volumes.get().folder_restore
+        folder.rmdir()
+        monkeypatch.setattr(os, "access", lambda path, _: Path(path) != folder.parent)
+        assert await restore.is_removed(rig.volume(), must_return=False)
+        with pytest.raises(Unavailable, match="is missing, and edgek may not create it") as caught:
+            await restore.is_removed(rig.volume(), must_return=True)
+        assert "edgek host folder" in caught.value.hint
 
 
 class Pool:
