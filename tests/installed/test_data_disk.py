@@ -5,6 +5,7 @@ from __future__ import annotations
 import io
 import json
 import os
+import re
 import shutil
 import tarfile
 
@@ -178,10 +179,13 @@ def test_a_restore_that_cannot_save_the_present_offers_another_disk(host):
     refused = host.attempt(restore)
     assert refused.returncode
     assert host.exists(f"{FOLDER}/data/new")
-    assert "--discard-present" in refused.stderr
-    assert "edgek volume cp shelf/CLAIM:/ FOLDER` for folder-data" in refused.stderr
-    host.run(f"edgek volume cp {CLAIM}:/ saved; cmp saved/new {FOLDER}/data/new")
-    host.run(f"{restore} --discard-present; rm /mnt/ssd/filler; edgek project dismiss shelf")
+    present = host.run(f"md5sum < {FOLDER}/data/new")
+    discard, stop, copy, start = re.findall("`(.+?)`", refused.stderr)[-4:]
+    assert discard.endswith(f"{target} --discard-present")
+    host.run(f"mkdir saved; cd saved; {stop}; {copy}; {discard} --yes; {start}")
+    assert host.run("md5sum < saved/folder-data/new") == present
+    host.run("rm /mnt/ssd/filler; edgek project dismiss shelf")
+    host.settle()
     assert host.run(CONTENT) == before
 
 
