@@ -109,6 +109,8 @@ def _binding_state(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled:
         return Settled(SETTLING, moving)
     if is_abandoned(claim, snapshot):
         remedy = f"if you removed it on purpose, run `{command('delete', claim.key)}`"
+        if restore := _restore_remedy(claim, snapshot):
+            remedy = f"{restore}; {remedy}"
         return Settled(UNSETTLED, f"{claim.folder()} is gone, and nothing mounts it", remedy=remedy)
     if full := _full_disk(claim, volume, snapshot):
         return full

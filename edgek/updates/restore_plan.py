@@ -70,7 +70,8 @@ def of(point: RestorePoint, snapshot: Snapshot) -> Plan:
         else:
             rewound.append(claim)
             if folders.is_removed(present, snapshot):
-                notes.append(f"{title} is gone: this brings it back, and an undo leaves it there")
+                back = "back empty, as it was then" if claim.size_bytes == 0 else "back"
+                notes.append(f"{title} is gone: this brings it {back}, and an undo leaves it there")
             elif claim.size_bytes == 0:
                 notes.append(f"this empties {present.folder() or title}, which had no data then")
             for folder in sorted(set(covered.left_out(claim.name)).difference(claim.left_out)):

@@ -1,6 +1,7 @@
 """The rules for restoring, replicating and moving a person's folder."""
 
 import pytest
+from attrs import evolve
 
 from edgek import released_texts
 from edgek.api import levels
@@ -14,6 +15,7 @@ from edgek.controllers.runtime.writes import create, edit, with_annotations
 from edgek.controllers.storage import folder_restore, folders, losses, places, recovery, switch
 from edgek.errors import Conflict
 from edgek.projects.project import Project
+from edgek.updates import restore_plan
 from tests.support.storagekit import (
     claim,
     claim_yaml,
@@ -169,14 +171,17 @@ def test_a_projects_folder_that_was_removed_with_its_mount_is_in_no_backup(is_mo
     assert "edgek project restore" not in remedy
 
     part = ClaimSnapshot(name=claim(bench).key.name, uid=claim(bench).metadata.uid, node="n1")
+    part = evolve(part, size_bytes=0)
     specs = {"a": RestorePointSpec(claims=(part,)), "b": RestorePointSpec(lacks=(part.name,))}
     for name, spec in specs.items():
         meta = ObjectMeta(name=name, namespace="default")
         bench.commit(create(RestorePoint(metadata=meta, spec=spec)))
     remedy = registry.settled(claim(bench), bench.snapshot, bench.now).remedy
-    assert ("`edgek project restore default --at now`" in remedy) == is_mounted
+    assert "`edgek project restore default --at now`" in remedy
+    assert ("edgek delete" in remedy) != is_mounted
     items = project_reports.history_of(Project("default", bench.snapshot))["items"]
     assert {item["name"]: item["partial"] for item in items} == {"a": False, "b": True}
+    assert "brings it back empty" in restore_plan.named("default", "a", bench.snapshot).notes[0]
 
 
 def test_a_claim_whose_static_volume_was_given_up_can_still_be_recovered():
