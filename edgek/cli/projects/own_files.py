@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 import re
 from collections import ChainMap, defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from difflib import SequenceMatcher
 from itertools import zip_longest
@@ -66,6 +66,32 @@ def differences(client: Client, project: str, point: Doc) -> list[str]:
         else:
             lines += compare(name, _decoded(saved.files[name]), texts[name])
     return lines
+
+
+def missing(client: Client, project: str, point: Doc) -> list[str]:
+    """Return the paths of the point's files that the project uses, and that this machine lacks."""
+    from edgek.cli.client import projects
+    from edgek.updates import saved_files
+
+    present = projects.named(client, project)
+    try:
+        record = present.own_files()
+        saved = saved_files.read(project, point["name"], present.snapshot)
+    except Failure as failure:
+        if failure.reason != "Forbidden":
+            raise
+        return []
+    if not (saved and record and record.folder and record.by_administrator) or destination.remote():
+        return []
+    return absent(record.folder, record.files.keys() & saved.files.keys())
+
+
+def absent(folder: str, names: Iterable[str]) -> list[str]:
+    """Return the paths of the files that a folder lacks, or none if it cannot be entered."""
+    if not os.access(folder, os.X_OK):
+        return []
+    paths = (os.path.normpath(os.path.join(folder, name)) for name in sorted(names))
+    return [path for path in paths if not os.path.lexists(path)]
 
 
 def _present_texts(project: Project) -> dict[str, str]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
@@ -228,6 +229,7 @@ def _finish(client: Client, result: Doc, request: str, deadline: Deadline, form:
         "undoCommand": _command(project, state["point"]) if state["point"] else "",
         "notes": state["notes"],
         "differences": own_files.differences(client, project, local),
+        "missingFiles": own_files.missing(client, project, local),
     }
     try:
         agent.await_ready(project, agent.states(client, project, request, deadline))
@@ -249,6 +251,9 @@ def _result_lines(result: Doc) -> Iterator[str]:
         yield from (f"  {line}" for line in differences[:DIFFERENCES_MAX])
     if len(differences) > DIFFERENCES_MAX:
         yield f"  and {len(differences) - DIFFERENCES_MAX} more"
+    for path in result["missingFiles"]:
+        fetch = _command(project, f"{result['point']['name']} --file {shlex.quote(path)}")
+        yield f"{path} is missing. To get it back, run: {fetch}"
     yield f"To keep this, run: edgek project dismiss {project}"
     if result["undoCommand"]:
         yield f"To undo this, run: {result['undoCommand']}"

@@ -6,7 +6,7 @@ from datetime import datetime
 import pytest
 
 from edgek.cli.failure import Failure
-from edgek.cli.projects import listing, local_time, move_report, naming, own_files
+from edgek.cli.projects import listing, local_time, move_report, naming, own_files, restore
 
 NOW = datetime.fromisoformat("2026-10-26T09:30:00+01:00")  # the Monday after summer time
 
@@ -104,6 +104,20 @@ def test_a_point_without_files_is_compared_by_its_images():
         "compose.yaml:2: image is a:2, and was a:1",
         "b: image is b:2, and was b:1",
     ]
+
+
+def test_files_are_missing_only_from_a_folder_that_this_machine_has(tmp_path):
+    (tmp_path / "compose.yaml").touch()
+    names = {"compose.yaml", ".env"}
+    assert own_files.absent(str(tmp_path), names) == [str(tmp_path / ".env")]
+    assert own_files.absent(str(tmp_path / "elsewhere"), names) == []
+
+
+def test_a_restore_says_how_to_get_a_missing_file_back():
+    result = dict.fromkeys(("alreadyRestored", "notes", "differences", "undoCommand"), ())
+    result |= {"project": "blog", "point": {"name": "p", "takenAt": "2026-11-25T03:00:00Z"}}
+    text = "\n".join(restore._result_lines({**result, "missingFiles": ["/my blog/.env"]}))
+    assert "run: edgek project restore blog p --file '/my blog/.env'\n" in text
 
 
 def test_no_file_is_read_through_a_link(tmp_path):
