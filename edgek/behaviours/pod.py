@@ -14,6 +14,7 @@ from edgek.api.core import Node
 from edgek.api.grant import HOST_NETWORK, host_command
 from edgek.api.groups import REVERTING, SWITCHING
 from edgek.api.kinds.job import Job
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.pod import (
     CONFIG_CURRENT,
     DEVICES_ATTACHED,
@@ -64,6 +65,7 @@ from edgek.controllers.scheduler.needs import lacking, lowest_port
 from edgek.controllers.scheduler.placement import place
 from edgek.controllers.scheduler.priority import is_missing
 from edgek.controllers.storage import ephemeral
+from edgek.controllers.storage.folders import is_removed
 from edgek.controllers.workloads.replicaset import REPLACES, SLOT
 from edgek.explain import findings, remedies
 from edgek.explain.dry_run import PodSet, pod_set
@@ -228,7 +230,8 @@ def _verdict(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
     if closed is not None and not podstate.is_deleting(pod):
         reason, hint = released_texts.split_hint(closed.message or "")
         since_s = seconds_since(closed.last_transition_time, now)
-        return Settled(UNSETTLED, reason, since_s, remedy=f"{hint}: {command('delete', pod.key)}")
+        restart = f"{hint}: {command('delete', pod.key)}"
+        return Settled(UNSETTLED, reason, since_s, remedy=restart, causes=_removed(pod, snapshot))
     if (on_lan := get_condition(pod.status.conditions, LAN_ADDRESS)) and on_lan.status == "False":
         from edgek.behaviours import lan
 
@@ -242,6 +245,12 @@ def _verdict(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
         if verdict.state == UNSETTLED:
             return failovers.of_dependent(pod, verdict, snapshot)
     return verdict
+
+
+def _removed(pod: Pod, snapshot: Snapshot) -> tuple[ObjectKey, ...]:
+    """Return the pod's claims whose folder is gone. A restart does not help before that is back."""
+    used = (snapshot.get(PersistentVolumeClaim, pod.key.namespace, n) for n in pod.claim_names())
+    return tuple(claim.key for claim in used if claim and is_removed(claim, snapshot))
 
 
 def _share_away(pod: Pod, snapshot: Snapshot) -> Settled | None:

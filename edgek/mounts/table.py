@@ -29,6 +29,7 @@ class Entry(NamedTuple):
     options: str  # with its propagation, such as "master:1"
     type: str = ""
     source: str = ""
+    is_deleted: bool = False  # its root has been removed from the file system
 
     @property
     def is_virtual(self) -> bool:
@@ -126,7 +127,10 @@ def parse(text: str) -> list[Entry]:
         id, parent, device, root, point, *options = map(_unescaped, head.split(" "))
         type_, source, *_ = map(_unescaped, tail.split(" "))
         flags = ",".join(options)
-        found.append(Entry(id, parent, device, Path(root), Path(point), flags, type_, source))
+        is_deleted = root.endswith("//deleted")
+        found.append(
+            Entry(id, parent, device, Path(root), Path(point), flags, type_, source, is_deleted)
+        )
     return found
 
 

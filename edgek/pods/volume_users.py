@@ -35,6 +35,10 @@ class VolumeUsers:
         for worker in list(self.workers.values()):
             await worker.check_mounts()
 
+    def check_folders(self) -> None:
+        for worker in self.workers.values():
+            worker.check_folders()
+
     def is_using(self, claim: ObjectKey) -> bool:
         return any(
             # A deleted pod may be known only by its containers' labels.

@@ -240,6 +240,20 @@ class PodWorker:
                 state.unwritable[c.name] = message
                 self.wake()
 
+    def check_folders(self) -> None:
+        """Report each running container that still has a project's folder which was removed."""
+        state = self.state
+        if not state.pod.claim_names():
+            return
+        from edgek.pods.host import unwritable
+
+        for spec in state.pod.spec.every_container:
+            c = state.running(spec.name)
+            message = unwritable.removed(spec, c.pid, state.pod, self._deps.snapshot) if c else ""
+            if message and message != state.unwritable.get(spec.name):
+                state.unwritable[spec.name] = message
+                self.wake()
+
     def observe(self, listed: Iterable[Listed]) -> None:
         """Merge Podman's listing of this pod's containers into the observed state."""
         state = self.state

@@ -48,6 +48,9 @@ class LocalPods(Protocol):
     async def check_mounts(self) -> None:
         """Make every pod report the mounts of its containers that no longer work."""
 
+    def check_folders(self) -> None:
+        """Make every pod report the removed folders that its containers still have."""
+
     def is_using(self, claim: ObjectKey) -> bool:
         """Return whether a container that mounts the claim runs, or may yet be started."""
 

@@ -182,6 +182,9 @@ class Volumes:
         if any(box.key.namespace == namespace and box.mounts for box in boxes):
             self.agent.machine.images_of.add(namespace)
 
+    def check_folders(self) -> None:
+        pass  # Its containers have no mount tables.
+
     def is_using(self, claim: ObjectKey) -> bool:
         boxes = self.agent.machine.containers.values()
         return any(mount.claim == claim for box in boxes for mount in box.mounts)

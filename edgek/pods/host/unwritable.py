@@ -2,8 +2,8 @@
 
 Those are on a pool or a file server without a grant, on an overlay below a folder, or on a mount
 that its folder's grant does not cover. Such a container often passes its health check, so its pod
-gets a condition. It gets the same if a FUSE program such as mergerfs has ended, because a container
-keeps the dead mount.
+gets a condition. It gets the same if a FUSE program such as mergerfs has ended, or if a project's
+folder was removed, because a container keeps the dead mount.
 """
 
 from __future__ import annotations
@@ -16,9 +16,12 @@ from pathlib import Path
 import trio
 
 from edgek.api import share
+from edgek.api.container import Container
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.pod import FOLDERS_WRITABLE
 from edgek.api.meta import Condition, get_condition
-from edgek.api.pod import PodStatus
+from edgek.api.pod import Pod, PodStatus
+from edgek.cache.snapshot import Snapshot
 from edgek.errors import Unavailable
 from edgek.mounts import folders
 from edgek.mounts.folders import Folders
@@ -73,6 +76,41 @@ async def disconnected(container: str, pid: int, deps: Dependencies) -> str:
             text = f"container {container} has lost {point}, whose file system has ended"
             return f"{text} (hint: mount that again on its host if need be; then restart it)"
     return ""
+
+
+def removed(container: Container, pid: int, pod: Pod, snapshot: Snapshot) -> str:
+    """Return a message with a hint if a running container still has a project's folder that was
+    removed, or else "". It does not get a new folder of the same name."""
+    folders_at = dict(_project_folders(container, pod, snapshot))
+    try:
+        table = entries(str(pid)) if folders_at else []
+    except OSError:  # It has ended.
+        return ""
+    for each in table:
+        # On a pool or a file server, the kernel also marks a directory that it has looked up again.
+        if each.is_deleted and each.point in folders_at and not _is_unmappable(each):
+            return (
+                f"container {container.name} still uses the removed folder "
+                f"{folders_at[each.point]}, so what it writes there is lost (hint: restore one of "
+                f"the points in `edgek project history {pod.key.namespace}`, or restart it on what "
+                "the folder has now)"
+            )
+    return ""
+
+
+def _project_folders(
+    container: Container, pod: Pod, snapshot: Snapshot
+) -> Iterator[tuple[Path, str]]:
+    """Yield where a container mounts a whole folder of its project writable, and that folder.
+
+    A subPath is left out, since it may be a file, which editors remove whenever they save it."""
+    sources = {volume.name: volume.persistent_volume_claim for volume in pod.spec.volumes}
+    for mount in container.volume_mounts:
+        source = sources.get(mount.name)
+        if source and not (mount.read_only or mount.sub_path or mount.sub_path_expr):
+            claim = snapshot.get(PersistentVolumeClaim, pod.key.namespace, source.claim_name)
+            if claim and claim.folder():
+                yield Path(mount.mount_path), claim.folder()
 
 
 def condition(status: PodStatus, found: Mapping[str, str]) -> Condition | None:

@@ -168,6 +168,7 @@ class Monitor:
         volumes = self._volumes
         for uid in list(filter(self._context.store.tombstoned, volumes.state.static)):
             del volumes.state.static[uid]
+        self._context.pods.check_folders()
         if volumes.state.snapshots or any(HOLD in v.metadata.annotations for v in volumes.here()):
             self._start(self._sweep_snapshots, "snapshots")
         for path in volumes.directories():

@@ -1,12 +1,18 @@
 """What a node reports about its volumes, and how rarely it walks trees and changes its status."""
 
 import os
+import time
 
 import pytest
 import trio
 
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.pod import Pod
+from edgek.behaviours.registry import settled
 from edgek.controllers.nodes.node import reconcile_node
+from edgek.mounts.table import parse
 from edgek.node.facts import read_facts
+from edgek.pods.host import unwritable
 from edgek.storage.volumes.monitor import CHECK_S
 
 
@@ -113,6 +119,40 @@ async def test_a_removed_folder_is_reported_within_a_minute(node, autojump_clock
         folder.rmdir()
         await trio.sleep(61)
         assert rig.report().reason() == "FolderMissing"
+
+
+@pytest.mark.parametrize("type_", ["ext4", "fuse.mergerfs"])
+async def test_a_container_that_writes_into_a_removed_folder_is_reported(
+    node, autojump_clock, tmp_path, monkeypatch, type_
+):
+    (folder := tmp_path / "data").mkdir()
+    monkeypatch.setattr(PersistentVolumeClaim, "folder", lambda _: str(folder))
+
+    def mount(root):
+        table = parse(f"9 1 8:1 {root} /data rw - {type_} /dev/sda1 rw\n")
+        monkeypatch.setattr(unwritable, "entries", lambda pid="self": table)
+
+    def verdict():
+        snapshot = rig.cache.snapshot
+        return settled(snapshot.get(Pod, "default", "web"), snapshot, time.time())
+
+    mount(f"{folder}/deleted")
+    async with node() as rig:
+        rig.claim(hostPath={"path": str(folder)})
+        rig.user()
+        await rig.until_phase("web", "Running")
+        await trio.sleep(600)
+        assert "removed folder" not in verdict().reason
+        mount(f"{folder}//deleted")  # A person has removed the folder and made it again.
+        await trio.sleep(61)
+        is_reported = f"still uses the removed folder {folder}," in verdict().reason
+        assert is_reported == ("edgek project history default" in verdict().remedy)
+        assert is_reported == (type_ == "ext4")
+
+        mount(folder)
+        rig.runtime.finish(rig.runtime.find("main").id, 1)
+        await trio.sleep(61)
+        assert "removed folder" not in verdict().reason
 
 
 @pytest.mark.slow
