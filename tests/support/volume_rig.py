@@ -64,10 +64,15 @@ class LocalRoot(FakeRoot):
         return answer
 
 
+async def _ignore_real_mounts(_):
+    """This machine's own mounts, which other tests change, would start rounds of checks."""
+
+
 class VolumeRig(Rig):
     def __init__(self, place: Path, monkeypatch):
         super().__init__(place)
-        importlib.import_module("edgek.storage.volumes.monitor")
+        monitor = importlib.import_module("edgek.storage.volumes.monitor")
+        monkeypatch.setattr(monitor.Monitor, "_watch_mounts", _ignore_real_mounts)
         self.root = LocalRoot()
         self.nursery = None
         self.directory = self.config.state_dir / "volumes"
