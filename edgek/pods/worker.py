@@ -113,6 +113,7 @@ from edgek.store.api import Delete
 
 if TYPE_CHECKING:
     from edgek.pods.host.lan import LanAddress
+    from edgek.pods.host.lost_folders import FolderWatch
     from edgek.pods.options.tunnel_watch import TunnelWatch
 from edgek.routes.targets import is_direct
 from edgek.routes.usage import routed_ports
@@ -151,6 +152,7 @@ class PodWorker:
         self.ports = PortWatch(state, deps.snapshot, deps.routing)
         self.listening: Condition | None = None  # set by `pods/updates/ports.py`
         self._tunnel: TunnelWatch | None = None
+        self._folder_watches: dict[str, FolderWatch] = {}  # by container id
         self.lan: LanAddress | None = None  # set once the pod has or had a LAN address
         self.no_port = ""  # `port_refusal` at the last pass
         self.left = False  # it belongs to a cluster that this host left: treat it as deleted
@@ -241,18 +243,23 @@ class PodWorker:
                 self.wake()
 
     def check_folders(self) -> None:
-        """Report each running container that still has a project's folder which was removed."""
+        """Report each running container whose project's folder was removed or moved."""
         state = self.state
         if not state.pod.claim_names():
             return
-        from edgek.pods.host import unwritable
+        from edgek.pods.host.lost_folders import FolderWatch
 
+        watches = {}
         for spec in state.pod.spec.every_container:
-            c = state.running(spec.name)
-            message = unwritable.removed(spec, c.pid, state.pod, self._deps.snapshot) if c else ""
-            if message and message != state.unwritable.get(spec.name):
-                state.unwritable[spec.name] = message
+            running = state.running(spec.name)
+            if running is None:
+                continue
+            watch = self._folder_watches.get(running.id) or FolderWatch(running.pid)
+            watches[running.id] = watch
+            if watch.check(spec, state.pod, self._deps.snapshot):
+                state.unwritable[spec.name] = watch.problem
                 self.wake()
+        self._folder_watches = watches
 
     def observe(self, listed: Iterable[Listed]) -> None:
         """Merge Podman's listing of this pod's containers into the observed state."""
@@ -748,6 +755,7 @@ class PodWorker:
         else:
             self.state.failures.pop(target, None)
             self.state.blocked.pop(target, None)
+            self.check_folders()  # It notes which directories a new container has got.
         finally:
             self.state.busy.discard(target)
             self.wake()

@@ -49,7 +49,7 @@ class LocalPods(Protocol):
         """Make every pod report the mounts of its containers that no longer work."""
 
     def check_folders(self) -> None:
-        """Make every pod report the removed folders that its containers still have."""
+        """Make every pod report the removed or moved folders that its containers still have."""
 
     def is_using(self, claim: ObjectKey) -> bool:
         """Return whether a container that mounts the claim runs, or may yet be started."""

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.conftest import Node
+from tests.e2e.test_many_hosts import until
 from tests.support import archives
 
 COMPOSE = """\
@@ -115,12 +116,23 @@ def test_a_removed_folder_comes_back_and_the_others_are_saved(node: Node) -> Non
     def sh(script: str) -> str:
         return node.edgek("exec", "-n", "album", "deploy/web", "--", "sh", "-c", script)
 
+    def await_status(words: str) -> None:
+        until(lambda: words in node.run("edgek", "status", check=False).stdout, words, 90)
+
     try:
         node.edgek("apply", "-f", str(folder), "--wait")
         sh("echo old >/data/file; echo old >/config/file")
         point = node.json("project", "snapshot", "album")["point"]["name"]
         sh("echo later >/config/file")
+        moved = data.rename(folder / "data.old")
+        data.mkdir()
+        await_status("still uses the folder that was moved away")
+        moved.rename(data)
+        node.settled("90s")
         shutil.rmtree(data)
+        data.mkdir()
+        await_status("still uses the removed folder")
+        data.rmdir()
 
         restored = node.json("project", "restore", "album", point, "--yes")
         assert sh("cat /data/file /config/file").split() == ["old", "old"]

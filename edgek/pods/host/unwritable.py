@@ -2,8 +2,8 @@
 
 Those are on a pool or a file server without a grant, on an overlay below a folder, or on a mount
 that its folder's grant does not cover. Such a container often passes its health check, so its pod
-gets a condition. It gets the same if a FUSE program such as mergerfs has ended, or if a project's
-folder was removed, because a container keeps the dead mount.
+gets a condition. It gets the same if a FUSE program such as mergerfs has ended, because a container
+keeps the dead mount.
 """
 
 from __future__ import annotations
@@ -16,12 +16,9 @@ from pathlib import Path
 import trio
 
 from edgek.api import share
-from edgek.api.container import Container
-from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.pod import FOLDERS_WRITABLE
 from edgek.api.meta import Condition, get_condition
-from edgek.api.pod import Pod, PodStatus
-from edgek.cache.snapshot import Snapshot
+from edgek.api.pod import PodStatus
 from edgek.errors import Unavailable
 from edgek.mounts import folders
 from edgek.mounts.folders import Folders
@@ -78,41 +75,6 @@ async def disconnected(container: str, pid: int, deps: Dependencies) -> str:
     return ""
 
 
-def removed(container: Container, pid: int, pod: Pod, snapshot: Snapshot) -> str:
-    """Return a message with a hint if a running container still has a project's folder that was
-    removed, or else "". It does not get a new folder of the same name."""
-    folders_at = dict(_project_folders(container, pod, snapshot))
-    try:
-        table = entries(str(pid)) if folders_at else []
-    except OSError:  # It has ended.
-        return ""
-    for each in table:
-        # On a pool or a file server, the kernel also marks a directory that it has looked up again.
-        if each.is_deleted and each.point in folders_at and not _is_unmappable(each):
-            return (
-                f"container {container.name} still uses the removed folder "
-                f"{folders_at[each.point]}, so what it writes there is lost (hint: restore one of "
-                f"the points in `edgek project history {pod.key.namespace}`, or restart it on what "
-                "the folder has now)"
-            )
-    return ""
-
-
-def _project_folders(
-    container: Container, pod: Pod, snapshot: Snapshot
-) -> Iterator[tuple[Path, str]]:
-    """Yield where a container mounts a whole folder of its project writable, and that folder.
-
-    A subPath is left out, since it may be a file, which editors remove whenever they save it."""
-    sources = {volume.name: volume.persistent_volume_claim for volume in pod.spec.volumes}
-    for mount in container.volume_mounts:
-        source = sources.get(mount.name)
-        if source and not (mount.read_only or mount.sub_path or mount.sub_path_expr):
-            claim = snapshot.get(PersistentVolumeClaim, pod.key.namespace, source.claim_name)
-            if claim and claim.folder():
-                yield Path(mount.mount_path), claim.folder()
-
-
 def condition(status: PodStatus, found: Mapping[str, str]) -> Condition | None:
     """Return the pod's condition. It keeps what an earlier agent has found in other containers."""
     old = get_condition(status.conditions, FOLDERS_WRITABLE)
@@ -146,10 +108,10 @@ def _unmapped_in(path: Path, granted: Folders, table: Table) -> Iterator[tuple[P
     """Yield the same for one host path and for the mounts below it."""
     folder = granted.holding(path)
     if folder is None:
-        if _is_unmappable(table.holding(path)):
+        if is_unmappable(table.holding(path)):
             yield path, path
         for each in table.below(path) if folders.is_personal(path) else ():
-            if each.may_have_data and (each.is_overlay or _is_unmappable(each)):
+            if each.may_have_data and (each.is_overlay or is_unmappable(each)):
                 yield each.point, each.point
         return
     inside = folder.view(0) / path.relative_to(folder.path)
@@ -158,7 +120,8 @@ def _unmapped_in(path: Path, granted: Folders, table: Table) -> Iterator[tuple[P
             yield path / place.relative_to(inside), place
 
 
-def _is_unmappable(mount: Entry) -> bool:
+def is_unmappable(mount: Entry) -> bool:
+    """Return whether the mount is of a FUSE program or a file server."""
     return mount.type.partition(".")[0] in _UNMAPPABLE
 
 

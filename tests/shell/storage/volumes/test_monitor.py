@@ -12,7 +12,7 @@ from edgek.behaviours.registry import settled
 from edgek.controllers.nodes.node import reconcile_node
 from edgek.mounts.table import parse
 from edgek.node.facts import read_facts
-from edgek.pods.host import unwritable
+from edgek.pods.host import lost_folders
 from edgek.storage.volumes.monitor import CHECK_S
 
 
@@ -122,7 +122,7 @@ async def test_a_removed_folder_is_reported_within_a_minute(node, autojump_clock
 
 
 @pytest.mark.parametrize("type_", ["ext4", "fuse.mergerfs"])
-async def test_a_container_that_writes_into_a_removed_folder_is_reported(
+async def test_a_container_that_writes_into_a_moved_or_removed_folder_is_reported(
     node, autojump_clock, tmp_path, monkeypatch, type_
 ):
     (folder := tmp_path / "data").mkdir()
@@ -130,7 +130,7 @@ async def test_a_container_that_writes_into_a_removed_folder_is_reported(
 
     def mount(root):
         table = parse(f"9 1 8:1 {root} /data rw - {type_} /dev/sda1 rw\n")
-        monkeypatch.setattr(unwritable, "entries", lambda pid="self": table)
+        monkeypatch.setattr(lost_folders, "entries", lambda pid="self": table)
 
     def verdict():
         snapshot = rig.cache.snapshot
@@ -141,8 +141,12 @@ async def test_a_container_that_writes_into_a_removed_folder_is_reported(
         rig.claim(hostPath={"path": str(folder)})
         rig.user()
         await rig.until_phase("web", "Running")
+        mount(f"{folder}.old")
+        await trio.sleep(61)
+        assert (f"moved away from {folder}," in verdict().reason) == (type_ == "ext4")
+        mount(f"{folder}/deleted")
         await trio.sleep(600)
-        assert "removed folder" not in verdict().reason
+        assert "still uses" not in verdict().reason
         mount(f"{folder}//deleted")  # A person has removed the folder and made it again.
         await trio.sleep(61)
         is_reported = f"still uses the removed folder {folder}," in verdict().reason
@@ -152,7 +156,7 @@ async def test_a_container_that_writes_into_a_removed_folder_is_reported(
         mount(folder)
         rig.runtime.finish(rig.runtime.find("main").id, 1)
         await trio.sleep(61)
-        assert "removed folder" not in verdict().reason
+        assert "still uses" not in verdict().reason
 
 
 @pytest.mark.slow
