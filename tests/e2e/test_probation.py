@@ -212,6 +212,7 @@ def test_the_ports_outlast_a_down_and_a_power_cut_ends_rewinding(forge: Forge) -
     cluster("restart", forge.host.name, name=NAME)
     why = forge.wait_for("port 3000, where the old version did; nothing is rewound")
     assert "node1 restarted during the probation" in why
-    assert "starting dead" in forge.host.edgek(*re.findall("`edgek (logs .*?)`", why)[0].split())
+    (logs,) = re.findall(r"`edgek (compose -p \S+ logs \S+)`", why)
+    assert "starting dead" in forge.host.edgek(*logs.split())
     forge.host.edgek("project", "restore", forge.name, "--before-update", "--yes")
     assert forge.versions() == {"good"}

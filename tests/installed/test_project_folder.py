@@ -7,7 +7,6 @@ the figures. A rig's power cut ends all its processes at once, but keeps what th
 from __future__ import annotations
 
 import json
-import re
 import time
 from itertools import pairwise
 
@@ -161,7 +160,9 @@ def test_a_failover_reports_the_lost_rows_and_a_move_brings_the_data_home(site):
     eventually(lambda: pi.run("edgek get pv -o json").count(mark) >= len(CLAIMS), "the examination")
     began = time.time()
     pi.run("echo edited > /srv/shop/motd.txt")
-    attic.run(re.search(r"`(edgek volume move .*?)`", attic.attempt("edgek status").stdout)[1])
+    move = "edgek project move shop pi"
+    assert f"`{move}`" in attic.attempt("edgek status").stdout
+    pi.run(f"{move} --yes")  # Another host would need SSH to reach the folder.
     assert pi.run("cat /srv/shop/motd.txt") == "hi\n"
     assert "changed meanwhile ('motd.txt')" in pi.attempt("edgek status").stdout
     pi.run("edgek dismiss pvc/folder-motd-txt -n shop")

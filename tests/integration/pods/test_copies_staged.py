@@ -31,11 +31,11 @@ class Project:
         self.pair = pair
         self.copies = pair.far.rig.directory / on_disk.COPIES
 
-    async def stage(self, point, names=NAMES):
+    async def stage(self, point, names=NAMES, pause=nullcontext):
         (self.pair.source / "rows").write_text(point)
         stage = Stage(point, {"reason": f"spec of {point}"})
         return [
-            await self.near.send(self.pair.volume, FAR, name, pause=nullcontext, stage=stage)
+            await self.near.send(self.pair.volume, FAR, name, pause=pause, stage=stage)
             for name in names
         ]
 
@@ -122,12 +122,14 @@ async def test_a_point_in_use_is_not_renewed(project):
 
 @pytest.mark.long
 async def test_a_claim_that_fails_leaves_the_whole_point(project):
+    def cannot_freeze():
+        raise Unavailable("its pod cannot be frozen")
+
     await project.renew("one")
     await project.stage("two", NAMES[:1])
-    shutil.rmtree(project.copies / NAMES[1] / "spare", ignore_errors=True)
-    (project.copies / NAMES[1] / "spare").write_text("It is in the way of the next generation.")
-    with pytest.raises(Unavailable):
-        await project.stage("two", NAMES[1:])
+    with pytest.raises(Unavailable, match="cannot be frozen"):
+        await project.stage("two", NAMES[1:], pause=cannot_freeze)
+    assert (project.copies / NAMES[1] / "2").is_dir(), "its next generation was begun"
     with pytest.raises(Conflict):
         await project.near.switch(FAR, NAMES, "two")
     assert await project.held() == ["one", "one"]
