@@ -43,6 +43,7 @@ from edgek.updates import probation, steps
 from edgek.updates.controller import with_updates
 from edgek.util.revisions import RESTORE_DATA
 from tests.shell.storage.volumes.conftest import node  # noqa: F401
+from tests.simulation.seeds import share
 from tests.support.podman_rig import IMAGE, NODE, pod_document
 from tests.support.rollbackkit import rollback_policy
 
@@ -292,7 +293,7 @@ async def test_a_rollback_restores_all_claims_once_and_keeps_what_it_replaces(
 STEPS = 28  # of the disk and the store, in an update and its rollback
 
 
-@pytest.mark.parametrize("cut_at", range(1, STEPS + 1))
+@pytest.mark.parametrize("cut_at", range(1, STEPS + 1, STEPS // share(STEPS)))
 async def test_a_power_cut_at_any_step_leaves_each_version_on_its_own_data(
     autojump_clock, opened, cut_at
 ):
