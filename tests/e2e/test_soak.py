@@ -9,7 +9,11 @@ from tests.soak.owner import APP, RuleBrokenError
 from tests.soak.runner import Plan, Result, lacking, new_owner, play
 from tests.soak.steps import lifecycle, points
 
-pytestmark = [pytest.mark.timeout(1500), pytest.mark.skipif(bool(lacking()), reason=lacking())]
+pytestmark = [
+    pytest.mark.long,
+    pytest.mark.timeout(1500),
+    pytest.mark.skipif(bool(lacking()), reason=lacking()),
+]
 
 
 def test_a_short_seed(tmp_path: Path) -> None:
@@ -17,14 +21,12 @@ def test_a_short_seed(tmp_path: Path) -> None:
     assert not result.failure, str(result)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
 def test_a_seed(seed: int, tmp_path: Path) -> None:
     result = play(Plan(seed), tmp_path / "log")
     assert not result.failure, str(result)
 
 
-@pytest.mark.long
 def test_each_rule_notices_sabotage(tmp_path: Path) -> None:
     with new_owner(Result(Plan(strict=True), frozenset(), tmp_path), print) as owner:
 
