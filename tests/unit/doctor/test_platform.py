@@ -139,11 +139,14 @@ install.install([])"""
 
 @needs_root
 @pytest.mark.long
-def test_a_real_namespace_with_a_covered_proc_has_no_nesting_and_none_has_id_mapped_mounts():
+def test_a_real_namespace_with_a_covered_proc_has_no_nesting_and_none_has_id_mapped_mounts(
+    tmp_path,
+):
     probe = "from edgek.doctor import platform; print(platform.read('edgek', None).nesting_error)"
     probe = f"{sys.executable} -c {shlex.quote(probe)}"
     assert in_container(1 << 20, probe) == "\n"
     assert "mount" in in_container(1 << 20, f"mount -t tmpfs none /proc/sys && {probe}")
-    mapping = """import os; from edgek.install.grants import idmap
-with idmap.private_clone(os.open("/var/lib", os.O_PATH), ([(0, 1, 1)], [(0, 1, 1)])): pass"""
+    # A directory with mounts below it, such as other tests make, gives another error.
+    mapping = f"""import os; from edgek.install.grants import idmap
+with idmap.private_clone(os.open("{tmp_path}", os.O_PATH), ([(0, 1, 1)], [(0, 1, 1)])): pass"""
     assert "PermissionError" in in_container(1 << 20, f"{sys.executable} -c {shlex.quote(mapping)}")
