@@ -13,6 +13,7 @@ from edgek.controllers.nodes.node import reconcile_node
 from edgek.mounts.table import parse
 from edgek.node.facts import read_facts
 from edgek.pods.host import lost_folders
+from edgek.pods.status_writer import GATHER_S
 from edgek.storage.volumes.monitor import CHECK_S
 
 
@@ -125,6 +126,7 @@ async def test_a_removed_folder_is_reported_within_a_minute(node, autojump_clock
 async def test_a_container_that_writes_into_a_moved_or_removed_folder_is_reported(
     node, autojump_clock, tmp_path, monkeypatch, type_
 ):
+    shown_s = CHECK_S + GATHER_S + 1  # The pod's status is written a moment after the check.
     (folder := tmp_path / "data").mkdir()
     monkeypatch.setattr(PersistentVolumeClaim, "folder", lambda _: str(folder))
 
@@ -142,20 +144,20 @@ async def test_a_container_that_writes_into_a_moved_or_removed_folder_is_reporte
         rig.user()
         await rig.until_phase("web", "Running")
         mount(f"{folder}.old")
-        await trio.sleep(61)
+        await trio.sleep(shown_s)
         assert (f"moved away from {folder}," in verdict().reason) == (type_ == "ext4")
         mount(f"{folder}/deleted")
         await trio.sleep(600)
         assert "still uses" not in verdict().reason
         mount(f"{folder}//deleted")  # A person has removed the folder and made it again.
-        await trio.sleep(61)
+        await trio.sleep(shown_s)
         is_reported = f"still uses the removed folder {folder}," in verdict().reason
         assert is_reported == ("edgek project history default" in verdict().remedy)
         assert is_reported == (type_ == "ext4")
 
         mount(folder)
         rig.runtime.finish(rig.runtime.find("main").id, 1)
-        await trio.sleep(61)
+        await trio.sleep(shown_s)
         assert "still uses" not in verdict().reason
 
 
