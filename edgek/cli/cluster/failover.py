@@ -162,9 +162,14 @@ def carry_out(
         live.clear()
     items = {item["project"]: item for item in state["projects"]} | refused
     for name, item in ordered.items():
-        if items.get(name, {"state": "Stays"})["state"] == "Stays":
+        if items.get(name, {"state": "Stays"})["state"] != "Stays":
+            continue
+        if any(f"{name}/{claim['name']}" in state["claimsThere"] for claim in item["claims"]):
             problem = items.get(name, item)["problem"] or f"{node} has returned meanwhile"
             items[name] = {**item, "state": "Stays", "problem": problem}
+        else:  # The host's return also removes an order that was carried out.
+            note = f"{node} has returned, but only after the switch; see: edgek status"
+            items[name] = {**item, "state": "Starting", "notes": [note]}
     return {**state, "projects": list(items.values())}
 
 

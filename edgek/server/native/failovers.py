@@ -27,6 +27,7 @@ from edgek.errors import Conflict, EdgekError, NotFound
 from edgek.server.context import Context, dry_run
 from edgek.server.http.messages import Answer, Call, Query, Reply, Request
 from edgek.server.native.insight import caught_up
+from edgek.server.native.retries import with_retries
 from edgek.server.routes import Route
 from edgek.server.streams import forward
 from edgek.storage.operations.replicas import require_current
@@ -55,12 +56,16 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
             orders.append((node, evolve(order, has_home=order.project in homes)))
     if dry_run(request):
         return Reply.json(_progress(context, lost, items))
-    _require_lost(context, lost)
-    if writes := _record(lost, orders, snapshot):
-        await context.store.commit(writes)
-        await context.cache.wait_revision(context.store.revision())
+    await with_retries(context, lambda: _commit(context, lost, orders))
     answer = _progress(context, lost, [item for item in items if item["problem"]])
     return Reply.json({**answer, "switchedOff": True})
+
+
+async def _commit(context: Context, lost: str, orders: Sequence[tuple[str, Order]]) -> None:
+    _require_lost(context, lost)
+    if writes := _record(lost, orders, context.cache.snapshot):
+        await context.store.commit(writes)
+        await context.cache.wait_revision(context.store.revision())
 
 
 def _require_lost(context: Context, lost: str) -> None:

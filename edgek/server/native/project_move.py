@@ -30,7 +30,7 @@ from edgek.projects import new_home
 from edgek.projects.project import Project, every_project
 from edgek.server.context import Context, dry_run
 from edgek.server.http.messages import Answer, Reply, Request
-from edgek.server.native.insight import caught_up
+from edgek.server.native.retries import with_retries
 from edgek.server.routes import Route
 from edgek.store.api import Write
 from edgek.updates import move_plan
@@ -39,8 +39,10 @@ from edgek.util.bandwidth import bandwidth
 
 
 async def serve(context: Context, route: Route, request: Request) -> Answer:
-    await caught_up(context)
-    project = route.rest[0]
+    return await with_retries(context, lambda: _answer(context, route.rest[0], request))
+
+
+async def _answer(context: Context, project: str, request: Request) -> Answer:
     snapshot = context.cache.snapshot
     if project not in reports.names(snapshot):
         raise NotFound(f'there is no project "{project}"', hint="`edgek project list` lists them")

@@ -21,6 +21,7 @@ from edgek.projects.project import Project, updatable
 from edgek.server.context import Context, dry_run
 from edgek.server.http.messages import Reply, Request
 from edgek.server.native.insight import caught_up
+from edgek.server.native.retries import with_retries
 from edgek.server.routes import Route
 from edgek.updates import probation, start_update
 
@@ -35,7 +36,7 @@ async def serve(context: Context, route: Route, request: Request) -> Reply:
             raise Conflict("a witness asks no registry; run this on a host that runs pods")
         problems = await context.tags().check(checked) if checked and context.tags else None
     elif route.rest:
-        await _take(context, request)
+        await with_retries(context, lambda: _take(context, request))
     snapshot, now, fresh = context.cache.snapshot, context.now(), {w.key for w in checked}
     named = bool(request.query.get("workload"))
     items = [

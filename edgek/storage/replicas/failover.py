@@ -93,17 +93,19 @@ class Failovers:
     ) -> None:
         """Switch the claims for `autoPromote`, if that is still due. Raises EdgekError."""
         async with self.found(project, lost, names) as found:
-            if is_due():
-                await self._switch(project, lost, found)
+            await self._switch(project, lost, found, is_due)
 
     async def carry_out(self, order: Order) -> bool:
         """Do what is left of an order, or note why that has failed. Return whether it succeeded."""
         snapshot = self._context.snapshot
+        names = promotion.pending(order, snapshot)
+
+        def is_due() -> bool:
+            return promotion.pending(order, snapshot) == names
+
         try:
-            if names := promotion.pending(order, snapshot):
+            if names:
                 async with self.found(order.project, order.lost, names) as found:
-                    if promotion.pending(order, snapshot) != names:
-                        return False  # The host has returned meanwhile.
                     done = evolve(
                         order,
                         taken_at=found.taken_at,
@@ -111,10 +113,11 @@ class Failovers:
                         is_done=True,
                         problem="",
                     )
-                    await self._switch(order.project, order.lost, found, done)
+                    if not await self._switch(order.project, order.lost, found, is_due, done):
+                        return False  # The host has returned meanwhile.
                     order = done
             if order.is_done and not order.has_followed:
-                await self._follow(order)
+                await self._volumes.snapshots.commit(lambda: self._following(order))
         except (EdgekError, OSError) as error:
             log.warning("replicas.not_failed_over project=%s error=%s", order.project, error)
             failed = evolve(order, problem=with_hint(error))
@@ -123,27 +126,51 @@ class Failovers:
             return False
         return True
 
-    async def _follow(self, order: Order) -> None:
+    def _following(self, order: Order) -> list[Write]:
         """Tie a switched project's workloads to this node, unless it has data left on the lost one.
 
         That needs the records of the switch, so it is a commit of its own. It comes at once, before
         pods of the former templates have started."""
-        context = self._context
-        snapshot = context.snapshot
+        snapshot = self._context.snapshot
         writes = list(self._recorded(evolve(order, has_followed=True)))
         left = (p for p in Project(order.project, snapshot).places() if p.node == order.lost)
         if not any(place.claim for place in left):
             change = new_home.Change(node=self._me, former_nodes=frozenset({order.lost}))
             writes += moved_workloads.follow(order.project, change, order.volumes, snapshot)
-        await context.store.commit(writes)
-        await context.cache.wait_revision(context.store.revision())
+        return writes
 
     async def _switch(
-        self, project: str, lost: str, found: Found, done: Order | None = None
-    ) -> None:
-        """Commit the switch. `done` is the person's order that it carries out, if any."""
-        context = self._context
-        snapshot = context.snapshot
+        self,
+        project: str,
+        lost: str,
+        found: Found,
+        is_due: Callable[[], bool],
+        done: Order | None = None,
+    ) -> bool:
+        """Commit the switch, and return whether it was still due. `done` is the person's order that
+        it carries out, if any. Controllers edit the same claims, so it may take several tries.
+        """
+        was_due = False
+
+        def plan() -> list[Write]:
+            nonlocal was_due
+            was_due = is_due()
+            return self._switching(project, lost, found, done) if was_due else []
+
+        await self._volumes.snapshots.commit(plan)
+        if not was_due:
+            return False
+        taken = times.epoch_to_wire(found.taken_at)
+        log.warning("replicas.failed_over project=%s from=%s taken=%s", project, lost, taken)
+        message = f"Replaced node {lost} with the copy on node {self._me}, taken at {taken}"
+        type_ = "Normal" if found.is_final else "Warning"
+        for part in found.parts:
+            self._context.emit(part.replica, type_, "Promoted", message)
+        return True
+
+    def _switching(self, project: str, lost: str, found: Found, done: Order | None) -> list[Write]:
+        """Return the writes of the switch. Raises Conflict."""
+        snapshot = self._context.snapshot
         now = time.time()
         successors = [self._successor(p, lost, EPOCHS_AHEAD if done else 0) for p in found.parts]
         writes = list[Write]()
@@ -168,14 +195,7 @@ class Failovers:
             self._me,
             is_final=found.is_final,
         )
-        await context.store.commit([*writes, *(self._recorded(done) if done else ())])
-        await context.cache.wait_revision(context.store.revision())
-        taken = times.epoch_to_wire(found.taken_at)
-        log.warning("replicas.failed_over project=%s from=%s taken=%s", project, lost, taken)
-        message = f"Replaced node {lost} with the copy on node {self._me}, taken at {taken}"
-        type_ = "Normal" if found.is_final else "Warning"
-        for part in found.parts:
-            context.emit(part.replica, type_, "Promoted", message)
+        return [*writes, *(self._recorded(done) if done else ())]
 
     def _successor(self, part: Part, lost: str, ahead: int = 0) -> PersistentVolume:
         """Return the volume that the copy becomes. Raises Conflict."""

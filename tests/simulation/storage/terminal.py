@@ -59,7 +59,7 @@ def _wait(agent: Agent, seconds: float, until: Callable[[], bool] | None = None)
 
 
 def run(agent: Agent, command: str) -> Result:
-    """Raises Broken if edgek does not understand the command."""
+    """Raises Broken if edgek does not understand the command, or loses a race with itself."""
     world, sockets, output = agent.world, list[_Socket](), io.StringIO()
 
     def connect(_: Client) -> _Socket:
@@ -88,4 +88,6 @@ def run(agent: Agent, command: str) -> Result:
         for each in sockets:
             each.close()
     world.note(f"{agent.name} answers: {failure or output.getvalue()[:200]!r}")
+    if "it changed since it was read" in failure:
+        raise Broken(f"advice: `{command}` fails because a controller wrote meanwhile: {failure}")
     return Result(output.getvalue(), failure)

@@ -1,0 +1,30 @@
+"""Repeats a request whose commit has lost against a controller that edited the same objects."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import TypeVar
+
+from edgek.errors import Conflict
+from edgek.server.context import Context
+from edgek.server.native.insight import caught_up
+
+T = TypeVar("T")
+
+ATTEMPTS_MAX = 5
+
+
+async def with_retries(context: Context, attempt: Callable[[], Awaitable[T]]) -> T:
+    """Run `attempt`, which plans from the cache and then commits, and return its result.
+
+    After a Conflict it runs again, but only if the store has changed meanwhile."""
+    left = ATTEMPTS_MAX
+    while True:
+        left -= 1
+        revision = context.store.revision()
+        await caught_up(context)
+        try:
+            return await attempt()
+        except Conflict:
+            if not left or context.store.revision() == revision:
+                raise
