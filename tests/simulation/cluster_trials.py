@@ -135,6 +135,19 @@ def wiped_giver(seed: int) -> None:
     world.calm()
 
 
+def both_sides_admit(seed: int) -> None:
+    """Each side of a partition lets a newcomer in, which takes a block for its pods."""
+    world = _fair(seed, 2)
+    one, other = world.agents
+    world.steady = False
+    world.net.cut({one.place, "10.0.0.3"}, {other.place, "10.0.0.4"})
+    world.admit(one)
+    world.admit(other)
+    world.net.run(SEEN_S)
+    world.check()
+    world.calm()
+
+
 def name_that_was(seed: int) -> None:
     """A host that lost its disk is cut off, and makes a Deployment of a name that was deleted."""
     world = _fair(seed)
@@ -344,6 +357,7 @@ TRIALS = (
     removed_member,
     wiped_founder,
     wiped_giver,
+    both_sides_admit,
     name_that_was,
     child_before_its_owner,
     dead_host,

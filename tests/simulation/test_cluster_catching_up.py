@@ -21,8 +21,7 @@ from edgek.replication.session import IN_FLIGHT_BYTES
 from edgek.server.partial_history import check_removal
 from edgek.store import history
 from edgek.store.api import Create, Delete, Replace
-from edgek.updates import groups
-from edgek.updates.leader_choice import leading_node
+from edgek.updates import groups, leader_choice
 from tests.simulation.cluster_agent import Agent, Machine
 from tests.simulation.cluster_operators import _admit
 from tests.simulation.cluster_world import ClusterWorld, small_limits
@@ -378,7 +377,7 @@ def test_a_new_host_does_not_lead_the_update_that_the_removed_one_left_open():
     group = group_of(new.agent.snapshot.find(world.key))
     assert group.is_led
     attempt = groups.recorded(world.key.namespace, group.policy, new.agent.snapshot)
-    (chosen,) = {leading_node(attempt, agent.snapshot, agent.name) for agent in world.agents}
+    (chosen,) = {leader_choice.leading_node(attempt, a.snapshot, a.name) for a in world.agents}
     assert chosen != new.name
 
 
@@ -420,5 +419,6 @@ def test_a_new_host_gets_no_pod_that_the_removed_one_left():
 def test_the_trials_notice_a_host_that_does_not_wait(trial, monkeypatch):
     monkeypatch.setattr(Cache, "set_behind", lambda cache, behind: None)
     monkeypatch.setattr(backlog, "STAGED_BYTES_MAX", -1)
+    monkeypatch.setattr(leader_choice, "_joined_after", lambda *_: False)  # It would not lead.
     with pytest.raises(AssertionError, match="it acts on history"):
         trial(0)

@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
+from edgek.cache.cache import Cache
 from edgek.cache.node_liveness import NodeLiveness
 from edgek.controllers.ipam import delegation, member
 from edgek.controllers.networking import service
@@ -42,6 +43,8 @@ from tests.simulation.mutants import groups, points, recovery, stateful, updates
 Change = tuple[Any, Any, Any]
 
 SEEDS_MAX = 24
+# The controllers pause while their host catches up, which would hide some of the bugs.
+NO_PAUSE = (Cache, "set_behind", lambda cache, behind: None)
 NODES = (3, 5)
 HOURS = 0.03
 
@@ -205,7 +208,10 @@ MUTANTS: dict[str, tuple[Change, ...]] = {
         (node, "own_blocks", _own_everything),
         (service, "own_blocks", _own_everything),
     ),
-    "a founder with an empty store founds again": ((member, "reconcile_member", _found_again),),
+    "a founder with an empty store founds again": (
+        (member, "reconcile_member", _found_again),
+        NO_PAUSE,
+    ),
     "a stale incarnation is accepted": ((Gossiped, "supersedes", _any_claim_counts),),
     "nobody defends itself": ((Roster, "_hear_of_me", _nothing),),
     "the dead are never asked whether they live": ((Syncer, "reconnect", _nothing),),
@@ -219,6 +225,7 @@ MUTANTS: dict[str, tuple[Change, ...]] = {
     ),
     "who lost his disk hands out what he gave away": (
         (Exchange, "is_recovering", lambda self: False),
+        NO_PAUSE,
     ),
     "nobody is ever adrift": ((StallDetector, "look", lambda self, **seen: False),),
     "nobody is ever away": ((cluster_agent.LivenessTracker, "look", _nobody_is_away),),

@@ -81,7 +81,7 @@ BUGS = {
         ("new data", "deployment-with-data", trials.steps, "crashes"),
     ),
     "a restore drops what clients wrote without a report": (
-        ((steps, "Gap", lambda *_: None),),
+        ((steps, "Gap", lambda *_, **__: None),),
         ("silent", "deployment-with-data", trials.steps, "serves-and-crashes"),
     ),
 }

@@ -170,6 +170,7 @@ def _interrupt(*_: object) -> None:
 def point_left_behind(world: StoresWorld) -> None:
     """A local point stays on the former host, and the refusal's remedy leads to it."""
     expect(not terminal.run(world.home.agent, f"edgek project snapshot {PROJECT}").failure, "none")
+    world.net.run(SEEN_S)
     command = f"{RESTORE} {world.point()}"
     later = world.write_more()
     world.insist(world.home, f"edgek project move {PROJECT} {world.spare.name}")
