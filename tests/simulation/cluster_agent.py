@@ -97,7 +97,7 @@ class Machine:
     exited: dict[str, str] = field(factory=dict)  # the phase in which a Job's pod ended, by uid
     drive: Drive | None = None  # for volumes
     ran: set[str] = field(factory=set)  # the uids of the pods that it has started
-    images_of: set[str] = field(factory=set)  # projects whose images it copied while they ran
+    images_of: dict[str, bool] = field(factory=dict)  # copied, by project: whether it still ran
     epochs: dict[str, int] = field(factory=dict)  # the highest that this disk has shown, by claim
     buried: set[str] = field(factory=set)
     seeds: tuple[str, ...] = ()

@@ -179,8 +179,9 @@ class Volumes:
 
     async def _copy_images(self, namespace: str) -> None:
         boxes = (box for m in self.agent.world.staying for box in m.containers.values())
-        if any(box.key.namespace == namespace and box.mounts for box in boxes):
-            self.agent.machine.images_of.add(namespace)
+        runs = any(box.key.namespace == namespace and box.mounts for box in boxes)
+        copied = self.agent.machine.images_of
+        copied[namespace] = runs or copied.get(namespace, False)
 
     def check_folders(self) -> None:
         pass  # Its containers have no mount tables.

@@ -19,6 +19,7 @@ from tests.simulation.storage import drive, terminal
 from tests.simulation.storage.restores import APP, Step, Trial
 from tests.simulation.storage.site import Site
 from tests.simulation.storage.trials import PASS_S, _do
+from tests.simulation.updates.trials import blackout, power_cut
 
 SECOND = "shop"  # has an ordinary volume, and is pinned to the project's host
 MOVE = "edgek project move default {} --yes --timeout 60s"
@@ -44,7 +45,9 @@ def to_another_host(world: Site, accident: Callable | None = None, at: Step = 0)
     expect(len(nodes) == 1, f"the project is on {nodes}")
     if accident is None or nodes == {target.name}:
         _expect_home(trial, target, newest)
-        expect("default" in target.images_of, "the images were not copied ahead")
+        expect("default" in target.images_of, "the images were not copied")
+        if accident not in (power_cut, blackout):  # These stop the project too.
+            expect(target.images_of["default"], "the images were not copied ahead")
     return count
 
 
