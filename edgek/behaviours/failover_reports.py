@@ -76,19 +76,24 @@ def recorded(lost: str, snapshot: Snapshot) -> Iterator[tuple[str, Order]]:
 def document(lost: str, items: Sequence[Doc], snapshot: Snapshot) -> Doc:
     """Return the answer with these projects, and with those that only wait for the node."""
     listed = {item["project"] for item in items}
-    names = list(project_reports.names(snapshot))
-    others = (name for name in names if name not in listed)
+    others = (name for name in project_reports.names(snapshot) if name not in listed)
     staying = (_item(Project(name, snapshot), lost, ()) for name in others)
     led = (obj for cls in _LED for obj in snapshot.list(cls))
     return {
         "node": lost,
         "switchedOff": lost in snapshot.presence.off,
         "takesOver": [_title(obj) for obj in led if obj.metadata.annotations.get(HOME) == lost],
-        "claimsThere": [f"{n}/{claim}" for n in names for claim in _volumes_on(lost, n, snapshot)],
         "projects": sorted(
             (*items, *(item for item in staying if item["lines"])), key=lambda i: i["project"]
         ),
     }
+
+
+def claim_nodes(snapshot: Snapshot) -> dict[str, str]:
+    """Return the node of each claim's volume, by NAMESPACE/NAME."""
+    every = snapshot.list(PersistentVolumeClaim)
+    volumes = ((claim.key, claims.volume_of(claim, snapshot)) for claim in every)
+    return {f"{key.namespace}/{key.name}": volume.node() for key, volume in volumes if volume}
 
 
 def plan_item(node: str, order: Order, ran: Sequence[WorkloadVersion], snapshot: Snapshot) -> Doc:

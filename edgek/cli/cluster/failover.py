@@ -161,16 +161,35 @@ def carry_out(
     finally:
         live.clear()
     items = {item["project"]: item for item in state["projects"]} | refused
+    nodes = state.pop("claimNodes", {})
     for name, item in ordered.items():
-        if items.get(name, {"state": "Stays"})["state"] != "Stays":
-            continue
-        if any(f"{name}/{claim['name']}" in state["claimsThere"] for claim in item["claims"]):
-            problem = items.get(name, item)["problem"] or f"{node} has returned meanwhile"
-            items[name] = {**item, "state": "Stays", "problem": problem}
-        else:  # The host's return also removes an order that was carried out.
-            note = f"{node} has returned, but only after the switch; see: edgek status"
-            items[name] = {**item, "state": "Starting", "notes": [note]}
+        if name not in items or items[name]["state"] == "Stays":
+            problem = items.get(name, item)["problem"]
+            items[name] = _withdrawn({**item, "problem": problem}, node, nodes, name in homes)
     return {**state, "projects": list(items.values())}
+
+
+def _withdrawn(item: Doc, lost: str, nodes: Mapping[str, str], has_home: bool) -> Doc:
+    """Return the item of an order that has failed or is gone. The host's return also removes an
+    order that was carried out, so only the `nodes` of the claims tell whether it was."""
+    name, node = item["project"], item["node"]
+    found = {nodes.get(f"{name}/{claim['name']}") for claim in item["claims"]}
+    if item["problem"] or found != {node}:
+        why = f"{lost} has returned" if found == {lost} else "its claims have changed"
+        return {**item, "state": "Stays", "problem": item["problem"] or f"{why} meanwhile"}
+    lacks_folder = not has_home and any(claim["folder"] for claim in item["claims"])
+    return {
+        **item,
+        "state": "Starting",
+        "problem": f"{lost} returned before it was seen to run",
+        "command": f"edgek project move {name} {node}" if lacks_folder else "",
+    }
+
+
+def problem_line(item: Doc) -> str:
+    """Say what the `problem` of a project's item means for its data."""
+    outcome = "has not failed over:" if item["state"] == "Stays" else "has failed over, but"
+    return f"{item['project']} {outcome} {item['problem']}"
 
 
 def _awaited(item: Doc) -> str:
@@ -207,7 +226,7 @@ def require_done(result: Doc) -> None:
     problems = []
     for item in result["projects"]:
         if item["problem"]:
-            problems.append(f"{item['project']} has not failed over: {item['problem']}")
+            problems.append(problem_line(item))
         if item.get("homeProblem"):
             problems.append(f"{item['project']} is not in its folder: {item['homeProblem']}")
         for each in item["unready"]:

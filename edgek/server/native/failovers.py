@@ -1,7 +1,7 @@
 """The route of `edgek node failover`, /apis/edgek.dev/v1/failovers/NODE. Any member serves it.
 
 POST [?dryRun=&keep=&homes=]  records that the node is off, and orders its projects to fail over
-GET                           how far each project is
+GET                           how far each project is, and which node has each claim
 
 `keep` has the claims that stay, as NAMESPACE/NAME, and `homes` the projects whose folders are
 prepared on the node with their copies. Both are lists with commas.
@@ -43,7 +43,8 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
     if snapshot.get(Member, "", lost) is None and not replicas.is_removed(lost, snapshot):
         raise NotFound(f"there is no node {lost}", hint="`edgek members` lists them")
     if request.method == "GET":
-        return Reply.json(_progress(context, lost, []))
+        nodes = reports.claim_nodes(snapshot)
+        return Reply.json({**_progress(context, lost, []), "claimNodes": nodes})
     await require_current(context.cache, context.config.node_name)
     _require_lost(context, lost)
     orders = []

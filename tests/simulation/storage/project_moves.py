@@ -46,7 +46,7 @@ def to_another_host(world: Site, accident: Callable | None = None, at: Step = 0)
     if accident is None or nodes == {target.name}:
         _expect_home(trial, target, newest)
         expect("default" in target.images_of, "the images were not copied")
-        if accident not in (power_cut, blackout):  # These stop the project too.
+        if accident is not blackout and (accident, trial.struck) != (power_cut, trial.host):
             expect(target.images_of["default"], "the images were not copied ahead")
     return count
 

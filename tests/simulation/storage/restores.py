@@ -40,6 +40,7 @@ class Trial:
         world.net.run(SEEN_S, until=lambda: any(m.containers for m in world.staying))
         self.host = next(machine for machine in world.staying if machine.containers)
         self.other = world.rng.choice([m for m in world.staying if m is not self.host])
+        self.struck: Machine | None = None  # the host that had the accident
         self.folder = self.host.drive.real(f"{drive.FOLDERS}/{APP}")
         self.write()
         _do(self.host, f"edgek volume snapshot {APP} monday")
@@ -108,6 +109,7 @@ class Trial:
         def step(line: str) -> None:
             if machine := world.machines.get(line.partition(" ")[0]):
                 if due and (line.endswith(at) if isinstance(at, str) else len(taken) == at):
+                    self.struck = machine
                     world.net.after(0.0, partial(due.pop(), world, machine))
                 taken.append(line)
 

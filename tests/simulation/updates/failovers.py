@@ -137,7 +137,7 @@ class FailoverWorld(UpdateWorld):
                 result = terminal.run(
                     on.agent, f"edgek node failover {dead.name} --yes --timeout 30s"
                 )
-                if not result.failure:
+                if not result.failure or "has failed over, but" in result.failure:
                     return
             self.net.run(SEEN_S)
         raise Broken(f"trial: the failover does not end: {result}")

@@ -197,7 +197,7 @@ class _Replacement:
             result = failover.carry_out(client, old, Deadline(0), plan.keep)
             for item in result["projects"]:
                 if item["problem"]:
-                    message = f"{item['project']} has not failed over: {item['problem']}"
+                    message = failover.problem_line(item)
                     raise Failure(message, "correct this, and run the command again")
                 if item["state"] != "Stays" and not item["final"]:
                     self._with_losses.add(item["project"])

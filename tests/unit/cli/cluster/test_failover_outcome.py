@@ -8,27 +8,41 @@ from edgek.cli.failure import Failure
 
 ORDERED = {
     "project": "shop", "state": "Switching", "node": "n1", "takenAt": "2026-12-01T10:00:00Z",
-    "final": False, "claims": [{"name": "data"}], "lines": [], "problem": "", "unready": [],
-    "command": "",
+    "final": False, "claims": [{"name": "data", "folder": "/srv/shop/data"}], "lines": [],
+    "problem": "", "unready": [], "command": "",
 }  # fmt: skip
 
 
-def outcome(monkeypatch, claims_there):
-    ordered = {"node": "n2", "projects": [ORDERED], "claimsThere": ["shop/data"]}
-    answers = iter([ordered, {"node": "n2", "projects": [], "claimsThere": claims_there}])
+def outcome(monkeypatch, nodes, homes=()):
+    """Return what the command prints, and why it fails."""
+    ordered = {"node": "n2", "projects": [ORDERED]}
+    answers = iter([ordered, {"node": "n2", "projects": [], "claimNodes": nodes}])
     monkeypatch.setattr(failover, "_call", lambda *_, **__: next(answers))
     monkeypatch.setattr(failover.agent, "POLL_S", 0)
-    return failover.carry_out(None, "n2", Deadline(60))
+    result = failover.carry_out(None, "n2", Deadline(60), homes=homes)
+    with pytest.raises(Failure) as failure:
+        failover.require_done(result)
+    return "\n".join(failover.result_lines(result)), failure.value.message
 
 
-def test_a_project_that_was_not_switched_has_not_failed_over(monkeypatch):
-    with pytest.raises(Failure, match="shop has not failed over: n2 has returned meanwhile"):
-        failover.require_done(outcome(monkeypatch, ["shop/data"]))
+@pytest.mark.parametrize(
+    ("nodes", "why"),
+    [
+        ({"shop/data": "n2"}, "n2 has returned"),
+        ({"shop/data": "n3"}, "its claims have changed"),
+        ({"blog/data": "n1"}, "its claims have changed"),
+    ],
+)
+def test_a_project_that_was_not_switched_has_not_failed_over(monkeypatch, nodes, why):
+    text, problem = outcome(monkeypatch, nodes)
+    assert "shop waits for n2" in text
+    assert problem == f"shop has not failed over: {why} meanwhile"
 
 
-def test_a_project_that_was_switched_is_reported_with_its_loss(monkeypatch):
-    result = outcome(monkeypatch, ["shop/cache", "blog/data"])
-    failover.require_done(result)
-    text = "\n".join(failover.result_lines(result))
+@pytest.mark.parametrize("homes", [(), ("shop",)])
+def test_a_project_that_was_switched_is_reported_with_what_is_left(monkeypatch, homes):
+    text, problem = outcome(monkeypatch, {"shop/data": "n1", "shop/cache": "n2"}, homes)
+    assert problem == "shop has failed over, but n2 returned before it was seen to run"
     assert "shop is on n1" in text
     assert "edgek project dismiss shop" in text
+    assert ("edgek project move shop n1" in text) == (not homes)
