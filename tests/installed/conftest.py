@@ -16,7 +16,8 @@ RUNNING: list[Host] = []
 
 def pytest_collection_modifyitems(items):
     for item in items:
-        if item.path.is_relative_to(Path(__file__).parent):
+        is_mine = item.path.is_relative_to(Path(__file__).parent)
+        if is_mine and not item.get_closest_marker("timeout"):
             item.add_marker(pytest.mark.timeout(900))  # the first one may have to fill the cache
 
 

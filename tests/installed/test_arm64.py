@@ -11,6 +11,7 @@ import shutil
 import subprocess
 import time
 from collections.abc import Iterator
+from itertools import product
 
 import pytest
 
@@ -118,8 +119,9 @@ def test_it_joins_an_amd64_host_and_both_have_the_sample(pi, shelf):
     shelf.run(f"{SETTINGS}\n./edgek install --sample")
     token = next(w for w in shelf.run("edgek token create").split() if w.startswith("edgek1_"))
     pi.run("edgek install --sample --join -", stdin=token.encode(), timeout_s=SLOW_S)
-    built = [image["spec"]["architecture"] for image in shelf.get("clusterimages")["items"]]
-    assert sorted(built) == ["amd64", "arm64"]
+    specs = [image["spec"] for image in shelf.get("clusterimages")["items"]]
+    built = sorted((spec["name"], spec["architecture"]) for spec in specs)
+    assert built == [*product((sample.IMAGE, sample.SECOND_IMAGE), ("amd64", "arm64"))]
 
 
 def test_pods_reach_each_other_by_name_and_a_volume_outlasts_its_pod(pi, shelf):
