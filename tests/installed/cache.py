@@ -7,6 +7,7 @@ builds a new part. The cache folder can be removed whenever no rig is running.
 from __future__ import annotations
 
 import fcntl
+import functools
 import hashlib
 import os
 import shutil
@@ -420,9 +421,14 @@ def fill() -> None:
         return  # The tests that need them are skipped.
     parts = [system, dependencies, redis, images, postgres]
     if os.environ.get("EDGEK_LONG"):
-        from tests.site.images import fill_cache as site  # It imports this module.
+        # These import this module.
+        from tests.installed import bare, environments
+        from tests.site.images import fill_cache as site
 
         parts += [go_client, haproxy, dnsmasq, system_with_docker, system_with_ssh, mariadb, site]
+        parts += [functools.partial(bare.system, version) for version in bare.SUITES]
+        parts += [functools.partial(one_file, arch) for arch in ("amd64", "arm64")]
+        parts += [environments.current_environment, environments.released_environment]
     with ThreadPoolExecutor(2) as pool:
         for built in [pool.submit(part) for part in parts]:
             if error := built.exception():
