@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from itertools import product
 from typing import NamedTuple
 
-from edgek.compose.storage import ON_EVERY_HOST
+from edgek.api.podspec.options import ON_EVERY_HOST
 from edgek.document import Doc, Document
 
 

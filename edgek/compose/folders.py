@@ -18,7 +18,7 @@ from typing import NamedTuple
 
 from edgek.api.kinds.persistentvolume import ONLY
 from edgek.api.kinds.persistentvolumeclaim import ANY_SIZE, FOLDER, FOLDER_CLASS, FOLDER_NODE
-from edgek.api.podspec.options import COMPOSE_UNGRANTED
+from edgek.api.podspec.options import COMPOSE_UNGRANTED, ON_EVERY_HOST
 from edgek.compose import extension, storage
 from edgek.compose.draft import PROJECT, Draft, Node, Unit, dns_name
 from edgek.compose.host import DIRECTORY, FILE, SOURCE, SPECIAL, UNSEEN, Held
@@ -89,7 +89,7 @@ def _binds(draft: Draft, unit: Unit) -> Iterator[_Bind]:
         if not written or (unit.key, target) in draft.claimed | draft.copied:
             continue
         source = posixpath.normpath(written)
-        if storage.ON_EVERY_HOST.match(source):
+        if ON_EVERY_HOST.match(source):
             continue
         root = site.host.resolve(site.host_dir) if site.host_dir else ""
         tops = [(top, ".") for top in (site.host_dir, root) if top]

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from edgek.compose import networks, storage
+from edgek.api.podspec.options import ON_EVERY_HOST
+from edgek.compose import networks
 from edgek.compose.draft import SERVICE, Draft, Unit
 from edgek.document import Doc
 
@@ -48,7 +49,7 @@ def _node_for_host_paths(draft: Draft, unit: Unit) -> str:
     A source without a node keeps the service's pin. A source on another node is refused."""
     for mount in unit.container["volumeMounts"]:
         current = draft.site.host.mount_at(unit.name, mount["mountPath"])
-        if not current or not current.host_path or storage.ON_EVERY_HOST.match(current.host_path):
+        if not current or not current.host_path or ON_EVERY_HOST.match(current.host_path):
             continue
         if not draft.site.node:
             return current.node if current.is_pinned else ""

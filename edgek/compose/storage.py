@@ -20,9 +20,6 @@ from edgek.document import Doc
 CLAIM_SIZE = "1Gi"
 FILES_MAX = 500  # Entries of a folder that becomes a ConfigMap.
 _SOCKET = re.compile(r"(docker|podman|containerd)\.sock$")
-ON_EVERY_HOST = re.compile(
-    r"/(dev|proc|sys|lib/modules|usr/share/zoneinfo|etc/(localtime|timezone))(/|$)"
-)
 _SECRET_FILE = re.compile(r"(?i)\.(env|key|pem|p12|pfx)$|secret|passw|token|credential|id_(rsa|e)")
 _DATABASE = re.compile(r"/(var/lib/(postgresql|mysql)|data/db)(/|$)")
 _NOT_CONTENT = (".git", ".gitkeep", ".gitignore", ".keep")
@@ -83,7 +80,7 @@ def mount(draft: Draft, unit: Unit) -> None:
             unit.claims.append(claimed["claimName"])
             if at["type"].value == "volume" and not part and not at["volume"]["nocopy"]:
                 unit.annotate(options.FILL_VOLUMES, name)
-        elif "hostPath" in source and not ON_EVERY_HOST.match(source["hostPath"]["path"]):
+        elif "hostPath" in source and not options.ON_EVERY_HOST.match(source["hostPath"]["path"]):
             unit.host_data = at
             if not draft.site.host.keeps_owners(source["hostPath"]["path"]):
                 _check_owner(draft, unit, at)

@@ -107,25 +107,37 @@ def test_only_the_services_of_a_network_reach_each_other(two: tuple[Node, ...]) 
 
 
 @pytest.mark.long
-def test_published_ports_come_back_to_their_host(two: tuple[Node, ...]) -> None:
+def test_published_ports_come_back_to_their_host(two: tuple[Node, ...], tmp_path: Path) -> None:
     def answers(node: Node, port: int) -> bool:
         return node.run("curl", "-sfm3", f"127.0.0.1:{port}", check=False).returncode == 0
 
     first, second = two
-    first.apply("""
+    file = tmp_path / "compose.yaml"
+    file.write_text("""
 name: home
 x-hello: &hello {image: "localhost/edgek-hello:1", stop_grace_period: 0s, restart: always}
 services:
-  web: {<<: *hello, ports: ["8089:8080"]}
+  # The health check makes it as slow to get ready as a real application.
+  web: {<<: *hello, ports: ["8089:8080"], healthcheck: {test: sleep 10, interval: 1s}}
   local: {<<: *hello, ports: ["127.0.0.1:8090:8080"]}
 """)
+    first.edgek("compose", "-f", str(file), "up", "-d", "--wait", timeout=180)
     until(lambda: answers(first, 8089) and answers(first, 8090), True, 120)
     cluster("kill", first.name, name=NAME)
     until(partial(answers, second, 8089), True, 120)
     assert not answers(second, 8090)
+    second.edgek("rollout", "status", "deploy/web", "-n", "home", timeout=120)
     cluster("restart", first.name, name=NAME)
     until(lambda: answers(first, 8089) and answers(first, 8090), True, 240)
     until(partial(answers, second, 8089), False, 120)
+
+    # Once its pod on that host is gone, the manual's command brings it back.
+    first.edgek("cordon", first.name)
+    first.edgek("rollout", "restart", "deploy/web", "-n", "home")
+    until(partial(answers, second, 8089), True, 120)
+    first.edgek("uncordon", first.name)
+    first.edgek("compose", "-f", str(file), "up", "-d", "--force-recreate", "web", timeout=180)
+    until(lambda: (answers(first, 8089), answers(second, 8089)), (True, False), 120)
     first.edgek("delete", "namespace", "home", timeout=300)
 
 

@@ -27,6 +27,10 @@ ULIMITS = "edgek.dev/ulimits"
 USERS = "edgek.dev/users"
 VOLUME_FEATURES = "edgek.dev/volume-features"
 FEATURES_FILE = "/.edgek-volumes.json"  # At the top, its mount point cannot be in a volume.
+# These host paths hold none of a service's data, so they do not tie it to a host.
+ON_EVERY_HOST = re.compile(
+    r"/(dev|proc|sys|lib/modules|usr/share/zoneinfo|etc/(localtime|timezone))(/|$)"
+)
 COMPOSE_PROJECT = "edgek.dev/compose-project"  # a label of all objects of a Compose project
 COMPOSE_SERVICE = "edgek.dev/compose-service"  # a label; such a pod expects VOLUMEs to be kept
 COMPOSE_RUN = "edgek.dev/compose-run"  # a label of the pod of `compose run`, with its service

@@ -23,6 +23,8 @@ from edgek.api.machinery import times
 from edgek.api.meta import Object, get_condition
 from edgek.api.pod import Pod
 from edgek.api.podspec import state as podstate
+from edgek.api.podspec.hostports import host_ports
+from edgek.api.podspec.options import COMPOSE_SERVICE, ON_EVERY_HOST
 from edgek.api.workload import MOVED_FROM, REPLACES, Workload
 from edgek.cache.node_liveness import NodeLiveness, away_since
 from edgek.cache.snapshot import Snapshot, workload_of
@@ -44,12 +46,13 @@ def awaited(
     replaced = named(REPLACES, (pod for pod in (*pods, *lost) if pod.spec.node_name))
 
     def is_returning(pod: Pod) -> bool:
-        return (
-            pod.metadata.uid in replaced
-            and presence.stable_in_s(RETURN_S, now) > 0
-            and not podstate.is_failing(pod)
-            and may_overlap(rs, pod, snapshot)
-        )
+        if pod.metadata.uid not in replaced or presence.stable_in_s(RETURN_S, now) <= 0:
+            return False
+        if _serves_at_host_address(pod) and not _may_share_data(pod):
+            # Its clients do not find the replacement. It has Recreate only because two pods cannot
+            # hold one host's port, and it may well fail until its database has started.
+            return not _is_exclusive(pod, snapshot)
+        return not podstate.is_failing(pod) and may_overlap(rs, pod, snapshot)
 
     return {
         pod.metadata.uid
@@ -64,7 +67,25 @@ def may_overlap(rs: Workload, pod: Pod, snapshot: Snapshot) -> bool:
     above = workload_of(rs, snapshot)
     strategy = above.spec.strategy if isinstance(above, Deployment) else None
     single = strategy is not None and strategy.type == "Recreate" and rs.desired() == 1
-    return not single and not is_fenced(pod, snapshot) and lan_policy(pod, snapshot) is None
+    return not single and not _is_exclusive(pod, snapshot)
+
+
+def _is_exclusive(pod: Pod, snapshot: Snapshot) -> bool:
+    """Return whether the pod needs a lease or a LAN address, which only one pod can hold."""
+    return is_fenced(pod, snapshot) or lan_policy(pod, snapshot) is not None
+
+
+def _serves_at_host_address(pod: Pod) -> bool:
+    """Return whether it is a Compose service with published ports or the host's network."""
+    is_service = COMPOSE_SERVICE in pod.metadata.labels
+    return is_service and bool(pod.spec.host_network or host_ports(pod))
+
+
+def _may_share_data(pod: Pod) -> bool:
+    """Return whether a pod on another host could use the same files. A host path may be a share."""
+    paths = (volume.host_path.path for volume in pod.spec.volumes if volume.host_path)
+    has_nfs = any(volume.nfs for volume in pod.spec.volumes)
+    return has_nfs or bool(pod.claim_names()) or not all(map(ON_EVERY_HOST.match, paths))
 
 
 def has_just_moved(pod: Pod, presence: NodeLiveness, now: float) -> bool:
