@@ -49,8 +49,8 @@ def awaited(
         if pod.metadata.uid not in replaced or presence.stable_in_s(RETURN_S, now) <= 0:
             return False
         if _serves_at_host_address(pod) and not _may_share_data(pod):
-            # Its clients do not find the replacement. It has Recreate only because two pods cannot
-            # hold one host's port, and it may well fail until its database has started.
+            # Its clients do not find the replacement, so it is awaited despite Recreate, and also
+            # if it fails until its database has started.
             return not _is_exclusive(pod, snapshot)
         return not podstate.is_failing(pod) and may_overlap(rs, pod, snapshot)
 
