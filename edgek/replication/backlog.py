@@ -96,7 +96,7 @@ class Backlog:
         position = self._streams.source.position
         end = {o: at.seq for o, at in session.theirs.items() if at.seq > position(o).seq}
         self._goals[session.peer] = _Goal(now, {o: position(o).seq for o in end}, end)
-        self._offered[session.peer] = self._positions()
+        self._offered[session.peer] = self._to_be_reported(session)
         for other in self._streams.sessions.values():
             if other.staged.writes:
                 self._streams.say(other, Ping(WAKE_NONCE))
@@ -203,6 +203,16 @@ class Backlog:
 
     def _positions(self) -> dict[str, int]:
         return {origin: at.seq for origin, at in self._streams.source.positions().items()}
+
+    def _to_be_reported(self, session: Session) -> dict[str, int]:
+        """Return the positions in this node's Hello that the peer will report once it has them.
+
+        An older release does not report a log that a third node sends to it.
+        """
+        offered = session.offered.items()
+        if session.hello is not None and session.hello.reports_logs:
+            return {origin: seq for origin, seq in offered if origin != session.origin}
+        return {origin: seq for origin, seq in offered if origin == self._streams.source.origin}
 
     def _has_received(self, session: Session, offered: dict[str, int]) -> bool:
         position = self._streams.source.position

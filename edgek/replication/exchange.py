@@ -161,7 +161,9 @@ class Exchange:
     def connect(self, peer: str, now: float) -> None:
         """Begin a stream with that authenticated node. Each node has at most one."""
         session = self.sessions[peer] = Session(self.source, peer, now)
-        self._streams.say(session, self._hello())
+        hello = self._hello()
+        session.offered = {origin: at.seq for origin, at in hello.positions.items()}
+        self._streams.say(session, hello)
 
     def disconnect(self, peer: str, now: float) -> None:
         """Handle the end of that node's stream, for any reason."""
@@ -213,6 +215,7 @@ class Exchange:
             for session in self.sessions.values():
                 session.feed(self.source.origin, 0)
                 session.say(self._hello())
+                session.note_lacked()
             if self.source.position(self.source.origin).seq:
                 # Rewritten values lost their old dots, which a third node may have repeated.
                 self._snapshots.want_of(self.sessions, now)
@@ -335,6 +338,7 @@ class Exchange:
             raise PeerError(f"sync with {session.peer}: the peer claims to be {hello.node}")
         first, before = not session.ready, session.origin
         session.hello = hello
+        session.note_lacked()
         session.theirs.clear()
         session.note_theirs(dict(hello.positions), now)
         self._known.pop(session.peer, None)
@@ -486,4 +490,5 @@ class Exchange:
             self.version,
             self.source.floor(),
             compares=True,
+            reports_logs=True,
         )

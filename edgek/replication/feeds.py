@@ -66,7 +66,11 @@ class Feeds:
                 continue
             fed_by = session.peer == writer or (feed is not None and feed.peer == session.peer)
             theirs = session.theirs.get(origin, At(0)).seq
-            if fed_by or not theirs or origin in session.owed:
+            # The peer does this node's share of the work until it hears that nothing is lacking.
+            is_awaited = origin in session.lacked
+            if is_awaited and at.seq >= session.lacked[origin]:
+                del session.lacked[origin]
+            if fed_by or is_awaited or not theirs or origin in session.owed:
                 session.owed.discard(origin)
                 session.haves.add(origin)
             elif theirs < at.seq and origin not in session.feeds:

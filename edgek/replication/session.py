@@ -100,6 +100,8 @@ class Session:
     now: float
     hello: Hello | None = None
     theirs: dict[str, At] = field(factory=dict)  # by origin
+    offered: dict[str, int] = field(factory=dict)  # the positions in this node's first Hello
+    lacked: dict[str, int] = field(factory=dict)  # those of the peer's Hello not yet reached
     links: frozenset[str] = frozenset()  # nodes that the peer has a stream with
     feeds: dict[str, int] = field(factory=dict)  # origin -> the last seq sent to the peer
     statuses: dict[ObjectKey, ForeignStatus] = field(factory=dict)  # waiting
@@ -203,6 +205,16 @@ class Session:
             else:
                 kept.append(sent)
         self._under_way = kept
+
+    def note_lacked(self) -> None:
+        """Record the logs in which the peer knows this node to be behind. Call it after each Hello.
+
+        A new epoch shortens this node's former log, which it then has to receive like any other.
+        """
+        position = self.source.position
+        self.offered = {o: min(seq, position(o).seq) for o, seq in self.offered.items()}
+        had = {} if self.hello is None else self.hello.positions
+        self.lacked = {o: at.seq for o, at in had.items() if at.seq > self.offered.get(o, 0)}
 
     def feed(self, origin: str, after: int) -> None:
         """Send that log to the peer from that position on, including future entries."""

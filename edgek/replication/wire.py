@@ -65,6 +65,7 @@ class Hello:
     version: str = ""  # edgek's version, for display only
     floor: int = 0  # see `Source.floor`
     compares: bool = False  # it understands Compare and Repair
+    reports_logs: bool = False  # it says when it has reached each position of the peer's Hello
 
 
 @frozen
@@ -274,6 +275,7 @@ def _dump_hello(m: Hello) -> bytes:
             "version": m.version,
             "floor": m.floor,
             "compares": m.compares,
+            "reports_logs": m.reports_logs,
         }
     )
 
@@ -289,6 +291,7 @@ def _load_hello(data: bytes) -> Hello:
         _text(doc.get("version", "")),
         _seq(doc.get("floor", 0)),
         doc.get("compares") is True,
+        doc.get("reports_logs") is True,
     )
 
 

@@ -44,6 +44,8 @@ def at_rest(world: ClusterWorld) -> str:
     for agent in world.agents:
         if agent.watch._buffer:
             return f"{agent.name} lags behind its store"
+        if agent.cache.presence.replaying:  # It would do those peers' work beside them.
+            return f"{agent.name} takes {sorted(agent.cache.presence.replaying)} to be catching up"
     for agent in world.agents:
         reason = _counts(agent) or _settled(agent)
         if reason:

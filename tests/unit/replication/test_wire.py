@@ -170,7 +170,8 @@ def test_the_bytes_of_version_1_are_understood_for_ever():
     heard = [m for row in rows for m in Decoder().receive(b64decode(row["frame"]))]
     assert [type(m).__name__ for m in heard] == [row["type"] for row in rows]
     assert {type(m) for m in heard} == set(wire._DUMP)
-    # These two fields came later.
-    sent = [repr(m).replace(", floor=0", "").replace(", compares=False", "") for m in heard]
+    # These three fields came later.
+    abilities = ", compares=False, reports_logs=False"
+    sent = [repr(m).replace(", floor=0", "").replace(abilities, "") for m in heard]
     # The fixture has the former Python names of two fields. Neither name is sent.
     assert sent == [r["repr"].replace("mark=", "stamp=").replace("aside=", "parked=") for r in rows]
