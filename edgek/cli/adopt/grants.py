@@ -14,6 +14,7 @@ from pathlib import Path
 from attrs import evolve
 
 from edgek.api.grant import host_command
+from edgek.api.podspec.options import ON_EVERY_HOST
 from edgek.cli.adopt import cluster, console, volumes
 from edgek.cli.adopt.console import Say
 from edgek.cli.adopt.docker import Container
@@ -22,7 +23,6 @@ from edgek.cli.failure import Failure
 from edgek.cli.manifests.survey import folder_arguments
 from edgek.compose.draft import dns_name
 from edgek.compose.host import FILE, SPECIAL, Host, Ungranted
-from edgek.compose.storage import ON_EVERY_HOST
 from edgek.document import Doc
 from edgek.errors import FieldError
 from edgek.install.system import USER, InstallError
