@@ -21,7 +21,7 @@ from tests.simulation.storage.site import WithBackups
 from tests.simulation.storage.tasks import Patched
 from tests.simulation.storage.trials import PASS_S
 from tests.simulation.updates import trials
-from tests.simulation.updates.failovers import PROJECT, SECOND, FailoverWorld
+from tests.simulation.updates.failovers import PROJECT, SECOND, FailoverWorld, host_returns
 from tests.simulation.updates.world import FIRST
 
 RESTORE = f"edgek project restore {PROJECT}"
@@ -114,8 +114,11 @@ def lost_host(world: StoresWorld, accident: Callable | None = None, at: int = 0)
     refused = terminal.run(world.spare.agent, f"{RESTORE} {world.backup} --yes")
     expect("may still run" in refused.failure, f"without the person's word: {refused}")
     steps = trials.plan_accident(world, accident, at)
-    world.insist(world.spare, f"{RESTORE} {world.backup} --force")
+    restored = world.insist(world.spare, f"{RESTORE} {world.backup} --force")
     world.after_accident()
+    if accident is host_returns and "The present is saved" in restored.output:
+        _expect_restored_at_home(world, later)
+        return len(steps)
     world.await_running(FIRST, world.spare)
     world.expect_backup(later)
     snapshot = world.spare.agent.snapshot
@@ -124,6 +127,18 @@ def lost_host(world: StoresWorld, accident: Callable | None = None, at: int = 0)
     world.end()
     world.expect_backup(later)
     return len(steps)
+
+
+def _expect_restored_at_home(world: StoresWorld, later: set[int]) -> None:
+    """The host returned before the switch, so the repeated command was an ordinary restore."""
+    world.await_running(FIRST, world.home)
+    world.expect_backup(later)
+    (rewound,) = world.problems(world.spare)
+    _dismiss, undo = (found[1] for found in COMMAND.finditer(rewound.remedy))
+    world.insist(world.spare, undo)
+    world.await_running(SECOND, world.home)
+    expect(bool(later) and later <= world.content(), "the undo lacks the host's last writes")
+    world.calm()
 
 
 def backup_before_a_failover(world: StoresWorld) -> None:
