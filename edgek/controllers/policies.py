@@ -40,7 +40,6 @@ from edgek.cache.snapshot import Snapshot, workload_of
 # ownership takes to settle (runtime.SETTLE_S), so it adds no delay to a failover. A longer value
 # avoids surplus pods after a short network outage.
 LOST_AFTER_S = 1.0
-CUT_OFF = "CutOff"  # the reason of a container that waits or stopped because its node is cut off
 STOP = "stop"
 WITNESS = "witness"
 SAFE_UPDATE = PolicyRollback(probation=Duration.parse("1m"), data=RESTORE)

@@ -12,7 +12,6 @@ from edgek.api.podspec.options import COMPOSE_SERVICE
 from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
 from edgek.classes import evolve
-from edgek.controllers.policies import CUT_OFF
 from edgek.controllers.storage import folders, known_copies, losses, replicas
 from edgek.controllers.storage.losses import Loss
 from edgek.explain import remedies
@@ -38,7 +37,7 @@ def waiting_for(node: str, snapshot: Snapshot) -> list[str]:
 def _awaited(pod: Pod, snapshot: Snapshot) -> list[str]:
     """Return the absent nodes with the pod's replicas, if it waits for them after a boot."""
     waits = (container.state.waiting for container in podstate.container_statuses(pod))
-    if not any(wait and wait.reason == CUT_OFF for wait in waits):
+    if not any(wait and wait.reason == podstate.CUT_OFF for wait in waits):
         return []
     keys = (claim.key for claim in claims.claims_of(pod, snapshot).values() if claim)
     holders = {n for key in keys for n in replicas.holders(key, snapshot, pod.spec.node_name or "")}

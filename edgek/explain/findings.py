@@ -11,12 +11,11 @@ from edgek.api.pod import Pod
 from edgek.api.podspec import state as podstate
 from edgek.cache.history import Finding
 from edgek.cache.snapshot import Snapshot, workload_of
-from edgek.controllers.policies import CUT_OFF
 from edgek.util.humanize import counted
 
 EXPECTED = "edgek.dev/oscillation"  # With the value "expected", the history is not consulted.
 CRASHES = "crashes"  # the topic of a pod's series of crashes
-NOT_A_CRASH = (CUT_OFF, "ContainerStatusUnknown")  # Its node stopped it, or lost power.
+NOT_A_CRASH = (podstate.CUT_OFF, "ContainerStatusUnknown")  # Its node stopped it, or lost power.
 HANDOVER_S = 60.0  # A pod that is created this soon after another ended is its replacement.
 
 

@@ -14,8 +14,7 @@ from attrs import evolve
 from edgek.api.container import Container
 from edgek.api.machinery import times
 from edgek.api.pod import ContainerStateRunning, ContainerStatus, Pod
-from edgek.api.podspec.state import container_statuses
-from edgek.controllers.policies import CUT_OFF
+from edgek.api.podspec.state import CUT_OFF, container_statuses
 from edgek.pods.status import UNKNOWN_EXIT, end_reason
 from edgek.runtime.interface import Listed
 from edgek.runtime.model import ContainerKind, ObservedContainer, ObservedPod, Phase, Sandbox

@@ -13,7 +13,7 @@ from functools import partial
 import trio
 from attrs import evolve
 
-from edgek.controllers.policies import CUT_OFF
+from edgek.api.podspec.state import CUT_OFF
 from edgek.pods.dependencies import Dependencies
 from edgek.pods.probes.state import ProbeTasks
 from edgek.pods.state import Context, PodState

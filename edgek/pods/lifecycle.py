@@ -16,8 +16,8 @@ import trio
 
 from edgek.api.container import Container, ExecAction, Lifecycle, LifecycleHandler
 from edgek.api.podspec import hooks
+from edgek.api.podspec.state import CUT_OFF
 from edgek.classes import evolve, frozen
-from edgek.controllers.policies import CUT_OFF
 from edgek.pods.dependencies import Hooks
 from edgek.pods.probes.state import ProbeTasks
 from edgek.pods.state import Context, PodState

@@ -30,9 +30,8 @@ from edgek.api.container import Container
 from edgek.api.pod import Pod
 from edgek.api.podspec import vpn_client
 from edgek.api.podspec.options import RESTART, restart_rule
-from edgek.api.podspec.state import AWAITS, AWAITS_CLIENT, SIGNALLED, is_evicted
+from edgek.api.podspec.state import AWAITS, AWAITS_CLIENT, CUT_OFF, SIGNALLED, is_evicted
 from edgek.classes import evolve, frozen
-from edgek.controllers.policies import CUT_OFF
 from edgek.pods.options import vpn
 from edgek.pods.plan_builder import PlanBuilder
 from edgek.pods.termination import UNWANTED, end, grace_s

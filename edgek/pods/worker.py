@@ -49,6 +49,7 @@ from edgek.api.podspec.options import COMPOSE_SERVICE, DEPENDS_ON, RESTART, rest
 from edgek.api.podspec.state import (
     AWAITS_CLIENT,
     AWAITS_POINT,
+    CUT_OFF,
     IMAGE_UNDONE,
     NO_POINT,
     OVERTAKEN,
@@ -57,7 +58,6 @@ from edgek.api.podspec.state import (
 )
 from edgek.api.workload import NEXT_IMAGES, Workload
 from edgek.controllers.policies import (
-    CUT_OFF,
     cut_off_message,
     lan_policy,
     may_have_saved_values,

@@ -17,7 +17,7 @@ from edgek.api.podspec import state as podstate
 from edgek.api.updates import as_run, group_of
 from edgek.api.workload import Workload
 from edgek.cache.snapshot import Snapshot
-from edgek.controllers.policies import CUT_OFF, policy_for
+from edgek.controllers.policies import policy_for
 from edgek.store.api import Write
 from edgek.updates import groups, probation
 from edgek.updates.groups import Attempt, Part
@@ -25,7 +25,8 @@ from edgek.updates.history import NO_REWIND, forbid_rewind, is_edited_file, over
 
 LATE_S = 1800.0  # This long after the deadline and the probation, nothing rewinds any more.
 KILLED = (130, 137, 143)  # the exit codes after SIGINT, SIGKILL and SIGTERM
-NOT_BY_A_PERSON = (CUT_OFF, "ContainerStatusUnknown", "OOMKilled")  # reasons of such an exit
+# The reasons of such an exit that show that no person caused it.
+NOT_BY_A_PERSON = (podstate.CUT_OFF, "ContainerStatusUnknown", "OOMKilled")
 
 
 def attempt_of(workload: Workload, snapshot: Snapshot) -> Attempt | None:

@@ -16,6 +16,7 @@ FAILED, SUCCEEDED, PENDING, RUNNING = "Failed", "Succeeded", "Pending", "Running
 LEASED = "edgek.dev/Leased"  # condition: the pod runs only while its node has a fencing lease
 EVICTED = "Evicted"  # status.reason of a failed pod that its node evicted
 SIGNALLED = "Killed"  # reason of an end: a person's signal, after which the container stays ended
+CUT_OFF = "CutOff"  # reason of an end or a wait: its node is cut off or shuts down
 AWAITS = "WaitingForDependency"  # waiting reason: another container must come first
 AWAITS_CLIENT = "WaitingForClient"  # waiting reason: a one-off pod starts when it is attached
 AWAITS_POINT = "WaitingForRestorePoint"  # waiting reason: its image is new to the project's data
@@ -24,7 +25,15 @@ OVERTAKEN = "ImageOvertaken"  # waiting reason: its next image has already run o
 IMAGE_UNDONE = "ImageUndone"  # waiting reason: a rollback or a restore has undone its image
 COMPLETED = "PodCompleted"  # the reason why a pod whose containers have succeeded is not ready
 # The waiting reasons that are no errors.
-_STARTING = (None, "ContainerCreating", "PodInitializing", AWAITS, AWAITS_CLIENT, AWAITS_POINT)
+_STARTING = (
+    None,
+    "ContainerCreating",
+    "PodInitializing",
+    AWAITS,
+    AWAITS_CLIENT,
+    AWAITS_POINT,
+    CUT_OFF,
+)
 
 
 def is_terminal(pod: Pod) -> bool:

@@ -13,7 +13,7 @@ from edgek.api.podspec import state as podstate
 from edgek.api.podspec.pinning import pinned
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.partition import lease_slots
-from edgek.controllers.policies import CUT_OFF, needs_lease
+from edgek.controllers.policies import needs_lease
 from edgek.controllers.runtime.disruptions import DISRUPTED, TRACKING
 from edgek.controllers.runtime.naming import NAME_CHARS_MAX, child_name
 from edgek.controllers.runtime.writes import controller_of, edit, with_annotations
@@ -100,7 +100,7 @@ def has_stopped(pod: Pod) -> bool:
 def has_succeeded(pod: Pod) -> bool:
     """A clean exit is no success if a partition or the host's shutdown asked for it."""
     ends = [status.state.terminated for status in pod.status.container_statuses]
-    if any(end is not None and end.reason == CUT_OFF for end in ends):
+    if any(end is not None and end.reason == podstate.CUT_OFF for end in ends):
         return False
     if podstate.is_terminal(pod):
         return pod.status.phase == podstate.SUCCEEDED
@@ -131,7 +131,7 @@ def _match(rule: PodFailurePolicyRule, pod: Pod) -> str:
 
 
 def _was_disrupted(pod: Pod) -> bool:
-    interrupted = any(end.reason == CUT_OFF for end in _ends(pod).values())
+    interrupted = any(end.reason == podstate.CUT_OFF for end in _ends(pod).values())
     return interrupted or DISRUPTED in pod.metadata.annotations
 
 

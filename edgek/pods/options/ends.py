@@ -15,8 +15,7 @@ from signal import SIGKILL
 from attrs import evolve
 
 from edgek.api.podspec.options import restart_rule
-from edgek.api.podspec.state import SIGNALLED
-from edgek.controllers.policies import CUT_OFF
+from edgek.api.podspec.state import CUT_OFF, SIGNALLED
 from edgek.pods.adopt import interrupted
 from edgek.pods.plan import has_ended
 from edgek.pods.state import PodState

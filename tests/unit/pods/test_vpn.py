@@ -7,7 +7,7 @@ from attrs import evolve
 
 from edgek.api.codec import structure
 from edgek.api.podspec.options import COMPOSE_SERVICE, DEPENDS_ON, RESTART
-from edgek.controllers.policies import CUT_OFF
+from edgek.api.podspec.state import CUT_OFF
 from edgek.pods.plan import plan
 from edgek.runtime.model import (
     ContainerKind,

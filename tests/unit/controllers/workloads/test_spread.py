@@ -102,6 +102,18 @@ def test_a_replacement_goes_when_the_returned_pod_is_ready_and_no_sooner():
     assert {pod.key for pod in cluster.live()} == before
 
 
+def test_a_pod_that_a_clean_shutdown_stopped_is_waited_for():
+    cluster = running(web())
+    before = {pod.key for pod in cluster.live()}
+    (returned,) = reboot(cluster, "n2")
+    HistoryBench.start_again(cluster, returned, 0, waiting="CutOff")
+    cluster.advance(60)
+    assert len(cluster.live()) == 4
+    cluster.run_pod(returned)
+    cluster.settle()
+    assert {pod.key for pod in cluster.live()} == before
+
+
 @pytest.mark.parametrize("fault", ["slow", "crashing"])
 def test_a_returned_pod_that_does_not_start_gives_way_to_its_replacement(fault):
     cluster = running(web())

@@ -16,6 +16,7 @@ from edgek.controllers.workloads.statefulset import BROKEN_AFTER_S
 from edgek.errors import Invalid
 from edgek.store.api import PutStatus
 from tests.support.controllerkit import Bench, service_yaml
+from tests.support.historykit import HistoryBench
 from tests.support.storagekit import report, storage
 
 pytestmark = pytest.mark.slow
@@ -410,6 +411,15 @@ def test_a_first_pod_that_never_becomes_ready_gets_time_and_then_the_corrected_t
     bench.advance(1)
     bench.run_all()
     assert steps(bench) == "-0 +0 +1 +2"
+
+
+@pytest.mark.parametrize(("waiting", "expected"), [("CutOff", ""), ("CrashLoopBackOff", "-0")])
+def test_only_a_pod_that_waits_after_an_error_is_replaced_out_of_turn(waiting, expected):
+    bench = running()
+    first = min(bench.snapshot.list(Pod), key=lambda pod: pod.metadata.name)
+    HistoryBench.start_again(bench, first, 0, waiting=waiting)
+    bench.apply(manifest("img:2"))
+    assert steps(bench) == expected
 
 
 @pytest.mark.parametrize("spec", [{}, PARALLEL])
