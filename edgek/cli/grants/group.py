@@ -19,6 +19,7 @@ from edgek.cli.grants import (
     folder,
     home,
     lan,
+    lock,
     monitoring,
     share,
     ufw,
@@ -119,9 +120,13 @@ sudo edgek host privileged           let containers be privileged
 sudo edgek host revoke privileged    take that back
 """),
 )
-def host() -> None:
+@click.pass_context
+def host(context: click.Context) -> None:
     """Grant pods what only root can give, on this host.
 
     A grant takes effect at once and lasts across reboots. `edgek why` prints the command for a pod
     that lacks one. `edgek help grants` has more.
     """
+    if os.geteuid() == 0 and context.invoked_subcommand != list_.name:
+        with common.as_failure():
+            context.with_resource(lock.held())

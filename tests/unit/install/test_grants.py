@@ -12,7 +12,7 @@ from click.testing import CliRunner
 
 from edgek.api.grant import Grant
 from edgek.cli.failure import Failure
-from edgek.cli.grants import group
+from edgek.cli.grants import group, lock
 from edgek.config import Config
 from edgek.install.grants import access, ledger, refusals, text
 from edgek.install.grants.base import GrantType, file_name
@@ -39,6 +39,7 @@ def etc(tmp_path, monkeypatch):
     monkeypatch.setattr(ledger, "FILE", tmp_path / "grants.json")
     monkeypatch.setattr(ledger, "TYPES", (*ledger.TYPES, GrantType(name="rule", apply=apply)))
     monkeypatch.setattr(ledger, "exclusive", contextlib.nullcontext)
+    monkeypatch.setattr(lock, "FILE", tmp_path / "lock")
     return etc
 
 
@@ -234,3 +235,34 @@ def test_the_installer_loads_no_compiled_dependency():
     code = "import sys, edgek.cli.host.install; print(*sys.modules)"
     loaded = subprocess.check_output([sys.executable, "-c", code], text=True).split()
     assert not {"orjson", "lmdb", "yaml", "cryptography"} & set(loaded)
+
+
+@pytest.fixture
+def other_command(etc, monkeypatch):
+    """Another command has the lock until this is closed. The grant `rule a` is given."""
+    ledger.give(rule("a"))
+    monkeypatch.setattr(group, "_of_settings", list)
+    monkeypatch.setattr(os, "geteuid", lambda: 0)
+    with contextlib.ExitStack() as stack:
+        stack.enter_context(lock.held())
+        yield stack
+
+
+def test_a_command_waits_for_another_to_end(other_command, monkeypatch):
+    meanwhile = []
+
+    def end_the_other(seconds):
+        meanwhile.append(published())
+        other_command.close()
+
+    monkeypatch.setattr(lock.time, "sleep", end_the_other)
+    done = CliRunner().invoke(group.host, ["revoke", "rule", "a"], catch_exceptions=False)
+    assert "Waiting for another" in done.output
+    assert (meanwhile, published()) == ([[rule("a")]], [])
+
+
+def test_a_command_that_waits_too_long_changes_nothing(other_command, monkeypatch):
+    monkeypatch.setattr(lock, "WAIT_S", 0)
+    with pytest.raises(Failure, match="still running"):
+        CliRunner().invoke(group.host, ["revoke", "rule", "a"], catch_exceptions=False)
+    assert "granted" in CliRunner().invoke(group.host, ["list"]).output
