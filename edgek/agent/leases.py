@@ -218,7 +218,7 @@ class Leases:
 
     async def voters(self) -> dict[str, Any]:
         """Return the current voter list, by name. Start fencing for it only if there are peers."""
-        if self._membership.view.others() and self._fencing is None:
+        if self._membership.view.others():
             with trio.move_on_after(KNOWN_S):
                 await self._known()
         return self._document()

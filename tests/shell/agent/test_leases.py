@@ -214,6 +214,16 @@ async def test_a_member_learns_the_list_from_the_founder_whom_its_question_start
         assert founder.record.exists()
 
 
+async def test_the_list_is_waited_for_although_fencing_has_already_started(tmp_path):
+    async with network(tmp_path) as net:
+        founder, other = await net.add("n1", founder=True), await net.add("n2")
+        for node in (founder, other):
+            node.want()
+            await node.leases._up.wait()
+        other.sees("n1")
+        assert (await other.leases.voters())["voters"] == ["n1"]
+
+
 async def test_one_that_was_not_reached_is_asked_again(tmp_path, monkeypatch):
     monkeypatch.setattr(shell, "RETRY_S", 0.1)
     async with network(tmp_path) as net:
