@@ -21,6 +21,7 @@ from playwright.sync_api import Browser, BrowserContext, Locator, Page, expect
 
 from edgek.access.principal import SESSION_PREFIX
 from tests.e2e.conftest import Node, cluster, hosts
+from tests.e2e.test_hosts_that_fail import supervisor_of
 from tests.e2e.test_many_hosts import HELLO, Trio, config, members, pods, ready, until
 from tests.support.browser import CHROMIUM, chromium, login_link
 from tests.support.webhook import certificate
@@ -751,13 +752,18 @@ def test_it_says_that_its_node_is_away_and_reconnects(page: Page, three: Trio) -
     first = three[0]
     visit(page, "workloads?kind=configmaps")
     expect(page.get_by_role("banner")).to_contain_text("Live")
+    first.apply(config("beforehand", "x"))
+    expect(page.get_by_role("link", name="beforehand")).to_be_visible()
     notice = page.get_by_text("The connection to node1 is lost")
     first.take_away()
+    supervisor = supervisor_of(first)
+    os.kill(supervisor, signal.SIGSTOP)  # Its watchdog would end the agent.
     os.kill(first.agent_pid, signal.SIGSTOP)  # Like a pulled cable, this closes no connection.
     try:
         expect(notice).to_be_visible()
     finally:
-        cluster("kill", first.name, "--agent", name=NAME)
+        os.kill(first.agent_pid, signal.SIGKILL)
+        os.kill(supervisor, signal.SIGCONT)
     expect(notice).to_be_hidden()
     first.apply(config("afterwards", "x"))
     expect(page.get_by_role("link", name="afterwards")).to_be_visible()
