@@ -19,6 +19,7 @@ from edgek.cli.adopt.plan import Plan
 from edgek.cli.adopt.traefik import replacement
 from edgek.cli.failure import Failure
 from edgek.cli.grants import docker as docker_grant
+from edgek.cli.grants import lock
 from edgek.cli.grants import ufw as ufw_grant
 from edgek.cli.manifests.compose import local_node
 from edgek.config import Config
@@ -228,19 +229,25 @@ def take_back(project: str, say: Callable[[str], None], namespace: str = "") -> 
     """Revoke the ufw grant of a project that Docker runs. If it has run in a `namespace`, the rules
     stay for other pods of this host. A failure is only reported: Docker runs it all the same."""
     try:
-        names = _granted()
-        if project not in names:
-            return
-        if names == [project] and namespace and ufw.is_enabled() and _has_other_pods(namespace):
-            ledger.give(ufw_grant.wanted(docker_grant.read_settings(), "", ()))
-            revoke = host_command("revoke", UFW)
-            say(f"other pods need edgek's rules in ufw. To remove them anyway, run: {revoke}")
-        elif names == [project]:
-            say("removing edgek's rules from ufw")
-        ledger.take_back(UFW, project)
+        if project in _granted():
+            with lock.held():
+                _revoke(project, say, namespace)
     except (InstallError, Failure, OSError) as error:
         revoke = host_command("revoke", UFW, project)
         say(f"its rules are still in ufw ({error}), so run: {revoke}")
+
+
+def _revoke(project: str, say: Callable[[str], None], namespace: str) -> None:
+    names = _granted()
+    if project not in names:  # It was revoked during the wait for the lock.
+        return
+    if names == [project] and namespace and ufw.is_enabled() and _has_other_pods(namespace):
+        ledger.give(ufw_grant.wanted(docker_grant.read_settings(), "", ()))
+        revoke = host_command("revoke", UFW)
+        say(f"other pods need edgek's rules in ufw. To remove them anyway, run: {revoke}")
+    elif names == [project]:
+        say("removing edgek's rules from ufw")
+    ledger.take_back(UFW, project)
 
 
 def _has_other_pods(namespace: str) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import os
 
 import click
@@ -96,37 +97,50 @@ def _of_settings() -> list[Grant]:
         return []
 
 
+def _locking(command: click.Command) -> click.Command:
+    """Return a copy of a command that holds the lock once its arguments are parsed."""
+
+    def run(**_: object) -> None:
+        context = click.get_current_context()
+        if os.geteuid() == 0:
+            with common.as_failure():
+                context.with_resource(lock.held())
+        command.invoke(context)
+
+    locking = copy.copy(command)
+    locking.callback = run
+    return locking
+
+
+_CHANGING_COMMANDS = (
+    revoke,
+    access.host_network,
+    access.privileged,
+    monitoring.host_pid,
+    monitoring.host_mounts,
+    monitoring.logs,
+    share.share,
+    device.device,
+    lan.lan,
+    folder.folder,
+    disk.forget_disk,
+    docker.docker,
+    ufw.ufw,
+    home.home,
+)
+
+
 @click.group(
-    commands=[
-        list_,
-        revoke,
-        access.host_network,
-        access.privileged,
-        monitoring.host_pid,
-        monitoring.host_mounts,
-        monitoring.logs,
-        share.share,
-        device.device,
-        lan.lan,
-        folder.folder,
-        disk.forget_disk,
-        docker.docker,
-        ufw.ufw,
-        home.home,
-    ],
+    commands=[list_, *map(_locking, _CHANGING_COMMANDS)],
     epilog=options.examples("""
 edgek host list                      list this host's grants
 sudo edgek host privileged           let containers be privileged
 sudo edgek host revoke privileged    take that back
 """),
 )
-@click.pass_context
-def host(context: click.Context) -> None:
+def host() -> None:
     """Grant pods what only root can give, on this host.
 
     A grant takes effect at once and lasts across reboots. `edgek why` prints the command for a pod
     that lacks one. `edgek help grants` has more.
     """
-    if os.geteuid() == 0 and context.invoked_subcommand != list_.name:
-        with common.as_failure():
-            context.with_resource(lock.held())

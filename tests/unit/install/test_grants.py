@@ -266,3 +266,15 @@ def test_a_command_that_waits_too_long_changes_nothing(other_command, monkeypatc
     with pytest.raises(Failure, match="still running"):
         CliRunner().invoke(group.host, ["revoke", "rule", "a"], catch_exceptions=False)
     assert "granted" in CliRunner().invoke(group.host, ["list"]).output
+    other_command.close()
+    CliRunner().invoke(group.host, ["revoke", "rule", "a"], catch_exceptions=False)
+    assert published() == []
+
+
+@pytest.mark.parametrize(("option", "code"), [("--help", 0), ("--no-such-option", 2)])
+def test_help_and_usage_errors_do_not_wait(other_command, monkeypatch, option, code):
+    monkeypatch.setattr(lock, "WAIT_S", 0)
+    for name in group.host.commands:
+        done = CliRunner().invoke(group.host, [name, option], catch_exceptions=False)
+        assert done.exit_code == code
+        assert done.output.startswith(f"Usage: host {name} ")

@@ -1,11 +1,13 @@
 """What a take-over says of the firewall, and what it takes back."""
 
+from contextlib import ExitStack
 from types import SimpleNamespace
 
 import pytest
 
 from edgek.api.grant import UFW, Grant
 from edgek.cli.adopt import firewall
+from edgek.cli.grants import lock
 from edgek.config import Config
 from edgek.network.firewall import Block
 from edgek.network.foreign import FORWARD, BaseChain
@@ -30,8 +32,9 @@ def test_only_a_rule_before_dockers_own_closes_a_port(last, is_in_doubt):
     assert bool(plan.doubts) == is_in_doubt
 
 
-@pytest.mark.parametrize(("namespace", "left"), [("", []), ("blog", [""])])
-def test_other_pods_keep_the_rules_only_if_the_project_has_run(monkeypatch, namespace, left):
+@pytest.fixture
+def names(monkeypatch, tmp_path):
+    """The names of the ufw grants of a host that also runs other pods."""
     names = ["blog"]
     ledger = SimpleNamespace(
         recorded=lambda: [SimpleNamespace(grant=Grant(type=UFW, name=name)) for name in names],
@@ -42,5 +45,25 @@ def test_other_pods_keep_the_rules_only_if_the_project_has_run(monkeypatch, name
     monkeypatch.setattr(firewall, "_has_other_pods", lambda _: True)
     monkeypatch.setattr(firewall.ufw, "is_enabled", lambda: True)
     monkeypatch.setattr(firewall.docker_grant, "read_settings", lambda: CONFIG)
+    monkeypatch.setattr(lock, "FILE", tmp_path / "lock")
+    return names
+
+
+@pytest.mark.parametrize(("namespace", "left"), [("", []), ("blog", [""])])
+def test_other_pods_keep_the_rules_only_if_the_project_has_run(names, namespace, left):
     firewall.take_back("blog", print, namespace)
     assert names == left
+
+
+@pytest.mark.parametrize("meanwhile", [["blog", "shop"], ["shop"]])
+def test_revoking_waits_for_another_command_and_sees_its_change(names, monkeypatch, meanwhile):
+    def end_the_other(seconds):
+        names[:] = meanwhile
+        other_command.close()
+
+    monkeypatch.setattr(lock.time, "sleep", end_the_other)
+    said = []
+    with ExitStack() as other_command:
+        other_command.enter_context(lock.held())
+        firewall.take_back("blog", said.append, "blog")
+    assert (names, said) == (["shop"], [])
