@@ -60,5 +60,7 @@ class Recorder:
             "starved": [each for report in reports for each in getattr(report, "starved", ())],
             "errors": [report.longreprtext for report in reports if report.failed],
         }
+        if line["failed"]:  # pytest shows this only when the stage ends, which can be hours later.
+            line["output"] = dict(each for report in reports for each in report.sections)
         with self.path.open("a") as file:
             print(json.dumps(line), file=file)

@@ -136,6 +136,16 @@ def test_only_a_starved_host_earns_a_second_try(tmp_path, failing, code, said):
     assert len([json.loads(line)["seconds"] for line in record.read_text().splitlines()]) == 4
 
 
+@pytest.mark.slow
+def test_the_record_has_the_output_of_a_failed_test(tmp_path):
+    tests = "def test_good(): print('fine')\ndef test_bad(): print('a clue'); assert False"
+    write_project(tmp_path, {"test_a.py": tests})
+    run_stages(tmp_path, "stages_begin all; stage first -n 1")
+    (record,) = tmp_path.glob(".test-runs/*/first.jsonl")
+    outputs = [json.loads(line).get("output") for line in record.read_text().splitlines()]
+    assert outputs == [None, {"Captured stdout call": "a clue\n"}]
+
+
 @pytest.mark.parametrize(
     ("waited", "found"),
     [
