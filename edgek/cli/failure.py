@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+
 INTERRUPTED = 130  # The exit code after Ctrl-C: 128 + SIGINT.
 
 
@@ -26,10 +28,23 @@ class Failure(Exception):
 
 def from_os_error(error: OSError) -> Failure:
     """Name the file and the cause of an error that no verb has explained."""
+    if isinstance(error, FileNotFoundError) and not error.filename and _current_folder_is_gone():
+        return Failure(
+            "the current folder was removed or unmounted, as happens when its grant is revoked",
+            'enter it again with `cd "$PWD"`, or go to another folder, and repeat the command',
+        )
     place = f"{error.filename}: " if error.filename else ""
     denied = isinstance(error, PermissionError) and place
     hint = "check the permissions of this path and of the folders above it" if denied else ""
     return Failure(f"{place}{error.strerror or error}", hint)
+
+
+def _current_folder_is_gone() -> bool:
+    try:
+        os.getcwd()
+    except FileNotFoundError:
+        return True
+    return False
 
 
 def printable(text: str) -> str:
