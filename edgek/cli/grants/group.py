@@ -126,12 +126,11 @@ _CHANGING_COMMANDS = (
     disk.forget_disk,
     docker.docker,
     ufw.ufw,
-    home.home,
 )
 
 
 @click.group(
-    commands=[list_, *map(_locking, _CHANGING_COMMANDS)],
+    commands=[list_, home.home, *map(_locking, _CHANGING_COMMANDS)],
     epilog=options.examples("""
 edgek host list                      list this host's grants
 sudo edgek host privileged           let containers be privileged

@@ -1,6 +1,7 @@
 """Root's side of grants, on a folder: the record, interruptions, quoting and refusals."""
 
 import contextlib
+import json
 import os
 import shutil
 import subprocess
@@ -12,7 +13,7 @@ from click.testing import CliRunner
 
 from edgek.api.grant import Grant
 from edgek.cli.failure import Failure
-from edgek.cli.grants import group, lock
+from edgek.cli.grants import group, home, lock
 from edgek.config import Config
 from edgek.install.grants import access, ledger, refusals, text
 from edgek.install.grants.base import GrantType, file_name
@@ -278,3 +279,11 @@ def test_help_and_usage_errors_do_not_wait(other_command, monkeypatch, option, c
         done = CliRunner().invoke(group.host, [name, option], catch_exceptions=False)
         assert done.exit_code == code
         assert done.output.startswith(f"Usage: host {name} ")
+
+
+def test_the_steps_for_a_projects_home_do_not_wait(other_command, monkeypatch):
+    monkeypatch.setattr(lock, "WAIT_S", 0)
+    monkeypatch.setattr(home, "carry_out", lambda step, request: {"step": step})
+    request = json.dumps({**dict.fromkeys(home.Request._fields), "files": {}})
+    done = CliRunner().invoke(group.host, ["home", "survey"], request, catch_exceptions=False)
+    assert json.loads(done.output) == {"step": "survey"}
