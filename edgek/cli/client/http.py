@@ -36,6 +36,7 @@ class Answer:
         self.headers = headers
         self._client = client
         self.endless = False  # A watch, which never ends by itself.
+        self.is_read = False  # The body was read to its end.
         self._chunks: Iterator[bytes] | None = None
 
     def body(self) -> bytes:
@@ -61,6 +62,7 @@ class Answer:
             yield from self._client.read_chunked()
         else:
             yield from self._client.read_length(int(self.headers.get("content-length", "0")))
+        self.is_read = True
 
     def lines(self) -> Iterator[bytes]:
         rest = b""
@@ -181,15 +183,20 @@ class Client:
         return ConnectionError, ssl.SSLEOFError
 
     def _skip_unread(self) -> None:
-        """Skip the rest of the previous response."""
+        """Skip the rest of the previous response, or else close the connection.
+
+        After Ctrl-C or a timeout, what is left of a response would be taken for the next one.
+        """
         last, self._last = self._last, None
-        if last is None or self._socket is None:
+        if self._socket is None:
             return
-        if last.endless:
+        if last is None or last.endless:
             self.close()
             return
         for _ in last.chunks():
             pass
+        if not last.is_read:
+            self.close()
 
     def raw(self) -> tuple[socket.socket, bytes]:
         """After a 101 response, return the socket and the bytes already read from it."""

@@ -3,6 +3,7 @@
 import os
 import socket
 import threading
+from unittest.mock import Mock
 
 import pytest
 
@@ -73,6 +74,26 @@ def test_a_stream_that_was_left_is_not_waited_for(answering):
     with pytest.raises(Failure, match=r"no agent answers|closed"):
         client.get("/b")  # on a connection of its own; this server takes one
     client.close()
+
+
+@pytest.mark.parametrize("error", [KeyboardInterrupt, TimeoutError])
+@pytest.mark.parametrize(
+    "first",
+    [
+        OK + b"content-length: 5\r\n\r\nfirst",
+        OK + b"Transfer-Encoding: chunked\r\n\r\n5\r\nfirst\r\n0\r\n\r\n",
+    ],
+)
+def test_an_interrupted_answer_is_not_taken_for_the_next(monkeypatch, first, error):
+    second = OK + b"content-length: 6\r\n\r\nsecond"
+    for cut in range(len(first)):
+        reads = [each for each in (first[:cut], error, first[cut:], second) if each]
+        sockets = [Mock(recv=Mock(side_effect=each)) for each in (reads, [second])]
+        client = Client("socket")
+        monkeypatch.setattr(client, "_connect", Mock(side_effect=sockets))
+        with pytest.raises((KeyboardInterrupt, Failure)):
+            client.request("GET", "/first").body()
+        assert client.request("GET", "/second").body() == b"second"
 
 
 def test_a_100_before_the_answer_is_passed_over(answering):
