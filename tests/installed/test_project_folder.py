@@ -43,9 +43,11 @@ kind: NetworkPolicy
 metadata: {name: writer, namespace: shop}
 spec: {podSelector: {}, ingress: [{}]}
 """
+# Without the timeout, a query that a power cut interrupts waits for many minutes.
 WRITER = """
 n=0; while sleep 0.1; do n=$((n + 1))
-  psql -qh db.shop -U postgres -c "insert into t values ($n)" 2> /dev/null && echo $n $(date +%s)
+  timeout 5 psql -qh db.shop -U postgres -c "insert into t values ($n)" 2> /dev/null &&
+    echo $n $(date +%s)
 done
 """
 OWNERS = "cd /srv/shop; stat -c '%n %u:%g %a' . compose.yaml motd.txt data data/base data/ballast"
