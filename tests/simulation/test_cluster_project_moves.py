@@ -6,8 +6,9 @@ import pytest
 import trio
 
 from edgek.storage import obstacles
+from edgek.storage.operations import move
 from tests.simulation.seeds import seeds
-from tests.simulation.storage import project_moves, restores, workers
+from tests.simulation.storage import drive, project_moves, restores, workers
 from tests.simulation.test_cluster_updates import name_of
 from tests.simulation.updates.trials import blackout, crash, partition, power_cut
 
@@ -59,3 +60,17 @@ def test_a_pod_waits_for_the_other_claims_of_its_project(monkeypatch):
     assert restores.run(0, "folder", project_moves.to_another_host) == ""
     monkeypatch.setattr(obstacles, "WITH_PROJECT", "never")
     assert "starts a pod on a part" in restores.run(0, "folder", project_moves.to_another_host)
+
+
+def test_a_plan_waits_for_the_size_of_a_new_volume(monkeypatch):
+    sizes = drive.Drive.sizes
+
+    async def slow_sizes(*arguments):
+        await trio.sleep(5)
+        return await sizes(*arguments)
+
+    monkeypatch.setattr(drive.Drive, "sizes", slow_sizes)
+    trial = project_moves.planned_before_the_measurement
+    assert restores.run(0, "folder", trial) == ""
+    monkeypatch.setattr(move, "MEASURING_S", 0)
+    assert "the plan has the sizes" in restores.run(0, "folder", trial)

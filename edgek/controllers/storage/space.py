@@ -30,6 +30,15 @@ def data_bytes(volume: PersistentVolume, snapshot: Snapshot) -> int:
     return volume.capacity_bytes() if not report or report.used_bytes is None else report.used_bytes
 
 
+def is_size_awaited(volume: PersistentVolume, snapshot: Snapshot) -> bool:
+    """Return whether the volume's node can be expected to report its first measurement."""
+    node = snapshot.get(Node, "", volume.node())
+    if node is None or volume.node() in snapshot.presence.away or volume.is_shared():
+        return False
+    report = report_on(node, volume)
+    return report is None or (report.used_bytes is None and not report.problem)
+
+
 def room_bytes(
     node: Node, storage: NodeStorage, snapshot: Snapshot, planned: Iterable[PersistentVolume] = ()
 ) -> int:

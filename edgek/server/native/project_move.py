@@ -32,6 +32,7 @@ from edgek.server.context import Context, dry_run
 from edgek.server.http.messages import Answer, Reply, Request
 from edgek.server.native.retries import with_retries
 from edgek.server.routes import Route
+from edgek.storage.operations.move import await_sizes
 from edgek.store.api import Write
 from edgek.updates import move_plan
 from edgek.updates.move_plan import Part, Plan
@@ -54,6 +55,8 @@ async def _answer(context: Context, project: str, request: Request) -> Answer:
     plan = move_plan.of(project, node, path, snapshot)
     if request.method == "GET":
         return Reply.json(_state(plan, snapshot, context.now()))
+    await await_sizes(context, [part.volume for part in plan.moving()])
+    plan = move_plan.of(project, node, path, snapshot)  # The project may have changed meanwhile.
     return Reply.json(await _start(context, plan, request))
 
 

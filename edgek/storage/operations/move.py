@@ -7,13 +7,15 @@ import time
 from collections.abc import Sequence
 from typing import NamedTuple
 
+import trio
 from attrs import evolve
 
+from edgek.api.core import Node
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.meta import ObjectKey
 from edgek.cache.snapshot import Snapshot
-from edgek.controllers.storage import folders, move, move_checks
+from edgek.controllers.storage import folders, move, move_checks, space
 from edgek.errors import BadRequest, Conflict
 from edgek.storage.operations import lookup
 from edgek.storage.operations.context import (
@@ -21,6 +23,8 @@ from edgek.storage.operations.context import (
 )
 from edgek.store.api import Document, Write
 from edgek.util.bandwidth import bandwidth
+
+MEASURING_S = 10.0
 
 
 class _Selection(NamedTuple):
@@ -48,6 +52,7 @@ async def start(
     """Ask for a move to `node`, or to the best one, at a `rate` such as "10Mi". Asking again for a
     move that is under way changes nothing. Raises Conflict if the move cannot work."""
     snapshot = context.cache.snapshot
+    await await_sizes(context, _select(snapshot, claims).volumes)
     volumes, what, running = _select(snapshot, claims)
     if running is not None:
         together = all(move.move_of(volume) == running for volume in volumes)
@@ -63,6 +68,16 @@ async def start(
     planned = _planned(volumes, what, node, rate, snapshot)
     writes = move.request(planned, volumes) if planned.asked_at else ()
     return await _commit(context, planned, () if dry_run else writes)
+
+
+async def await_sizes(context: Context, volumes: Sequence[PersistentVolume]) -> None:
+    """Wait a while until new volumes have been measured, as after a failover.
+
+    Until then a volume counts with its capacity, which can be far more or less than its data."""
+    cache = context.cache
+    with trio.move_on_after(MEASURING_S), cache.changes([Node]) as changes:
+        while any(space.is_size_awaited(volume, cache.snapshot) for volume in volumes):
+            await changes.wait()
 
 
 async def cancel(

@@ -5,6 +5,7 @@ All checks of `data.py` apply. Besides, no pod may start while only a part of th
 
 from __future__ import annotations
 
+import json
 import os
 from collections.abc import Callable
 
@@ -71,6 +72,28 @@ def after_a_failover(world: Site, accident: Callable | None = None, at: Step = 0
         (replica,) = target.agent.snapshot.list(VolumeReplica)
         expect(replica.status.copy.node != target.name, "the replica is beside the data")
     return count
+
+
+def planned_before_the_measurement(world: Site) -> None:
+    """A plan that follows a failover at once has the same sizes as a later one."""
+    trial = Trial(world, replicated=True)
+    world.net.run(PASS_S)
+    world.stop(trial.host, power=True)
+    world.net.run(SEEN_S)
+    terminal.run(trial.other.agent, f"edgek volume promote {APP} --force")
+    world.net.run(SEEN_S, lambda: any(m.containers for m in world.staying))
+    target = next(m for m in world.staying if m.containers)
+
+    def planned_sizes() -> list[int]:
+        done = terminal.run(target.agent, f"{MOVE.format(target.name)} --dry-run -o json")
+        expect(not done.failure, done.failure)
+        return [claim["sizeBytes"] for claim in json.loads(done.output)["claims"]]
+
+    first = planned_sizes()
+    world.net.run(PASS_S)
+    later = planned_sizes()
+    expect(first == later, f"the plan has the sizes {first}, and later {later}")
+    world.calm()
 
 
 def into_other_files(world: Site) -> None:
