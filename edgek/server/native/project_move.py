@@ -30,6 +30,7 @@ from edgek.projects import new_home
 from edgek.projects.project import Project, every_project
 from edgek.server.context import Context, dry_run
 from edgek.server.http.messages import Answer, Reply, Request
+from edgek.server.native.insight import caught_up
 from edgek.server.native.retries import with_retries
 from edgek.server.routes import Route
 from edgek.storage.operations.move import await_sizes
@@ -40,10 +41,8 @@ from edgek.util.bandwidth import bandwidth
 
 
 async def serve(context: Context, route: Route, request: Request) -> Answer:
-    return await with_retries(context, lambda: _answer(context, route.rest[0], request))
-
-
-async def _answer(context: Context, project: str, request: Request) -> Answer:
+    await caught_up(context)
+    project = route.rest[0]
     snapshot = context.cache.snapshot
     if project not in reports.names(snapshot):
         raise NotFound(f'there is no project "{project}"', hint="`edgek project list` lists them")
@@ -56,8 +55,11 @@ async def _answer(context: Context, project: str, request: Request) -> Answer:
     if request.method == "GET":
         return Reply.json(_state(plan, snapshot, context.now()))
     await await_sizes(context, [part.volume for part in plan.moving()])
-    plan = move_plan.of(project, node, path, snapshot)  # The project may have changed meanwhile.
-    return Reply.json(await _start(context, plan, request))
+
+    async def plan_and_start() -> Doc:
+        return await _start(context, move_plan.of(project, node, path, snapshot), request)
+
+    return Reply.json(await with_retries(context, plan_and_start))
 
 
 async def _start(context: Context, plan: Plan, request: Request) -> Doc:

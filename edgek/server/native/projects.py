@@ -39,7 +39,7 @@ from edgek.api.pod import Pod
 from edgek.behaviours import project_reports as reports
 from edgek.behaviours import starts
 from edgek.document import Doc
-from edgek.errors import Conflict, NotFound, Unavailable, UnknownRoute
+from edgek.errors import AlreadyExists, Conflict, NotFound, Unavailable, UnknownRoute
 from edgek.projects.project import Project
 from edgek.server.context import Context, dry_run
 from edgek.server.http.messages import Answer, Reply, Request, Send, Stream
@@ -319,10 +319,13 @@ def _require_usable(context: Context, project: Project) -> None:
 
 async def _history(context: Context, project: Project) -> ProjectHistory:
     """Return the project's history, and create it first if there is none."""
-    await _commit(context, versions.begin(project.name, context.cache.snapshot))
+    try:
+        await _commit(context, versions.begin(project.name, context.cache.snapshot))
+    except AlreadyExists:  # A controller or another request came first.
+        await caught_up(context)
     own = history.of(project.name, context.cache.snapshot)
     if own is None:
-        raise Conflict(f"the history of {project.name} was just deleted", hint="try again")
+        raise Conflict(f"the history of {project.name} has just changed", hint="try again")
     return own
 
 

@@ -37,6 +37,7 @@ from edgek.errors import BadRequest, Conflict, NotFound, PeerUnavailable, Unknow
 from edgek.server.context import Context
 from edgek.server.http.messages import Answer, Query, Reply, Request, Send, Stream
 from edgek.server.native.insight import caught_up
+from edgek.server.native.retries import with_retries
 from edgek.server.rest.events import cluster_events
 from edgek.server.routes import Route
 from edgek.server.streams import forward
@@ -112,7 +113,9 @@ async def _move(context: Context, request: Request, *, cancel: bool) -> Document
     if cancel:
         return await move.cancel(context, keys, dry_run=dry_run)
     node, rate, together = query.get("node"), query.get("bandwidth"), bool(query.get("companions"))
-    return await move.start(context, keys, node, rate, companions=together, dry_run=dry_run)
+    await move.await_sizes(context, [lookup.volume(context.cache.snapshot, key) for key in keys])
+    start = partial(move.start, context, keys, node, rate, companions=together, dry_run=dry_run)
+    return await with_retries(context, start)
 
 
 async def _entry(context: Context, request: Request) -> Reply:

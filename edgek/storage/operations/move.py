@@ -52,7 +52,6 @@ async def start(
     """Ask for a move to `node`, or to the best one, at a `rate` such as "10Mi". Asking again for a
     move that is under way changes nothing. Raises Conflict if the move cannot work."""
     snapshot = context.cache.snapshot
-    await await_sizes(context, _select(snapshot, claims).volumes)
     volumes, what, running = _select(snapshot, claims)
     if running is not None:
         together = all(move.move_of(volume) == running for volume in volumes)
@@ -71,10 +70,11 @@ async def start(
 
 
 async def await_sizes(context: Context, volumes: Sequence[PersistentVolume]) -> None:
-    """Wait a while until new volumes have been measured, as after a failover.
+    """Wait a while until the volumes, and those that must move with them, have been measured.
 
     Until then a volume counts with its capacity, which can be far more or less than its data."""
     cache = context.cache
+    volumes = move_checks.with_companions(volumes, cache.snapshot)
     with trio.move_on_after(MEASURING_S), cache.changes([Node]) as changes:
         while any(space.is_size_awaited(volume, cache.snapshot) for volume in volumes):
             await changes.wait()
