@@ -311,8 +311,11 @@ class Directories:
         for place in (directory, str(self._context.config.state_dir)):
             if own.is_remote or (await self.disks.inspect(place)).mount.device == own.device:
                 return ""
+        disk = self.folders().disk(own.point)
+        if disk == "/":
+            return f"the snapshots of {path} go to {directory}: it is on the root file system"
         if folder := self.folders().holding(Path(path)):
-            if self.folders().disk(own.point) != folder.disk:
+            if disk != folder.disk:
                 return f"the snapshots of {path} go to {directory}: no grant is for its disk"
             remedy = folder.snapshots_remedy()
         else:

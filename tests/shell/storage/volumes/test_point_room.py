@@ -4,6 +4,7 @@ import json
 import os
 import shutil
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import trio
@@ -241,3 +242,18 @@ async def test_a_busy_day_does_not_displace_last_week_unless_a_policy_says_so(
     policy["metadata"] = {"name": "few", "namespace": "default"}
     await site.commit(Create(ObjectKey("WorkloadPolicy", "default", "few"), policy))
     assert surplus() == ["last-month", "last-week", *today[:-2]]
+
+
+@pytest.mark.parametrize(("disk", "grant_helps"), [("/mnt/ssd", True), ("/", False)])
+async def test_a_grant_is_not_advised_for_snapshots_on_the_system_disk(site, disk, grant_helps):
+    volume = site.rig.volume()
+
+    async def inspect(_disks, path):
+        point = disk if path == volume.path() else "/var"
+        return SimpleNamespace(mount=SimpleNamespace(point=point, device=point, is_remote=False))
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Disks, "inspect", inspect)
+        note = await site.volumes.other_disk_note(volume)
+    assert f"go to {site.rig.directory}" in note
+    assert ("edgek host folder" in note) is grant_helps
