@@ -322,7 +322,7 @@ def _await_services(client: Client, answer: Doc, deadline: Deadline) -> list[Doc
                 patience = Deadline(FAILING_S)
             if not awaited or not patience.left_s:
                 break
-            live.show([f"{answer['project']}: waiting for {s['workload']}" for s in awaited])
+            live.show([move_report.waiting_line(answer["project"], each) for each in awaited])
     finally:
         live.clear()
     return unready

@@ -6,6 +6,7 @@ import shlex
 from collections.abc import Iterator
 
 from edgek.api.grant import host_command
+from edgek.cli.output.causes import one_line
 from edgek.document import Doc
 from edgek.util.humanize import binary_size
 
@@ -35,9 +36,16 @@ def plan_lines(plan: Doc) -> Iterator[str]:
         yield f"{points} on {_source(plan)}. To restore from there, move the project back first."
     if plan["hasReplicas"]:
         yield f"Its replicas go on, towards another host than {node}."
-    if plan["formerPath"]:
+    if plan["formerPath"] and not _returns_to_its_folder(plan):
         yield f"The old folder {plan['formerPath']} is kept."
         yield "Of its other files, only those of the last apply follow, as they were then."
+
+
+def _returns_to_its_folder(plan: Doc) -> bool:
+    """Return whether the data goes from ordinary volumes back into the project's own folder."""
+    returns = any(claim["returns"] for claim in plan["claims"])
+    leaves_a_folder = any(claim["oldFolder"] for claim in plan["claims"])
+    return returns and not leaves_a_folder and plan["path"] == plan["formerPath"]
 
 
 def _home(plan: Doc) -> str:
@@ -67,6 +75,12 @@ def _staying_line(place: Doc, node: str) -> str:
         return f"The host path {name} cannot follow: {wait}."
     line = f"The claim {name} cannot follow, because {place['why']}."
     return f"{line} {users} will stay with it, or wait if other data has moved." if users else line
+
+
+def waiting_line(project: str, service: Doc) -> str:
+    """Name a service that is not ready after the move, with the reason if it is failing."""
+    line = f"{project}: waiting for {service['workload']}"
+    return f"{line}: {one_line(service['reason'])}" if service["failing"] else line
 
 
 def result_lines(result: Doc) -> Iterator[str]:

@@ -148,3 +148,18 @@ def test_a_move_back_says_if_it_trashes_the_only_copy_of_lost_writes(has_lost_wr
     text = "\n".join(move_report.plan_lines(plan))
     assert "goes to the trash" in text
     assert ("Only it has the writes" in text) is has_lost_writes
+
+
+@pytest.mark.parametrize(("old_folder", "is_kept"), [("/blog/db", True), ("", False)])
+def test_a_move_back_does_not_call_its_target_the_old_folder(old_folder, is_kept):
+    claim = {"name": "db", "node": "b", "folder": "/blog/db", "sizeBytes": 1, "returns": True}
+    plan = dict.fromkeys(("staying", "pointsLeft", "hasReplicas"), "")
+    plan |= {"project": "blog", "node": "a", "state": "New", "path": "/blog", "formerPath": "/blog"}
+    plan["claims"] = [{**claim, "oldFolder": old_folder, "hasLostWrites": False}]
+    assert ("The old folder /blog is kept." in move_report.plan_lines(plan)) is is_kept
+
+
+def test_a_move_says_why_it_waits_for_a_failing_service():
+    service = {"workload": "deployment/db", "reason": "it exited with code 1", "failing": True}
+    line = move_report.waiting_line("blog", service)
+    assert line == "blog: waiting for deployment/db: it exited with code 1"
