@@ -1,7 +1,7 @@
 """A Compose project with PostgreSQL on ./data loses no row in silence. The tests form one story.
 
 A writer on the second host logs each row that the database has acknowledged. Run it with -s to see
-the figures. A rig's power cut ends all its processes at once, but keeps what they had not synced.
+the figures. A rig's power cut loses all that was not synced, also of the tests' own files.
 """
 
 from __future__ import annotations
@@ -62,7 +62,8 @@ def installed(boot, name: str, token: str = "") -> Host:
 
 def deploy(host: Host, command: list[str]) -> str:
     text = COMPOSE.replace("COMMAND", json.dumps(command))
-    return host.run("cd /srv/shop; cat > compose.yaml; edgek apply -f compose.yaml 2>&1", text)
+    host.run("cd /srv/shop; cat > compose.yaml; sync compose.yaml motd.txt", text)
+    return host.run("cd /srv/shop; edgek apply -f compose.yaml 2>&1")
 
 
 def sql(host: Host, query: str) -> str:
@@ -157,6 +158,7 @@ def test_a_failover_reports_the_lost_rows_and_a_move_brings_the_data_home(site):
     attic.run("edgek dismiss pvc/folder-data pvc/folder-motd-txt -n shop")
     eventually(lambda: "is stale" in pi.attempt("edgek data -n shop").stdout, "the warning")
     assert pi.run(OWNERS) == owners
+    assert 'command: ["postgres"]' in pi.run("cat /srv/shop/compose.yaml")
     # An edit before pi has examined its stale folders is reported then, and not by the move.
     mark = "edgek.dev/written-at"
     eventually(lambda: pi.run("edgek get pv -o json").count(mark) >= len(CLAIMS), "the examination")
