@@ -7,6 +7,7 @@ Each pass compares the source's listing with the one before (`build.py`), and fe
 from __future__ import annotations
 
 import errno
+import fcntl
 import os
 import time
 from collections.abc import Mapping
@@ -52,7 +53,7 @@ def receive(
     """
     is_staged = "point" in record
     spec = {"spec": wire.receive()["spec"]} if is_staged else {}
-    place = stored.lock(directory, name)
+    place, lock = stored.lock_with_descriptor(directory, name)
     is_seeded = False
     if basis and on_disk.read_copy(place) is None:
         host.remove(f"{place}/{on_disk.COPY_RECORD}")  # It must not vouch for the seeded files.
@@ -88,7 +89,6 @@ def receive(
                 spare.renew(replaced, build.generation)
             stored.keep_only(PLACE, build.generation, *(spare.NAMES if guarded else ()))
         spare.prune(build.large)
-        wire.send("done", copy=record)
     except (OSError, Failed) as error:
         if not _is_disk_full(error):
             raise
@@ -97,6 +97,9 @@ def receive(
         kept = on_disk.read_copy(PLACE)
         stored.keep_only(PLACE, kept["generation"] if kept else 0)
         raise Failed(f"the disk of {directory} is full", FREE_SPACE) from None
+    # The switch may come before this process has ended, and needs the lock to fill the trash.
+    fcntl.flock(lock, fcntl.LOCK_UN)
+    wire.send("done", copy=record)
 
 
 def _previous(place: str, record: Mapping[str, Any]) -> dict[str, Any] | None:

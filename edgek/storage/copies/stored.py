@@ -27,13 +27,19 @@ from edgek.storage.layout.on_disk import COPIES, COPY_RECORD, STAGED_RECORD
 
 def lock(directory: str, name: str) -> str:
     """Create a copy's directory, lock it until this process ends, and return its path."""
+    place, _ = lock_with_descriptor(directory, name)
+    return place
+
+
+def lock_with_descriptor(directory: str, name: str) -> tuple[str, int]:
+    """Lock a copy as `lock` does, and also return the descriptor that can unlock it earlier."""
     on_disk.make_directories(f"{directory}/{COPIES}", 0o700)
     place = f"{directory}/{COPIES}/{name}"
     on_disk.make_directories(place, 0o700)
     fd = os.open(place, os.O_RDONLY | os.O_DIRECTORY)
     fcntl.flock(fd, fcntl.LOCK_EX)
     on_disk.trash_replaced(directory, name)
-    return place
+    return place, fd
 
 
 def unstage(place: str) -> int:

@@ -12,6 +12,7 @@ from attrs import evolve
 from edgek.api.kinds.persistentvolumeclaim import INBOX
 from edgek.controllers.storage import retention
 from edgek.errors import Conflict, Unavailable
+from edgek.storage.copies import node as node_module
 from edgek.storage.copies.interface import Stage
 from edgek.storage.copies.staged import StagedCopies
 from edgek.storage.layout import on_disk
@@ -20,6 +21,16 @@ from tests.integration.pods.test_copies import FAR, pair, pytestmark  # noqa: F4
 NAMES = ("replica-db", "replica-uploads")
 SAMPLE = Path(__file__).parents[3] / "fixtures/copies/staged.json"
 MIB = 1 << 20
+# A child keeps the worker's locked descriptor open, as a worker does that is slow to exit.
+SLOW_EXIT = """
+import fcntl, subprocess
+def lock_and_share(fd, operation, flock=fcntl.flock):
+    flock(fd, operation)
+    streams = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.DEVNULL)
+    if operation == fcntl.LOCK_EX:
+        subprocess.run(["setsid", "--fork", "sleep", "10"], pass_fds=[fd], **streams)
+fcntl.flock = lock_and_share
+"""
 
 
 class Project:
@@ -171,6 +182,7 @@ async def test_an_emptied_claim_keeps_its_copy_unless_it_is_an_inbox(
     await project.renew("one", NAMES[:1])
     for scan in scans:
         scan.unlink()
+    monkeypatch.setattr(node_module, "_START", SLOW_EXIT + node_module._START)
     await project.renew("two", NAMES[:1])
     assert await project.held() == ["two"]
     kept = list((project.pair.far.rig.directory / on_disk.TRASH).glob("*/scan*"))
