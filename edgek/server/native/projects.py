@@ -317,12 +317,17 @@ def _require_usable(context: Context, project: Project) -> None:
         raise Conflict(f"the namespace {project.name} is being deleted")
 
 
-async def _history(context: Context, project: Project) -> ProjectHistory:
-    """Return the project's history, and create it first if there is none."""
+async def begin_history(context: Context, project: str) -> None:
+    """Create the project's history if there is none."""
     try:
-        await _commit(context, versions.begin(project.name, context.cache.snapshot))
+        await _commit(context, versions.begin(project, context.cache.snapshot))
     except AlreadyExists:  # A controller or another request came first.
         await caught_up(context)
+
+
+async def _history(context: Context, project: Project) -> ProjectHistory:
+    """Return the project's history, and create it first if there is none."""
+    await begin_history(context, project.name)
     own = history.of(project.name, context.cache.snapshot)
     if own is None:
         raise Conflict(f"the history of {project.name} has just changed", hint="try again")

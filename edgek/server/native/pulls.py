@@ -10,7 +10,6 @@ GET  next?namespace=&service=&image=                   the image that `up` would
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import suppress
 from functools import partial
 
 import orjson
@@ -24,19 +23,20 @@ from edgek.api.kinds.restorepoint import LEVEL
 from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.api.pod import Pod, PodSpec
 from edgek.document import Document
-from edgek.errors import AlreadyExists, BadRequest, Conflict, NotFound
+from edgek.errors import BadRequest, Conflict, NotFound
 from edgek.projects.project import Project, compose_name
 from edgek.runtime import image_names
 from edgek.runtime.credentials import Credentials, credentials_for
 from edgek.server.context import Context
 from edgek.server.http.messages import Answer, Reply, Request
 from edgek.server.native.insight import caught_up
+from edgek.server.native.projects import begin_history
 from edgek.server.native.slow_answer import slow_answer
 from edgek.server.native.updates import require_rollback_rights
 from edgek.server.routes import Route
 from edgek.server.streams import forward
 from edgek.server.volumes.answers import is_elsewhere
-from edgek.updates import on_apply, pulled, versions
+from edgek.updates import on_apply, pulled
 
 ANSWER_BYTES_MAX = 1 << 20
 _POLICIES = ("Always", "IfNotPresent", "Never")
@@ -57,7 +57,7 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
     if query.get("policy") != "Never":
         require_rollback_rights(context, _services(context, service.namespace))
     if route.rest == ("history",):
-        await _begin_history(context, service.namespace)
+        await _record_what_runs(context, service.namespace)
         return Reply.json({})
     if not query.get("image") or query.get("policy") not in _POLICIES:
         raise BadRequest(f"pull image: the query needs image=NAME and policy={'|'.join(_POLICIES)}")
@@ -73,7 +73,7 @@ async def _pull(context: Context, request: Request, service: ObjectKey) -> Docum
     else:
         answer = await _fetch_here(context, request, service)
     if answer.get("digest"):
-        await _begin_history(context, service.namespace)
+        await _record_what_runs(context, service.namespace)
         snapshot = context.cache.snapshot
         namespace = snapshot.get(Namespace, "", service.namespace)
         if namespace is None:
@@ -139,15 +139,11 @@ def _logins(context: Context, service: ObjectKey, image: str) -> Sequence[Creden
     return credentials_for(image, filter(None, secrets))
 
 
-async def _begin_history(context: Context, project: str) -> None:
+async def _record_what_runs(context: Context, project: str) -> None:
     """Give a project with services its history, so that it knows what ran before a new image."""
     snapshot = context.cache.snapshot
-    if not (_services(context, project) and on_apply.keeps_histories(snapshot, context.config)):
-        return
-    if writes := versions.begin(project, snapshot):
-        with suppress(AlreadyExists):
-            await context.store.commit(writes)
-        await caught_up(context)
+    if _services(context, project) and on_apply.keeps_histories(snapshot, context.config):
+        await begin_history(context, project)
 
 
 def _services(context: Context, project: str) -> list[Deployment]:
