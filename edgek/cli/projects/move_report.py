@@ -37,7 +37,8 @@ def plan_lines(plan: Doc) -> Iterator[str]:
     if plan["hasReplicas"]:
         yield f"Its replicas go on, towards another host than {node}."
     if plan["formerPath"] and not _returns_to_its_folder(plan):
-        yield f"The old folder {plan['formerPath']} is kept."
+        former = next(iter(plan["formerNodes"]), _source(plan))
+        yield f"The old folder {plan['formerPath']} on {former} is kept."
         yield "Of its other files, only those of the last apply follow, as they were then."
 
 

@@ -156,7 +156,8 @@ def test_a_move_back_does_not_call_its_target_the_old_folder(old_folder, is_kept
     plan = dict.fromkeys(("staying", "pointsLeft", "hasReplicas"), "")
     plan |= {"project": "blog", "node": "a", "state": "New", "path": "/blog", "formerPath": "/blog"}
     plan["claims"] = [{**claim, "oldFolder": old_folder, "hasLostWrites": False}]
-    assert ("The old folder /blog is kept." in move_report.plan_lines(plan)) is is_kept
+    plan["formerNodes"] = ["b"]
+    assert ("The old folder /blog on b is kept." in move_report.plan_lines(plan)) is is_kept
 
 
 def test_a_move_says_why_it_waits_for_a_failing_service():

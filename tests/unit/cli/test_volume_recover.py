@@ -50,3 +50,9 @@ def test_a_copy_is_not_said_to_have_writes_from_after_its_last_one():
     item |= {"reachable": True, "problem": "", "time": "02:00", "losesSince": "02:00"}
     item["lostWrites"] = [{"since": "01:00", "until": "03:00"}]
     assert "has the writes from 01:00 to 02:00" in recover._table([item])
+
+
+def test_the_problem_of_a_copy_names_its_host():
+    item = {"id": "released-1", "kind": "released", "name": "pvc-1", "node": "attic"}
+    item |= {"reachable": True, "problem": "/data is missing", "time": "", "losesSince": ""}
+    assert "released-1 on attic: /data is missing" in recover._table([item])
