@@ -87,6 +87,7 @@ class ProbationWait:
         if self._has_offered:
             return
         self._has_offered = True
+        _say("edgek watches the new version before it accepts it, and shows its log meanwhile.")
         if _has_keyboard():
             _say("Press a to accept the update, e to extend its deadline, or u to undo it.")
         else:
