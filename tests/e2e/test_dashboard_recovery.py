@@ -135,8 +135,9 @@ def look(page, name):
     if folder := os.environ.get("EDGEK_SCREENSHOTS"):
         is_whole = not page.get_by_role("dialog").count()
         page.screenshot(path=Path(folder, f"{name}.png"), full_page=is_whole)
-    for part in page.locator("html, dialog").all():
-        assert part.evaluate("(it) => it.scrollWidth <= it.clientWidth")
+    # One script finds and measures them, because a closed dialog is removed a moment later.
+    overflows = "(parts) => parts.map((it) => it.scrollWidth - it.clientWidth)"
+    assert max(page.locator("html, dialog").evaluate_all(overflows)) <= 0
     assert page.locator("img, b").count() == 0
 
 
