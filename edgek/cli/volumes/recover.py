@@ -137,7 +137,7 @@ def _table(items: list[Item]) -> str:
         loss = "(unusable)" if why else loss
         name = one_line(item["name"] + _whose(item))
         rows.append((item["id"], item["node"] or "-", time, loss, name))
-        host = f" on {item['node']}" if item["node"] else ""
+        host = f" on {item['node']}" if item["node"] and item["reachable"] else ""
         notes += f"{item['id']}{host}: {one_line(why)}\n" if why else ""
         notes += f"{item['id']} {FAILED}.\n" if item.get("failedUpdate") else ""
         for span in () if why else item["lostWrites"]:

@@ -56,3 +56,9 @@ def test_the_problem_of_a_copy_names_its_host():
     item = {"id": "released-1", "kind": "released", "name": "pvc-1", "node": "attic"}
     item |= {"reachable": True, "problem": "/data is missing", "time": "", "losesSince": ""}
     assert "released-1 on attic: /data is missing" in recover._table([item])
+
+
+def test_a_host_that_did_not_answer_is_named_once_in_its_note():
+    item = {"id": "bound-1", "kind": "bound", "name": "pvc-1", "node": "attic"}
+    item |= {"reachable": False, "problem": "", "time": "", "losesSince": ""}
+    assert "\nbound-1: node attic did not answer\n" in recover._table([item])
