@@ -16,4 +16,4 @@ Core modules do no I/O: they take `now` and `rng` as arguments and return values
 runs each of them. The import contracts in pyproject.toml enforce this separation.
 """
 
-__version__ = "2026.12.4"
+__version__ = "2026.12.5"

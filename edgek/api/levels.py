@@ -22,7 +22,7 @@ from edgek.api.kinds.service import ALIASES, NETWORKS, SOURCE_RANGES
 from edgek.api.podspec import hooks, hostports, options, sysctls
 from edgek.api.registry import KINDS
 
-LEVEL = 5  # of this agent
+LEVEL = 6  # of this agent
 ANNOTATION = "edgek.dev/feature-level"  # on a Member; without it the level is 1
 
 # In a path, "*" stands for every entry of a list. A field counts unless it is null, false or an

@@ -10,6 +10,7 @@ from edgek.api import holds, levels
 from edgek.api.advice import command
 from edgek.api.cluster import Member
 from edgek.api.core import Node
+from edgek.api.kinds import restorepoint
 from edgek.api.kinds.node import DISKS_HAVE_ROOM, PATH
 from edgek.api.kinds.persistentvolume import DISCARD, FROM_COPY, MOVE_FAILED, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import ANY_SIZE, PersistentVolumeClaim
@@ -182,7 +183,7 @@ def _how_to_return(now: PersistentVolume, old: PersistentVolume, snapshot: Snaps
     move = move_checks.command(move_checks.with_companions([now], snapshot), old.node())
     forget = f"give it up for good with `{command('delete', old.key)}`, which keeps its files"
     claim = claims.claim_of(now, snapshot)
-    if claim and claim.folder() and not levels.lacking(levels.LEVEL, snapshot.list(Member)):
+    if claim and claim.folder() and not levels.lacking(restorepoint.LEVEL, snapshot.list(Member)):
         move = f"edgek project move {claim.key.namespace}"
         back = f"bring the data back into it with `{move} {old.node()}`"
         stay = f"give the project a folder on {now.node()} with `{move} {now.node()}`"

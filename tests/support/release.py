@@ -13,8 +13,9 @@ import sysconfig
 import venv
 from pathlib import Path
 
-# 2026.12.0 to 2026.12.3, by their feature levels
-COMMITS = LEVEL_1, LEVEL_2, LEVEL_3, LEVEL_4 = "53b5fe1", "66ab367", "80deffb", "f31e0e0"
+# 2026.12.0 to 2026.12.4, by their feature levels
+COMMITS = "53b5fe1", "66ab367", "80deffb", "f31e0e0", "320f7daa"
+LEVEL_1, LEVEL_2, LEVEL_3, LEVEL_4, LEVEL_5 = COMMITS
 ROOT = Path(__file__).parents[2]
 
 

@@ -23,6 +23,7 @@ MODULES = {
     release.LEVEL_2: FIRST + ADDED,
     release.LEVEL_3: [*FIRST, *ADDED, "edgek.api.grant"],
     release.LEVEL_4: [*FIRST, *ADDED, "edgek.api.grant"],
+    release.LEVEL_5: [*FIRST, *ADDED, "edgek.api.grant"],
 }
 
 pytestmark = [
