@@ -14,7 +14,7 @@ import time
 from collections.abc import Iterator, Mapping
 from typing import IO, TYPE_CHECKING, Any
 
-from edgek.storage.copies import blocks, host, listing, spare, stored
+from edgek.storage.copies import blocks, emptying, host, listing, spare, stored
 from edgek.storage.copies.host import PLACE
 from edgek.storage.copies.listing import ROOT, Entry
 from edgek.storage.copies.wire import Failed, Wire
@@ -55,7 +55,6 @@ class Build:
         self._previous = previous
         self.generation = previous
         self._compare_all = compare_all
-        self._files = 0
         self._size = 0
         self._phase = ""
         self._done = 0
@@ -126,7 +125,6 @@ class Build:
         differs = bool(self.unsure)
         linked = dict[int, list[Entry]]()
         changed = set[int]()
-        self._files = 0
         self._size = 0
         self.large = {}
         self.parted = set(self.unsure)
@@ -141,8 +139,6 @@ class Build:
             is_counted = new.linked and new.inode in linked
             if not is_counted:
                 self._size += new.used
-            if not stat.S_ISDIR(new.mode):
-                self._files += 1
             if new.size >= blocks.LARGE and stat.S_ISREG(new.mode):
                 self.large[new.path] = new.unstable
             if old is not None and old.linked and old.inode != new.inode:
@@ -218,10 +214,10 @@ class Build:
         host.remove(f"{old}/{TO_TRASH}")  # A crash may have come before the commit.
         if not self.is_new:
             return
-        entries = listing.read(f"{old}/{LISTING}")
-        old_files = sum(1 for entry in entries if not stat.S_ISDIR(entry.mode))
-        counts = (self._files, old_files), (self._size, previous["size_bytes"])
-        kept = stored.record_if_kept(previous, record, moved, () if is_inbox else counts)
+        before = listing.read(f"{old}/{LISTING}")
+        after = listing.decompress(listing.chunks_of(self._listing))
+        counts = () if is_inbox else emptying.counts(before, after)
+        kept = stored.record_if_kept(previous, record, moved, counts)
         if kept is None:
             return
         # Either generation may become a volume, whose pods would then write into shared files.

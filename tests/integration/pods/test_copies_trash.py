@@ -87,6 +87,50 @@ async def test_a_pass_that_removes_most_keeps_the_previous_generation(pair, remo
         await near.rig.until(lambda: "unreported" not in record.read_text())
 
 
+def sparse(path, length, data=4096):
+    """Write a file that is a hole after its first `data` bytes."""
+    with open(path, "wb") as file:
+        file.write(b"x" * data)
+        file.truncate(length)
+
+
+SMALL_MARIADB = {"ibdata1": (12 * MIB, MIB), "ib_logfile0": (96 * MIB, 4096), "t.ibd": (9, 9)}
+SQLITE = {"app.db": (4096, 4096), "app.db-wal": (MIB, MIB), "app.db-shm": (4096, 4096)}
+
+
+@pytest.mark.parametrize(
+    ("files", "removed", "kept"),
+    [
+        ({**SMALL_MARIADB, "ibtmp1": (12 * MIB, 12 * MIB)}, ["ibtmp1"], 0),
+        ({**SMALL_MARIADB, "scratch": (12 * MIB, 12 * MIB)}, ["scratch"], 0),
+        (SQLITE, ["app.db-wal", "app.db-shm"], 0),
+        (SMALL_MARIADB, ["ibdata1", "t.ibd"], 1),
+        (SQLITE, ["app.db"], 1),
+        ({"disk.img": (1024 * MIB, 4096), "film": (65 * MIB, 65 * MIB)}, ["film"], 1),
+    ],
+    ids=["mariadb-stops", "any-name", "sqlite-stops", "tables", "database", "beside-holes"],
+)
+async def test_a_database_that_stops_has_not_been_emptied(pair, files, removed, kept):
+    pair.name = "replica-r"
+    for name, (length, data) in files.items():
+        sparse(pair.source / name, length, data)
+    await pair.send(node=NODE)
+    for name in removed:
+        (pair.source / name).unlink()
+    await pair.send(node=NODE)
+    assert len(await pair.near.volumes.trash()) == kept
+
+
+@pytest.mark.parametrize(("length", "kept"), [(70 * MIB, 0), (4096, 1)])
+async def test_a_file_loses_data_by_getting_shorter_and_not_by_getting_holes(pair, length, kept):
+    pair.name = "replica-r"
+    (pair.source / "log").write_bytes(bytes(70 * MIB))
+    await pair.send(node=NODE)
+    sparse(pair.source / "log", length)
+    await pair.send(node=NODE)
+    assert len(await pair.near.volumes.trash()) == kept
+
+
 async def test_a_pass_is_void_if_its_volume_is_taken_away_meanwhile(pair):
     await replicated(pair)
     before = await pair.copied()
