@@ -155,6 +155,19 @@ class Rig:
         self.folder.mkdir()
         self._plug_in(_checked(switch))
 
+    def spawn_in(self, netns: str, name: str, *argv: str) -> None:
+        """Start a program of this machine that runs until `down` and writes to NAME.log."""
+        detached = ["setsid", "--fork", "nsenter", f"--net=/run/netns/{netns}"]
+        with (self.folder / f"{name}.log").open("a") as log:
+            subprocess.run(
+                [*_joining(self.cgroup), *detached, *argv],
+                cwd=cache.ROOT,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                check=True,
+            )
+
     def _write_files(self, system: Path, hostname: str) -> None:
         upper = self.disk.place / "upper"
         own = {

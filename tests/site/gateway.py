@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -50,17 +49,7 @@ class Gateway(rig.Rig):
         return bool(cache.sh("ss", "--net", self.switch, "-Hltn", f"sport = {port}"))
 
     def spawn(self, name: str, *argv: str) -> None:
-        """Start a program that outlives this process and writes to NAME.log."""
-        detached = ["setsid", "--fork", "nsenter", f"--net=/run/netns/{self.switch}"]
-        with (self.folder / f"{name}.log").open("a") as log:
-            subprocess.run(
-                [*rig._joining(self.cgroup), *detached, *argv],
-                cwd=cache.ROOT,
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=log,
-                check=True,
-            )
+        self.spawn_in(self.switch, name, *argv)
 
     @contextmanager
     def network(self) -> Iterator[None]:
