@@ -36,28 +36,43 @@ def install(host: Host, options: str = "", stdin: str = "") -> str:
     return host.run(f"{VENV}/bin/edgek install {options}", stdin)
 
 
-def released_checkout() -> Path:
-    """Return a cached checkout of the release, which borrows this environment's libraries."""
+def install_release(host: Host, options: str = "", stdin: str = "") -> str:
+    """Run the last release's `edgek install`, and return its output."""
+    host.run(f"mkdir -p {VENV.parent}")
+    cache.sh("cp", "-a", released_environment(), host.path(str(VENV)))
+    return install(host, options, stdin)
+
+
+def upgrade(host: Host) -> None:
+    """Install the working tree over a release."""
+    cache.sh("cp", "-aT", current_environment(), host.path("/root/new"))
+    # With this list of the one file, the installer copies the environment and compiles nothing.
+    host.run(f"dpkg-query --show > /root/new/{environment.CONTENTS}")
+    host.run("/root/new/bin/python /root/new/bin/edgek install", timeout_s=600)
+
+
+def released_checkout(commit: str) -> Path:
+    """Return a cached checkout of a release, which borrows this environment's libraries."""
     borrowed = hashlib.sha256(sys.prefix.encode()).hexdigest()[:12]
-    folder = cache.CACHE / f"checkout-{release.LEVEL_4}-{borrowed}"
+    folder = cache.CACHE / f"checkout-{commit}-{borrowed}"
     with cache.locked("checkout"):
         if not (folder / "complete").exists():
             shutil.rmtree(folder, ignore_errors=True)
             folder.mkdir()
-            release.check_out(release.LEVEL_4, folder)
+            release.check_out(commit, folder)
             (folder / "complete").touch()
     return folder
 
 
-def released_environment() -> Path:
-    """Return the release's /opt/edgek/venv, for a rig."""
+def released_environment(commit: str = release.LEVEL_5) -> Path:
+    """Return a release's /opt/edgek/venv, for a rig."""
 
     def build(into: Path) -> None:
         into.mkdir()
-        cache.sh("git", "-C", cache.ROOT, "archive", "-o", into / "source.tar", release.LEVEL_4)
+        cache.sh("git", "-C", cache.ROOT, "archive", "-o", into / "source.tar", commit)
         _build_environment("soak-build-released", into)
 
-    return cache._cached("released", (release.LEVEL_4, cache.system()), build) / VENV.name
+    return cache._cached("released", (commit, cache.system()), build) / VENV.name
 
 
 @functools.cache

@@ -1,7 +1,7 @@
 """Faults of edgek that are known. A seed names those that it meets, and goes on.
 
 Each has a narrow signature, and a replay that `tests/e2e/test_soak_faults.py` expects to fail. When
-one is mended, set its `is_mended`: then only the release is excused, and its replay must pass.
+one is mended, set its `is_mended`: then only 2026.12.3 is excused, and its replay must pass.
 """
 
 from collections.abc import Callable
@@ -25,7 +25,7 @@ class KnownFault:
     replay: str
     shape: str
     is_mended: bool
-    by_points: bool  # It remains after an upgrade, for the last update that the release made.
+    by_points: bool  # It remains after an upgrade, for the last update that 2026.12.3 made.
     tries: int  # more than one if the replay shows it only by chance
 
 
@@ -34,8 +34,9 @@ KNOWN: dict[str, KnownFault] = {}
 
 def name_of(violation: Violation, owner: "Owner") -> str:
     """Return the name of the known fault that explains the violation, or ""."""
+    ran_level_4 = "older" in owner.shape and (owner.on_release or "upgrade" in owner.events)
     for name, fault in KNOWN.items():
-        is_present = not fault.is_mended or owner.on_release or "upgrade" in owner.events
+        is_present = not fault.is_mended or ran_level_4
         if fault.by_points and owner.update and not owner.update.has_point:
             is_present = True
         if is_present and violation.kind in fault.kinds and fault.matches(violation, owner):

@@ -83,7 +83,7 @@ class Owner:
     recorded: tuple[str, int] | None = None  # the tag and setting in edgek's copy of the file
 
     # Its restore points
-    takes_points: bool = False  # It begins with an apply or a snapshot on upgraded hosts.
+    takes_points: bool = False  # It begins with an apply or a snapshot at feature level 5.
     points: list[Point] = field(default_factory=list)  # the owner's own, oldest first
     before_restore: Point | None = None
     listed: dict[str, dict[str, Any]] = field(default_factory=dict)  # all at the last check
@@ -225,6 +225,10 @@ class Owner:
         is_current = self.is_undamaged() and self.tag == self.tag_of[self.live_version()]
         is_recorded = self.source == "apply" and self.recorded == (self.tag, self.setting)
         return is_current and is_recorded and self.state != "down"
+
+    def on_level_4(self) -> bool:
+        """Return whether the hosts run 2026.12.3, without restore points or `edgek compose`."""
+        return self.on_release and "older" in self.shape
 
     def may_upgrade(self) -> bool:
         return self.on_release and not self.stays_on_release

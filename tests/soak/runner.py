@@ -26,7 +26,7 @@ from tests.soak.ledger.images import GOOD, PROGRAMS
 from tests.soak.owner import Owner, RuleBrokenError
 from tests.soak.steps import STEPS, machines
 from tests.soak.terminal import Terminal
-from tests.support import disks, isolation, privileges
+from tests.support import disks, isolation, privileges, release
 
 
 @dataclass(frozen=True)
@@ -108,12 +108,12 @@ def play(plan: Plan, log_path: Path) -> Result:
 def new_owner(result: Result, log: Callable[[str], None]) -> Iterator[Owner]:
     """Start two hosts, and yield an owner whose project runs on the first."""
     plan = result.plan
-    on_release = plan.release or "old" in result.shape
+    commit = _first_release(plan, result.shape)
     kind = InstalledHosts if plan.installed else LightHosts
     log(f"shape: {','.join(sorted(result.shape))}")
     with (
         tempfile.TemporaryDirectory() as folder,
-        kind(f"soak{isolation.process_number()}", release=on_release) as hosts,
+        kind(f"soak{isolation.process_number()}", release=commit) as hosts,
         Laptop(hosts, Path(folder), log) as laptop,
         Client(hosts, log) as client,
     ):
@@ -124,7 +124,7 @@ def new_owner(result: Result, log: Callable[[str], None]) -> Iterator[Owner]:
             Terminal(hosts, log),
             log,
             result.shape,
-            on_release=on_release,
+            on_release=bool(commit),
             stays_on_release=plan.release,
             strict=plan.strict,
             known=result.known,
@@ -138,6 +138,13 @@ def new_owner(result: Result, log: Callable[[str], None]) -> Iterator[Owner]:
         except Exception:
             _log_evidence(owner)
             raise
+
+
+def _first_release(plan: Plan, shape: project.Shape) -> str:
+    """Return the commit on which the hosts begin, or "" for this checkout."""
+    if "older" in shape:
+        return release.LEVEL_4
+    return release.LEVEL_5 if plan.release or "old" in shape else ""
 
 
 def _actions(plan: Plan, rng: random.Random, owner: Owner) -> Iterator[Action]:

@@ -19,6 +19,10 @@ LEVEL_1, LEVEL_2, LEVEL_3, LEVEL_4, LEVEL_5 = COMMITS
 ROOT = Path(__file__).parents[2]
 
 
+def level_of(commit: str) -> int:
+    return COMMITS.index(commit) + 1
+
+
 def is_available() -> bool:
     """False in a source archive or a shallow clone, and without git."""
     if not shutil.which("git"):

@@ -128,6 +128,7 @@ def test_usage_is_bounded(name):
 )
 def test_a_known_fault_excuses_nothing_else(rows, on_release, name, owner):
     owner.on_release = on_release
+    owner.shape |= {"older"}
     owner.note("folder written by the release")
     assert known_faults.name_of(rules.Violation(3, "no-upload", "", rows), owner) == name
 
@@ -153,8 +154,10 @@ def test_an_upload_from_before_both_copies_must_be_recovered(owner, rows, is_kno
     owner.note("recovered")
     owner.copy_taken = 25
     violation = rules.Violation(3, "no-upload", "", rows)
-    assert not known_faults.name_of(violation, owner), "only the release is excused"
+    assert not known_faults.name_of(violation, owner), "this checkout is not excused"
     owner.on_release = True
+    assert not known_faults.name_of(violation, owner), "nor is the last release"
+    owner.shape |= {"older"}
     assert bool(known_faults.name_of(violation, owner)) == is_known
 
 
@@ -170,6 +173,7 @@ def test_a_restart_does_not_excuse_an_undo_to_a_third_version(owner, version, is
 def test_only_the_tag_in_the_file_is_known_to_return(owner, event, version, is_known):
     owner.note(event)
     owner.on_release = True
+    owner.shape |= {"older"}
     owner.tag = "v3"
     owner.tag_of = {1: "v1", 2: "v2", 3: "v3"}
     (violation,) = rules.versions_keep_order([Start(15, version, found=1)], {version: 10})

@@ -64,7 +64,7 @@ def uninterrupted() -> Iterator[None]:
 
 
 class Hosts(ABC):
-    """A context manager with node1 and node2. With `release`, they begin on the last release.
+    """A context manager with node1 and node2. They begin on the commit `release`, if given.
 
     Entering it waits for other hosts of this name to end, and removes what a killed run left.
     """
@@ -74,11 +74,12 @@ class Hosts(ABC):
     repository: str  # for a BackupSchedule
     _switch: str  # the network namespace with the bridge
 
-    def __init__(self, name: str, release: bool = False) -> None:
+    def __init__(self, name: str, release: str = "") -> None:
         if not re.fullmatch(r"[a-z0-9]{1,8}", name):
             raise HostsError(f"{name!r} is not a name: use up to 8 lower-case letters and digits")
         self.name = name
         self._folder = FOLDERS / name
+        self._release = release
         self._on_release = set(NODES) if release else set()
         self._off: set[str] = set()
         self._unmounted: set[str] = set()

@@ -9,7 +9,6 @@ import stat
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
-from edgek.install.environment import CONTENTS
 from edgek.install.system import MANIFESTS, PREFIX, STATE, USER, VENV
 from tests.installed import environments
 from tests.installed.host import Host
@@ -28,7 +27,7 @@ class InstalledHosts(Hosts):
     outside_address = f"{SUBNET}.{LAPTOP}"
     repository = f"{BACKUPS}/repository"
 
-    def __init__(self, name: str, release: bool = False) -> None:
+    def __init__(self, name: str, release: str = "") -> None:
         super().__init__(name, release)
         self._lan = f"soak-{name}"
         self._switch = f"edgek-switch.{self._lan}"
@@ -92,7 +91,7 @@ class InstalledHosts(Hosts):
         if not restic:
             raise HostsError("restic is not installed")
         if node in self._on_release:
-            environment = environments.released_environment()
+            environment = environments.released_environment(self._release)
         else:
             environment = environments.current_environment()
         rig = self._rigs[node]
@@ -169,10 +168,7 @@ class InstalledHosts(Hosts):
         self._run(node, f"mount {DATA}")
 
     def _upgrade(self, node: str) -> None:
-        run("cp", "-aT", environments.current_environment(), self.path(node, "/root/new"))
-        # With this list of the one file, the installer copies the environment and compiles nothing.
-        self._run(node, f"dpkg-query --show > /root/new/{CONTENTS}")
-        self._run(node, "/root/new/bin/python /root/new/bin/edgek install")
+        environments.upgrade(self._rigs[node])
 
     def _replace(self, node: str) -> None:
         self._rigs[node].down()

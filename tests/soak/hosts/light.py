@@ -20,7 +20,7 @@ SUBNET = "10.90.0"
 class LightHosts(Hosts):
     outside_address = f"{SUBNET}.254"
 
-    def __init__(self, name: str, release: bool = False) -> None:
+    def __init__(self, name: str, release: str = "") -> None:
         super().__init__(name, release)
         self.outside_netns = self._switch = f"ek-{name}-sw"
         self.repository = str(self._folder / "repository")
@@ -66,7 +66,7 @@ class LightHosts(Hosts):
             (own_files / "fstab").write_text(f"LABEL=data {DATA} ext4 nofail 0 2\n")
             self.path(node, DATA).mkdir(parents=True)
             self._attach(node)
-        checkout = environments.released_checkout() if self._on_release else hostkit.ROOT
+        checkout = environments.released_checkout(self._release) if self._release else hostkit.ROOT
         self._cluster(
             "up",
             "--nodes=2",

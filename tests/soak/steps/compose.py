@@ -26,7 +26,7 @@ WAYS_DOWN = {
 def _uses_compose(owner: Owner) -> bool:
     """Return whether the application is well, and its Compose file has the version that runs."""
     is_current = owner.is_well() and owner.tag == owner.tag_of[owner.live_version()]
-    return is_current and owner.source == "apply" and not owner.on_release
+    return is_current and owner.source == "apply" and not owner.on_level_4()
 
 
 def _can_update(owner: Owner) -> bool:

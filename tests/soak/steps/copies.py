@@ -72,7 +72,7 @@ def move_away(owner: Owner) -> None:
 
 @step(30, lambda owner: owner.is_undamaged() and owner.data_node() != owner.home)
 def move_home(owner: Owner) -> None:
-    if owner.on_release:
+    if owner.on_level_4():
         owner.note("folder written by the release")
     move(owner, owner.home)
 
@@ -92,7 +92,7 @@ def newest_copy(owner: Owner, claim: str, kind: str) -> dict[str, str] | None:
 
 def _put_back(owner: Owner, copy: Copy, commands: list[str]) -> None:
     """Run a command of `edgek volume` for each claim, unless the first is refused."""
-    if owner.on_release and owner.data_node() == owner.home:
+    if owner.on_level_4() and owner.data_node() == owner.home:
         owner.note("folder written by the release")
     with _as_one(owner):
         if owner.edgek(f"volume {commands[0]}").ok:

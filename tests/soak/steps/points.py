@@ -43,7 +43,7 @@ def _can_undo_restore(owner: Owner) -> bool:
     return kind == GOOD or (kind == DAMAGING and is_last_update)
 
 
-@step(12, lambda owner: knows_data(owner) and not owner.on_release, cut_share=CUT_SHARE)
+@step(12, lambda owner: knows_data(owner) and not owner.on_level_4(), cut_share=CUT_SHARE)
 def take_point(owner: Owner) -> None:
     starts = len(owner.laptop.starts)
     done = owner.must_unless_struck("project snapshot ledger --timeout 4m -o json")

@@ -13,7 +13,9 @@ from tests.soak.terminal import seconds
 
 
 def may_restore(owner: Owner) -> bool:
-    return points.knows_data(owner) and owner.is_well() and not (owner.on_release or owner.put_off)
+    return (
+        points.knows_data(owner) and owner.is_well() and not (owner.on_level_4() or owner.put_off)
+    )
 
 
 def _newest(owner: Owner, store: str) -> dict | None:

@@ -31,8 +31,8 @@ def follows_tag(owner: Owner) -> bool:
 
 
 def _may_update(owner: Owner) -> bool:
-    """After an upgrade, the owner begins the restore points before the next update."""
-    return owner.on_release or owner.takes_points
+    """After an upgrade from 2026.12.3, the owner begins restore points before the next update."""
+    return owner.on_level_4() or owner.takes_points
 
 
 def _may_edit_version(owner: Owner) -> bool:
