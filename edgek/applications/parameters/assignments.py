@@ -76,10 +76,10 @@ def _value(shape: Shape, text: str) -> Any:
         if text.startswith("{") and text.endswith("}"):  # as in Helm
             text = text[1:-1]
         return [item.strip() for item in text.split(",")] if text else []
-    import yaml
+    from edgek.util import bounded_yaml
 
     try:
-        found = yaml.load(text, yaml.BaseLoader)  # It makes only strings, lists and dicts.
-    except (yaml.YAMLError, RecursionError):
+        found = bounded_yaml.load(text, as_text=True)
+    except bounded_yaml.Unreadable:
         return WRONG
     return found if isinstance(found, list | dict) else WRONG

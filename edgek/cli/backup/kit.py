@@ -8,6 +8,7 @@ from __future__ import annotations
 import codecs
 import os
 import re
+import select
 import textwrap
 from collections.abc import Mapping
 from contextlib import suppress
@@ -19,11 +20,14 @@ import yaml
 from edgek.cli import person
 from edgek.cli.backup.repository import SECRET_KEYS
 from edgek.cli.failure import Failure
-from edgek.cli.reading import content
+from edgek.util import bounded_yaml
 from edgek.util.atomic import draft
 
 FORMAT = "1"
 PASSWORD = "RESTIC_PASSWORD"
+BYTES_MAX = 2 << 20  # A Secret has at most half of that.
+WRITER_S = 3.0  # for a program to open a named pipe
+_HINT = "expected the unchanged file that `edgek protect` wrote"
 _MARK = "edgek-recovery-kit"
 _KEY = re.compile(r"[\w.-]+:( |$)")
 _CURLY_QUOTES = "\u2018\u2019"
@@ -61,30 +65,32 @@ def encode(kit: Kit) -> bytes:
 
 
 def _entry(key: str, text: str) -> str:
-    if "\n" in text and key != PASSWORD:
+    lines = text.split("\n")
+    if len(lines) > 1 and key != PASSWORD and all(map(str.isprintable, lines)):
         return f"{key}: |-\n{textwrap.indent(text, '  ')}\n"
     return str(yaml.safe_dump({key: text}, width=1 << 20))
 
 
 def decode(data: bytes, name: str) -> Kit:
     """Raises Failure."""
-    hint = "expected the unchanged file that `edgek protect` wrote"
     is_wide = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+    text = data.decode("utf-16" if is_wide else "utf-8-sig", errors="replace")
+    if not text.strip():
+        raise Failure(f"{name} is no recovery kit: it is empty", _HINT)
     try:
-        text = data.decode("utf-16" if is_wide else "utf-8-sig", errors="replace")
-        fields = yaml.load(_entries_in(text.replace("\xa0", " ").expandtabs(2)), yaml.BaseLoader)
-    except (yaml.YAMLError, RecursionError) as error:
-        mark = getattr(error, "problem_mark", None)
-        where = f": line {mark.line + 1} cannot be read" if mark else ""
-        raise Failure(f"{name} is no recovery kit{where}", hint) from None
+        entries = _entries_in(text.replace("\xa0", " ").expandtabs(2))
+        fields = bounded_yaml.load(entries, as_text=True)
+    except bounded_yaml.Unreadable as error:
+        where = f": line {error.line} cannot be read" if error.line else ""
+        raise Failure(f"{name} is no recovery kit{where}", _HINT) from None
     if not isinstance(fields, dict) or _MARK not in fields:
-        raise Failure(f"{name} is no recovery kit", hint)
+        raise Failure(f"{name} is no recovery kit", _HINT)
     if str(fields[_MARK]).strip(_CURLY_QUOTES) != FORMAT:
         raise Failure(f"{name} is a recovery kit of an unknown format", "install a newer edgek")
     values = {key: value.strip() for key, value in fields.items() if isinstance(value, str)}
     for key in ("repository", "schedule", "site", PASSWORD, "end"):
         if not values.get(key):
-            raise Failure(f"the recovery kit {name} is incomplete: it lacks `{key}`", hint)
+            raise Failure(f"the recovery kit {name} is incomplete: it lacks `{key}`", _HINT)
     secret = {key: values[key] for key in SECRET_KEYS if key in values}
     for key in secret.keys() - {PASSWORD}:  # An editor may have added spaces to a key's lines.
         secret[key] = _without_end_spaces(secret[key])
@@ -114,8 +120,21 @@ def _without_end_spaces(text: str) -> str:
 
 
 def read(path: Path) -> Kit:
-    """Raises Failure."""
-    return decode(content(path), str(path))
+    """Read a file, or a pipe such as that of a password manager. Raises Failure."""
+    try:
+        with open(path, "rb", opener=_open_without_waiting) as file:
+            select.select([file], [], [], WRITER_S)  # A pipe that still has no writer is empty.
+            os.set_blocking(file.fileno(), True)
+            data = file.read(BYTES_MAX + 1)
+    except OSError as error:
+        raise Failure(f"cannot read {path}: {error.strerror}", _HINT) from None
+    if len(data) > BYTES_MAX:
+        raise Failure(f"{path} is no recovery kit: it is too large", _HINT)
+    return decode(data, str(path))
+
+
+def _open_without_waiting(path: str, flags: int) -> int:
+    return os.open(path, flags | os.O_NONBLOCK | os.O_NOCTTY)
 
 
 def write(path: Path, kit: Kit) -> None:

@@ -11,15 +11,13 @@ from pathlib import Path
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
-import yaml
-
 from edgek.cli.failure import Failure
 from edgek.cli.reading import content
+from edgek.util import bounded_yaml
 
 SERVER_NAME = "api.edgek.internal"  # `security/api_certificates.py` takes too long to import.
 _UNSUPPORTED = ("exec", "auth-provider", "username", "as", "proxy-url")
 _BYTES_MAX = 16 << 20
-_DEPTH_MAX = 100  # libyaml's composer recurses until the process crashes.
 _HINT = "edgek user create prints a kubeconfig"
 
 
@@ -116,18 +114,10 @@ def _read(file: Path) -> bytes:
 
 
 def _parse(file: Path) -> dict[str, Any]:
-    data, loader, depth = _read(file), getattr(yaml, "CSafeLoader", yaml.SafeLoader), 0
     try:
-        for event in yaml.parse(data, loader):
-            depth += isinstance(event, yaml.CollectionStartEvent)
-            depth -= isinstance(event, yaml.CollectionEndEvent)
-            if depth > _DEPTH_MAX:
-                raise Failure(f"read {file}: this is not a kubeconfig", _HINT)
-        document = yaml.load(data, loader) or {}
-    except (yaml.YAMLError, ValueError, LookupError, AttributeError) as error:  # as for `!!bool x`
-        # The error's message may quote the private key.
-        mark = getattr(error, "problem_mark", None)
-        place = f"{file}:{mark.line + 1}" if mark else file
+        document = bounded_yaml.load(_read(file)) or {}
+    except bounded_yaml.Unreadable as error:
+        place = f"{file}:{error.line}" if error.line else file
         raise Failure(f"read {place}: this is not valid YAML", _HINT) from None
     if not isinstance(document, dict):
         raise Failure(f"read {file}: this is not a kubeconfig", _HINT)

@@ -15,11 +15,10 @@ import tomllib
 from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple
 
-import yaml
-
 from edgek.classes import evolve, frozen
 from edgek.cli.adopt.docker import Container
 from edgek.cli.failure import Failure
+from edgek.util import bounded_yaml
 
 Settings = dict[str, str]  # Keys are dotted and in lower case. A list of texts has commas.
 _READ: dict[str, Traefik | None] = {}  # by the container's id, since reading takes many commands
@@ -216,8 +215,8 @@ def _parse(name: str, text: str) -> Settings:
     """Return the settings of a TOML or YAML file. Raises Failure, which quotes nothing of it."""
     try:
         is_toml = name.lower().endswith(".toml")
-        return dict(_flatten("", tomllib.loads(text) if is_toml else yaml.safe_load(text)))
-    except (ValueError, yaml.YAMLError, RecursionError):
+        return dict(_flatten("", tomllib.loads(text) if is_toml else bounded_yaml.load(text)))
+    except (ValueError, RecursionError):
         hint = "correct it, since it may have a login"
         raise Failure(f"Traefik's {name} is not valid YAML or TOML", hint) from None
 
