@@ -29,7 +29,6 @@ from edgek.storage.operations import lookup
 from edgek.storage.operations.context import node_volumes
 from edgek.storage.programs import Send, Source
 
-CACHE = "restic-cache"  # in the state directory
 _OF_THE_KERNEL = ("/dev", "/sys")
 
 # By volume. Each schedule would take the other's pass for a change.
@@ -38,7 +37,7 @@ _turns = defaultdict[str, trio.Lock](trio.Lock)
 
 def access(context: Context, schedule: BackupSchedule) -> Access:
     """Return what restic needs to open the schedule's repository."""
-    return Access.of(schedule, context.cache.snapshot, str(context.config.state_dir / CACHE))
+    return Access.of(schedule, context.cache.snapshot, context.config.state_dir)
 
 
 async def put(

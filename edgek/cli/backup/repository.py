@@ -102,7 +102,12 @@ class Repository:
     def _ask(self, what: str, **query: str) -> Iterator[Doc]:
         path, body = f"{common.PATH}/repository?{urlencode(query)}", json.dumps(self._body).encode()
         with progress_bar(one_line(what)) as bar:
-            for record in records("POST", path, lambda *_: None, body):
+
+            def show(_phase: str, done_bytes: int, total_bytes: int) -> None:
+                if total_bytes:
+                    bar.show(one_line(what), done_bytes, total_bytes)
+
+            for record in records("POST", path, show, body):
                 bar.advance(record.get("size", 0))
                 yield record
 

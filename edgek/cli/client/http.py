@@ -2,7 +2,7 @@
 
 It uses one keep-alive connection for one request at a time, and skips the unread part of a response
 before the next request. It handles only what the agent sends: bodies with Content-Length, chunked
-bodies, and 101 for WebSockets.
+bodies, 101 for WebSockets, and 102 with the progress of long work, which a terminal is shown.
 """
 
 from __future__ import annotations
@@ -22,7 +22,8 @@ from edgek.cli.failure import Failure
 
 SOCKET_DEFAULT = "/run/edgek/edgek.sock"
 CONNECT_TIMEOUT_S = 5.0
-ANSWER_TIMEOUT_S = 60.0  # a whole answer; streams have no limit but the server's bookmarks
+ANSWER_TIMEOUT_S = 60.0  # of silence; streams have no limit but the server's bookmarks
+PROGRESS_HEADER = "edgek-progress"  # as in `util/progress.py`, which is slow to import
 WAIT_S_MAX = 86_400.0  # the kernel counts milliseconds in 31 bits
 READ_BYTES = 65_536
 HEAD_BYTES_MAX = 65_536
@@ -120,7 +121,7 @@ class Client:
 
     def send(self, method: str, path: str, body: bytes | None, headers: dict[str, str]) -> Answer:
         """Return the response, whatever its status. Raises Failure if there is none."""
-        head = f"{self._head(method, path)}user-agent: {_program()}\r\n"
+        head = f"{self._head(method, path)}user-agent: {_program()}\r\n{PROGRESS_HEADER}: 1\r\n"
         head += "".join(f"{k}: {v}\r\n" for k, v in headers.items())
         if body is not None:
             if b"\\udc" in body and headers.get("content-type", "").endswith("json"):
@@ -250,6 +251,21 @@ class Client:
             pass  # trailers
 
     def _read_head(self) -> Answer:
+        """Read up to the head of the final response."""
+        answer = self._read_any_head()
+        if answer.status != 102:
+            return answer
+        from edgek.cli.client import progress
+
+        try:
+            while answer.status == 102:
+                progress.show(answer.headers[PROGRESS_HEADER])
+                answer = self._read_any_head()
+        finally:
+            progress.clear()
+        return answer
+
+    def _read_any_head(self) -> Answer:
         status = int(self._line().split(b" ", 2)[1])
         headers: dict[str, str] = {}
         while line := self._line():
@@ -258,7 +274,7 @@ class Client:
             if name.lower() == "warning":  # There may be several.
                 warn(value.strip())
         if status == 100:
-            return self._read_head()
+            return self._read_any_head()
         return Answer(self, status, headers)
 
     def _line(self) -> bytes:

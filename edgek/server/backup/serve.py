@@ -42,7 +42,7 @@ from edgek.server.routes import Route
 from edgek.server.streams import forward
 from edgek.server.volumes import answers
 from edgek.server.volumes.answers import Records, is_elsewhere, pacer_of, recorded, subject_of
-from edgek.storage.offsite.sender import Access
+from edgek.storage.offsite.sender import CACHE, Access
 from edgek.storage.offsite.states import UNUSABLE
 from edgek.storage.operations import lookup
 from edgek.storage.operations.context import node_volumes
@@ -305,7 +305,7 @@ def _access(context: Context, body: dict[str, Any]) -> Access:
     snapshot, bytes_per_s = context.cache.snapshot, read_number(body, "bandwidth", 0)
     if name := read_text(body, "schedule", ""):
         schedule = lookup.named(snapshot, BackupSchedule, name)
-        access = Access.of(schedule, snapshot)
+        access = Access.of(schedule, snapshot, context.config.state_dir)
         return evolve(access, bytes_per_s=bytes_per_s or access.bytes_per_s)
     repository, secret = read_text(body, "repository"), body.get("secret")
     if not re.fullmatch(REPOSITORY, repository, re.ASCII):  # It may hold a password.
@@ -313,7 +313,8 @@ def _access(context: Context, body: dict[str, Any]) -> Access:
         raise BadRequest(f"read a repository: expected {forms}")
     if not isinstance(secret, dict):
         raise BadRequest("read body: secret must be an object")
-    return Access(repository, {key: read_text(secret, key) for key in secret}, bytes_per_s)
+    values = {key: read_text(secret, key) for key in secret}
+    return Access(repository, values, bytes_per_s, str(context.config.state_dir / CACHE))
 
 
 _HANDLERS: dict[tuple[str, str], Callable[[Context, Request], Awaitable[Answer]]] = {

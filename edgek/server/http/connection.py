@@ -5,7 +5,8 @@
 Every read and write has a deadline, and every buffer a limit (`ConnectionLimits`). A malformed
 request gets a Status, and the connection lingers briefly so that a client that is still sending can
 read it. Pipelined requests are answered in order. While a stream or WebSocket runs, a second task
-detects that the client has left.
+detects that the client has left. A client that asks for it gets `102 Processing` with the progress
+of a handler's long work (`util/progress.py`), so that it need not give up on a slow answer.
 
 h11 reads every request and frames every stream. A whole answer needs only its length, so h11 just
 checks its fields. h11 does not see that answer end, and so each request gets a new parser.
@@ -15,6 +16,7 @@ Source: RFC 9112.
 
 from __future__ import annotations
 
+import json
 import logging
 import math
 import os
@@ -37,12 +39,14 @@ from edgek.server.http.messages import (
     Stream,
     Upgrade,
 )
+from edgek.util import progress
 
 log = logging.getLogger(__name__)
 
 READ_BYTES = 65_536
 WRITE_BYTES = 262_144  # one send_all, and so one stall deadline
 PIPELINE_BYTES_MAX = 65_536  # read ahead while a stream runs; then the client must wait
+PROGRESS_S = 1.0
 
 
 @frozen(kw_only=True)
@@ -138,7 +142,10 @@ class Connection:
         try:
             if request is None:
                 return False
-            answer = await self._answer(request)
+            if request.header(progress.HEADER):
+                answer = await self._answer_with_progress(request)
+            else:
+                answer = await self._answer(request)
         finally:
             self._release(body)
         if request.upload is not None and self._http.their_state is not h11.DONE:
@@ -287,6 +294,27 @@ class Connection:
             return await self._handler(request)
         except EdgekError as error:
             return statuses.reply(statuses.of_error(error))
+
+    async def _answer_with_progress(self, request: Request) -> Answer:
+        """Raises BrokenResourceError, and so cancels the handler, if the client has left."""
+        answered = trio.Event()
+
+        async def report(steps: list[progress.Step]) -> None:
+            while True:
+                with trio.move_on_after(PROGRESS_S):
+                    await answered.wait()
+                    return
+                self.streaming = bool(steps)  # A server that stops does not wait for long work.
+                if steps:
+                    await self._send(_processing(steps[-1]))
+
+        with progress.followed() as steps:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(report, steps)
+                answer = await self._answer(request)
+                answered.set()
+        self.streaming = False
+        return answer
 
     async def _send_reply(self, reply: Reply) -> None:
         if reply.status >= 400:
@@ -454,6 +482,11 @@ class _Refused(Exception):
         super().__init__(message)
         self.status = status
         self.message = message
+
+
+def _processing(step: progress.Step) -> bytes:
+    report = json.dumps({"phase": step.phase, "done": step.done_bytes, "total": step.total_bytes})
+    return f"HTTP/1.1 102 Processing\r\n{progress.HEADER}: {report}\r\n\r\n".encode()
 
 
 def _client_left(error: Exception) -> bool:

@@ -41,7 +41,6 @@ from edgek.store.api import Document
 from edgek.updates import coverage
 from edgek.util.humanize import binary_size
 
-LISTING_S = 20.0  # for the repositories; with the wait for the hosts, less than a client's minute
 ANSWER_BYTES_MAX = 4 << 20
 _HEAD = ("NAMESPACE", "KIND", "PLACE", "USED BY", "NODE", "SIZE", "SNAPSHOT", "REPLICA", "BACKUP")
 
@@ -92,24 +91,23 @@ async def _backups(context: Context) -> tuple[list[layout.Saved], list[str]]:
     """Return the parts of this cluster's points, and a sentence for each unread repository."""
     snapshot, parts = context.cache.snapshot, list[layout.Saved]()
     schedules = {each.spec.repository: each for each in snapshot.list(BackupSchedule)}.values()
-    unread = {each.key.name: "its repository did not answer" for each in schedules}
+    unread = dict[str, str]()
     cluster = context.cluster.describe()["cluster"] if context.cluster else ""
+    state_dir = context.config.state_dir
 
     async def read(schedule: BackupSchedule) -> None:
         try:
-            access = sender.Access.of(schedule, snapshot)
+            access = sender.Access.of(schedule, snapshot, state_dir, sender.OVERVIEW_STALL_S)
             saved = await sender.listing(context.pod_io.start_as_root, access)
         except EdgekError as error:
             unread[schedule.key.name] = error.message
             return
-        del unread[schedule.key.name]
         own = (point for point in layout.points(saved) if point.saved.get("cluster") == cluster)
         parts.extend(part for point in own for part in point.parts)
 
-    with trio.move_on_after(LISTING_S):
-        async with trio.open_nursery() as nursery:
-            for schedule in schedules:
-                nursery.start_soon(read, schedule)
+    async with trio.open_nursery() as nursery:
+        for schedule in schedules:
+            nursery.start_soon(read, schedule)
     problems = (f"The backups of backupschedule/{n} are unknown: {e}" for n, e in unread.items())
     return parts, sorted(problems)
 

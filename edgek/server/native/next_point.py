@@ -72,4 +72,4 @@ async def _size(context: Context, request: Request, project: str) -> Answer:
     snapshot = context.cache.snapshot
     covered = coverage.of(project, snapshot).claims
     claims = [claim for claim in covered if claim.name in names and claim.volume.node() == node]
-    return slow_answer(partial(point_size.measure, volumes, claims, snapshot))
+    return await slow_answer(partial(point_size.measure, volumes, claims, snapshot))

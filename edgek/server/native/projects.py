@@ -125,7 +125,7 @@ async def _points(context: Context, name: str, stores: str) -> Doc:
     backups = list[OtherPoint]()
     unread = list[str]()
     if stores == "all":
-        backups, unread = await other_points.in_backups(context, name, other_points.LISTING_S)
+        backups, unread = await other_points.in_backups(context, name)
     if not backups:
         _project(context, name)
     others = [*other_points.in_replicas(name, project.snapshot), *backups]
@@ -220,7 +220,7 @@ async def _restore_other(context: Context, project: Project, request: Request) -
     project_rights.require_snapshot(project.name, context.rights)
     node = query.get("node") or context.config.node_name
     if is_elsewhere(context, request, node, "the restore"):
-        return forward.stream(context, request, node)
+        return await forward.slow_answer_of(context, request, node)
     _require_usable(context, project)
     other, contents = await restore_other.source(
         context, project.name, query.get("point"), query.get("takenAt")
@@ -247,7 +247,7 @@ async def _restore_other(context: Context, project: Project, request: Request) -
         )
         return {**answer, "request": asked or await _ask_restore(context, project, point, discards)}
 
-    return slow_answer(fetch_and_ask)
+    return await slow_answer(fetch_and_ask)
 
 
 def _request_under_way(

@@ -62,7 +62,7 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
     if not query.get("image") or query.get("policy") not in _POLICIES:
         raise BadRequest(f"pull image: the query needs image=NAME and policy={'|'.join(_POLICIES)}")
     work = _fetch_here if request.peer.node else _pull
-    return slow_answer(partial(work, context, request, service))
+    return await slow_answer(partial(work, context, request, service))
 
 
 async def _pull(context: Context, request: Request, service: ObjectKey) -> Document:

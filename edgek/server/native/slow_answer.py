@@ -10,13 +10,15 @@ import trio
 
 from edgek.document import Document
 from edgek.errors import EdgekError
-from edgek.server.http.messages import Send, Stream
+from edgek.server.http.messages import Answer, Reply, Send, Stream
+from edgek.util import progress
 
 KEEP_ALIVE_S = 5.0
 
 
-def slow_answer(work: Callable[[], Awaitable[Document]]) -> Stream:
-    """Return a stream with the JSON that `work` returns, or with its error under "problem"."""
+async def slow_answer(work: Callable[[], Awaitable[Document]]) -> Answer:
+    """Answer with the JSON that `work` returns, or with its error under "problem". A client that
+    does not follow the progress gets white space meanwhile."""
     answer = dict[str, Any]()
     done = trio.Event()
 
@@ -37,4 +39,8 @@ def slow_answer(work: Callable[[], Awaitable[Document]]) -> Stream:
                     await done.wait()
         await send(orjson.dumps(answer))
 
-    return Stream(produce)
+    if not progress.is_followed():
+        return Stream(produce)
+    with progress.step(""):
+        await fill_answer()
+    return Reply.json(answer)

@@ -33,7 +33,18 @@ from edgek.errors import (
 )
 from edgek.server import statuses
 from edgek.server.context import Context, Remote
-from edgek.server.http.messages import TEXT, Call, Request, Send, Socket, Stream, Upgrade
+from edgek.server.http.messages import (
+    TEXT,
+    Answer,
+    Call,
+    Reply,
+    Request,
+    Send,
+    Socket,
+    Stream,
+    Upgrade,
+)
+from edgek.util import progress
 from edgek.util.http_client import Connection, HTTPError, close
 
 if TYPE_CHECKING:
@@ -43,6 +54,7 @@ SendError = Callable[[Socket, EdgekError], Awaitable[None]]
 
 ANSWER_TIMEOUT_S = 30.0  # to the head of the answer: a container that starts slowly
 REFUSAL_BYTES_MAX = 65_536  # of a Status
+SLOW_ANSWER_BYTES_MAX = 8 << 20
 _ERROR_CHANNEL = 3
 _HINT = "run edgek members to see the node's state"
 _KINDS: dict[int, type[EdgekError]] = {
@@ -87,6 +99,14 @@ async def fetch(context: Context, request: Request | Call, node: str, bytes_max:
     `bytes_max`, or what the other node's Status says."""
     async with _connected(context, request, node) as http:
         return await _whole(http, node, bytes_max)
+
+
+async def slow_answer_of(context: Context, request: Request, node: str) -> Answer:
+    """Pass on an answer of `slow_answer`, with its progress if the client follows that."""
+    if not progress.is_followed():
+        return stream(context, request, node)
+    with progress.step(""):  # An older member sends only white space meanwhile.
+        return Reply(body=await fetch(context, request, node, SLOW_ANSWER_BYTES_MAX))
 
 
 class KeptConnection:
@@ -250,16 +270,34 @@ async def _ask(
     if rights is not None:  # The other node authorizes the client again.
         user = rights.principal
         plain.append((PRINCIPAL_HEADER, orjson.dumps([user.name, user.groups]).hex()))
+    if progress.is_followed():
+        plain.append((progress.HEADER, "1"))
     fields = [("host", node), *plain, *headers]
     body = request.body if isinstance(request, Call) else b""
     if body:
         fields += [("content-type", "application/json"), ("content-length", str(len(body)))]
     await http.ask(h11.Request(method=request.method, target=target, headers=fields), body)
-    with trio.move_on_after(ANSWER_TIMEOUT_S):
-        if (status := (await http.head()).status_code) in (101, 200):
+    with trio.move_on_after(ANSWER_TIMEOUT_S) as limit:
+        status = await _final_status(http, limit)
+        if status in (101, 200):
             return
         raise _refusal(node, status, await http.read(REFUSAL_BYTES_MAX))
     raise PeerUnavailable(f"ask node {node}: no answer in {ANSWER_TIMEOUT_S:.0f} s")
+
+
+async def _final_status(http: Connection, limit: trio.CancelScope) -> int:
+    """Read up to the answer's head. Each report of progress is passed on, and renews the limit."""
+    head = await http.event()
+    if head.status_code == 102:
+        with progress.step("") as step:
+            while head.status_code == 102:
+                report = orjson.loads(dict(head.headers)[progress.HEADER.encode()])
+                step.phase = report["phase"]
+                step.done_bytes = report["done"]
+                step.total_bytes = report["total"]
+                limit.deadline = trio.current_time() + ANSWER_TIMEOUT_S
+                head = await http.event()
+    return int(head.status_code)
 
 
 def _upgrade_headers(subprotocol: str) -> list[tuple[str, str]]:

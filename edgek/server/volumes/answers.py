@@ -15,7 +15,7 @@ from edgek.server.context import Context
 from edgek.server.http.messages import Query, Request, Send, Stream
 from edgek.storage.operations.snapshots import Reporter
 from edgek.store.api import Document
-from edgek.util import pacing
+from edgek.util import pacing, progress
 
 PROGRESS_S = 0.25
 T = TypeVar("T")
@@ -101,20 +101,21 @@ class Records(Reporter):
             """It is not cancelled, because a TLS stream cannot be used after a cancelled send."""
             with suppress(trio.BrokenResourceError):  # The client has left, which cancels this.
                 while True:
-                    now = self.progress
+                    now = self.progress or (steps[-1] if steps else None)
                     counts = {"done": now.done_bytes, "total": now.total_bytes} if now else {}
-                    await self.say("progress", phase=now.phase if now else phase, **counts)
+                    await self.say("progress", phase=(now and now.phase) or phase, **counts)
                     with trio.move_on_after(PROGRESS_S):
                         await finished.wait()
                         return
 
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(report)
-            try:
-                result = await work()
-            except EdgekError as error:
-                result = error
-            finished.set()
+        with progress.followed() as steps:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(report)
+                try:
+                    result = await work()
+                except EdgekError as error:
+                    result = error
+                finished.set()
         if isinstance(result, EdgekError):
             raise result
         return result

@@ -26,7 +26,7 @@ from edgek.server.native.slow_answer import slow_answer
 from edgek.server.streams import forward
 from edgek.server.volumes import answers
 from edgek.storage import programs
-from edgek.storage.operations import backups, other_points
+from edgek.storage.operations import other_points
 from edgek.storage.operations.context import is_administrator, node_volumes
 from edgek.storage.operations.fetch_point import Fetch
 from edgek.storage.operations.snapshots import ARCHIVE
@@ -42,7 +42,8 @@ async def find(context: Context, project: str, name: str) -> OtherPoint:
     unread = list[str]()
     if name.startswith(BACKUP):
         require_administrator(context, "an off-site backup")
-        points, unread = await other_points.in_backups(context, project, backups.LISTING_S)
+        wanted = name.partition("-")[2]
+        points, unread = await other_points.in_backups(context, project, wanted)
     else:
         points = other_points.in_replicas(project, context.cache.snapshot)
     for point in points:
@@ -113,7 +114,8 @@ async def serve_member(
             if other.store == BACKUP:
                 require_administrator(context, "an off-site backup")
             name = query.get("name")
-            return slow_answer(partial(_fetch_here, context, other, name, query.flag("stage")))
+            work = partial(_fetch_here, context, other, name, query.flag("stage"))
+            return await slow_answer(work)
     raise UnknownRoute()
 
 

@@ -89,7 +89,7 @@ async def bring_back(
         )
         return plan
 
-    return slow_answer(work)
+    return await slow_answer(work)
 
 
 def _bring_back_plan(

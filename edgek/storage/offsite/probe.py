@@ -27,7 +27,7 @@ from edgek.storage.offsite.states import (
     UNUSABLE,
 )
 
-LIMIT_S = 25.0  # for each command of restic; two of them take less than a client's minute
+STALL_S = 25.0  # for each command of restic; two of them take less than a client's minute
 
 
 def main() -> None:
@@ -55,10 +55,10 @@ def probe(
 def _open(repository: str, secret: dict[str, str], create: bool) -> dict[str, str]:
     """restic takes a lock to read the configuration, which proves that it may write."""
     try:
-        with restic.opened(repository, secret) as program:
+        with restic.opened(repository, secret, stall_s=STALL_S) as program:
             if create:
-                program.run("init", limit_s=LIMIT_S)
-            config = json.loads(program.run("cat", "config", limit_s=LIMIT_S))
+                program.run("init")
+            config = json.loads(program.run("cat", "config"))
     except restic.Failure as failure:
         state = {"Missing": MISSING, "Password": PASSWORD}.get(failure.reason, UNUSABLE)
         return {"state": state, "message": failure.message, "reason": failure.reason}

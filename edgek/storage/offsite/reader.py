@@ -1,45 +1,125 @@
-"""Fetches a volume from a repository. It takes no lock and writes nothing there, so the repository
-may be full, locked or read-only."""
+"""Reads snapshots from a repository. It takes no lock and writes nothing there, so the repository
+may be full, locked or read-only. All failures are EdgekErrors."""
 
 from __future__ import annotations
 
 import json
-from functools import partial
+from collections.abc import Sequence
 from pathlib import Path
 
-from edgek.errors import Unavailable
+from edgek.errors import NoRoom, Unavailable
 from edgek.storage import programs
 from edgek.storage.copies import restoring
-from edgek.storage.offsite import sender
+from edgek.storage.offsite import layout, recent, sender, sizes
 from edgek.storage.offsite.sender import Access
+from edgek.storage.offsite.sizes import Size
 from edgek.storage.programs import Start
 from edgek.storage.volumes import room
 from edgek.storage.volumes.volumes import NodeVolumes
+from edgek.util import progress
+
+_FILLS_HOLES = "this restic fills the holes of sparse files, which 0.15 and newer do not"
+
+
+async def objects(start: Start, access: Access, point: str) -> bytes:
+    """Return a point's file with the CA and the objects."""
+    dump = "dump", "--no-lock", point, f"/{layout.OBJECTS}"
+    with progress.step("Reading the backup"):
+        return await _unchanging(start, access, *dump)
+
+
+async def size(start: Start, access: Access, snapshot: str) -> Size:
+    """Return the size of a volume's snapshot."""
+    for saved in await sender.listing(start, access, having=snapshot):
+        known = sizes.recorded(saved) if saved.id == snapshot else None
+        if known:
+            return known
+
+    async def total(*mode: str) -> int:
+        answer = await _unchanging(start, access, "stats", "--json", "--no-lock", *mode, snapshot)
+        return int(json.loads(answer)["total_size"])
+
+    with progress.step("Measuring the backup"):
+        full_bytes = await total()
+        # Holes take no room in the repository either.
+        return Size(full_bytes, min(full_bytes, await total("--mode=raw-data")))
 
 
 async def fetch(
     start: Start, access: Access, local: NodeVolumes, snapshot: str, volume: str, directory: str
 ) -> str:
-    """Stage a snapshot's files for `restoring.taken`, and return their name. Raises Unavailable."""
-    restic = partial(sender.run, start, access)
+    """Stage a snapshot's files for `restoring.taken`, and return their name."""
     name = restoring.name_of(volume, snapshot)
 
     async def fill(data: Path) -> None:
         """Check the room, have restic restore the snapshot into `data`, and sync the files."""
-        size = json.loads(await restic("stats", "--json", "--no-lock", snapshot))["total_size"]
-        help_text = await restic("restore", "--help")
-        options = ["--sparse"] if b"--sparse" in help_text else []  # since 0.15
-        if b"--overwrite" not in help_text:  # Since 0.17, it fetches only what the files lack.
-            await local.disks.remove(data)
+        whole = await size(start, access, snapshot)
+        fetched_bytes = 0
+        options = []
+        if not await _has_option(start, access, "--overwrite"):
+            await local.disks.remove(data)  # Only since 0.17 does it fetch just what they lack.
         elif await restoring.is_begun(local, directory, name):
-            fetched = await local.disks.size(data, background=False) or 0
-            size = max(0, size - fetched)
+            fetched_bytes = await local.disks.size(data, background=False) or 0
             options.append("--verify")
-        await room.require(local, directory, size, "restore the volume")
-        await restic("restore", "--no-lock", *options, f"--target={data.parent}", snapshot)
+        rest = Size(*(max(0, each - fetched_bytes) for each in whole))
+        await restore(start, access, local, directory, data.parent, [*options, snapshot], rest)
         code, _, _ = await programs.run(start, ["sync", "-f", str(data)])
         if code:
             raise Unavailable(f"the volume's files could not be written to {directory}")
 
     await restoring.stage(local, directory, name, fill)
     return name
+
+
+async def restore(
+    start: Start,
+    access: Access,
+    local: NodeVolumes,
+    directory: str,
+    target: Path,
+    args: Sequence[str],
+    needs: Size,
+) -> None:
+    """Run `restic restore` into `target`, which is on the disk of a class directory.
+
+    It raises NoRoom at once for what cannot fit. What else does not fit is only known on the way,
+    so restic is then stopped before it has filled the disk of running services."""
+    what = "restore the files"
+    usable_bytes = await room.require(local, directory, needs.used_bytes, what)
+    keeps_holes = await _has_option(start, access, "--sparse")
+    if not keeps_holes and needs.full_bytes > usable_bytes:
+        try:
+            await room.require(local, directory, needs.full_bytes, what)
+        except NoRoom as error:
+            if needs.full_bytes < 2 * needs.used_bytes:
+                raise
+            raise NoRoom(f"{error.message}; {_FILLS_HOLES}", hint=error.hint) from None
+    options = ["--sparse"] if keeps_holes else []
+    job = {
+        "do": "restore",
+        "args": ["restore", "--no-lock", f"--target={target}", *options, *args],
+        "disk": str(target),
+        "usable_bytes": usable_bytes,
+    }
+    with progress.step("Fetching the backup") as step:
+        step.total_bytes = needs.full_bytes
+
+        async def show(done_bytes: int, _total_bytes: int) -> None:
+            step.done_bytes = done_bytes
+
+        await sender.watch(start, access, job, show)
+
+
+async def _has_option(start: Start, access: Access, option: str) -> bool:
+    """Return whether this host's `restic restore` knows the option."""
+    return option.encode() in await sender.run(start, access, "restore", "--help")
+
+
+async def _unchanging(start: Start, access: Access, *args: str) -> bytes:
+    """Return the output of a restic command that always gives the same one."""
+    key = access.identity(), args
+    output: bytes | None = recent.recall(key)
+    if output is None:
+        output = await sender.run(start, access, *args)
+        recent.keep(key, output)
+    return output

@@ -5,22 +5,29 @@ from __future__ import annotations
 import json
 import os
 import re
+import select
 import subprocess
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from datetime import datetime
 from pathlib import Path
 from typing import NamedTuple
 
 from edgek.install import packages
+from edgek.storage.offsite import stall
 
 UNREAD = 3  # restic's exit code for a snapshot that lacks files
 _LOCK_S = 1800  # after which restic counts a lock that was not renewed as abandoned
 MISSING = "holds no restic repository"
 _ENV = {"PATH": packages.PROGRAM_DIRECTORIES, "HOME": "/nonexistent", "LC_ALL": "C", "TZ": "UTC"}
 _PROGRESS = {"RESTIC_PROGRESS_FPS": "1"}  # It overrides --quiet.
+_SAMPLE_S = 1.0
+_RETRY = b"returned error, retrying"
+# These read many small files, each in several round trips. Other commands would need more memory.
+_LISTING_COMMANDS = ("snapshots", "dump", "ls", "stats")
+_LISTING_CONNECTIONS = 32
 _HIDDEN = ("RESTIC_PASSWORD", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")
 _SSH = (
     "ssh -F/dev/null -oBatchMode=yes -oLogLevel=ERROR -oConnectTimeout=30 -oServerAliveInterval=20"
@@ -73,6 +80,9 @@ _CAUSES = (
 )
 
 
+Watch = Callable[[stall.Counters], None]  # It is called once a second, and may raise Failure.
+
+
 class Failure(Exception):
     def __init__(self, message: str, reason: str = "Failed") -> None:
         super().__init__(message)
@@ -89,23 +99,33 @@ class Backup(NamedTuple):
 
 
 class Restic:
-    def __init__(self, name: str, argv: list[str], env: dict[str, str], ssh_log: Path) -> None:
+    """Each command fails once it has made no progress for `stall_s`, and has no other limit."""
+
+    def __init__(
+        self,
+        name: str,
+        argv: list[str],
+        env: dict[str, str],
+        ssh_log: Path,
+        stall_s: float = stall.STALL_S,
+    ) -> None:
         self._name = name
         self._argv = argv
         self._env = env
         self._ssh_log = ssh_log
+        self._stall_s = stall_s
 
-    def run(self, *args: str, limit_s: float | None = None, stdout: int = subprocess.PIPE) -> bytes:
+    def run(self, *args: str, stdout: int = subprocess.PIPE) -> bytes:
         """Run a restic command, and return its output. Raises Failure."""
-        return self.call(*args, limit_s=limit_s, stdout=stdout).stdout or b""
+        return self.call(*args, stdout=stdout).stdout or b""
 
     def call(
         self,
         *args: str,
-        limit_s: float | None = None,
         stdout: int = subprocess.PIPE,
         allowed: int = 0,
         unlock: bool = True,
+        watch: Watch = lambda _: None,
     ) -> subprocess.CompletedProcess[bytes]:
         """Run a restic command, and once more after removing abandoned locks if it is locked out.
 
@@ -114,25 +134,51 @@ class Restic:
         argv = self._argv
         if "init" in args:
             argv = [word.replace(_SFTP, _SFTP + _ANY_STATUS) for word in argv]
-        try:
-            done = subprocess.run(
-                [*argv, *args],
-                env=self._env,
-                stdout=stdout,
-                stderr=subprocess.PIPE,
-                stdin=None if "--stdin" in args else subprocess.DEVNULL,
-                timeout=limit_s,
-                check=False,
-            )
-        except subprocess.TimeoutExpired as late:
-            raise self._failure((late.stderr or b"") + b"\ntimed out") from None
+        if args[0] in _LISTING_COMMANDS:
+            backend = "local" if self._name.startswith("/") else self._name.partition(":")[0]
+            argv = [*argv, f"--option={backend}.connections={_LISTING_CONNECTIONS}"]
+        stdin = None if "--stdin" in args else subprocess.DEVNULL
+        done = self._complete([*argv, *args], stdin, stdout, watch)
         if done.returncode in (0, allowed):
             return done
         failure = self._failure(done.stderr or b"restic ended with code %d" % done.returncode)
-        if failure.reason != "Locked" or not unlock or self._has_lock_of_other_user(limit_s):
+        if failure.reason != "Locked" or not unlock or self._has_lock_of_other_user():
             raise failure
-        self.call("unlock", limit_s=limit_s, unlock=False)  # It removes only abandoned locks.
-        return self.call(*args, limit_s=limit_s, stdout=stdout, allowed=allowed, unlock=False)
+        self.call("unlock", unlock=False)  # It removes only abandoned locks.
+        return self.call(*args, stdout=stdout, allowed=allowed, unlock=False, watch=watch)
+
+    def _complete(
+        self, argv: list[str], stdin: int | None, stdout: int, watch: Watch
+    ) -> subprocess.CompletedProcess[bytes]:
+        """Run restic to its end. Kill it and raise Failure if it stalls."""
+        process = subprocess.Popen(
+            argv, env=self._env, stdin=stdin, stdout=stdout, stderr=subprocess.PIPE
+        )
+        detector = stall.Detector(self._stall_s, time.monotonic())
+        retries = 0
+        try:
+            while True:
+                try:
+                    output, errors = process.communicate(timeout=_SAMPLE_S)
+                except subprocess.TimeoutExpired as waiting:
+                    errors = waiting.stderr or b""
+                else:
+                    return subprocess.CompletedProcess(argv, process.returncode, output, errors)
+                counters = stall.counters_of(process.pid)
+                if counters is None:
+                    continue
+                watch(counters)
+                has_retried = errors.count(_RETRY) > retries
+                retries = errors.count(_RETRY)
+                if _waits_for_caller(stdin, stdout):
+                    detector.excuse(counters, time.monotonic())
+                elif detector.is_stalled(counters, time.monotonic(), has_retried=has_retried):
+                    raise self._failure(errors, is_stalled=True)
+        except BaseException:
+            stall.kill_tree(process.pid)
+            with suppress(subprocess.TimeoutExpired):  # A hung disk can keep it from ending.
+                process.communicate(timeout=_SAMPLE_S)
+            raise
 
     def back_up(self, *args: str, show: Callable[[int, int], None]) -> Backup:
         """Run `restic backup`. About once a second, `show` gets the bytes done, and all or 0."""
@@ -154,7 +200,9 @@ class Restic:
 
         thread = threading.Thread(target=read)
         thread.start()
-        watched = Restic(self._name, self._argv, self._env | _PROGRESS, self._ssh_log)
+        watched = Restic(
+            self._name, self._argv, self._env | _PROGRESS, self._ssh_log, self._stall_s
+        )
         try:
             done = watched.call("backup", "--json", *args, stdout=writer, allowed=UNREAD)
         finally:
@@ -162,14 +210,14 @@ class Restic:
             thread.join()
         return Backup(done.returncode, summary, done.stderr)
 
-    def _has_lock_of_other_user(self, limit_s: float | None) -> bool:
+    def _has_lock_of_other_user(self) -> bool:
         """Return whether another user's live process on this host has locked the repository.
 
         `restic unlock` takes a process on this host that it may not signal for a dead one.
         """
-        for name in self.run("list", "locks", "--no-lock", limit_s=limit_s).decode().split():
+        for name in self.run("list", "locks", "--no-lock").decode().split():
             try:
-                lock = json.loads(self.run("cat", "lock", name, "--no-lock", limit_s=limit_s))
+                lock = json.loads(self.run("cat", "lock", name, "--no-lock"))
                 age_s = time.time() - datetime.fromisoformat(lock["time"]).timestamp()
                 if lock["hostname"] == os.uname().nodename and age_s < _LOCK_S:
                     os.kill(lock["pid"], 0)
@@ -179,7 +227,7 @@ class Restic:
                 continue
         return False
 
-    def _failure(self, errors: bytes) -> Failure:
+    def _failure(self, errors: bytes, *, is_stalled: bool = False) -> Failure:
         """Turn restic's stderr into a Failure with a reason and a remedy, and without secrets."""
         errors = self._ssh_log.read_bytes() + errors  # restic may end before it has relayed that.
         text = re.sub(r'\{"message_type".*?"message":"|"\}+', "", errors.decode(errors="replace"))
@@ -192,15 +240,38 @@ class Restic:
         )
         fatal = next((line for line in lines if line.startswith("Fatal")), lines[-1])
         reason, words, detail = next(causes, ("Failed", "cannot be used", fatal))
+        if is_stalled and reason == "Failed":
+            return stalled(self._name, self._stall_s)
         for value in filter(None, map(self._env.get, _HIDDEN)):
             detail = re.sub(rf"(?<!\w){re.escape(value)}(?!\w)", "***", detail)
         detail = "" if reason in ("Password", "Missing") else f" (restic: {detail.strip()[:300]})"
         return Failure(f"the repository {self._name} {words}{detail}", reason)
 
 
+def stalled(repository: str, stall_s: float) -> Failure:
+    """Return the failure of a repository that has neither answered nor refused."""
+    return Failure(
+        f"the repository {repository} is unreachable: it has not answered for {stall_s:.0f} s; "
+        "check its disk, the server and the network",
+        "Unreachable",
+    )
+
+
+def _waits_for_caller(stdin: int | None, stdout: int) -> bool:
+    """Return whether restic has no input to read, or no room for its output."""
+    lacks_input = stdin is None and not select.select([0], [], [], 0)[0]
+    lacks_room = stdout != subprocess.PIPE and not select.select([], [stdout], [], 0)[1]
+    return lacks_input or lacks_room
+
+
 @contextmanager
 def opened(
-    repository: str, secret: Mapping[str, str], bytes_per_s: int = 0, cache: str = "", at: str = ""
+    repository: str,
+    secret: Mapping[str, str],
+    bytes_per_s: int = 0,
+    cache: str = "",
+    at: str = "",
+    stall_s: float = stall.STALL_S,
 ) -> Iterator[Restic]:
     """Check the credentials, and yield a Restic that is set up for the repository.
 
@@ -243,4 +314,4 @@ def opened(
                 raise Failure("expected sftp:USER@HOST:PATH or sftp://USER@HOST:PORT//PATH")
             ssh = f"{_SSH} -E{log} -i{file('identity')} -oUserKnownHostsFile={file('known_hosts')}"
             argv.append(f"{_SFTP}{ssh} -s ssh://{login[1] or login[2]} sftp")
-        yield Restic(repository, argv, env | _ENV, Path(log))
+        yield Restic(repository, argv, env | _ENV, Path(log), stall_s)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 import json
 import sys
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Hashable, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -16,10 +16,13 @@ from edgek.cache.snapshot import Snapshot
 from edgek.classes import asdict, field, frozen
 from edgek.errors import RepositoryMissing, Unavailable
 from edgek.storage import programs
-from edgek.storage.offsite import layout
+from edgek.storage.offsite import layout, recent, stall
 from edgek.storage.programs import Send, Source, Start
+from edgek.util import progress
 
-LISTING_S = 120.0  # restic 0.18 would try for a quarter of an hour.
+CACHE = "restic-cache"  # in the state directory
+# A list of all stores goes on without a repository that has been silent for this long.
+OVERVIEW_STALL_S = 20.0
 _START = (
     "import sys; sys.path.append(sys.argv.pop(1)); "
     "from edgek.storage.offsite.worker import main; main()"
@@ -35,10 +38,17 @@ class Access:
     repository: str
     secret: Mapping[str, str] = field(repr=False)
     bytes_per_s: int = 0
-    cache: str = ""
+    cache: str = ""  # Without one, restic gets a temporary cache.
+    stall_s: float = stall.STALL_S
 
     @classmethod
-    def of(cls, schedule: BackupSchedule, snapshot: Snapshot, cache: str = "") -> Access:
+    def of(
+        cls,
+        schedule: BackupSchedule,
+        snapshot: Snapshot,
+        state_dir: Path,
+        stall_s: float = stall.STALL_S,
+    ) -> Access:
         """Return the access to a schedule's repository. Raises Unavailable without its Secret."""
         spec = schedule.spec
         key = schedule.spec.secret()
@@ -46,29 +56,39 @@ class Access:
         if secret is None:
             raise Unavailable(f"there is no Secret {key.name} in {key.namespace}")
         data = {k: base64.b64decode(v).decode(errors="replace") for k, v in secret.data.items()}
-        cache = "" if spec.repository.startswith("/") else cache
-        return cls(spec.repository, data, int(spec.bandwidth or 0), cache)
+        bytes_per_s = int(spec.bandwidth or 0)
+        return cls(spec.repository, data, bytes_per_s, str(state_dir / CACHE), stall_s)
+
+    def identity(self) -> Hashable:
+        """Return what two accesses share if they read the same with the same rights."""
+        return self.repository, frozenset(self.secret.items()), self.cache
 
 
 async def run(
     start: Start,
     access: Access,
     *args: str,
-    limit_s: float | None = None,
     source: Source | str = "",
     output: Send | None = None,
 ) -> bytes:
     """Run restic with `source` as its input. Return its output, unless `output` takes that."""
-    job = {"do": "run", "args": args, "limit_s": limit_s}
+    job = {"do": "run", "args": args}
     if isinstance(source, str):
         return await work(start, access, {**job, "text": source}, None, output)
     return await work(start, access, job, source, output)
 
 
-async def listing(start: Start, access: Access) -> list[layout.Saved]:
-    """Return edgek's snapshots in the repository, oldest first."""
-    output = await run(start, access, "snapshots", "--json", "--no-lock", limit_s=LISTING_S)
-    return layout.parse(output)
+async def listing(start: Start, access: Access, having: str = "") -> list[layout.Saved]:
+    """Return edgek's snapshots in the repository, oldest first.
+
+    Who only looks for the snapshot with the id `having` may get a recent list that has it."""
+    key = access.identity(), "snapshots"
+    saved: list[layout.Saved] = recent.recall(key) or []
+    if not any(each.id == having for each in saved):
+        with progress.step("Listing the backups"):
+            saved = layout.parse(await run(start, access, "snapshots", "--json", "--no-lock"))
+        recent.keep(key, saved)
+    return list(saved)
 
 
 async def work(
@@ -80,7 +100,7 @@ async def work(
 ) -> bytes:
     """Run `worker.py` with a job, and return its output unless `output` takes that."""
     head = json.dumps({**job, "access": asdict(access)}).encode()
-    argv = ["unshare", "--mount", "--propagation=slave"] if job["do"] in layout.CONFINED else []
+    argv = ["unshare", "--mount", "--propagation=slave"]
     argv += [sys.executable, "-I", "-S", "-c", _START, str(Path(edgek.__file__).parents[1])]
 
     async def feed(send: Send) -> None:

@@ -32,7 +32,7 @@ from edgek.storage.copies.wire import Failed
 NAME = "aside"
 PLACE = f"{host.SCRATCH}/{NAME}"
 DRAFTED = f"{PLACE}/drafted"  # the listing from before the draft was read
-_LISTED = f"{PLACE}/listed"  # the listing of the instant
+LISTED = f"{PLACE}/listed"  # the listing of the instant
 _STATE = Path(PLACE, "state")
 _FILES = f"{PLACE}/files"
 _FICLONE = 0x40049409
@@ -56,7 +56,7 @@ def record(only: str, spare_bytes: int, frozen_at: float | None) -> bool:
     It is called while the pods run, and again once they are frozen. The second call then has only
     the blocks to write that have changed in between. Raises Failed or OSError."""
     recorder = _Recorder(spare_bytes, frozen_at)
-    listing.write(recorder.walk(os.fsencode(only)), _LISTED)
+    listing.write(recorder.walk(os.fsencode(only)), LISTED)
     _STATE.write_bytes(marshal.dumps((recorder.copies, recorder.extras)))
     if recorder.differs:
         recorder.check_view_fits()
@@ -205,7 +205,7 @@ def build() -> set[str]:
     copied = {_copy_of(entry) for entry in changed if stat.S_ISREG(entry.mode)}
     paths = {entry.path for entry in changed}
     directories = []
-    for entry in listing.read(_LISTED):
+    for entry in listing.read(LISTED):
         target, extended = extras.get(entry.path, (b"", {}))
         if stat.S_ISDIR(entry.mode):
             os.mkdir(entry.path)
@@ -236,7 +236,7 @@ def build() -> set[str]:
 
 def _pairs() -> Iterator[tuple[Entry | None, Entry]]:
     """Yield each entry of the instant, after the draft's entry for the same path."""
-    pairs = listing.pairs(listing.read(DRAFTED), listing.read(_LISTED))
+    pairs = listing.pairs(listing.read(DRAFTED), listing.read(LISTED))
     return ((old, new) for old, new in pairs if new is not None)
 
 
@@ -247,11 +247,6 @@ def _make_placeholder(path: bytes | str, size: int) -> None:
         os.ftruncate(file, size)
     finally:
         os.close(file)
-
-
-def has_files() -> bool:
-    """Return whether the volume had anything but directories at the instant."""
-    return any(not stat.S_ISDIR(entry.mode) for entry in listing.read(_LISTED))
 
 
 def check(differences: bytes, changed: set[str]) -> None:

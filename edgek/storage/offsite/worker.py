@@ -14,21 +14,25 @@ import shutil
 import stat
 import struct
 import sys
+import threading
 import time
-from collections.abc import Callable, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from edgek.storage.copies import host, listing
 from edgek.storage.copies.wire import Failed
-from edgek.storage.offsite import layout, restic, set_aside
+from edgek.storage.offsite import layout, restic, set_aside, stall
 from edgek.storage.offsite.restic import Failure, Restic
+from edgek.storage.offsite.sizes import Tally
 
 _AT_FDCWD, _AT_SYMLINK_NOFOLLOW = -100, 0x100
 _ONLY_ATIME = struct.pack("4l", 0, (1 << 30) - 1, 0, (1 << 30) - 2)  # UTIME_NOW, UTIME_OMIT
 _BEFORE = f"{host.SCRATCH}/listing"
+_MEMORY = "/dev/shm"  # gets a private tmpfs for a temporary cache
+_CACHE_ROOM_BYTES = 128 << 20  # restic 0.18 fails if its cache's disk is full.
 
 
 class _Backup(NamedTuple):
@@ -37,7 +41,7 @@ class _Backup(NamedTuple):
 
 
 def main() -> None:
-    """Read a job from stdin and do it: run a restic command, or back up a volume or a path."""
+    """Read a job from stdin and do it: run a restic command, restore, or back something up."""
     data = bytearray()
     size = int(sys.argv[1])
     while len(data) < size:
@@ -60,15 +64,17 @@ def main() -> None:
             os.chdir(host.SCRATCH)
             print(json.dumps({"differs": set_aside.record(**job)}))
             return
-        if do in layout.CONFINED:
-            _confine(job.pop("source", ""), job.pop("aside"), access)
-        elif job["args"][0] == "init" and place.startswith("/") and not os.path.isdir(place):
-            raise Failed(f"there is no directory {place}", "mount its disk, or create it")
+        with _ending_if_stalled(place, access["stall_s"]):
+            access["cache"] = _cache(place, access["cache"])
+            if do in layout.CONFINED:
+                _confine(job.pop("source", ""), job.pop("aside"), access)
+            elif job["args"][0] == "init" and place.startswith("/") and not os.path.isdir(place):
+                raise Failed(f"there is no directory {place}", "mount its disk, or create it")
         with restic.opened(**access) as program:
             if do == "run":
-                program.run(*job["args"], limit_s=job["limit_s"], stdout=1)
+                program.run(*job["args"], stdout=1)
             else:
-                print(json.dumps(_BACKUPS[do](program, **job)))
+                print(json.dumps(_JOBS[do](program, **job)))
     except Failure as error:
         print(error.message, file=sys.stderr)
         sys.exit(layout.NO_REPOSITORY_CODE if error.reason == "Missing" else 1)
@@ -76,6 +82,59 @@ def main() -> None:
         sys.exit("; ".join(filter(None, error.args)))
     except OSError as error:
         sys.exit(f"{os.fsdecode(error.filename or 'restic')}: {error.strerror}")
+
+
+@contextmanager
+def _ending_if_stalled(repository: str, stall_s: float) -> Iterator[None]:
+    """End this process if the block hangs, as it does on the mount of a dead file server."""
+
+    def give_up() -> None:
+        print(restic.stalled(repository, stall_s).message, file=sys.stderr, flush=True)
+        os._exit(1)
+
+    timer = threading.Timer(stall_s, give_up)
+    timer.start()
+    try:
+        yield
+    finally:
+        timer.cancel()
+
+
+def _cache(repository: str, lasting: str) -> str:
+    """Return the directory of restic's cache, or "" for a repository on one of this host's disks.
+
+    Without a cache, restic asks a server for each directory, twice. If the `lasting` one has no
+    room, it gets one in memory, which ends with this process."""
+    with suppress(OSError):
+        if repository.startswith("/") and os.major(os.stat(repository).st_dev):
+            return ""
+    with suppress(OSError):
+        os.makedirs(lasting, exist_ok=True)
+        if _free_bytes(lasting) >= _CACHE_ROOM_BYTES and os.access(lasting, os.W_OK):
+            return lasting
+    if repository.startswith(f"{_MEMORY}/"):
+        return ""
+    host.run("mount", "-n", "-t", "tmpfs", "-o", "mode=700", "tmpfs", _MEMORY)
+    return _MEMORY
+
+
+def _free_bytes(path: str) -> int:
+    disk = os.statvfs(path)
+    return disk.f_bavail * disk.f_frsize
+
+
+def _restore(program: Restic, args: Sequence[str], disk: str, usable_bytes: int) -> dict[str, Any]:
+    """Run `restic restore`, and stop it once the `disk` has lost more than the usable bytes."""
+    os.makedirs(disk, exist_ok=True)
+    least_bytes = _free_bytes(disk) - usable_bytes
+
+    def watch(counters: stall.Counters) -> None:
+        if _free_bytes(disk) < least_bytes:
+            raise Failure("there is no space left for the files", "Full")
+        _show(counters.written_bytes, 0)
+
+    program.call(*args, watch=watch)
+    return {}
 
 
 def _confine(source: str, aside: str, access: dict[str, Any]) -> None:
@@ -92,7 +151,6 @@ def _confine(source: str, aside: str, access: dict[str, Any]) -> None:
     cache = access["cache"]
     repository = access["repository"]
     if cache:
-        os.makedirs(cache, exist_ok=True)
         trees["cache"] = cache
         access["cache"] = f"{host.SCRATCH}/cache"
     if repository.startswith("/"):
@@ -114,10 +172,11 @@ def _volume(program: Restic, args: Sequence[str], had_files: bool, only: str) ->
     not match therefore gets a new ctime, so that the next pass reads it."""
 
     walk = partial(listing.walk, only=os.fsencode(only))
-    listing.write(walk(), _BEFORE)
-    has_files = any(not stat.S_ISDIR(entry.mode) for entry in listing.read(_BEFORE))
-    args = [*args, f"--exclude={host.SCRATCH}/{layout.DATA}/{listing.SNAPSHOTS}"]
-    snapshot, gone = _save(program, args, _source(only), has_files, had_files)
+    tally = Tally()
+    listing.write(tally.counting(walk()), _BEFORE)
+    excluded = f"{host.SCRATCH}/{layout.DATA}/{listing.SNAPSHOTS}"
+    args = [*args, f"--exclude={excluded}", f"--tag={tally.tag()}"]
+    snapshot, gone = _save(program, args, _source(only), tally.has_files, had_files)
     changed = gone
     unstable = False
     changed_bytes = 0
@@ -150,8 +209,9 @@ def _view(
     """Save the instant that `set_aside.record` has kept. `args` make the draft its parent."""
     os.chdir(set_aside.PLACE)
     changed = set_aside.build()
-    args = [*args, "--ignore-inode", "--ignore-ctime", *_of_instant(draft, instant)]
-    snapshot, gone = _save(program, args, _source(only), set_aside.has_files(), had_files)
+    tally = Tally(listing.read(set_aside.LISTED))
+    args = [*args, "--ignore-inode", "--ignore-ctime", *_of_instant(draft, instant, tally)]
+    snapshot, gone = _save(program, args, _source(only), tally.has_files, had_files)
     diff = program.call("diff", "--json", "--quiet=false", "--no-lock", draft, snapshot)
     if gone or re.search(rb"^error", diff.stderr, re.MULTILINE):
         raise Failed("restic could not compare the snapshot with its draft", "")
@@ -163,15 +223,16 @@ def _copy(
     program: Restic, args: Sequence[str], had_files: bool, only: str, draft: str, instant: float
 ) -> dict[str, Any]:
     """Save a temporary copy of a volume, which was completed at the instant."""
-    has_files = any(not stat.S_ISDIR(entry.mode) for entry in listing.walk())
-    args = [*args, *_of_instant(draft, instant)]
-    return {"snapshot": _save(program, args, _source(only), has_files, had_files).snapshot}
+    tally = Tally(listing.walk())
+    args = [*args, *_of_instant(draft, instant, tally)]
+    return {"snapshot": _save(program, args, _source(only), tally.has_files, had_files).snapshot}
 
 
-def _of_instant(draft: str, instant: float) -> list[str]:
+def _of_instant(draft: str, instant: float, tally: Tally) -> list[str]:
     """Return restic's flags for a snapshot of an earlier instant, which is not read from the volume
     and so is no use as a parent."""
-    return [f"--tag=draft={draft}", time.strftime("--time=%F %T", time.gmtime(instant))]
+    moment = time.strftime("%F %T", time.gmtime(instant))
+    return [f"--tag=draft={draft}", f"--tag={tally.tag()}", f"--time={moment}"]
 
 
 def _source(only: str) -> str:
@@ -236,7 +297,8 @@ def _was_replaced(path: str, since: float) -> bool:
         return listing.is_gone(error) and "\ufffd" not in path  # JSON garbles what is not UTF-8.
 
 
-_BACKUPS: dict[str, Callable[..., dict[str, Any]]] = {
+_JOBS: dict[str, Callable[..., dict[str, Any]]] = {
+    "restore": _restore,
     "volume": _volume,
     "view": _view,
     "copy": _copy,

@@ -17,14 +17,13 @@ from edgek.classes import evolve, frozen
 from edgek.controllers.storage import known_copies, replicas
 from edgek.controllers.storage.known_copies import BACKUP, BOUND, KnownCopy
 from edgek.errors import EdgekError
-from edgek.storage.offsite import layout, sender
+from edgek.storage.offsite import layout, reader, sender, stall
 from edgek.storage.offsite.sender import Access
 from edgek.storage.operations.context import (
     Context,
     is_administrator,
 )
 
-LISTING_S = 40.0  # The client waits for a minute.
 HIDDEN = "off-site backups are left out, because only an administrator sees them"
 
 
@@ -37,7 +36,7 @@ class Backup:
 
 
 async def of(
-    context: Context, claim: PersistentVolumeClaim, limit_s: float = math.inf
+    context: Context, claim: PersistentVolumeClaim, stall_s: float = stall.STALL_S
 ) -> tuple[list[Backup], list[str]]:
     """Return the claim's backups, and a sentence for each repository that cannot be read."""
     snapshot = context.cache.snapshot
@@ -49,19 +48,18 @@ async def of(
     schedules = by_repository.values()
     if not is_administrator(context):
         return [], ([HIDDEN] if schedules else [])
-    unread = {schedule.key.name: "its repository did not answer" for schedule in schedules}
+    unread = dict[str, str]()
     bound = (c.node for c in known_copies.of(claim, snapshot) if c.kind == BOUND and c.is_usable())
     node = min(replicas.members(snapshot) & set(bound), default=context.config.node_name)
 
     async def read(schedule: BackupSchedule) -> None:
         """Collect the claim's backups from one repository, or note why it cannot be read."""
         try:
-            access = Access.of(schedule, snapshot)
+            access = Access.of(schedule, snapshot, context.config.state_dir, stall_s)
             saved = await sender.listing(context.pod_io.start_as_root, access)
         except EdgekError as error:
             unread[schedule.key.name] = error.message
             return
-        del unread[schedule.key.name]
         command = f"edgek restore --schedule {schedule.key.name} -n {key.namespace} --claim "
         own = context.cluster.describe()["cluster"] if context.cluster else ""
         began = began_at(claim, [s for s in saved if s.get("cluster") == own], context)
@@ -84,10 +82,9 @@ async def of(
                     backup = backups[part_id]
                     backups[part_id] = evolve(backup, copy=evolve(backup.copy, foreign=False))
 
-    with trio.move_on_after(limit_s):
-        async with trio.open_nursery() as nursery:
-            for schedule in schedules:
-                nursery.start_soon(read, schedule)
+    async with trio.open_nursery() as nursery:
+        for schedule in schedules:
+            nursery.start_soon(read, schedule)
     problems = (f"backupschedule/{name} is left out: {why}" for name, why in unread.items())
     return list(backups.values()), sorted(problems)
 
@@ -105,17 +102,9 @@ def began_at(claim: PersistentVolumeClaim, own: list[layout.Saved], context: Con
 async def has_own_authority(context: Context, access: Access, point: str) -> bool:
     """Return whether a backup point has this cluster's certificate authority. A restored cluster
     has a new id, but the authority of its backup."""
-    head = bytearray()
-
-    async def keep(data: bytes) -> None:
-        """Collect the output up to its second line, which has the authority."""
-        if head.count(b"\n") < 2:
-            head.extend(data)
-
     with suppress(EdgekError, IndexError, KeyError, TypeError, ValueError):
-        dump = "dump", "--no-lock", point, f"/{layout.OBJECTS}"
-        await sender.run(context.pod_io.start_as_root, access, *dump, output=keep)
-        saved = json.loads(head.split(b"\n")[1])["authority"]["certificate"]
+        text = await reader.objects(context.pod_io.start_as_root, access, point)
+        saved = json.loads(text.split(b"\n", 2)[1])["authority"]["certificate"]
         return bool(context.cluster and context.cluster.authority().certificate.decode() == saved)
     return False
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import logging
 import math
 from collections.abc import AsyncIterator, Iterator, Sequence
@@ -25,7 +24,7 @@ from edgek.classes import evolve
 from edgek.controllers.storage import replica_points, replicas
 from edgek.controllers.storage.replica_points import ReplicaPoint
 from edgek.errors import Conflict, EdgekError, NotFound, Unavailable
-from edgek.storage.offsite import layout, sender
+from edgek.storage.offsite import layout, reader, sender, stall
 from edgek.storage.offsite.sender import Access
 from edgek.storage.operations import backups, lookup
 from edgek.storage.operations.context import Context, is_administrator, node_volumes
@@ -38,13 +37,12 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-LISTING_S = 8.0  # for a list of all points. A point that is named gets `backups.LISTING_S`.
 
-
-def access_to(context: Context, schedule: str) -> Access:
+def access_to(context: Context, schedule: str, stall_s: float = stall.STALL_S) -> Access:
     """Return the access to the repository of the named BackupSchedule."""
     snapshot = context.cache.snapshot
-    return Access.of(lookup.named(snapshot, BackupSchedule, schedule), snapshot)
+    found = lookup.named(snapshot, BackupSchedule, schedule)
+    return Access.of(found, snapshot, context.config.state_dir, stall_s)
 
 
 def in_replicas(project: str, snapshot: Snapshot) -> list[OtherPoint]:
@@ -69,36 +67,40 @@ def of_replicas(point: ReplicaPoint) -> OtherPoint:
 
 
 async def in_backups(
-    context: Context, project: str, limit_s: float
+    context: Context, project: str, wanted: str = ""
 ) -> tuple[list[OtherPoint], list[str]]:
-    """Return the project's points in all repositories, and a sentence on each that is unread."""
+    """Return the project's points in all repositories, and a sentence on each that is unread.
+
+    A search for the point with the id `wanted` ends with the first repository that has it."""
     snapshot = context.cache.snapshot
     names = {each.spec.repository: each.key.name for each in snapshot.list(BackupSchedule)}
     if not is_administrator(context):
         return [], ([backups.HIDDEN] if names else [])
-    unread = dict.fromkeys(names.values(), f"its repository did not answer in {limit_s:.0f} s")
+    unread = dict[str, str]()
     points = list[OtherPoint]()
 
     async def read(schedule: str) -> None:
         try:
-            points.extend(await _in_repository(context, project, schedule))
-            del unread[schedule]
+            points.extend(await _in_repository(context, project, schedule, wanted))
         except EdgekError as error:
             unread[schedule] = error.message
+        if any(point.id == wanted for point in points):
+            nursery.cancel_scope.cancel()
 
-    with trio.move_on_after(limit_s):
-        async with trio.open_nursery() as nursery:
-            for schedule in names.values():
-                nursery.start_soon(read, schedule)
+    async with trio.open_nursery() as nursery:
+        for schedule in names.values():
+            nursery.start_soon(read, schedule)
     return points, [f"backupschedule/{n} is left out: {why}" for n, why in sorted(unread.items())]
 
 
-async def _in_repository(context: Context, project: str, schedule: str) -> list[OtherPoint]:
+async def _in_repository(
+    context: Context, project: str, schedule: str, wanted: str
+) -> list[OtherPoint]:
     """Return the points that have some of the project's data.
 
     Those of the cluster that this one was restored from count as its own, up to that restore."""
-    access = access_to(context, schedule)
-    saved = await sender.listing(context.pod_io.start_as_root, access)
+    access = access_to(context, schedule, stall.STALL_S if wanted else sender.OVERVIEW_STALL_S)
+    saved = await sender.listing(context.pod_io.start_as_root, access, having=wanted)
     own = context.cluster.describe()["cluster"] if context.cluster else ""
     own_saved = [each for each in saved if each.get("cluster") == own]
     claims = context.cache.snapshot.list(PersistentVolumeClaim, project)
@@ -160,9 +162,8 @@ async def _bound_volumes(
 async def _volumes_of_claims(context: Context, access: Access, point: str) -> set[str]:
     """Return the volumes that the claims in a point's objects use. A point whose objects cannot be
     read has none, since it cannot be restored either, and must not hide the others."""
-    dump = "dump", "--no-lock", point, f"/{layout.OBJECTS}"
     try:
-        text = await sender.run(context.pod_io.start_as_root, access, *dump)
+        text = await reader.objects(context.pod_io.start_as_root, access, point)
         docs = map(orjson.loads, text.splitlines())
         claims = (doc for doc in docs if doc.get("kind") == PersistentVolumeClaim.KIND)
         return {claim["spec"].get("volumeName", "") for claim in claims}
@@ -176,16 +177,15 @@ async def measured(context: Context, other: OtherPoint) -> OtherPoint:
     access = access_to(context, other.schedule)
     parts = {}
     for claim, part in other.parts.items():
-        stats = "stats", "--json", "--no-lock", part.snapshot
-        answer = json.loads(await sender.run(context.pod_io.start_as_root, access, *stats))
-        parts[claim] = evolve(part, size_bytes=answer["total_size"])
+        size = await reader.size(context.pod_io.start_as_root, access, part.snapshot)
+        parts[claim] = evolve(part, size_bytes=size.used_bytes)
     return evolve(other, parts=parts)
 
 
 async def read_backup(context: Context, other: OtherPoint) -> Contents:
     """Return the project's objects and versions in a backup. Raises EdgekError."""
-    dump = "dump", "--no-lock", other.id, f"/{layout.OBJECTS}"
-    text = await sender.run(context.pod_io.start_as_root, access_to(context, other.schedule), *dump)
+    access = access_to(context, other.schedule)
+    text = await reader.objects(context.pod_io.start_as_root, access, other.id)
     objects = Index()
     try:
         about, _, *docs = map(orjson.loads, text.splitlines())

@@ -14,13 +14,14 @@ from edgek.errors import BadRequest, Unavailable
 from edgek.storage import programs
 from edgek.storage.context import DIRECTORY
 from edgek.storage.copies.snapshots import copy_name
-from edgek.storage.offsite import layout, sender
+from edgek.storage.offsite import layout, reader, recent, sender
+from edgek.storage.offsite.sizes import Size
 from edgek.storage.operations import other_points
 from edgek.storage.operations.context import Context, node_volumes
 from edgek.storage.point_files import JOURNALS
 from edgek.storage.programs import Send, python_module
-from edgek.storage.volumes import room
 from edgek.updates.fetched_points import OtherPoint
+from edgek.util import progress
 
 
 def checked(path: str) -> str:
@@ -81,8 +82,13 @@ async def has_in_backup(context: Context, other: OtherPoint, claim: str, path: s
 
     access = other_points.access_to(context, other.schedule)
     args = "ls", "--json", "--no-lock", "--recursive", other.parts[claim].snapshot, str(wanted)
-    await sender.run(context.pod_io.start_as_root, access, *args, *journals, output=count)
-    return found
+    key = access.identity(), args
+    if known := recent.recall(key):
+        return dict(known)
+    with progress.step("Looking for the file"):
+        await sender.run(context.pod_io.start_as_root, access, *args, *journals, output=count)
+    recent.keep(key, found)
+    return dict(found)
 
 
 @asynccontextmanager
@@ -97,9 +103,12 @@ async def in_backup(
     directory = directory or str(context.config.state_dir / DIRECTORY)
     found = await has_in_backup(context, other, claim, path)
     pattern = re.sub(r"[\\*?[]", r"\\\g<0>", str(PurePosixPath("/", layout.DATA, path)))
-    args = "restore", "--no-lock", f"--include={pattern}", other.parts[claim].snapshot
+    args = f"--include={pattern}", other.parts[claim].snapshot
     access = other_points.access_to(context, other.schedule)
+    start = context.pod_io.start_as_root
+    whole = await reader.size(start, access, other.parts[claim].snapshot)
+    holes_bytes = whole.full_bytes - whole.used_bytes  # They may all be in this path.
+    size = Size(found["size"], max(0, found["size"] - holes_bytes))
     async with local.snapshots.staging(directory) as staged:
-        await room.require(local, directory, found["size"], f"fetch {path}")
-        await sender.run(context.pod_io.start_as_root, access, *args, f"--target={staged}")
+        await reader.restore(start, access, local, directory, staged, args, size)
         yield staged / layout.DATA

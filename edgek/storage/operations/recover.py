@@ -52,7 +52,7 @@ from edgek.errors import Conflict, EdgekError, NotFound, Unavailable
 from edgek.storage.copies import restoring
 from edgek.storage.layout.on_disk import COPIES
 from edgek.storage.layout.records import VOLUME, Entry
-from edgek.storage.offsite import reader
+from edgek.storage.offsite import reader, sender
 from edgek.storage.operations import backups, lookup, trash
 from edgek.storage.operations.context import (
     Context,
@@ -93,7 +93,8 @@ async def listing(
 
     async def off_site() -> None:
         """Collect the claim's off-site backups, and the problems of unreadable repositories."""
-        backed_up, problems = await backups.of(context, _claim(context, key), backups.LISTING_S)
+        claim = _claim(context, key)
+        backed_up, problems = await backups.of(context, claim, sender.OVERVIEW_STALL_S)
         saved.extend(backup.copy for backup in backed_up)
         unread.extend(problems)
 

@@ -46,7 +46,8 @@ async def agent(place):
         describe=lambda: {"cluster": "new"}, authority=lambda: SimpleNamespace(certificate=b"")
     )
     pod_io = SimpleNamespace(start_as_root=start_here)
-    async with serving(pod_io=pod_io, volumes=volumes, cluster=cluster) as world:
+    parts = {"pod_io": pod_io, "volumes": volumes, "cluster": cluster}
+    async with serving(**parts, state_dir=place.parent / "state") as world:
         edgek = Edgek(world, place.parent)
         edgek.environment["RESTIC_PASSWORD"] = PASSWORD
         yield edgek
@@ -128,7 +129,8 @@ async def test_recover_tells_a_former_clusters_backups_from_another_clusters(pla
 
     async with scheduled(place) as (context, claim):
         snapshot = context.cache.snapshot
-        own = Access.of(snapshot.find(ObjectKey("BackupSchedule", "", "disk")), snapshot)
+        schedule = snapshot.find(ObjectKey("BackupSchedule", "", "disk"))
+        own = Access.of(schedule, snapshot, context.config.state_dir)
         saved = await sender.listing(start_here, own)
         monkeypatch.setattr(sender, "listing", listing)
         text = await sender.run(start_here, own, "dump", "--no-lock", POINT, f"/{layout.OBJECTS}")

@@ -478,11 +478,12 @@ def test_a_full_disk_is_named(empty, tmp_path):
 
 
 def test_a_missing_bucket_is_missing_although_restic_tried_until_it_timed_out(empty):
-    said = "Stat(<config/>) returned error, retrying after 1.3s: Stat: {}\n\ntimed out"  # 0.18
+    said = "Stat(<config/>) returned error, retrying after 1.3s: Stat: {}\n"  # 0.18
     with restic.opened(str(empty), SECRET) as program:
-        found = program._failure(said.format("The specified bucket does not exist").encode())
+        explain = partial(program._failure, is_stalled=True)
+        found = explain(said.format("The specified bucket does not exist").encode())
         assert found.reason == "Missing"  # The first run then creates it.
-        assert program._failure(said.format("EOF").encode()).reason == "Unreachable"
+        assert explain(said.format("EOF").encode()).reason == "Unreachable"
 
 
 def test_a_failed_write_over_sftp_is_named(empty):

@@ -146,11 +146,12 @@ class Restic:
         fill(self._saved(id_), sorted(writes), modified)
         return {"snapshot": id_}
 
-    async def _restore(self, id_: str, target: str) -> None:
+    async def _restore(self, id_: str, target: str) -> Any:
         writes, modified = sorted(read(self._saved(id_))), modified_at(self._saved(id_))
         os.makedirs(target := self.drive.real(target), exist_ok=True)
         os.mkdir(data := f"{target}/{layout.DATA}")
         await self._write(data, writes, modified, needs_repository=True)
+        return {}
 
     async def _write(
         self, data: str, writes: list[int], modified: float, *, needs_repository: bool = False
