@@ -59,7 +59,14 @@ class Recorder:
             self.warn(f"{not_recorded}, because you may not change all of that project")
             return None
         key = project_record.key_of(record.project)
-        if _adds_nothing(record, project_record.read(self.snapshot.find(key))):
+        old = project_record.read(self.snapshot.find(key))
+        if _adds_nothing(record, old):
+            return None
+        if old is not None and old.by_administrator and not is_administrator:
+            self.warn(
+                f"{not_recorded}, because only an administrator replaces an administrator's "
+                "record; a restore or a move writes the files that an administrator last applied"
+            )
             return None
         secret = project_record.document(record)
         size = sum(len(name) + len(value) for name, value in secret["data"].items())

@@ -52,6 +52,11 @@ class ProjectRecord:
     author: str = ""
     by_administrator: bool = False
 
+    def trusted_folder(self) -> str:
+        """Return the folder if an administrator has stated it, or else "". An editor can state any
+        path, and it is usually one of the editor's own machine."""
+        return self.folder if self.by_administrator else ""
+
 
 def key_of(project: str) -> ObjectKey:
     return ObjectKey("Secret", NAMESPACE, NAME_PREFIX + project)

@@ -162,7 +162,30 @@ def _checked_path(request: Request) -> Path:
         if {"", ".", ".."} & {*name.split("/")}:
             raise InstallError(f"{name!r} is not inside the project's folder.")
     _refuse_missing_disk(path, request.former_disk)
+    if not request.is_trusted:
+        _refuse_other_files(path, request)
     return path
+
+
+def _refuse_other_files(path: Path, request: Request) -> None:
+    """Refuse to write an editor's files into a folder that has any but them and the project's data.
+
+    Even a new file, such as compose.override.yaml, changes what the files beside it mean."""
+    states = {name: _state(path, plain(name), content) for name, content in request.files.items()}
+    if {*states.values()} <= {"same"}:
+        return
+    own = [path / name for name in request.data]
+    own += (path / name for name, state in states.items() if state == "same")
+    own += ((path / name).with_name(_draft_of(Path(name).name)) for name in states)
+    for directory, _, names in os.walk(path):
+        for file in (Path(directory, name) for name in names):
+            if not any(map(file.is_relative_to, own)):
+                raise InstallError(
+                    f"{path} holds other files, and the project's were not applied by an "
+                    f"administrator. Name a new folder."
+                )
+    if "differs" in states.values():
+        raise InstallError(f"A link or a folder is in the way in {path}. Name a new folder.")
 
 
 def _refuse_missing_disk(path: Path, former_disk: str) -> None:

@@ -51,7 +51,8 @@ class Change:
 
 
 def folder_of(project: str, snapshot: Snapshot) -> str:
-    """Return the folder that holds the project's data folders, or else that of its last apply."""
+    """Return the folder that holds the project's data folders, or else that of an administrator's
+    last apply."""
     for claim in snapshot.list(PersistentVolumeClaim, project):
         source = claim.metadata.annotations.get(SOURCE, "")
         if source == "." and claim.folder():
@@ -59,7 +60,7 @@ def folder_of(project: str, snapshot: Snapshot) -> str:
         if source and claim.folder().endswith(f"/{source}"):
             return claim.folder().removesuffix(f"/{source}") or "/"
     record = Project(project, snapshot).own_files()
-    return record.folder if record else ""
+    return record.trusted_folder() if record else ""
 
 
 def template_of(workload: AnyWorkload) -> PodTemplateSpec:
@@ -143,7 +144,7 @@ def directory_for(claim: PersistentVolumeClaim, change: Change) -> str:
 def follow_record(project: str, change: Change, snapshot: Snapshot) -> tuple[Write, ...]:
     """Return the write that names the new folder in the record of the project's own files."""
     record = Project(project, snapshot).own_files()
-    if record is None or record.folder in ("", change.path):
+    if record is None or not change.path or record.folder in ("", change.path):
         return ()
     moved = project_record.document(evolve(record, folder=change.path))
     return (Apply(project_record.key_of(project), moved),)

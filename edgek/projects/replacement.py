@@ -73,7 +73,8 @@ def _projects_at_home(node: str, snapshot: Snapshot) -> set[str]:
     """Return the Compose projects whose folder is on the node, or was until a failover after which
     the node has not returned.
 
-    One without a data folder counts if it was applied from a folder, and had a volume there."""
+    One without a data folder counts if an administrator applied it from a folder, and it had a
+    volume there."""
     found, with_folders = set(), set()
     for claim in snapshot.list(PersistentVolumeClaim):
         if claim.folder():
@@ -91,7 +92,7 @@ def _projects_at_home(node: str, snapshot: Snapshot) -> set[str]:
             volume in claims.volumes_of(owner, snapshot) or _has_failed_over(volume, snapshot)
         ):
             record = Project(owner.key.namespace, snapshot).own_files()
-            if record is not None and record.folder:
+            if record is not None and record.trusted_folder():
                 found.add(record.project)
     return found
 

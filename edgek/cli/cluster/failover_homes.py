@@ -63,8 +63,8 @@ def plan(stack: ExitStack, client: Client, planned: Doc) -> dict[str, Home]:
         try:
             node = item["node"]
             record = move.recorded_files(client, item["project"])
-            if not record.folder:
-                raise Failure("it was not applied from a folder")
+            if not record.trusted_folder():
+                raise Failure("no administrator has applied it from a folder")
             targets[node] = targets.get(node) or home.reach(stack, client, node)
             root = _plan_root(client, targets[node], record, item, planned["node"])
             _refuse_shared(root, homes.values())

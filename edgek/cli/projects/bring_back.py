@@ -39,7 +39,8 @@ def run(client: Client, plan: Doc, wishes: Wishes) -> None:
         return
     record, docs = _saved(plan) if plan["isDeleted"] else _present(client, project)
     with ExitStack() as stack:
-        target = home.reach(stack, client, plan["node"]) if record and record.folder else None
+        has_home = record and record.folder and (record.by_administrator or wishes.path)
+        target = home.reach(stack, client, plan["node"]) if has_home else None
         root = _plan_home(client, plan, target, record, docs, wishes) if target and record else None
         common.say([*_plan_lines(plan), *(root.lines if root else ())], form)
         if wishes.dry_run:

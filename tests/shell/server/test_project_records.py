@@ -71,6 +71,18 @@ async def test_a_rewind_follows_only_an_administrators_record():
         assert spared(it) == {".git", "a+b.yml"}
 
 
+async def test_an_editor_does_not_replace_an_administrators_record():
+    async with cluster() as it:
+        await apply(it, "")
+        before = stored(it)
+        stated = project_record.encode(evolve(RECORD, folder="/home/ed", files={"a.yaml": b""}))
+        body = {"items": [doc("ConfigMap")], "projectFiles": [stated]}
+        answer = await it.ask("ed", "POST", f"{NATIVE}/apply", body)
+        await caught_up(it.context())
+        assert (answer.status, stored(it)) == (200, before)
+        assert "only an administrator replaces" in answer.headers["warning"]
+
+
 async def test_the_same_files_are_written_again_only_for_the_first_administrator():
     async with cluster() as it:
         await apply(it, "ed")

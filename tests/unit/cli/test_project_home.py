@@ -127,6 +127,29 @@ def test_the_plan_shows_a_strangers_files_and_names_what_is_left_out(tmp_path):
     assert "big.env is not written: it was too large to record." in text
 
 
+@pytest.mark.parametrize("name", ["compose.yaml", "docker-compose.yml", "app/notes"])
+def test_a_strangers_files_go_only_into_a_folder_of_their_own(tmp_path, name):
+    record, path = evolve(RECORD, by_administrator=False), tmp_path / "blog"
+    plan = home.plan(HERE, record, str(path), [CLAIM])
+    (path / name).parent.mkdir(parents=True)
+    (path / name).write_bytes(b"theirs")
+    with pytest.raises(Failure, match="holds other files"):
+        home.plan(HERE, record, str(path), [CLAIM])
+    with pytest.raises(Failure, match="holds other files"):
+        home.prepare(HERE, plan)
+    assert files_in(path) == {name: b"theirs"}
+
+
+def test_a_strangers_files_are_completed_beside_the_projects_data(tmp_path):
+    path = tmp_path / "blog"
+    (path / "data").mkdir(parents=True)
+    (path / "data/rows").write_bytes(b"")
+    (path / "compose.yaml").write_bytes(COMPOSE)
+    (path / "..env.edgek-new").write_bytes(b"interrupted")
+    make(path, evolve(RECORD, by_administrator=False))
+    assert files_in(path) == RECORD.files | {"data/rows": b""}
+
+
 def test_a_disk_that_is_not_mounted_and_a_lack_of_room_are_refused(tmp_path, monkeypatch):
     disk = tmp_path / "disk"
     disk.mkdir()

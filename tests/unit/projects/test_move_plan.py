@@ -2,7 +2,7 @@
 
 import pytest
 
-from edgek.api import levels, updates
+from edgek.api import levels, project_record, updates
 from edgek.api.apps import Deployment
 from edgek.api.cluster import Member
 from edgek.api.kinds import persistentvolume as pv
@@ -15,6 +15,8 @@ from edgek.controllers.runtime.naming import template_hash
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import folder_restore, move
 from edgek.errors import Conflict
+from edgek.projects import new_home, replacement
+from edgek.store.api import Apply
 from edgek.updates import move_plan, probation
 from tests.support.storagekit import (
     claim,
@@ -73,6 +75,22 @@ def test_the_claim_becomes_a_folder_at_the_new_place_and_nothing_is_left_to_do()
 def test_on_its_own_host_only_the_folder_moves():
     plan = planned(site(), "n1", "/mnt/ssd/blog")
     assert [part.claim.key.name for part in plan.moving()] == ["data"]
+
+
+@pytest.mark.parametrize(("by_administrator", "path"), [(True, "/srv/blog"), (False, "")])
+def test_only_an_administrators_record_names_the_folder(by_administrator, path):
+    bench = three_nodes()
+    bench.apply(claim_yaml("rows"), workload_yaml(claims=("rows",)))
+    record = project_record.ProjectRecord(
+        "default", "/srv/blog", {}, {}, (), {}, {}, by_administrator=by_administrator
+    )
+    bench.commit(Apply(project_record.key_of("default"), project_record.document(record)))
+    bench.run_all()
+    plan = move_plan.of("default", "n3", "", bench.snapshot)
+    assert plan.change.path == path
+    assert not new_home.follow_record("default", plan.change, bench.snapshot)
+    homes = replacement.left_by(bound(bench, "rows").node(), bench.snapshot)["projects"]
+    assert [home["path"] for home in homes.values()] == ([path] if path else [])
 
 
 def test_a_pinned_service_follows_and_waits_for_its_host_path():

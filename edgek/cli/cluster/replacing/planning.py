@@ -144,8 +144,9 @@ def _home(
         raise Failure(f"the folder of the project {project} is not known", hint)
     here = {volume["path"] for volume in kept}
     arriving = sum(size for folder, size in folders.items() if folder not in here)
-    blank = ProjectRecord(project, "", {}, {}, (), {}, {}, by_administrator=True)
-    record = projects.named(client, project).own_files() or blank
+    record = projects.named(client, project).own_files()
+    if record is None or not record.by_administrator:  # An editor's files must not hold this up.
+        record = ProjectRecord(project, "", {}, {}, (), {}, {}, by_administrator=True)
 
     def is_outside_data(name: str, _state: str) -> bool:
         return not any(PurePosixPath(path, name).is_relative_to(folder) for folder in folders)
