@@ -57,7 +57,7 @@ _DROPPED_MARKS = (
 _DROPPED_PREFIXES = (pvc.EPOCH_PREFIX, pvc.LOSS_PREFIX)  # They are about the old cluster's volumes.
 _KEPT_META = ("name", "namespace", "generateName", "labels", "finalizers", "ownerReferences")
 # The cluster-wide objects that a namespace's objects may need, by the field that names them.
-_NAMED_BY = {
+NAMED_BY = {
     "StorageClass": "storageClassName",
     "PriorityClass": "priorityClassName",
     "RuntimeClass": "runtimeClassName",
@@ -230,7 +230,7 @@ def _of_namespace(docs: dict[ObjectKey, Document], name: str) -> dict[ObjectKey,
     record = project_record.key_of(name)
     needed = {own, record, record._replace(name=f"{record.name}.{LAST_RUN}")}
     for key, doc in inside.items():
-        needed |= {ObjectKey(k, "", n) for k, f in _NAMED_BY.items() for n in strings(doc, f)}
+        needed |= {ObjectKey(k, "", n) for k, f in NAMED_BY.items() for n in strings(doc, f)}
         if key.kind == CLAIM:
             volume = ObjectKey(VOLUME, "", doc["spec"].get("volumeName", ""))
             ref = docs[volume]["spec"].get("claimRef") if volume in docs else None

@@ -9,7 +9,7 @@ from __future__ import annotations
 import sys
 import time
 from collections.abc import Iterable, Sequence
-from contextlib import ExitStack, closing, redirect_stdout
+from contextlib import ExitStack, redirect_stdout
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
@@ -68,8 +68,9 @@ def restore(file: str, address: str | None, credentials: str | None, wishes: Wis
         secret={**original.secret, **given},
     )
     here = _this_agent()
+    node = here["node"]
     agree = partial(_agree, wishes)
-    kit_point.require_access(kit, here["node"], agree)
+    kit_point.require_access(kit, node, agree)
     source = Repository(None, kit.repository, bytes_per_s=wishes.bytes_per_s, secret=kit.secret)
     choice = kit_point.choose(kit, source, wishes.point)
     if choice.point["cluster"] == here["cluster"]:
@@ -78,7 +79,7 @@ def restore(file: str, address: str | None, credentials: str | None, wishes: Wis
     unread = list[str]()
     with ExitStack() as stack:
         with redirect_stdout(sys.stderr):
-            target = home.this_host(stack, here["node"])
+            target = home.this_host(stack, node)
         if _has_objects_of(choice.backup, here):
             plans = _finish_homes(target, choice.backup, wishes)
         else:
@@ -87,12 +88,11 @@ def restore(file: str, address: str | None, credentials: str | None, wishes: Wis
             _carry_out(target, plan, source, unread if wishes.partial else None)
             plans = plan.homes
     problems = _await_projects()
-    is_ready = not (problems or unread)
-    say(resume_backups(choice.backup, kit, is_changed=kit != original, is_ready=is_ready))
+    say(resume_backups(choice.backup, kit, is_changed=kit != original))
     say(_last_lines(plans))
     if problems:
-        message = "\n  ".join(["it is restored, but not ready", *problems])
-        raise Failure(message, "follow `edgek status`, and then run this command again")
+        message = "\n  ".join(["the restore has ended, but these are not ready", *problems])
+        raise Failure(message, "`edgek status` says what each needs")
     if unread:
         raise SystemExit(common.PARTIAL)
 
@@ -138,7 +138,7 @@ def _carry_out(
     sending.send_authority(found)
     for survivor in plan.aside:
         survivors.set_aside(survivor)
-    _prepare(target, plan.homes)
+    homes.prepare_all(target, plan.homes)
     answer = sending.send_objects(found, None, {}, plan.moves, dry_run=True)
     staged, imported = sending.take_finished(found, answer, True)
     staged |= sending.fetch_data(found, answer, source, unread)
@@ -146,12 +146,6 @@ def _carry_out(
     done |= {"images": imported + answer["images"], "warnings": []}  # The plan has had them.
     say(f"Warning: {warning}" for warning in unread or ())
     say(sending.result_lines(found, done, None, dry_run=False))
-
-
-def _prepare(target: home.Target, plans: Sequence[home.Plan]) -> None:
-    for plan in plans:
-        with closing(Client()) as client:
-            say(home.prepare(target, plan, client))
 
 
 def _finish_homes(target: home.Target, found: Backup, wishes: Wishes) -> list[home.Plan]:
@@ -167,11 +161,11 @@ def _finish_homes(target: home.Target, found: Backup, wishes: Wishes) -> list[ho
         if each.project in projects
         and Path(each.path()).is_relative_to(projects[each.project].folder)
     ]
-    plans = list(homes.plans(target, present, data, projects))
+    plans = homes.plan_all(target, present, data, projects).plans
     due = [plan for plan in plans if plan.request.files or plan.root_commands]
     begun = "This host has the site's objects already. No data is restored, only what is left."
     _agree(wishes, [begun, *(line for plan in due for line in plan.lines)])
-    _prepare(target, due)
+    homes.prepare_all(target, due)
     return plans
 
 
@@ -198,16 +192,16 @@ def _await_projects() -> list[str]:
         live.clear()
 
 
-def resume_backups(found: Backup, kit: Kit, *, is_changed: bool, is_ready: bool) -> list[str]:
+def resume_backups(found: Backup, kit: Kit, *, is_changed: bool) -> list[str]:
     """Create the backup's schedules. They remove only points of this cluster, which has a new id,
     so they harm neither the old points nor old hosts that still write to the repository.
 
-    They are suspended until the site `is_ready`, because the kit takes the newest point."""
-    present = {site.name_of(doc): doc for doc in site.every(kit_plan.SCHEDULE)}
+    They do not wait for a project that is not ready. If its data is missing here, the new points
+    lack it, and so the kit still takes it from an old one."""
+    present = set(map(site.name_of, site.every(kit_plan.SCHEDULE)))
     lines = []
     for doc in _schedules(found):
         name, spec = site.name_of(doc), dict(doc["spec"])
-        is_wanted = not spec.get("suspend")
         if name == kit.schedule and is_changed:
             spec["repository"] = kit.repository
             lines.append("The kit is out of date. For a new one, run: edgek protect --kit FILE")
@@ -215,14 +209,13 @@ def resume_backups(found: Backup, kit: Kit, *, is_changed: bool, is_ready: bool)
                 slot = site.Slot(kit.repository, name, None, spec["secretRef"]["name"], {})
                 site.store_secret(slot, kit.secret)
         if name not in present:
-            _create_schedule(doc, spec if is_ready else spec | {"suspend": True})
-        elif is_ready and is_wanted:
+            _create_schedule(doc, spec)
+        elif not spec.get("suspend"):  # A restore by 2026.12.4 may have left it suspended.
             site.patch(kit_plan.SCHEDULE, "", name, {"spec": {"suspend": None}})
-        was_running = name in present and not present[name]["spec"].get("suspend")
-        if was_running or (is_ready and is_wanted):
-            state = "go on, and keep the old site's points"
+        if spec.get("suspend"):
+            state = "were suspended, and stay so"
         else:
-            state = "stay suspended" + " until the restore is complete" * is_wanted
+            state = "go on, and keep the old site's points"
         lines.append(f"The backups to {spec['repository']} {state}.")
     return lines
 

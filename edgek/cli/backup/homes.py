@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
+from typing import NamedTuple
 
 from edgek.api import project_record
 from edgek.api.kinds import persistentvolume as pv
@@ -15,8 +17,9 @@ from edgek.backup import new_host
 from edgek.backup.new_host import Data
 from edgek.cli.backup.archive import Backup
 from edgek.cli.client.http import Client
-from edgek.cli.failure import Failure, printable
+from edgek.cli.failure import INTERRUPTED, Failure, printable
 from edgek.cli.projects import common, home
+from edgek.compose import needs
 from edgek.document import Doc
 
 _WORKLOADS = ("Deployment", "StatefulSet", "DaemonSet", "Job", "CronJob")
@@ -36,21 +39,77 @@ def records(found: Backup) -> dict[str, ProjectRecord]:
     return {record.project: record for record in every if record.folder}
 
 
-def plans(
+class Homes(NamedTuple):
+    plans: list[home.Plan]
+    unwritten: dict[str, str]  # For each project whose files are not written, it says why.
+
+
+def plan_all(
     target: home.Target, found: Backup, data: Sequence[Data], untouched: Collection[str]
-) -> Iterator[home.Plan]:
+) -> Homes:
     """Plan each project's home. The `untouched` ones keep the files that are there. A folder
-    without a record gets only its grant. Raises Failure."""
+    without an administrator's record gets only its grant. Raises Failure."""
     recorded = records(found)
-    for name, record in sorted(recorded.items()):
+    trusted = {name: record for name, record in recorded.items() if record.by_administrator}
+    homes = Homes([], {})
+    for name, record in sorted(trusted.items()):
         own = [each for each in data if each.project == name and each.folder]
-        yield _plan(target, found, record, own, replaces=name not in untouched)
-    others = [each for each in data if each.folder and each.project not in recorded]
+        homes.plans.append(_plan(target, found, record, own, replaces=name not in untouched))
+    others = [each for each in data if each.folder and each.project not in trusted]
     for name, top in sorted({(each.project, each.granted) for each in others}):
         own = [each for each in others if (each.project, each.granted) == (name, top)]
         record = ProjectRecord(name, top, {}, {}, (), {}, {}, by_administrator=True)
         plan = _plan(target, found, record, own, replaces=False)
-        yield plan._replace(command="")
+        homes.plans.append(plan._replace(command=""))
+    for name in sorted(recorded.keys() - trusted.keys()):
+        try:
+            homes.plans.append(_plan_editors(target, found, recorded[name], homes.plans))
+        except Failure as failure:
+            homes.unwritten[name] = _unwritten(name, target.node, failure)
+    return homes
+
+
+def _plan_editors(
+    target: home.Target, found: Backup, record: ProjectRecord, others: Sequence[home.Plan]
+) -> home.Plan:
+    """Plan only the files of a record that no administrator made, in a folder that no other plan
+    and no workload uses. It gets no grant, and no command that root would run. Raises Failure."""
+    if not record.folder.isprintable():
+        raise Failure(f"{record.folder!a} has an unprintable character.")
+    workloads = (doc for doc in found.objects if doc["kind"] in _WORKLOADS)
+    mounts = needs.mounts(workloads, needs.claim_paths(found.objects))
+    used = [Path(mount.path) for mount in mounts]
+    used += (Path(plan.path, name) for plan in others for name in ("", *plan.request.data))
+    for path in used:
+        if path.is_relative_to(record.folder) or Path(record.folder).is_relative_to(path):
+            raise Failure(f"Its folder {record.folder} overlaps {path}, which is in use.")
+    try:
+        plan = home.plan(target, record, "", [])
+    except ValueError:  # Nothing but its form was checked when the record was stored.
+        raise Failure("Its record has a name or a value that no file can have.") from None
+    if plan.path != record.folder:
+        raise Failure(f"Its folder {record.folder} leads to {plan.path} on this host.")
+    return plan._replace(command="")
+
+
+def _unwritten(project: str, node: str, failure: Failure) -> str:
+    return (
+        f"The Compose files of {project}, which no administrator applied, are not written. "
+        f"{failure.message.rstrip('.')}. It runs without them. To get them afterwards, name a new "
+        f"folder: sudo edgek project move {project} {node}:PATH"
+    )
+
+
+def prepare_all(target: home.Target, plans: Sequence[home.Plan]) -> None:
+    """Carry out the plans. Raises Failure, but never because of an editor's files."""
+    for plan in plans:
+        try:
+            with closing(Client()) as client:
+                common.say(home.prepare(target, plan, client))
+        except Failure as failure:
+            if plan.request.is_trusted or failure.code == INTERRUPTED:
+                raise
+            common.say([f"Warning: {_unwritten(plan.project, plan.node, failure)}"])
 
 
 def _plan(
@@ -107,11 +166,11 @@ def write_files(found: Backup, done: Doc, namespace: str | None, moves: Mapping[
 
 
 def _write_lacking(found: Backup, record: ProjectRecord, data: Sequence[Data], node: str) -> None:
+    if not record.by_administrator:
+        raise Failure(f"{record.author or 'somebody'} applied them, who is no administrator")
     target = home.Target(node, None)
     plan = _plan(target, found, record, data, replaces=False)
     if not plan.request.files:
         return
-    if not record.by_administrator:
-        raise Failure(f"{record.author or 'somebody'} applied them, who is no administrator")
     home.prepare(target, plan._replace(root_commands=[]))
     common.say([f"wrote {', '.join(sorted(plan.request.files))} into {plan.path}"])

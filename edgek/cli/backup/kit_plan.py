@@ -44,24 +44,28 @@ def make(
     found = homes.with_moved_records(choice.backup, moves)
     data = new_host.data_of(found.objects, found.volumes, moves)
     taken_at = oldest_time(found.header)
+    times = defaultdict[str, float](lambda: taken_at)  # by project
+    times |= {name: oldest_time(each.backup.header) for name, each in choice.older.items()}
     present = survivors.find(data)
-    kept = survivors.to_keep(present, taken_at, surviving)
+    kept = survivors.to_keep(present, times, surviving)
     aside = [each for each in present if each not in kept]
     alive = {each.data.project for each in kept if not each.data.is_read_only}
-    reasons = {name: _why_stopped(found, name, kept, taken_at) for name in sorted(alive)}
+    reasons = {name: _why_stopped(found, name, kept, times[name]) for name in sorted(alive)}
     stopped = {name: reason for name, reason in reasons.items() if reason}
     sent = _for_this_host(found, target.node, data, kept, stopped)
     used_moves = _used(moves, choice.backup, sent)
     answer = sending.send_objects(sent, None, {}, used_moves, dry_run=True)
-    plans = list(homes.plans(target, sent, data, alive))
+    plans, unwritten = homes.plan_all(target, sent, data, alive)
     _check_room([each for each in data if each.volume in answer["volumes"]], answer)
     lines = [
         f"This restores the backup {choice.point['id']} of {_time(taken_at)} on {target.node}.",
         *_project_lines(sent, data, plans, kept, aside, stopped),
+        *_older_lines(choice),
         *_closing_lines(taken_at, has_survivors=bool(alive)),
     ]
     paths = tuple(f"{each.data.path()} " for each in aside)  # They will be empty by then.
-    warnings = [*choice.warnings, *_still_news(answer["warnings"], paths, sent)]
+    warnings = [*choice.warnings, *unwritten.values()]
+    warnings += _still_news(answer["warnings"], paths, sent)
     warnings += (f"in this backup, {place['message']}" for place in common.left_out(found))
     warnings += (*common.gaps(found).values(), *common.lacks(found, None))
     lines += (f"Warning: {warning}" for warning in warnings)
@@ -105,7 +109,7 @@ def _why_stopped(found: Backup, project: str, kept: Sequence[Survivor], taken_at
 def _was_edited(found: Backup, project: str) -> bool:
     """Return whether a surviving Compose or env file is not that of the backup."""
     record = homes.records(found).get(project)
-    if record is None:
+    if record is None or not record.by_administrator:
         return False
     for name, content in record.files.items():
         text = read_text(Path(record.folder, name))
@@ -230,11 +234,27 @@ def _aside_line(survivor: Survivor) -> str:
     return f"  What is there ({_facts(survivor)}) becomes {name}; else add --surviving keep."
 
 
+def _older_lines(choice: Choice) -> Iterator[str]:
+    for name, older in sorted(choice.older.items()):
+        taken_at = oldest_time(older.backup.header)
+        yield (
+            f"That backup lacks data of {name}. So {name} comes from the backup "
+            f"{older.point['id']} of {_time(taken_at)} ({_age(taken_at)} ago), with its versions "
+            "and settings of that time, and without what was written since."
+        )
+    if choice.older:
+        yield f"To take only what the newest backup has instead, add --point {choice.point['id']}."
+
+
 def _closing_lines(taken_at: float, *, has_survivors: bool) -> Iterator[str]:
-    age = ago(max(0, time.time() - taken_at))
+    age = _age(taken_at)
     except_for = ", except in the folders that are kept" if has_survivors else ""
     yield f"All that was written since {_time(taken_at)} ({age} ago) is lost{except_for}."
     yield "If the old hosts still run, switch them off first: both sites would serve and back up."
+
+
+def _age(moment: float) -> str:
+    return ago(max(0, time.time() - moment))
 
 
 def _time(moment: float) -> str:

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import cache
 from typing import NamedTuple
 
-from edgek.cli.backup import probing
+from edgek.cli.backup import kit_projects, probing
 from edgek.cli.backup.archive import Backup
 from edgek.cli.backup.kit import Kit
 from edgek.cli.backup.repository import Repository
@@ -22,6 +23,7 @@ class Choice(NamedTuple):
     point: Doc  # as `edgek backup list` shows it
     backup: Backup
     warnings: list[str]
+    older: Mapping[str, Choice] = {}  # the origin of each project that is not of that point
 
 
 def require_access(kit: Kit, node: str, agree: Callable[[Iterable[str]], None]) -> None:
@@ -41,8 +43,8 @@ def site_of(backup: Backup) -> str:
     return fingerprint(backup.authority["certificate"].encode()).hex()
 
 
-def choose(kit: Kit, source: Repository, wanted: str | None) -> Choice:
-    """Return the wanted point, or the newest complete one of the kit's site. Raises Failure.
+def choose(kit: Kit, source: Repository, wanted: str | None, ignored_cluster: str = "") -> Choice:
+    """Return the wanted point, or else the newest of the kit's site. Raises Failure.
 
     Each restore gives the site another cluster id, and other sites may share the repository."""
     try:
@@ -56,31 +58,64 @@ def choose(kit: Kit, source: Repository, wanted: str | None) -> Choice:
         backup = source.contents(point["id"])
         foreign = ["that point is of another site than the kit."]
         return Choice(point, backup, [] if site_of(backup) == kit.site else foreign)
-    points = [point for point in points if point["schedule"] == kit.schedule]
-    newest = {point["cluster"]: point for point in points if point["complete"]}
-    candidates = sorted(newest.values(), key=lambda point: point["time"])
-    while candidates:
-        point = candidates.pop()
-        backup = source.contents(point["id"])
-        if site_of(backup) == kit.site:
-            return Choice(point, backup, _warnings(kit, source, point, points, candidates))
-    raise Failure("the repository has no complete backup of the kit's site", _listing(points))
+    points = [
+        p for p in points if p["schedule"] == kit.schedule and p["cluster"] != ignored_cluster
+    ]
+    history = _History(kit, source, points)
+    newest = next(filter(history.is_of_site, reversed(points)), None)
+    if newest is None:
+        raise Failure("the repository has no backup of the kit's site", _listing(points))
+    return _completed(history, newest)
 
 
-def _warnings(
-    kit: Kit, source: Repository, point: Doc, points: Sequence[Doc], others: Sequence[Doc]
-) -> list[str]:
-    own = [each for each in points if each["cluster"] == point["cluster"]]
-    warnings = []
-    if own[-1] is not point:
-        warnings.append(f"a newer point is only partial; to see what it has: {_option(own[-1])}")
-    for other in (other for other in others if other["time"] > own[0]["time"]):
-        if site_of(source.contents(other["id"])) == kit.site:
-            warnings.append(
-                "two clusters of this site have made backups at the same time, as when the old "
-                f"hosts ran on after a restore; for the other one: {_option(other)}"
-            )
-    return warnings
+class _History:
+    """The points of the kit's schedule, oldest first. Each read takes a run of restic, so a point
+    is read once at most, and only one point tells the site of a cluster."""
+
+    def __init__(self, kit: Kit, source: Repository, points: Sequence[Doc]) -> None:
+        self.points = points
+        self.contents = cache(source.contents)
+        self._site = kit.site
+        self._sites = dict[str, str]()  # by cluster
+
+    def is_of_site(self, point: Doc) -> bool:
+        if point["cluster"] not in self._sites:
+            self._sites[point["cluster"]] = site_of(self.contents(point["id"]))
+        return self._sites[point["cluster"]] == self._site
+
+
+def _completed(history: _History, newest: Doc) -> Choice:
+    """Take each project that the newest point lacks in part from its own newest whole point."""
+    backup = history.contents(newest["id"])
+    older = {}
+    for project in kit_projects.partial(newest, backup):
+        if whole := _newest_whole(history, project, backup):
+            older[project] = whole
+            backup = kit_projects.with_project(backup, whole.backup, project)
+    backup = kit_projects.with_lacking_images(backup, history.points)
+    return Choice(newest, backup, _rivals(history, newest), older)
+
+
+def _newest_whole(history: _History, project: str, newest: Backup) -> Choice | None:
+    for point in reversed(history.points):
+        if kit_projects.may_be_whole(point, project) and history.is_of_site(point):
+            backup = history.contents(point["id"])
+            if project not in kit_projects.partial(point, backup):
+                is_usable = kit_projects.fits(newest, backup, project)
+                return Choice(point, backup, []) if is_usable else None
+    return None
+
+
+def _rivals(history: _History, newest: Doc) -> list[str]:
+    """Warn of each other cluster of the site that has made backups since this one began to."""
+    first = next(point for point in history.points if point["cluster"] == newest["cluster"])
+    last = {point["cluster"]: point for point in history.points}
+    return [
+        "two clusters of this site have made backups at the same time, as when the old hosts ran "
+        f"on after a restore; for the other one: {_option(other)}"
+        for other in last.values()
+        if other is not newest and other["time"] > first["time"] and history.is_of_site(other)
+    ]
 
 
 def _option(point: Doc) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import stat
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -50,13 +50,15 @@ def _walk(top: str) -> Iterator[os.stat_result]:
             yield from (os.lstat(f"{directory}/{name}") for name in (*folders, *files))
 
 
-def to_keep(found: Sequence[Survivor], taken_at: float, wish: str | None) -> list[Survivor]:
-    """Return the folders to go on with. If one of a project's was written after the backup, its
-    disk has survived, and the folders beside it belong to the same moment."""
+def to_keep(
+    found: Sequence[Survivor], taken_at: Mapping[str, float], wish: str | None
+) -> list[Survivor]:
+    """Return the folders to go on with. If one of a project's was written after that project's
+    backup, its disk has survived, and the folders beside it belong to the same moment."""
     if wish:
         return list(found) if wish == "keep" else []
     whole = [s for s in found if not is_much_smaller(s.size_bytes, s.data.size_bytes or 0)]
-    newer = [each for each in whole if each.written_at > taken_at]
+    newer = [each for each in whole if each.written_at > taken_at[each.data.project]]
     alive = {each.data.project for each in newer if not each.data.is_read_only}
     return [each for each in whole if each in newer or each.data.project in alive]
 

@@ -71,7 +71,7 @@ def test_a_damaged_kit_is_refused_and_not_quoted(text, words):
 
 
 @pytest.mark.parametrize("was_suspended", [False, True])
-def test_backups_wait_until_the_restored_site_is_ready(monkeypatch, was_suspended):
+def test_backups_go_on_unless_they_were_suspended(monkeypatch, was_suspended):
     stored = []
     monkeypatch.setattr(site, "every", lambda _: stored)
     monkeypatch.setattr(site, "create", stored.append)
@@ -80,13 +80,11 @@ def test_backups_wait_until_the_restored_site_is_ready(monkeypatch, was_suspende
     found = SimpleNamespace(
         objects=[head | {"spec": {"repository": "/r", "suspend": was_suspended}}]
     )
-    for is_ready in (False, False, True):
-        (line,) = from_kit.resume_backups(
-            found, kit.read(FIXTURE), is_changed=False, is_ready=is_ready
-        )
+    for _ in range(2):
+        (line,) = from_kit.resume_backups(found, kit.read(FIXTURE), is_changed=False)
         (schedule,) = stored
-        is_suspended = was_suspended or not is_ready
-        assert (bool(schedule["spec"]["suspend"]), "suspended" in line) == (is_suspended,) * 2
+        assert (bool(schedule["spec"]["suspend"]), "suspended" in line) == (was_suspended,) * 2
+        schedule["spec"]["suspend"] = True  # as an unready restore of 2026.12.4 has left it
 
 
 def test_the_loss_begins_at_the_oldest_project_of_the_backup():
@@ -105,7 +103,8 @@ def folder(top, name, *, age_s, size=1 << 20, read_only=False):
 
 
 def kept(*data, wish=None):
-    return [s.data.claim for s in survivors.to_keep(survivors.find(data), TAKEN_AT, wish)]
+    found = survivors.to_keep(survivors.find(data), {"blog": TAKEN_AT}, wish)
+    return [each.data.claim for each in found]
 
 
 def test_one_newer_folder_keeps_those_beside_it(tmp_path):
