@@ -47,6 +47,7 @@ def _described(cluster: str, schedule: str | None, point: layout.Point) -> Docum
         "cluster": saved.get("cluster"),
         "schedule": saved.get("schedule"),
         "complete": point.complete,
+        "projects": saved.all("project"),  # It has all that was asked for of these.
         "own": saved.get("cluster") == cluster and schedule in (None, saved.get("schedule")),
         "leftOut": [*map(unquote, saved.all("without"))],
         "notCrashConsistent": [*map(unquote, saved.all("inconsistent"))],
