@@ -6,7 +6,7 @@ follows, such as a nightly backup, reports in the same way and costs nothing mor
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 
@@ -25,23 +25,29 @@ class Step:
     total_bytes: int = 0  # or 0 if that is unknown
 
 
-_steps = ContextVar[list[Step] | None]("steps", default=None)
+@define
+class _Follower:
+    steps: list[Step]
+    on_change: Callable[[], None]
+
+
+_followers = ContextVar[tuple[_Follower, ...]]("followers", default=())
 
 
 @contextmanager
-def followed() -> Iterator[list[Step]]:
+def followed(on_change: Callable[[], None] = lambda: None) -> Iterator[list[Step]]:
     """Yield a list that has the block's open steps at any time, oldest first."""
-    steps = list[Step]()
-    token = _steps.set(steps)
+    follower = _Follower([], on_change)
+    token = _followers.set((*_followers.get(), follower))
     try:
-        yield steps
+        yield follower.steps
     finally:
-        _steps.reset(token)
+        _followers.reset(token)
 
 
 def is_followed() -> bool:
-    """Return whether a client is told of this task's steps."""
-    return _steps.get() is not None
+    """Return whether anyone is told of this task's steps."""
+    return bool(_followers.get())
 
 
 @contextmanager
@@ -49,12 +55,14 @@ def step(phase: str) -> Iterator[Step]:
     """Report a step for the time of the block, which is cancelled if the client leaves.
 
     The client then waits without a limit, so the block needs one of its own."""
-    steps = _steps.get()
-    if steps is None:
-        steps = []
+    followers = _followers.get()
     current = Step(phase)
-    steps.append(current)
+    for follower in followers:
+        follower.steps.append(current)
+        follower.on_change()
     try:
         yield current
     finally:
-        steps.remove(current)
+        for follower in followers:
+            follower.steps.remove(current)
+            follower.on_change()

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+import math
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Protocol
 
 import trio
@@ -14,13 +16,14 @@ from edgek.errors import BadRequest, EdgekError
 from edgek.storage.programs import Start
 from edgek.storage.volumes.volumes import NodeVolumes
 from edgek.store.api import Document, Store
+from edgek.util import progress
 
 if TYPE_CHECKING:
     from edgek.access.authorizer import Rights
     from edgek.security.authority import Authority
     from edgek.storage.replicas.task import Replicas
 
-ANSWER_S = 25.0  # A node measures its entries, and a sleeping disk must spin up.
+ANSWER_S = 25.0  # without any progress; a sleeping disk must spin up.
 AT_ONCE_MAX = 16  # members asked at a time
 
 Items = list[Document]
@@ -95,14 +98,25 @@ async def gather(
         """Collect one node's items, or note why it gave none."""
         try:
             async with room:
-                items.extend(await asks[node]())
-            del silent[node]
+                with _move_on_when_silent():
+                    items.extend(await asks[node]())
+                    del silent[node]
         except EdgekError as error:
             is_older = error.facts.get("cause") == "UnknownRoute"
             silent[node] = older if older and is_older else error.message
 
-    with trio.move_on_after(ANSWER_S):
-        async with trio.open_nursery() as nursery:
-            for node in silent.keys() - set(away):
-                nursery.start_soon(ask, node)
+    async with trio.open_nursery() as nursery:
+        for node in silent.keys() - set(away):
+            nursery.start_soon(ask, node)
     return items, [{"node": node, "message": why} for node, why in sorted(silent.items())]
+
+
+@contextmanager
+def _move_on_when_silent() -> Iterator[None]:
+    """Give up the block after ANSWER_S in which it has reported no work, such as measuring."""
+
+    def renew() -> None:
+        limit.deadline = math.inf if steps else trio.current_time() + ANSWER_S
+
+    with trio.move_on_after(ANSWER_S) as limit, progress.followed(renew) as steps:
+        yield

@@ -10,7 +10,8 @@ from __future__ import annotations
 import errno
 import os
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from contextlib import asynccontextmanager
 from functools import lru_cache, partial
 from pathlib import Path
 from shlex import quote
@@ -26,6 +27,7 @@ from edgek.mounts.rootwork import RootWork, TimedOut
 from edgek.mounts.usage import parse_du
 from edgek.storage.layout import mounts, on_disk
 from edgek.storage.layout.checks import Inspection
+from edgek.util import progress
 from edgek.util.backoff import next_backoff_s
 
 T = TypeVar("T")
@@ -93,40 +95,42 @@ class Disks:
 
     async def apply_group(self, path: str, gid: int, *, always: bool) -> None:
         """Give the files of a tree to a pod's fsGroup."""
-        async with self._walks:
+        async with _walking(self._walks):
             await self._ask("apply_group", path, {"gid": gid, "always": always}, WALK_TIMEOUT_S)
 
     async def written_at(self, path: str) -> float:
         """Return the time of the last write to any file of a tree."""
-        async with self._walks:
+        async with _walking(self._walks):
             return float(await self._ask("written_at", path, {}, WALK_TIMEOUT_S))
 
     async def shares_files(self, path: Path) -> bool:
         """Return whether a file in a tree also has a name outside of that tree."""
-        async with self._walks:
+        async with _walking(self._walks):
             return bool(await self._ask("shares_files", str(path), {}, WALK_TIMEOUT_S))
 
     async def size(self, path: Path, *, background: bool) -> int | None:
         """Return the bytes in a tree, or None if they could not be counted."""
-        async with self._background if background else self._walks:
+        async with _walking(self._background if background else self._walks):
             output = await self._helper().sizes([path])
         counted = f"\t{path}\n".encode() in output
         return parse_du(output, {"": path})[""] if counted else None
 
     async def unshared_size(self, trees: Sequence[Path], others: Sequence[Path]) -> int:
         """Return the bytes in the trees that have no hard link in the others."""
-        async with self._walks:  # du counts a file for the first tree that has it.
+        async with _walking(self._walks):  # du counts a file for the first tree that has it.
             output = await self._helper().sizes([*others, *trees])
         return sum(parse_du(output, {str(tree): tree for tree in trees}).values())
 
     async def remove(self, path: Path) -> None:
         """Remove a directory tree."""
-        await self._helper().remove(path)
+        with progress.step("Removing the files"):
+            await self._helper().remove(path)
 
     async def remove_expired(self, directory: str) -> None:
         """Remove the files of a class directory's expired entries."""
-        async with self._background:
-            await self._helper().remove(Path(directory, on_disk.REMOVING))
+        with progress.step("Waiting for the disk"):
+            async with self._background:
+                await self.remove(Path(directory, on_disk.REMOVING))
 
     async def _guard(self, path: str, call: Callable[[], Awaitable[T]]) -> T:
         """Run `call` when it is its turn on the path's disk. After a timeout, calls to that disk
@@ -202,3 +206,11 @@ def _read(path: Path) -> str:
         return path.read_text(errors="replace")
     except OSError:
         return ""
+
+
+@asynccontextmanager
+async def _walking(turns: trio.Semaphore) -> AsyncIterator[None]:
+    """Wait for a turn to read a whole tree. A client waits too, however many files it has."""
+    with progress.step("Reading the files"):
+        async with turns:
+            yield
