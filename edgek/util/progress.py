@@ -6,6 +6,7 @@ follows, such as a nightly backup, reports in the same way and costs nothing mor
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
@@ -14,6 +15,8 @@ from edgek.classes import define
 
 # A request with this header gets the latest step in the same header of `102 Processing` answers.
 HEADER = "edgek-progress"
+CHANNEL = 5  # A WebSocket gets it on this channel, which older clients ignore.
+INTERVAL_S = 1.0
 
 
 @define(eq=False)
@@ -23,6 +26,10 @@ class Step:
     phase: str
     done_bytes: int = 0
     total_bytes: int = 0  # or 0 if that is unknown
+
+    def report(self) -> str:
+        """Return it as one line of JSON in ASCII."""
+        return json.dumps({"phase": self.phase, "done": self.done_bytes, "total": self.total_bytes})
 
 
 @define

@@ -10,9 +10,9 @@ from edgek.cli.terminal import Verbatim
 from edgek.util.humanize import binary_size
 
 
-def show(header: str) -> None:
-    """Replace the line with the report in the header of a `102 Processing`."""
-    report = json.loads(header)
+def show(text: str) -> None:
+    """Replace the line with the agent's latest report."""
+    report = json.loads(text)
     line = report["phase"]
     if report["total"]:
         done_bytes = min(report["done"], report["total"])

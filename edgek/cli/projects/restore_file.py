@@ -183,11 +183,12 @@ def _find_in_point(client: Client, source: Source) -> Doc:
 def _download(source: Source, size: int, directory: int, name: str) -> None:
     umask = os.umask(0o077)
     os.umask(umask)
-    with session_at(source.url("read")) as records, progress_bar("Copying", size) as bar:
-        records.receive()
-        records.on_data = bar.advance
-        receiver = file_access.Receiver(records, in_volume=False, umask=umask)
-        receiver.receive(directory, name, source.title(), "")
+    with session_at(source.url("read")) as records:
+        records.receive()  # The agent first fetches what is in a backup.
+        with progress_bar("Copying", size) as bar:
+            records.on_data = bar.advance
+            receiver = file_access.Receiver(records, in_volume=False, umask=umask)
+            receiver.receive(directory, name, source.title(), "")
 
 
 def _relay(source: Source, target: str, size: int) -> Doc:

@@ -11,6 +11,7 @@ from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from typing import Any
 from urllib.parse import quote, urlencode
 
+from edgek.cli.client import progress
 from edgek.cli.client.http import Client
 from edgek.cli.containers.exec import ERROR, STDERR, STDIN, STDOUT, exit_code, open_socket
 from edgek.cli.failure import Failure
@@ -19,6 +20,7 @@ from edgek.storage.file_access import CHUNK_BYTES, Record, Records, Refused
 
 STDERR_BYTES_MAX = 2048
 POD_FILES = "/apis/edgek.dev/v1/files"
+PROGRESS = 5  # the channel of `util/progress.py`, which is slow to import
 CLOSE = 255  # the channel whose messages close another one
 
 
@@ -79,6 +81,7 @@ class _Stream(io.RawIOBase):
         self._socket = open_socket(client, path)
         self._output = bytearray()
         self._stderr = b""
+        self._shows_progress = False
         self._take(self._socket.feed(self._socket.ahead))
 
     def readable(self) -> bool:
@@ -113,7 +116,12 @@ class _Stream(io.RawIOBase):
         """Raises Failure if the program has ended. It does so only after its input has."""
         for message in messages:
             channel, data = message[0], message[1:]
-            if channel == STDOUT:
+            if self._shows_progress:
+                progress.clear()
+            self._shows_progress = channel == PROGRESS
+            if channel == PROGRESS:
+                progress.show(data.decode())
+            elif channel == STDOUT:
                 self._output += data
             elif channel == STDERR:
                 self._stderr = (self._stderr + data)[-STDERR_BYTES_MAX:]

@@ -16,7 +16,6 @@ Source: RFC 9112.
 
 from __future__ import annotations
 
-import json
 import logging
 import math
 import os
@@ -46,7 +45,6 @@ log = logging.getLogger(__name__)
 READ_BYTES = 65_536
 WRITE_BYTES = 262_144  # one send_all, and so one stall deadline
 PIPELINE_BYTES_MAX = 65_536  # read ahead while a stream runs; then the client must wait
-PROGRESS_S = 1.0
 
 
 @frozen(kw_only=True)
@@ -301,7 +299,7 @@ class Connection:
 
         async def report(steps: list[progress.Step]) -> None:
             while True:
-                with trio.move_on_after(PROGRESS_S):
+                with trio.move_on_after(progress.INTERVAL_S):
                     await answered.wait()
                     return
                 self.streaming = bool(steps)  # A server that stops does not wait for long work.
@@ -485,8 +483,7 @@ class _Refused(Exception):
 
 
 def _processing(step: progress.Step) -> bytes:
-    report = json.dumps({"phase": step.phase, "done": step.done_bytes, "total": step.total_bytes})
-    return f"HTTP/1.1 102 Processing\r\n{progress.HEADER}: {report}\r\n\r\n".encode()
+    return f"HTTP/1.1 102 Processing\r\n{progress.HEADER}: {step.report()}\r\n\r\n".encode()
 
 
 def _client_left(error: Exception) -> bool:

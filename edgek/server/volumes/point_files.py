@@ -10,10 +10,12 @@ A replica's point also needs the `time` of the claim's copy.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path, PurePosixPath
+
+import trio
 
 from edgek.access import project_rights
 from edgek.api import advice, project_record
@@ -40,6 +42,8 @@ from edgek.storage.operations.context import is_administrator, node_volumes
 from edgek.store.api import Document
 from edgek.updates import fetched_points, new_points, saved_files
 from edgek.updates.fetched_points import BACKUP, OtherPoint
+from edgek.util import progress
+from edgek.util.nursery import tasks
 
 Prepare = Callable[[], AbstractAsyncContextManager[list[str]]]  # It yields a command line.
 
@@ -205,10 +209,40 @@ async def _reading(
 
 def _session(context: Context, request: Request, prepare: Prepare) -> Upgrade:
     async def serve(socket: Socket) -> None:
-        try:
-            async with prepare() as argv:
-                await sessions.connect(context, argv, socket)
-        except EdgekError as error:
-            await forward.send_status(socket, error)
+        async with _reporting(socket) as stop_reporting:
+            try:
+                async with prepare() as argv:
+                    await stop_reporting()
+                    await sessions.connect(context, argv, socket)
+            except EdgekError as error:
+                await stop_reporting()
+                await forward.send_status(socket, error)
 
     return Upgrade(serve, subprotocol_of(request))
+
+
+@asynccontextmanager
+async def _reporting(socket: Socket) -> AsyncIterator[Callable[[], Awaitable[None]]]:
+    """Tell the client how far the block is, as when it fetches a large folder from a backup.
+
+    It yields what ends those reports, so that the block can use the socket."""
+    is_stopped = trio.Event()
+    ended = trio.Event()
+
+    async def report(steps: list[progress.Step]) -> None:
+        with suppress(trio.BrokenResourceError):  # The client has left, which cancels the block.
+            while not is_stopped.is_set():
+                if steps:
+                    await socket.send(bytes([progress.CHANNEL]) + steps[-1].report().encode())
+                with trio.move_on_after(progress.INTERVAL_S):
+                    await is_stopped.wait()
+        ended.set()
+
+    async def stop() -> None:
+        is_stopped.set()  # A socket would be unusable after a cancelled send.
+        await ended.wait()
+
+    with progress.followed() as steps:
+        async with tasks() as nursery:
+            nursery.start_soon(report, steps)
+            yield stop
