@@ -42,6 +42,7 @@ class Host(supervised.Host):
 
     venv: Path = VENV
     address: str = ""
+    resolv_conf: Path | None = None  # It replaces the machine's for the agent and all it starts.
 
     @property
     def disk(self) -> disks.Disk:
@@ -213,11 +214,8 @@ def compile_sources() -> None:
 def launch(host: Host) -> None:
     compile_sources()
     host.state_dir.chmod(0o711)  # As `edgek install` does.
-    if host.own_files.exists():
-        with ThreadPoolExecutor(1) as thread:
-            thread.submit(_launch_with_own_files, host).result()
-    else:
-        supervised.launch(host)
+    with ThreadPoolExecutor(1) as thread:
+        thread.submit(_launch_with_own_files, host).result()
 
 
 def _launch_with_own_files(host: Host) -> None:
@@ -225,7 +223,10 @@ def _launch_with_own_files(host: Host) -> None:
     if ctypes.CDLL(None, use_errno=True).unshare(CLONE_NEWNS):
         raise OSError(ctypes.get_errno(), "unshare")
     run("mount", "--make-rprivate", "/")
-    run("sh", "-c", MOUNT_OWN_FILES, host.own_files)
+    if host.resolv_conf:
+        run("mount", "--bind", host.resolv_conf, "/etc/resolv.conf")
+    if host.own_files.exists():
+        run("sh", "-c", MOUNT_OWN_FILES, host.own_files)
     supervised.launch(host)
 
 
