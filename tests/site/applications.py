@@ -166,8 +166,22 @@ class Transmission(Application):
         return answer["arguments"]
 
 
+class Photos(Application):
+    """A write is an upload, which is a file in the photo library."""
+
+    host = "photos.test"
+
+    def write(self, name: str) -> None:
+        self.request(f"/cgi-bin/uploads?{name}", name)
+
+    def read(self) -> set[str]:
+        return set(self.request("/cgi-bin/uploads").split())
+
+
+# Every site has these.
 BY_PROJECT: dict[str, type[Application]] = {
     "feeds": Miniflux,
     "blog": WordPress,
     "torrents": Transmission,
 }
+CLIENTS = BY_PROJECT | {"photos": Photos}

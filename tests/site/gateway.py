@@ -27,9 +27,23 @@ class Gateway(rig.Rig):
         """The file with the addresses at which clients look for the proxy."""
         return self.folder / "hosts"
 
+    def add_host(self, address: str) -> None:
+        with (self.folder / "all-hosts").open("a") as addresses:
+            addresses.write(f"{address}\n")
+
+    def keep_clients_to(self, address: str) -> None:
+        """Let clients use only this address, or with "" that of any host."""
+        new = self.folder / "hosts.new"
+        if address:
+            new.write_text(f"{address}\n")
+        else:
+            new.symlink_to("all-hosts")
+        new.replace(self.hosts)
+
     def start(self) -> None:
         self.up_without_system(self.name)
         self.cgroup.mkdir()
+        self.keep_clients_to("")
         settings = {
             "version": "0.1",
             "http": {"addr": f"{ADDRESS}:{REGISTRY_PORT}"},

@@ -51,6 +51,12 @@ RECIPES = {
         user="65534",
         environment=("LISTEN_ADDR=0.0.0.0:8080",),
     ),
+    "photos": Recipe(
+        tag="1",
+        packages="busybox",
+        command="busybox httpd -f -p 8080 -h /srv",
+        port=8080,
+    ),
     "postgres": Recipe(
         tag="17",
         packages="postgresql-17",

@@ -16,14 +16,16 @@ from pathlib import Path
 from tests.installed import rig
 from tests.installed.cache import RigError, sh
 from tests.installed.host import TIMEOUT_S, Host, eventually
-from tests.site import images, typical_host
-from tests.site.applications import BY_PROJECT, FAILURES, WordPress
+from tests.site import images, layers, photos, typical_host
+from tests.site.applications import BY_PROJECT, CLIENTS, FAILURES, WordPress
 from tests.site.gateway import ADDRESS, REGISTRY_NAME, REGISTRY_PORT, Gateway
+from tests.site.nas import Nas, Switch
 from tests.site.registry import Registry
 from tests.site.visitor import Log, Write
 
 APPS = "/home/owner/apps"
 PROJECTS = (*BY_PROJECT, "proxy")
+BACKUP_PACKAGES = "restic openssh-client"
 REGISTRY = f"{REGISTRY_NAME}:{REGISTRY_PORT}"
 
 
@@ -41,6 +43,7 @@ class Site:
         self.gateway = Gateway(f"{name}-lan")
         self.one = Host(f"{name}-one", number=12)
         self.two = Host(f"{name}-two", number=13)
+        self.nas = Nas(f"{name}-nas")
 
     def exists(self) -> bool:
         return self.gateway.folder.exists()
@@ -72,7 +75,7 @@ class Site:
         self.start_visitor()
 
     def down(self) -> None:
-        for part in (self.one, self.two, self.gateway):
+        for part in (self.one, self.two, self.nas, self.gateway):
             part.down()
 
     def prepare(
@@ -100,13 +103,38 @@ class Site:
         """Boot an empty host on the site's network, with settings for the site's registry."""
         hostname = host.name.removeprefix(f"{self.name}-")
         host.up(self.gateway.name, hostname, wheel, docker)
-        with self.gateway.hosts.open("a") as hosts:
-            hosts.write(f"{host.address}\n")
+        self.gateway.add_host(host.address)
+        if self.nas.folder.exists():
+            self._prepare_for_backups(host)
         settings = f'registries_insecure = ["{REGISTRY}"]\n'
         host.run("mkdir -p /etc/edgek; cat > /etc/edgek/agent.toml", settings)
         if docker:
             settings = json.dumps({"insecure-registries": [REGISTRY]})
             host.run("cat > /etc/docker/daemon.json; systemctl restart docker", settings)
+
+    def add_nas(self) -> None:
+        """Start the NAS. Root on each host, also on a later one, can log in there."""
+        self.nas.start(Switch.of_rig(self.gateway))
+        for host in (self.one, self.two):
+            if host.folder.exists():
+                self._prepare_for_backups(host)
+
+    def _prepare_for_backups(self, host: Host) -> None:
+        with layers.of_packages(BACKUP_PACKAGES).archive.open("rb") as files:
+            sh(*host.command("tar", "-C", "/", "--skip-old-files", "-x"), stdin=files)
+        self.nas.admit(host, "root")
+        host.sync()
+
+    def add_photos(self, files: int, docker: bool = False) -> None:
+        """Start the project `photos` with so many thumbnails, and let the visitor write to it."""
+        compose = (images.FIXTURES / "photos/compose.yaml").read_text()
+        self.one.run(f"mkdir {APPS}/photos; cat > {APPS}/photos/compose.yaml", compose)
+        photos.make_library(self.one.path(f"{APPS}/photos/data"), files)
+        up = "docker compose up -d" if docker else "edgek compose up -d --yes"
+        self.one.run(
+            f"cd {APPS}/photos; chown -R owner: .; {up}", timeout_s=TIMEOUT_S + files / 100
+        )
+        self.start_visitor("photos")
 
     def install_edgek(self) -> None:
         self.one.fetch_wheel()
@@ -132,16 +160,20 @@ class Site:
     def install_wordpress(self) -> None:
         self._retry(WordPress(self.gateway.hosts).install, "WordPress's set-up")
 
-    def start_visitor(self) -> None:
-        for project, client in BY_PROJECT.items():
-            self._retry(client(self.gateway.hosts).read, project)
+    def start_visitor(self, *projects: str) -> None:
+        for project in projects or BY_PROJECT:
+            self._retry(CLIENTS[project](self.gateway.hosts).read, project)
         self.one.sync()  # A power cut must not undo the set-up.
-        for project in BY_PROJECT:
+        for project in projects or BY_PROJECT:
             log = self._log_file(project)
             log.touch(exist_ok=False)
             visitor = [sys.executable, "-m", "tests.site.visitor", project, str(log)]
             self.gateway.spawn("visitor", *visitor, str(self.gateway.hosts))
-        self.await_writes()
+        self.await_writes(*projects)
+
+    def visited(self) -> list[str]:
+        """Return the projects to which the visitor writes."""
+        return [project for project in CLIENTS if self._log_file(project).exists()]
 
     def _retry(self, call: Callable[[], object], what: str) -> None:
         deadline = time.monotonic() + TIMEOUT_S
@@ -177,7 +209,7 @@ class Site:
     def await_writes(self, *projects: str) -> None:
         """Wait until these applications, or all, have acknowledged a write that was sent later."""
         now = time.time()
-        for project in projects or BY_PROJECT:
+        for project in projects or self.visited():
             eventually(lambda p=project: self.log(p).acknowledged(now), f"a write to {project}")
 
     def missing(self, project: str) -> list[Write]:
@@ -185,7 +217,7 @@ class Site:
         acknowledged = self.log(project).acknowledged()  # First, since the visitor goes on.
         with self.gateway.network():
             try:
-                stored = BY_PROJECT[project](self.gateway.hosts).read()
+                stored = CLIENTS[project](self.gateway.hosts).read()
             except FAILURES as failure:
                 raise RigError(f"{project} cannot be read: {failure}") from failure
         return [write for write in acknowledged if write.name not in stored]

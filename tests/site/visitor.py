@@ -12,7 +12,7 @@ import time
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from tests.site.applications import BY_PROJECT, FAILURES, Application
+from tests.site.applications import CLIENTS, FAILURES, Application
 
 INTERVAL_S = 1
 PATIENCE_S = 10
@@ -77,4 +77,4 @@ def visit(application: Application, file: Path) -> None:
 
 if __name__ == "__main__":
     project, path, hosts = sys.argv[1:]
-    visit(BY_PROJECT[project](Path(hosts), PATIENCE_S), Path(path))
+    visit(CLIENTS[project](Path(hosts), PATIENCE_S), Path(path))
