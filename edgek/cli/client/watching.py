@@ -18,8 +18,8 @@ class Deadline:
     """`timeout_s` 0 means never."""
 
     def __init__(self, timeout_s: float) -> None:
-        self.whole_s = timeout_s
-        self._end = time.monotonic() + (timeout_s or FOREVER_S)
+        self.whole_s = min(timeout_s, FOREVER_S)
+        self._end = time.monotonic() + (self.whole_s or FOREVER_S)
 
     def extend(self, by_s: float) -> None:
         self._end += by_s

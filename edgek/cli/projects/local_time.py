@@ -30,7 +30,8 @@ def parse(text: str, now: datetime) -> datetime:
     """Return the past moment that a text names. A day alone means its end. Raises Failure."""
     words = " ".join(text.lower().replace(",", " ").split())
     try:
-        moment = _moment(words, now.astimezone())
+        # In the first and the last year, a moment may not exist in the local zone.
+        moment = _moment(words, now.astimezone()).astimezone()
     except (Failure, OverflowError, OSError, ValueError):
         raise Failure(f"cannot read the time {text!r}", f"write it like {_EXAMPLES}") from None
     if moment > now:
@@ -62,7 +63,10 @@ def _seconds(span: str) -> float:
         return count * _UNITS_S[counted[2]]
     if not span[-1].isalpha():
         raise ValueError("the span has no unit")
-    return options.seconds(span)
+    seconds = options.seconds(span)
+    if seconds == options.LONGEST_S:
+        raise ValueError("the span is too long")
+    return seconds
 
 
 def _timestamp(text: str) -> datetime:

@@ -162,3 +162,28 @@ def test_closed_standard_streams():
     script = ["sh", "-c", '"$@" <&- >&-', "sh", *COMMAND, "validate", "-"]
     done = subprocess.run(script, stderr=subprocess.PIPE, text=True, check=False)
     assert (done.returncode, done.stderr) == (0, "")
+
+
+AGES = "9" * 400
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("command", "code"),
+    [
+        (f"logs pod --since {AGES}d", 0),
+        ("logs pod --since 99999999999999999d", 0),
+        ("logs pod --since-time 9999-12-31T23:59:59-12:00", 0),
+        ("logs pod --since-time 0001-01-01T00:00:00", 1),
+        (f"token create --ttl {AGES}d", 1),
+        ("wait --settled configmap/cm --timeout 99999999d", 0),
+        (f"wait pod/pod --for condition=Ready --timeout {AGES}", 0),
+        (f"delete pod pod --wait=false --grace-period {AGES}", 1),
+        ("delete pod pod --wait=false --grace-period 999999999999999", 1),
+    ],
+    ids=lambda value: str(value)[:50],
+)
+async def test_no_time_is_too_long_or_too_far_away(edgek, command, code):  # noqa: F811
+    await edgek("apply", "-f", "-", stdin=json.dumps(config_map("")).encode())
+    said = await edgek(*command.split(), code=code)
+    assert not {"Traceback", "OverflowError:", "OverflowError", "internal"} & set(said.split())

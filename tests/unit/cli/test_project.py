@@ -57,6 +57,8 @@ def test_a_time_is_local_and_what_is_shown_can_be_read(in_berlin, text, shown):
         "today 23:00",
         "2026-01-01 10:00 PST",
         "9" * 30 + "d ago",
+        "9999-12-31 23:59:59 UTC",
+        "9999-12-31T23:59:59-12:00",
     ],
 )
 def test_an_unclear_or_future_time_is_refused(in_berlin, text):
