@@ -25,6 +25,7 @@ from edgek.api.machinery.rules import label_problem
 from edgek.errors import FieldError, Invalid
 from edgek.install import packages
 from edgek.sources.tree import KUSTOMIZATIONS, Tree, kustomization_in, refusal
+from edgek.util.input_files import NotRegular
 
 # The fields of a kustomization, or of a built-in transformer or generator, that lead to files.
 # kustomize ignores their case.
@@ -59,7 +60,7 @@ _QUOTED = re.compile(
 def build(folder: str, tree: Tree, warnings: list[FieldError]) -> list[Written]:
     """Raises Invalid."""
     file, inputs = kustomization_in(folder), _Inputs(folder, tree)
-    if inputs.errors and tree.root:
+    if inputs.errors and (tree.root or inputs.has_special_file):
         raise Invalid(f"build {file}", tuple(inputs.errors))
     done = _run(folder, file, confined=bool(tree.root))
     said = _QUOTED.sub(" ...", _plain(done.stderr.decode(errors="replace")))
@@ -133,6 +134,7 @@ class _Inputs:
         self._tree = tree
         self.errors: list[FieldError] = []
         self.suspects: list[FieldError] = []  # They count only if kustomize fails.
+        self.has_special_file = False  # kustomize would wait for a pipe.
         self.parts: set[str] = set()
         self._by_kind: dict[str, list[tuple[str, str, _Source]]] = {}  # with namespace and name
         self._open: list[str] = []  # the folders that are being followed
@@ -184,6 +186,7 @@ class _Inputs:
                 else:
                     self._path(key, text, folder, namespace)
             except OSError as error:
+                self.has_special_file |= isinstance(error, NotRegular)
                 shown = re.sub(r"//[^/]*@", "//", text)  # A URL may hold a password.
                 message = f"{shown}: {error.strerror}"
                 self.errors.append(FieldError("", message, "", file, *spot))

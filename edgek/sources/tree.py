@@ -10,6 +10,7 @@ from typing import BinaryIO
 
 from edgek.api.files.documents import FILE_BYTES_MAX
 from edgek.errors import FieldError, Invalid
+from edgek.util import input_files
 
 KUSTOMIZATIONS = ("kustomization.yaml", "kustomization.yml", "Kustomization")
 Stamp = tuple[int, ...]  # changes whenever the file does; empty if it is missing
@@ -44,6 +45,7 @@ class Tree:
     def __init__(self, root: str = "", opener: Callable[[str], BinaryIO] = _open) -> None:
         self._open = opener
         self.root = root and os.path.realpath(root)
+        self.reads_pipes = False  # Only with an opener that does not wait for a writer.
         self.inputs: dict[str, Stamp] = {}  # by absolute path, also those that were missing
 
     def check(self, path: str) -> None:
@@ -61,9 +63,7 @@ class Tree:
         self.note(path)
         if not os.path.lexists(path):
             return None
-        # The agent must not wait for the other end of a pipe. A command may be given one.
-        if self.root and not stat.S_ISREG(os.stat(path).st_mode):
-            raise OSError(errno.EINVAL, "not a regular file")
+        input_files.require_regular(path, or_pipe=self.reads_pipes)
         with self._open(path) as file:
             data = file.read(FILE_BYTES_MAX + 1)
         if len(data) > FILE_BYTES_MAX:

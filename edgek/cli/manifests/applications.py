@@ -15,6 +15,7 @@ from edgek.applications import process
 from edgek.cli.failure import Failure, printable
 from edgek.cli.manifests import trust
 from edgek.errors import FieldError
+from edgek.util import input_files
 
 Values = Sequence[tuple[str, bytes]]  # the name and content of each values file
 
@@ -77,6 +78,7 @@ def _ask(
     if not file.lower().endswith(".py"):
         raise Failure(f"{file} is not an application", "name a Python file, such as app.py")
     try:
+        input_files.require_regular(file)
         os.close(os.open(file, os.O_RDONLY | os.O_NONBLOCK))
     except OSError as error:
         raise Failure(f"read {file}: {error.strerror}") from error

@@ -44,6 +44,16 @@ class _Files(Tree):
             self.known[path] = super().read(path)
         return self.known[path]
 
+    @contextmanager
+    def with_pipes(self) -> Iterator[None]:
+        """Accept pipes for Compose files, env files and secrets. One that a service mounts is
+        never read, because that would take its data from the service."""
+        self.reads_pipes = True
+        try:
+            yield
+        finally:
+            self.reads_pipes = False
+
 
 def _check_merge(files: Sequence[str]) -> None:
     """Docker merges all files, but in edgek `-f a/compose.yaml -f b/compose.yaml` reads like two
@@ -136,7 +146,7 @@ class Reading:
 
     def load(self) -> Project:
         """Read and merge the files. Show nothing of the result before `translate` has run."""
-        with self.asking_before_errors():
+        with self.asking_before_errors(), self.tree.with_pipes():
             return objects.load(self.files, self.tree, self.options, self.named_folder)
 
     def translate(

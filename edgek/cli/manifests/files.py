@@ -24,6 +24,7 @@ from edgek import released_texts
 from edgek.cli.client import kinds
 from edgek.cli.failure import Failure, printable
 from edgek.cli.manifests import trust
+from edgek.util import input_files
 
 if TYPE_CHECKING:
     from edgek.api.files.documents import Written
@@ -353,6 +354,15 @@ def read(file: str) -> bytes:
         raise Failure(f"read {file}: {error.strerror}") from error
 
 
+def _read_found(file: str) -> bytes:
+    """Read a file that the command line does not name, and that therefore is no stream."""
+    try:
+        input_files.require_regular(file)
+    except OSError as error:
+        raise Failure(f"read {file}: {error.strerror}") from error
+    return read(file)
+
+
 @cache
 def _standard_input(bytes_max: int) -> bytes:
     """Cached, because the input is parsed a second time to report errors."""
@@ -396,7 +406,7 @@ def _read_folder(folder: Path, warnings: list[FieldError] | None, depth: int = 0
     file = str(folder / OVERLAY)
     if depth == DEPTH_MAX:
         raise Failure(f"{file}: more than {DEPTH_MAX} nested overlays", "check `base` for a loop")
-    data = read(file)
+    data = _read_found(file)
     parsed, place = overlay.parse(data, file)
     _check_program(file, os.path.normpath(folder / (parsed.base or "")))
     if consent := trust.of_file(file):
@@ -434,7 +444,8 @@ def _base(
         raise Failure(f"{folder / OVERLAY}: base: {base} is a URL", "a base must be a local folder")
     path = Path(os.path.normpath(folder / base))
     if is_application(str(path)):
-        values = [(str(folder / name), read(str(folder / name))) for name in parsed.values_files]
+        named = [str(folder / name) for name in parsed.values_files]
+        values = [(file, _read_found(file)) for file in named]
         if parsed.values:
             values.append((str(folder / OVERLAY), json.dumps(dict(parsed.values)).encode()))
         return list(_run(str(path), values, place).objects)
