@@ -14,8 +14,10 @@ import signal
 import stat
 import time
 from collections import Counter
-from contextlib import ExitStack, suppress
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import PurePosixPath
+from urllib.parse import quote, unquote
 
 from edgek.storage import file_access
 from edgek.storage.copies.open_files import has_writer
@@ -24,18 +26,39 @@ from edgek.storage.file_access import Owner, Receiver, Record, Records, Refused,
 KEPT_PREFIX = ".edgek-replaced-"  # of the directory at a volume's top that has the replaced files
 JOURNALS = ("-wal", "-journal")  # SQLite would apply them to the older file.
 _OF_DATABASES = ("PG_VERSION", "ibdata1", "aria_log_control", "WiredTiger")
+DISPLACED_MAX = 10  # that are named
 _INSTEAD = "restore the whole project, or add --to DIR"
 
 
+def quoted(path: str) -> str:
+    """Return a path as ASCII, which JSON and queries can carry even if the path is not UTF-8."""
+    return quote(path, errors="surrogateescape")
+
+
+def unquoted(text: str) -> str:
+    """Return the path that `quoted` has encoded."""
+    return unquote(text, errors="surrogateescape")
+
+
+def shown(text: str) -> str:
+    r"""Return a text with \xNN for the bytes of its paths that are not UTF-8."""
+    return text.encode(errors="surrogateescape").decode(errors="backslashreplace")
+
+
 def _has(records: Records, job: Record, _request: Record) -> None:
-    """Say whether the point has the path, with its size and the journal that it needs."""
+    """Say whether the point has the path, with its size, the journal that it needs, and where its
+    links lead. That path is percent-encoded, because it may not be UTF-8."""
     path = job["path"]
     if not _exists(job["root"], path):
         records.send("has", exists=False)
         return
     with located(job["root"], path) as (directory, name):
         size = file_access.size_of(directory, name, path)
-        records.send("has", exists=True, size=size, journal=_journal_of(directory, name))
+        journal = shown(_journal_of(directory, name))
+        folder = os.readlink(f"/proc/self/fd/{directory}")
+        with opened(job["root"], os.O_PATH) as root:
+            real = posixpath.relpath(f"{folder}/{name}", os.readlink(f"/proc/self/fd/{root}"))
+        records.send("has", exists=True, size=size, journal=journal, leadsTo=quoted(real))
 
 
 def _exists(root: str, path: str) -> bool:
@@ -73,9 +96,8 @@ def _put(records: Records, job: Record, request: Record) -> None:
     _make_parents(root, path)
     with located(root, path) as (directory, name):
         receiver.receive(directory, name, path, "")
-    records.send(
-        "put", kept=receiver.kept if receiver.counts["replaced"] else "", **receiver.counts
-    )
+    kept = receiver.kept if receiver.counts["replaced"] else ""
+    records.send("put", kept=kept, displaced=receiver.displaced, **receiver.counts)
 
 
 def _is_folder(root: str, path: str) -> bool:
@@ -155,7 +177,8 @@ def _status(directory: int, name: str) -> os.stat_result | None:
 
 class _PutBack(Receiver):
     """Writes a tree with its own owners and modes. Files that it does not have stay, and a file
-    that differs first gets a second name below `kept`."""
+    that differs first gets a second name below `kept`. What stands where the tree has a folder, or
+    is a folder where the tree has none, is moved there."""
 
     def __init__(self, records: Records, root: str) -> None:
         super().__init__(records, in_volume=True)
@@ -163,6 +186,7 @@ class _PutBack(Receiver):
         moment = time.strftime("%Y%m%d-%H%M%S", time.gmtime())
         self.kept = f"{KEPT_PREFIX}{moment}-{os.urandom(2).hex()}"
         self.counts = Counter(added=0, replaced=0, unchanged=0)
+        self.displaced = list[str]()  # the first of the paths that were moved
 
     def _attributes(
         self, record: Record, parent: os.stat_result, old: os.stat_result | None
@@ -172,6 +196,9 @@ class _PutBack(Receiver):
 
     def _tree(self, record: Record, directory: int, name: str, path: str, depth: int) -> None:
         old = _status(directory, name)
+        if old and name != "." and stat.S_ISDIR(old.st_mode) != (record["op"] == "directory"):
+            self._displace(directory, name, path)
+            old = None
         if old is None or record["op"] == "directory" or stat.S_ISDIR(old.st_mode):
             super()._tree(record, directory, name, path, depth)
             if record["op"] != "directory":
@@ -183,15 +210,26 @@ class _PutBack(Receiver):
             if _are_equal(directory, draft, name):
                 self.counts["unchanged"] += 1
                 return
-            self._keep(directory, name, path)
+            with self._place_in_kept(path) as (kept, last):
+                os.link(name, last, src_dir_fd=directory, dst_dir_fd=kept, follow_symlinks=False)
             os.rename(draft, name, src_dir_fd=directory, dst_dir_fd=directory)
             self.counts["replaced"] += 1
         finally:
             with suppress(FileNotFoundError):
                 os.unlink(draft, dir_fd=directory)
 
-    def _keep(self, directory: int, name: str, path: str) -> None:
-        """Link a file into the directory `kept`, which only root can open, and sync that."""
+    def _displace(self, directory: int, name: str, path: str) -> None:
+        """Move a folder, a link or a file into `kept`."""
+        with self._place_in_kept(path) as (kept, last):
+            os.rename(name, last, src_dir_fd=directory, dst_dir_fd=kept)
+        self.counts["replaced"] += 1
+        if len(self.displaced) < DISPLACED_MAX:
+            self.displaced.append(posixpath.normpath(path))
+
+    @contextmanager
+    def _place_in_kept(self, path: str) -> Iterator[tuple[int, str]]:
+        """Yield the directory and the name that a path has below `kept`, which only root can open,
+        and sync that directory afterwards."""
         *parents, last = PurePosixPath(self.kept, path).parts
         with ExitStack() as stack:
             fd = stack.enter_context(opened(self._root, os.O_DIRECTORY))
@@ -200,7 +238,7 @@ class _PutBack(Receiver):
                     os.mkdir(part, 0o700, dir_fd=fd)
                     os.fsync(fd)
                 fd = stack.enter_context(opened(part, os.O_DIRECTORY | os.O_NOFOLLOW, fd))
-            os.link(name, last, src_dir_fd=directory, dst_dir_fd=fd, follow_symlinks=False)
+            yield fd, last
             os.fsync(fd)
 
 

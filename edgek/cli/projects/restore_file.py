@@ -24,6 +24,7 @@ from edgek.compose.names import dns_name
 from edgek.document import Doc
 from edgek.storage import file_access
 from edgek.storage.file_access import Records, Refused
+from edgek.storage.point_files import quoted, unquoted
 from edgek.util.humanize import binary_size, counted
 
 SEARCHED_MAX = 12  # of the other points, for a file that the chosen one lacks
@@ -49,12 +50,12 @@ class Source(NamedTuple):
 
     def url(self, verb: str) -> str:
         """Return the address of the agent's route that reads it."""
-        query = {
-            "claim": self.claim["name"],
-            "path": self.path,
-            "time": str(self.claim["time"] or ""),
-        }
-        return agent.url(self.project, "points", self.point, verb, **query)
+        time = str(self.claim["time"] or "")
+        return agent.url(self.project, "points", self.point, verb, time=time, **self.query())
+
+    def query(self) -> dict[str, str]:
+        """Return the parameters that name it. An older agent reads only `path`."""
+        return {"claim": self.claim["name"], "path": self.path, "quotedPath": quoted(self.path)}
 
     def title(self, path: str = "") -> str:
         """Return how the owner knows it, or another path of its claim."""
@@ -104,7 +105,8 @@ def _locate(project: str, claims: list[Doc], text: str, paths: list[str]) -> tup
         if claim["name"] in (dns_name(volume), dns_name(volume).removeprefix(f"{project}-")):
             return claim, inside.strip("/") or claim["only"] or "."
     folders = [(folder, claim) for claim in claims for folder in claim["folders"]]
-    for path in map(PurePosixPath, paths):
+    # A claim names the folder that a link such as ./data leads to.
+    for path in map(PurePosixPath, (*paths, *map(os.path.realpath, paths))):
         for folder, claim in sorted(folders, key=lambda pair: -len(pair[0])):
             if path.is_relative_to(folder):
                 return claim, claim["only"] or str(path.relative_to(folder))
@@ -125,7 +127,11 @@ def _data(client: Client, source: Source, taken_at: str, asked: Asked) -> Doc:
     found = _find_in_point(client, source)
     what = f"{source.title()} of {local_time.show(taken_at)}"
     if asked.to is None:
-        return _put_back(source, found, what, asked)
+        # A link may lead elsewhere by now, and the files there are not the ones of the point.
+        real = source._replace(path=unquoted(found.get("leadsTo", "")) or source.path)
+        if real.title() != source.title():
+            common.say([f"In that point, {source.title()} leads to {real.title()}."], asked.form)
+        return _put_back(real, found, f"{real.title()} of {local_time.show(taken_at)}", asked)
     if found["journal"]:
         common.say([f"Warning: {_needs(source, found)}. Fetch that file too."], asked.form)
     name = PurePosixPath(source.claim["place"] or source.claim["name"], source.path).name
@@ -140,7 +146,7 @@ def _put_back(source: Source, found: Doc, what: str, asked: Asked) -> Doc:
     if found["journal"]:
         hint = "restore the whole project, or add --to DIR and fetch both files"
         raise Failure(f"nothing was changed: {_needs(source, found)}", hint)
-    target = agent.url(source.project, "put", claim=source.claim["name"], path=source.path)
+    target = agent.url(source.project, "put", **source.query())
     with session_at(target, onlyChecks=True) as checking:
         checked = checking.receive()
     _require_room(found["size"], checked["freeBytes"])
@@ -252,6 +258,8 @@ def _plan_lines(source: Source, what: str, mounts: list[Doc]) -> Iterator[str]:
 def _result_lines(source: Source, what: str, done: Doc, restarts: list[str]) -> Iterator[str]:
     counts = f"{counted(done['added'], 'file')} added, {done['replaced']} replaced"
     yield f"{what} is back: {counts}, {done['unchanged']} unchanged."
+    for path in done.get("displaced", ()):
+        yield f"{source.title(path)} had become another kind of file, and was replaced as a whole."
     if done["kept"]:
         yield f"What it replaced is kept in {source.title(done['kept'])}."
     if done["kept"] and not source.claim["only"]:

@@ -5,7 +5,8 @@ GET /points/POINT/has?claim=&path=       whether it has that file or folder
 GET /points/POINT/read?claim=&path=      a WebSocket to `storage/point_files.py`, which sends that
 GET /put?claim=&path=                    the same, which receives it into the claim's volume
 
-A replica's point also needs the `time` of the claim's copy.
+A replica's point also needs the `time` of the claim's copy. `quotedPath` is the path with one more
+percent-encoding, which keeps the bytes that are not UTF-8.
 """
 
 from __future__ import annotations
@@ -39,6 +40,7 @@ from edgek.server.volumes import sessions
 from edgek.server.volumes.answers import is_elsewhere
 from edgek.storage.operations import lookup, other_points, point_files
 from edgek.storage.operations.context import is_administrator, node_volumes
+from edgek.storage.point_files import unquoted
 from edgek.store.api import Document
 from edgek.updates import fetched_points, new_points, saved_files
 from edgek.updates.fetched_points import BACKUP, OtherPoint
@@ -99,7 +101,7 @@ async def read(
 ) -> Answer:
     """Answer `has` or `read`, on the node that has the point's files."""
     claim = request.query.get("claim")
-    path = point_files.checked(request.query.get("path"))
+    path = _path_of(request)
     _require_files(context, "get", project, claim)
     point = await _find(context, project, name)
     node = _node_with(context, project, point, claim)
@@ -120,7 +122,7 @@ async def read(
 async def put(context: Context, project: Project, request: Request) -> Answer:
     """Connect the client to the program that puts files back, on the node of the claim's volume."""
     claim = request.query.get("claim")
-    path = point_files.checked(request.query.get("path"))
+    path = _path_of(request)
     _require_files(context, "update", project, claim)
     key = ObjectKey(PersistentVolumeClaim.KIND, project.name, claim)
     volume = lookup.volume(project.snapshot, key)
@@ -141,6 +143,12 @@ async def put(context: Context, project: Project, request: Request) -> Answer:
             yield point_files.command("put", root, path, list(_mounts(project, claim, path)))
 
     return _session(context, request, writing)
+
+
+def _path_of(request: Request) -> str:
+    """Return the path in the claim that the request names. Raises BadRequest."""
+    quoted = request.query.get("quotedPath")
+    return point_files.checked(unquoted(quoted) if quoted else request.query.get("path"))
 
 
 def _mounts(project: Project, claim: str, path: str) -> Iterator[Document]:

@@ -18,7 +18,7 @@ from edgek.storage.offsite import layout, reader, recent, sender
 from edgek.storage.offsite.sizes import Size
 from edgek.storage.operations import other_points
 from edgek.storage.operations.context import Context, node_volumes
-from edgek.storage.point_files import JOURNALS
+from edgek.storage.point_files import JOURNALS, shown
 from edgek.storage.programs import Send, python_module
 from edgek.updates.fetched_points import OtherPoint
 from edgek.util import progress
@@ -51,7 +51,7 @@ async def has(context: Context, argv: Sequence[str]) -> Doc:
         raise Unavailable(f"read the point: {errors or code}")
     answer = json.loads(output.splitlines()[0])
     if answer.pop("op") == "error":
-        raise BadRequest(answer["message"])
+        raise BadRequest(shown(answer["message"]))
     return dict(answer)
 
 
@@ -64,20 +64,25 @@ async def in_snapshot(context: Context, uid: str, point: str) -> AsyncIterator[P
 
 
 async def has_in_backup(context: Context, other: OtherPoint, claim: str, path: str) -> Doc:
-    """Return what `has` would, from the repository's list of files."""
+    """Return what `has` would, from the repository's list of files. Raises BadRequest for a link,
+    because that list does not say where it leads."""
     rest = b""
     found: Doc = {"exists": False, "size": 0, "journal": ""}
     wanted = PurePosixPath("/", layout.DATA, path)
     journals = [f"{wanted}{suffix}" for suffix in JOURNALS]
+    # restic lists each byte that is not UTF-8 as U+FFFD.
+    listed = PurePosixPath(re.sub("[\udc80-\udcff]", "\ufffd", str(wanted)))
 
     async def count(data: bytes) -> None:
         nonlocal rest
         *lines, rest = (rest + data).split(b"\n")
         for node in map(json.loads, lines):
             place = PurePosixPath(node.get("path", "/"))
-            if place.is_relative_to(wanted):
+            if place == listed and node.get("type") == "symlink":
+                found["isLink"] = True
+            if place.is_relative_to(listed):
                 found.update(exists=True, size=found["size"] + node.get("size", 0))
-            elif str(place) in journals and node.get("size"):
+            elif str(place).removeprefix(str(listed)) in JOURNALS and node.get("size"):
                 found["journal"] = place.name
 
     access = other_points.access_to(context, other.schedule)
@@ -87,6 +92,9 @@ async def has_in_backup(context: Context, other: OtherPoint, claim: str, path: s
         return dict(known)
     with progress.step("Looking for the file"):
         await sender.run(context.pod_io.start_as_root, access, *args, *journals, output=count)
+    if "isLink" in found:
+        hint = "name the path that it leads to, or for the link itself, the folder that holds it"
+        raise BadRequest(f"{shown(path)} is a symbolic link in that backup", hint=hint)
     recent.keep(key, found)
     return dict(found)
 

@@ -2,6 +2,7 @@
 
 import io
 import json
+import os
 import subprocess
 from contextlib import nullcontext
 from types import SimpleNamespace
@@ -14,6 +15,7 @@ from edgek.cli.failure import Failure
 from edgek.cli.projects import restore_file
 from edgek.cli.projects.restore_file import _pass_tree
 from edgek.errors import BadRequest
+from edgek.server.http.messages import Query, Request
 from edgek.server.volumes import point_files as routes
 from edgek.storage.file_access import Records, Refused
 from edgek.storage.operations.point_files import command
@@ -106,17 +108,60 @@ def test_a_database_does_not_leave_the_point_without_its_journal(tmp_path, monke
 
 def test_a_folder_that_is_partly_back_names_what_it_has_replaced(tmp_path, monkeypatch):
     point = tree(tmp_path / "point", a="old", b="old")
-    volume = tree(tmp_path / "volume", **{"a": "new", "b/c": "new"})
+    volume = tree(tmp_path / "volume", a="new", b="new")
     sent = io.BytesIO()
     reading = run("read", point, ".")
     reading.receive()
     _pass_tree(reading, Records(io.BytesIO(), sent))
-    sessions = [run("put", volume, ".", sent.getvalue()), run("read", point, ".")]
+    until_b = sent.getvalue().partition(b'"b"')[0]
+    sessions = [run("put", volume, ".", until_b), run("read", point, ".")]
     monkeypatch.setattr(restore_file, "session_at", lambda *_, **__: nullcontext(sessions.pop()))
     with pytest.raises(Failure, match="only partly back") as failure:
         restore_file._relay(source_of("."), "", 6)
     kept = failure.value.hint.rpartition("data:")[2]
     assert [(volume / name).read_text() for name in ("a", f"{kept}/a")] == ["old", "new"]
+
+
+def test_a_link_and_a_folder_that_have_changed_places_are_put_back(tmp_path):
+    point = tree(tmp_path / "point", **{"a": "old", "up/1": "old", "z": "old"})
+    (point / "latest").symlink_to("up")
+    volume = tree(tmp_path / "volume", **{"a": "new", "latest/2": "new", "z": "new"})
+    (volume / "up").symlink_to("latest")
+    done = put_back(point, volume, ".")
+    assert [(volume / name).read_text() for name in ("a", "latest/1", "z")] == ["old"] * 3
+    assert not (volume / "up").is_symlink()
+    assert (volume / done["kept"] / "latest/2").read_text() == "new"
+    assert str((volume / done["kept"] / "up").readlink()) == "latest"
+    assert done["displaced"] == ["latest", "up"]
+
+
+def test_a_path_through_a_link_goes_back_to_where_it_led_in_the_point(tmp_path, monkeypatch):
+    point = tree(tmp_path / "point", **{"v1/page": "old"})
+    (point / "current").symlink_to("v1")
+    client = SimpleNamespace(get=lambda _: run("has", point, "current/page").receive())
+    monkeypatch.setattr(restore_file, "_put_back", lambda source, *_: source.path)
+    asked = restore_file.Asked("current/page", None, yes=True, dry_run=False, form="text")
+    assert restore_file._data(client, source_of("current/page"), TAKEN_AT, asked) == "v1/page"
+
+
+def test_a_name_that_is_not_utf_8_reaches_the_volume(tmp_path, monkeypatch):
+    name = os.fsdecode(b"caf\xe9 100%")
+    point = tree(tmp_path / "point", **{name: "old", f"{name}-wal": "rows"})
+
+    async def find(*_):
+        return None
+
+    async def has(context, argv):
+        return run("has", point, json.loads(argv[-1])["path"]).receive()
+
+    monkeypatch.setattr(routes, "_find", find)
+    monkeypatch.setattr(routes, "_node_with", lambda *_: "here")
+    monkeypatch.setattr(routes, "is_elsewhere", lambda *_: False)
+    monkeypatch.setattr(routes, "_reading", lambda *all: nullcontext(command("", point, all[-1])))
+    monkeypatch.setattr(routes.point_files, "has", has)
+    request = Request("GET", "", Query.parse(source_of(name).url("has").partition("?")[2]))
+    reply = trio.run(routes.read, SimpleNamespace(rights=None), None, "p", "has", request)
+    assert json.loads(reply.body)["exists"]
 
 
 def test_only_the_mounts_of_files_need_a_restart(tmp_path):
