@@ -74,6 +74,7 @@ def survey(request: Request) -> Doc:
         "files": states,
         "freeBytes": space.f_bavail * space.f_frsize,
         "changedAt": {name: _contents(path / name)[0] for name in request.data},
+        "leadsTo": {str(path / name): os.path.realpath(path / name) for name in request.data},
         "absent": [name for name in request.used if not os.path.exists(path / name)],
         "givesGrants": gives_grants(),
         "granted": {str(grant): dict(grant.options) for grant in granted},

@@ -38,6 +38,7 @@ class Plan(NamedTuple):
     target: home.Target | None
     root: home.Plan | None  # what root prepares on the target
     lines: list[str]
+    notes: tuple[str, ...] = ()  # those of the lines that the result repeats
 
     def document(self) -> Doc:
         return {**self.answer, "home": self.root.document() if self.root else None}
@@ -139,15 +140,19 @@ def plan(
     query = {"node": node, "bandwidth": bandwidth, "dryRun": "All"}
     answer = agent.call(client, "POST", project, "move", path=path, **query)
     root = None
+    notes: tuple[str, ...] = ()
     if target is not None and answer["path"] and answer["state"] != UNDER_WAY:
-        root = _plan_home(client, answer, target)
+        docs = home.objects(client, project)
+        root = _plan_home(client, answer, target, docs)
         granted = "" if root.found["folderGrants"] else "true"
         answer = agent.call(
             client, "POST", project, "move", path=root.path, granted=granted, **query
         )
+        _refuse_links(answer, root)
         _refuse_other_files(answer, root)
-    lines = [*move_report.plan_lines(answer), *(root.lines if root else ())]
-    return Plan(answer, target, root, lines)
+        notes = tuple(_link_notes(answer, docs))
+    lines = [*move_report.plan_lines(answer), *(root.lines if root else ()), *notes]
+    return Plan(answer, target, root, lines, notes)
 
 
 def room_needed(answer: Doc) -> int:
@@ -157,7 +162,7 @@ def room_needed(answer: Doc) -> int:
     return 2 * sum(int(claim["sizeBytes"]) for claim in inside)
 
 
-def _plan_home(client: Client, answer: Doc, target: home.Target) -> home.Plan:
+def _plan_home(client: Client, answer: Doc, target: home.Target, docs: list[Doc]) -> home.Plan:
     former = next(iter(answer["formerNodes"]), answer["node"])
     path, former_path = PurePosixPath(answer["path"]), PurePosixPath(answer["formerPath"])
     if str(path) in answer["folders"] and path.name != former_path.name:
@@ -174,7 +179,7 @@ def _plan_home(client: Client, answer: Doc, target: home.Target) -> home.Plan:
         target,
         evolve(recorded_files(client, answer["project"]), folder=answer["formerPath"]),
         answer["path"],
-        home.objects(client, answer["project"]),
+        docs,
         needs_bytes=room_needed(answer),
         former_disk=home.disk_of(client, former, answer["formerPath"]),
         writes=is_written,
@@ -202,6 +207,42 @@ def _is_in(path: str, top: str) -> bool:
     return bool(path) and PurePosixPath(path).is_relative_to(top)
 
 
+def _refuse_links(answer: Doc, root: home.Plan) -> None:
+    """Raise Failure if data would go through a symbolic link, which a claim's folder never has."""
+    for folder in (claim["folder"] for claim in answer["claims"]):
+        real = root.found.get("leadsTo", {}).get(folder, folder)  # An older host does not say.
+        if real != folder:
+            raise Failure(
+                f"nothing was changed: {folder} on {answer['node']} leads to {real}, and data is "
+                "not moved through a symbolic link",
+                "remove that link, or name a path on the disk that is to have the data",
+            )
+
+
+def _link_notes(answer: Doc, docs: list[Doc]) -> Iterator[str]:
+    """Name the links through which the Compose file reaches its data, since they stay behind."""
+    from edgek.api.kinds.persistentvolume import ONLY
+    from edgek.api.kinds.persistentvolumeclaim import FOLDER
+    from edgek.compose.host import SOURCE
+
+    former = answer["formerPath"]
+    for marks in (doc["metadata"].get("annotations") or {} for doc in docs):
+        source = marks.get(SOURCE, "")
+        if FOLDER not in marks or source.split("/")[0] in ("", ".", ".."):
+            continue
+        folder = posixpath.normpath(posixpath.join(marks[FOLDER], marks.get(ONLY, "")))
+        if folder != posixpath.join(former, source):
+            real = home.relocated(folder, former, answer["path"])
+            command = shlex.join(("ln", "-sT", real, posixpath.join(answer["path"], source)))
+            if "/" in source:
+                above = posixpath.join(answer["path"], posixpath.dirname(source))
+                command = f"mkdir -p {shlex.quote(above)} && {command}"
+            yield (
+                f"./{source} reaches its data through a link, which does not move. Before the "
+                f"next `edgek compose up` on {answer['node']}, run there: {command}"
+            )
+
+
 def _refuse_other_files(answer: Doc, root: home.Plan) -> None:
     """Raise Failure if data would go into a folder with files that were never the claim's."""
     for claim in answer["claims"]:
@@ -224,9 +265,9 @@ def carry_out(
 def start(client: Client, planned: Plan, *, bandwidth: str = "") -> list[str]:
     """Prepare the home and ask for the move. Return the notes for `finish`. Raises Failure."""
     answer = planned.answer
-    notes = []
+    notes = list(planned.notes)
     if planned.root and planned.target:
-        notes = home.prepare(planned.target, planned.root, client)
+        notes += home.prepare(planned.target, planned.root, client)
     query = {"node": answer["node"], "path": answer["path"]}
     if answer["state"] != UNDER_WAY:
         agent.call(client, "POST", answer["project"], "move", bandwidth=bandwidth, **query)

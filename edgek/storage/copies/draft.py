@@ -31,8 +31,8 @@ _STATX = struct.Struct("=I76xqI164x")  # the mask, and the seconds and nanosecon
 
 def make(folder: str, source: str, draft: str) -> None:
     """Make the draft for a folder anew. Both have the same parent."""
-    if _has_mounts(folder):
-        raise Failed("a mount point cannot be replaced", "")
+    if _must_stay(folder):
+        raise Failed("a mount point or a link cannot be replaced", "")
     os.umask(0o022)
     os.makedirs(os.path.dirname(folder), exist_ok=True)
     host.confine(data=source, parent=os.path.dirname(folder))
@@ -53,7 +53,7 @@ def put(
 ) -> None:
     """Do what `in_place.put` does for a whole folder, with the draft if that is complete."""
     is_complete = os.path.isfile(f"{draft}/listing") and os.path.isdir(f"{draft}/data")
-    if not is_complete or _has_mounts(folder):
+    if not is_complete or _must_stay(folder):
         host.remove(draft)
         in_place.put(folder, source=source, entries=entries, since=since, **scope)
         return
@@ -76,8 +76,10 @@ def put(
     host.sync_file_system(_PARENT)
 
 
-def _has_mounts(folder: str) -> bool:
-    """Return whether a folder is a mount point or holds one."""
+def _must_stay(folder: str) -> bool:
+    """Return whether a folder is a symbolic link or a mount point, or holds a mount point."""
+    if os.path.islink(folder):
+        return True
     below = host.mounts_below(os.path.dirname(folder))
     real = os.path.realpath(folder)
     return os.path.ismount(folder) or any(f"{point}/".startswith(f"{real}/") for point in below)
