@@ -22,6 +22,7 @@ from edgek.api.kinds.pod import (
     FOLDERS_WRITABLE,
     PORTS_FREE,
     PORTS_OPEN,
+    PROBE_NOT_RUN,
     PROBE_REJECTED,
     PROBES_PASSING,
     VOLUMES_KEPT,
@@ -302,6 +303,8 @@ def _active(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
             return Settled(SETTLING, _waiting_reason(container), since_s, changes_in_s=left_s)
     if loops:
         return oscillating(loops, now)
+    if unchecked := _unchecked(pod, snapshot, now):
+        return unchecked
     if podstate.is_ready(pod):
         has_rules = pod.spec.node_selector or pod.spec.affinity
         is_bare = pod.metadata.controller_ref() is None  # A workload judges its pods together.
@@ -317,6 +320,21 @@ def _active(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
             return published.judged(pod, ready)
         return ready
     return _unready(pod, since_s, snapshot, now)
+
+
+def _unchecked(pod: Pod, snapshot: Snapshot, now: float) -> Settled | None:
+    """Return the verdict of a pod whose probe edgek cannot run, so that its health is unknown."""
+    probes = get_condition(pod.status.conditions, PROBES_PASSING)
+    if probes is None or probes.reason != PROBE_NOT_RUN:
+        return None
+    restart = wording.compose_command("restart", pod, snapshot) or command("delete", pod.key)
+    remedy = f"restart it with `{restart}`; if that does not help, run `sudo edgek doctor` on"
+    return Settled(
+        UNSETTLED,
+        f"its health is not checked: {probes.message}",
+        seconds_since(probes.last_transition_time, now),
+        remedy=f"{remedy} {pod.spec.node_name}",
+    )
 
 
 def _unready(pod: Pod, since_s: float, snapshot: Snapshot, now: float) -> Settled:

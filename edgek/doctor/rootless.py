@@ -17,6 +17,7 @@ from edgek.install import packages
 from edgek.install.packages import Package
 from edgek.install.system import has_systemd
 from edgek.node.findings import ERROR, WARNING, Finding
+from edgek.runtime import oci_runtimes
 
 IDS_WANTED = 65536
 FIRST_ID = 100000
@@ -47,6 +48,7 @@ class Rootless(NamedTuple):
     install_command: str
     systemd: bool = True
     own_mount: bool = False  # The agent mounts cgroup2 for itself, so crun sees no v1 there.
+    lost_runtimes: tuple[str, ...] = ()  # Running containers have them, and the host no longer.
 
 
 def own_errors() -> list[Finding]:
@@ -73,6 +75,7 @@ def read(user: str, uid: int | None, root: Path = Path("/")) -> Rootless:
         missing=missing,
         install_command=packages.install_command(missing) if missing else "",
         systemd=has_systemd(),
+        lost_runtimes=_lost_runtimes(root, uid),
     )
 
 
@@ -89,6 +92,12 @@ def _elsewhere(package: Package) -> bool:
     prefix = Path(shutil.which("podman") or "/usr/bin/podman").parent.parent
     places = [*os.get_exec_path(), f"{prefix}/libexec/podman", f"{prefix}/lib/podman"]
     return any(shutil.which(name, path=os.pathsep.join(places)) for name in package.provides)
+
+
+def _lost_runtimes(root: Path, uid: int | None) -> tuple[str, ...]:
+    in_use = oci_runtimes.in_use(uid, root / "proc") if uid is not None else ()
+    lost = (path for path in in_use if oci_runtimes.locate(path) is None)
+    return tuple(sorted(set(map(os.path.basename, lost))))
 
 
 def _subordinate_ids(root: Path, user: str, uid: int | None) -> tuple[int | None, int]:
@@ -194,6 +203,13 @@ def _programs(facts: Rootless) -> Iterator[Finding]:
         )
         message = f"Pods cannot start, because this host lacks {names}."
         yield Finding("podman", ERROR, message, (facts.install_command,))
+    for name in facts.lost_runtimes:
+        message = (
+            f"Running containers were started with {name}, which has been removed. Their health "
+            "checks and `exec` fail until it is back or they have been restarted."
+        )
+        fix = packages.install_command([Package(name, name, (name,))])
+        yield Finding("podman", ERROR, message, (fix,))
 
 
 def add_kernel_arguments(cgroups: Cgroups, arguments: str) -> tuple[str, ...]:

@@ -11,7 +11,15 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from edgek.install import environment, limits, packages, storage_driver, supervised, units
+from edgek.install import (
+    environment,
+    independence,
+    limits,
+    packages,
+    storage_driver,
+    supervised,
+    units,
+)
 from edgek.install.grants import ledger
 from edgek.install.record import Record, refuse_mounts_below, remove
 from edgek.install.system import (
@@ -55,7 +63,8 @@ def install(
     """Install, upgrade or repair edgek on this host, and start it. No pod is restarted.
 
     `ready` raises InstallError unless the node becomes ready. An upgrade is undone if it does."""
-    if absent := packages.missing(also_needed):
+    if packages.missing(also_needed):
+        absent = packages.missing((*also_needed, packages.CRUN))
         raise InstallError(
             f"This host lacks system packages that edgek needs. Nothing was changed. Run:\n"
             f"  {packages.install_command(absent)}"
@@ -73,6 +82,8 @@ def install(
         _install_program(record, report)
         ledger.repair(report)
         limits.raise_all(record)
+        independence.protect_packages(record)
+        independence.keep_runc(record)
         if environment.has_previous(record):
             _upgrade(record, contents, before, report, ready)
         else:

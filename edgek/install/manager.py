@@ -28,7 +28,7 @@ _UNATTENDED = {"DEBIAN_FRONTEND": "noninteractive", "NEEDRESTART_SUSPEND": "1", 
 
 def offered(extra: Sequence[packages.Package]) -> list[packages.Package]:
     """Return what is missing and can be installed. Only systemd can keep HAProxy from starting."""
-    optional = [packages.CERTIFICATES, packages.AGE, packages.RESTIC]
+    optional = [packages.CRUN, packages.CERTIFICATES, packages.AGE, packages.RESTIC]
     absent = packages.missing([*extra, *optional, *[packages.HAPROXY] * has_systemd()])
     return absent if shutil.which("apt-get") or shutil.which("dnf") else []
 

@@ -45,6 +45,8 @@ WITH_SYSTEMD = (
         ("/usr/share/pam-configs/systemd", "/usr/lib64/security/pam_systemd.so"),
     ),
 )
+# runc will do, but it is often Docker's, and leaves with it.
+CRUN = Package("crun", "crun", ("crun",))
 HAPROXY = Package("haproxy", "haproxy", ("haproxy",))  # Only Ingresses need it.
 AGE = Package("age", "age", ("age",))  # Only backups need it.
 RESTIC = Package("restic", "restic", ("restic",))  # Only off-site backups need it.
@@ -58,12 +60,20 @@ GIT = Package("git", "git-core", ("git",))  # GitSources need these three.
 SSH = Package("openssh-client", "openssh-clients", ("ssh",))
 GPG = Package("gpg", "gnupg2", ("gpg",))
 BUSYBOX = Package("busybox-static", "busybox", ("busybox",))  # Only the sample needs it.
+_OPTIONAL = (HAPROXY, AGE, RESTIC, CERTIFICATES, RSYNC, GIT, SSH, GPG, BUSYBOX)
+# Debian's names of all that edgek can use. The last ones serve grants, images on some file
+# systems, and an installation from a wheel.
+USED = (
+    *(package.apt for package in (*REQUIRED, *WITH_SYSTEMD, *_OPTIONAL)),
+    *("iptables", "bindfs", "nfs-common", "cifs-utils", "fuse-overlayfs", "python3-venv"),
+)
 
 
 def missing(extra: Sequence[Package] = ()) -> list[Package]:
     """Return the required packages, and those of `extra`, that this host lacks."""
     wanted = (*REQUIRED, *(WITH_SYSTEMD if has_systemd() else ()), *extra)
-    return [package for package in wanted if locate(package) is None]
+    absent = {package.apt: package for package in wanted if locate(package) is None}
+    return list(absent.values())
 
 
 def lacks_rsync(membership: Document) -> bool:

@@ -455,7 +455,15 @@ class ActionRunner:
         sandbox = state.observed.sandbox
         assert sandbox is not None
         if sandbox.phase is Phase.CREATED:
-            pid = await self._deps.runtime.start(sandbox.infra_id)
+            try:
+                pid = await self._deps.runtime.start(sandbox.infra_id)
+            except RuntimeFailed as error:
+                if not responses.lacks_runtime(error.message):
+                    raise
+                # The next plan replaces it by one under the runtime that the host has now.
+                lost = evolve(sandbox, phase=Phase.EXITED)
+                state.observed = evolve(state.observed, sandbox=lost)
+                return
             sandbox = evolve(sandbox, phase=Phase.RUNNING, pid=pid)
             state.observed = evolve(state.observed, sandbox=sandbox)
             self._context.wake()  # to watch for its exit while the network is being attached
@@ -501,7 +509,14 @@ class ActionRunner:
         state = self._state
         sandbox = state.observed.sandbox
         assert sandbox is not None
-        await self._deps.runtime.remove_pod(sandbox.id)
+        try:
+            await self._deps.runtime.remove_pod(sandbox.id)
+        except RuntimeFailed:
+            # Podman cannot stop a container whose OCI runtime is gone, but removes an ended one.
+            now = state.observed.sandbox
+            if now is not None and now.phase is Phase.RUNNING and now.pid:
+                self._deps.runtime.signal(now.infra_id, now.pid, KILL)
+            raise
         self._deps.devices.release(state.uid)
         if is_evicted(state.pod):
             await self._deps.empty(state.uid)

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Mapping
 
 from edgek import released_texts
 from edgek.api.container import Container
-from edgek.api.kinds.pod import HEALTHY, PROBE_REJECTED, PROBES_PASSING
+from edgek.api.kinds.pod import HEALTHY, PROBE_NOT_RUN, PROBE_REJECTED, PROBES_PASSING
 from edgek.api.machinery import times
 from edgek.api.meta import Condition, get_condition, set_condition
 from edgek.api.pod import (
@@ -131,6 +131,8 @@ def health_condition(probes: Mapping[str, ProbeFacts]) -> Condition | None:
 
 
 def probes_condition(probes: Mapping[str, ProbeFacts]) -> Condition | None:
+    if not_run := [f"{name}'s {it.not_run}" for name, it in sorted(probes.items()) if it.not_run]:
+        return _condition(PROBES_PASSING, False, PROBE_NOT_RUN, "; ".join(not_run))
     failing = {name: facts for name, facts in sorted(probes.items()) if facts.failing}
     message = "; ".join(f"{name}'s {facts.failing}" for name, facts in failing.items())
     reason = PROBE_REJECTED if any(facts.rejected for facts in failing.values()) else "Failing"

@@ -145,6 +145,7 @@ class ProbeFacts:
     unhealthy: str = ""  # the last check's output, while Docker would call the container unhealthy
     failing: str = ""  # which probe has kept it unready for a while, and with what answer
     rejected: bool = False  # that answer blames the readiness probe itself, and has lasted
+    not_run: str = ""  # which probe edgek has been unable to run for a while, and why
 
 
 @frozen

@@ -35,7 +35,7 @@ Maintainer: $maintainer
 Section: admin
 Priority: optional
 Installed-Size: $(($(du -k "$file" | cut -f1) * 5))
-Depends: libc6 (>= 2.36), podman (>= 4.3), crun | runc, catatonit, uidmap, passwd, iproute2,
+Depends: libc6 (>= 2.36), podman (>= 4.3), crun, catatonit, uidmap, passwd, iproute2,
  golang-github-containers-common, systemd, dbus-user-session, libpam-systemd, ca-certificates
 Recommends: haproxy, age, restic
 Description: container orchestrator for a few small hosts

@@ -33,6 +33,7 @@ PORTS_OPEN = "edgek.dev/PortsOpen"
 # Only False: a probe has kept a container unready for a while. The message has the probe's answer.
 PROBES_PASSING = "edgek.dev/ProbesPassing"
 PROBE_REJECTED = "Rejected"  # its reason if a lasting answer blames the probe, as HTTP 404 does
+PROBE_NOT_RUN = "CannotRun"  # its reason if edgek cannot run a probe, even of a ready container
 # Only on probation: whether a service without a health check listens where its old version did.
 LISTENING = "edgek.dev/Listening"
 # On a restored workload: a line for each host folder that its backup lacked.

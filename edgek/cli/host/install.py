@@ -98,6 +98,9 @@ def install(token: str | None, with_sample: bool, root: Path | None, agreed: boo
         click.echo(f"{storage_driver.VFS} Run: {storage_driver.CONVERT}")
     if packages.lacks_rsync(membership):
         click.echo(f"{packages.RSYNC_REASON} Run: {packages.install_command([packages.RSYNC])}")
+    if packages.locate(packages.CRUN) is None:
+        crun = packages.install_command([packages.CRUN])
+        click.echo(f"Pods run under runc, which may be Docker's. Before you remove it, run: {crun}")
     if packages.locate(packages.HAPROXY) is None:
         click.echo(f"To serve Ingresses, run: {packages.install_command([packages.HAPROXY])}")
     click.echo(

@@ -6,7 +6,7 @@ probes do not pile up.
 
 As in the kubelet, HTTP status 200 to 399 is success, a redirect is followed only on the same host
 (any other counts as success), and TLS certificates are not checked. An attempt that the agent could
-not make is UNKNOWN and changes nothing.
+not make is UNKNOWN, which neither fails nor passes.
 """
 
 from __future__ import annotations
@@ -206,6 +206,7 @@ class _ProbeLoop:
             unhealthy=p.unhealthy,
             failing=p.failing,
             rejected=p.rejected,
+            not_run=p.not_run,
         )
 
 

@@ -6,7 +6,8 @@
 
 As in kubelet, a result counts once it has occurred `threshold` times in a row. The startup probe
 delays the other two until it succeeds. A container starts as live and not ready. Probing stops
-after a liveness or startup probe fails. An UNKNOWN result changes nothing.
+after a liveness or startup probe fails. An UNKNOWN result changes none of that, but is described
+in `not_run` if it lasts.
 
 Unlike in kubelet, a startup or readiness probe is retried during its first period, after 100 ms and
 then at doubling intervals, and only the successes of these retries count. A container that listens
@@ -35,6 +36,7 @@ EARLY_FACTOR = 2.0
 SPREAD = 0.1
 FAILING_S = 30.0  # A probe's answer is reported once it has lasted so long.
 REJECTED_S = 120.0  # Some servers answer 404 until they have loaded their application.
+NOT_RUN_S = 10.0  # A probe that edgek cannot run is reported once that has lasted so long.
 ANSWER_CHARS_MAX = 200
 
 
@@ -83,6 +85,8 @@ class _Track:
     failing_since: float = inf  # when its tries began to end without success
     answer: str = ""  # of the last such try
     answer_since: float = inf
+    unknown_since: float = inf  # since when edgek could not run it
+    not_run: str = ""  # why, once that has lasted
 
     @property
     def period_s(self) -> float:
@@ -133,6 +137,11 @@ class Probes:
                     track.succeeded = True
                     track.next_at += track.period_s * self._rng.random()
 
+    @property
+    def not_run(self) -> str:
+        """Which probe edgek has been unable to run for a while, and why, or ""."""
+        return next((track.not_run for track in self._tracks.values() if track.not_run), "")
+
     def due(self, now: float) -> tuple[Due, ...]:
         """Return the probes to run now. Each is in flight until `finished` is called."""
         out = []
@@ -159,6 +168,7 @@ class Probes:
         track.in_flight = False
         if self.failed:
             return ()
+        _note_unknown(track, result, message, now)
         regular, is_rejected = track.regular, result is Result.REJECTED
         result = Result.FAILURE if is_rejected else result
         events: tuple[ProbeEvent, ...] = ()
@@ -263,3 +273,13 @@ class Probes:
             and not track.succeeded
             and (track.probe.success_threshold or SUCCESSES) == 1
         )
+
+
+def _note_unknown(track: _Track, result: Result, message: str, now: float) -> None:
+    """Update the track's `not_run`. It keeps its first reason, so that the status is stable."""
+    if result is not Result.UNKNOWN:
+        track.unknown_since, track.not_run = inf, ""
+        return
+    track.unknown_since = min(track.unknown_since, now)
+    if not track.not_run and now - track.unknown_since >= NOT_RUN_S:
+        track.not_run = f"{track.kind.value.lower()} probe cannot run: {message[:ANSWER_CHARS_MAX]}"

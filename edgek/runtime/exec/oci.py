@@ -22,6 +22,7 @@ import orjson
 
 from edgek.classes import frozen
 from edgek.errors import BadRequest, NotFound, RuntimeFailed, TooLarge
+from edgek.runtime import oci_runtimes
 from edgek.runtime.exec.overrides import NONE, Overrides, apply, set_variable
 
 ARGUMENT_BYTES_MAX = 2 << 20  # The kernel's limit for arguments and environment together.
@@ -78,6 +79,12 @@ def exec_request(
     if (size := sum(len(argument.encode()) + 1 for argument in argv)) > ARGUMENT_BYTES_MAX:
         raise TooLarge(f"exec: the command has {size} bytes; the limit is {ARGUMENT_BYTES_MAX}")
     conmon = _live_conmon(pid)
+    runtime, *options = conmon.runtime
+    if (program := oci_runtimes.locate(runtime)) is None:
+        raise RuntimeFailed(
+            f"the container was started with {runtime}, which has been removed",
+            hint="restart the container",
+        )
     process = _main_process(conmon)
     process |= {"args": list(argv), "terminal": tty}
     if tty:
@@ -91,7 +98,7 @@ def exec_request(
         "pid": conmon.pid,
         "namespaces": ("user", "mnt"),
         "argv": [
-            *(*conmon.runtime, "--log-format=json", "--log=/proc/self/fd/4"),
+            *(program, *options, "--log-format=json", "--log=/proc/self/fd/4"),
             *("exec", "--detach", "--process=/proc/self/fd/3", f"--pid-file={pid_file}"),
             *([f"--console-socket={console_socket}"] if tty else []),
             conmon.container,

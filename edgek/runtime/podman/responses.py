@@ -9,6 +9,7 @@ Source: libpod's REST API in Podman 4.3.1.
 from __future__ import annotations
 
 import json
+import re
 import signal
 from datetime import datetime
 from pathlib import Path
@@ -75,6 +76,11 @@ def listed(c: Any) -> Listed:
         finished_at=max(0.0, float(c.get("ExitedAt") or 0)),
         exit_code=int(c.get("ExitCode") or 0),
     )
+
+
+def lacks_runtime(error: str) -> bool:
+    """Return whether an error says that the OCI runtime of an existing container is gone."""
+    return re.search(r"runtime \S+ is missing", error) is not None
 
 
 def uid(archive: bytes, user: str) -> int | None:

@@ -368,3 +368,18 @@ def test_a_host_without_a_cluster_is_not_asked_for_rsync(tmp_path, monkeypatch):
     message = run_doctor(tmp_path)["packages"]
     assert "iproute2" in message
     assert "rsync" not in message
+
+
+def test_a_removed_runtime_of_running_containers_is_an_error(tmp_path):
+    (tmp_path / "proc/7").mkdir(parents=True)
+    (tmp_path / "proc/7/comm").write_text("conmon\n")
+    (tmp_path / "proc/7/cmdline").write_text(f"conmon\0-c\0abc\0-r\0{tmp_path}/youki\0")
+
+    def fixes(uid):
+        found = rootless.check(rootless.read("edgek", uid, tmp_path))
+        return [f.fix[0].split()[-1] for f in found if "has been removed" in f.message]
+
+    assert fixes(os.getuid()) == ["youki"]
+    assert fixes(os.getuid() + 1) == []
+    (tmp_path / "youki").touch(0o755)
+    assert fixes(os.getuid()) == []

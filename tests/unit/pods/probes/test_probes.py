@@ -319,3 +319,12 @@ def test_a_slow_start_is_not_rejected():
 @pytest.mark.parametrize("result", [BAD, UNKNOWN])
 def test_output_that_varies_is_reported_once(result):
     assert len(reports(EACH_SECOND, lambda age: (result, f"not at {age}"))) == 1
+
+
+def test_a_probe_that_edgek_cannot_run_is_described_once_that_lasts():
+    c = container(liveness=probe(period_seconds=5))
+    p = Played(c, lambda _, age: UNKNOWN if 4 < age < 29 else OK)
+    assert p.until(12).probes.not_run == ""
+    assert p.until(25).probes.not_run == "liveness probe cannot run: words"
+    assert (p.probes.ready, p.probes.failed) == (True, "")
+    assert p.until(40).probes.not_run == ""
