@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING, Any
 import trio
 from attrs import evolve
 
-from edgek.agent import controllers, transfers
+from edgek.agent import controllers, old_containers, transfers
 from edgek.agent.clustering import PROTOCOL as SYNC
 from edgek.agent.clustering import Cluster, ClusterTasks, LiveMembership, catch_up
 from edgek.agent.disks import Disks
@@ -170,6 +170,7 @@ async def _agent(config: Config, who: Identity) -> None:
         upgrade.note(config, store)
         await agent.start_cache(infra, store)
         await agent.start_api_and_cluster(infra, store, zygote)
+        infra.start_soon(old_containers.follow, config.run_dir, agent.health)
         try:
             async with trio.open_nursery() as workers:
                 await agent.start_controllers(workers, store)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator
 
 from attrs import evolve
@@ -16,7 +17,9 @@ from edgek.api.kinds.node import (
     MANIFEST_PENDING,
     MANIFESTS_APPLIED,
     NAMES_RESOLVE,
+    OLD_CONTAINERS_STOPPED,
     PATH,
+    PROJECTS,
     STORES_EQUAL,
 )
 from edgek.api.kinds.persistentvolume import PersistentVolume
@@ -179,6 +182,12 @@ def _recover_commands(node: str, snapshot: Snapshot) -> str:
 
 def _problem(node: Node, snapshot: Snapshot, now: float) -> Settled | None:
     """Return what a ready node does not deliver."""
+    if twice := get_condition(node.status.conditions, OLD_CONTAINERS_STOPPED):
+        reason = f"Docker runs what edgek has adopted, which can ruin its data: {twice.message}"
+        stop = f"sudo edgek adopt {shlex.join(twice.facts.get(PROJECTS, '').split())}"
+        remedy = f"to stop that and see which job may have started it, run on that host: {stop}"
+        since_s = seconds_since(twice.last_transition_time, now)
+        return Settled(UNSETTLED, reason, since_s, remedy=remedy)
     files = get_condition(node.status.conditions, MANIFESTS_APPLIED)
     if files is not None and files.status == "False":
         since_s = seconds_since(files.last_transition_time, now)

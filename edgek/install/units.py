@@ -12,7 +12,7 @@ import time
 from pathlib import Path
 
 from edgek.install.record import Record
-from edgek.install.system import STATE, USER, InstallError, as_user, run
+from edgek.install.system import STATE, USER, InstallError, as_user, has_systemd, run
 from edgek.util import atomic
 
 _SOURCE = Path(__file__).parent / "systemd"
@@ -26,6 +26,7 @@ _PLACES = {
 }
 _ORDERING = _SYSTEM / "edgek.service.d" / "10-user-manager.conf"
 _ENABLED = ("edgek-fencer.service", "edgek-ingress.path", "edgek.service")
+_DOCKER_WATCH = "edgek-adopted.service"  # It starts and stops with Docker.
 _USER_SOCKETS = ("podman.socket", "edgek-exec.socket")
 _USER_MANAGER = ("systemctl", "--user", "--machine", f"{USER}@")
 
@@ -102,11 +103,19 @@ def start(record: Record) -> None:
         verb, began = "restart" if record.restart_needed else "start", time.time()
         if run("systemctl", verb, unit, check=False).returncode != 0:
             raise InstallError(f"{unit} did not start. The end of its log:\n{log_end(began, unit)}")
+    run("systemctl", "enable", _DOCKER_WATCH, check=False)  # An upgrade's undoing may lack it.
+    watch_docker()
+
+
+def watch_docker() -> None:
+    """Have the unit that watches Docker start afresh. It ends at once if nothing is adopted."""
+    if has_systemd():
+        run("systemctl", "restart", "--no-block", _DOCKER_WATCH, check=False)
 
 
 def stop() -> None:
     """Stop and disable the units, and stop the user manager, which stops every pod."""
-    for unit in (*reversed(_ENABLED), "edgek-ingress.service"):
+    for unit in (_DOCKER_WATCH, *reversed(_ENABLED), "edgek-ingress.service"):
         if (_SYSTEM / unit).exists():
             run("systemctl", "disable", "--now", unit)
     with contextlib.suppress(KeyError):

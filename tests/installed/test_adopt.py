@@ -171,6 +171,7 @@ def test_all_projects_are_adopted(site):
     since = {project: acknowledged(pi, project)[-1] for project in CLIENTS}
     print("\n" + pi.run("edgek adopt", "y\n", timeout_s=600).rpartition("[y/N]")[2])
     assert not in_docker(pi)
+    assert pi.attempt("docker restart shop-db-1").returncode == 1
     assert_nothing_is_lost(pi)
     for project in CLIENTS:
         rows = [row for row in acknowledged(pi, project) if row >= since[project]]
@@ -192,7 +193,7 @@ def test_they_survive_a_reboot_and_docker_starts_none(site):
 
 def test_a_container_that_is_started_out_of_habit_is_found_and_stopped(site):
     pi = site[0]
-    pi.run("docker start front-nginx-1")
+    pi.run("docker start front-nginx-1-before-edgek")
     assert "sudo edgek adopt front" in pi.attempt("edgek doctor").stdout
     pi.run("edgek adopt --yes front")
     assert not in_docker(pi)

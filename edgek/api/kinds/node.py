@@ -32,6 +32,8 @@ DISKS_HAVE_ROOM = "DisksHaveRoom"  # only while a disk that pods or the agent wr
 USED_BY, USER, PATH, LACKS = "usedBy", "user", "path", "lacks"
 USED_BY_PODS, USED_BY_CLAIM, USED_BY_IMAGES, USED_BY_HOST = "Pods", "Claim", "Images", "Host"
 LACKS_BYTES, LACKS_INODES = "Bytes", "Inodes"
+# Only while Docker runs a container of an adopted project. Its fact PROJECTS has their names.
+OLD_CONTAINERS_STOPPED, PROJECTS = "OldContainersStopped", "projects"
 STORES_EQUAL = "StoresEqual"  # only while this store differs from another member's
 NAMES_RESOLVE = "NamesResolve"  # only while no name server answers the pods' outside queries
 MANIFESTS_APPLIED = "ManifestsApplied"

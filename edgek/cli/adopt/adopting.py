@@ -28,7 +28,7 @@ from edgek.cli.adopt import (
     returning,
     take_over,
 )
-from edgek.cli.adopt.checks import findings, trial, visitor
+from edgek.cli.adopt.checks import findings, mentions, trial, visitor
 from edgek.cli.adopt.checks.visitor import Check, Visitor
 from edgek.cli.adopt.docker import Container
 from edgek.cli.adopt.plan import Plan
@@ -53,11 +53,14 @@ class Adoption:
     movable: list[list[str]] = Factory(list)  # the groups that nothing refuses
     plans: dict[str, Plan] = Factory(dict)  # of the projects whose data is still Docker's
     docs: dict[str, list[Doc]] = Factory(dict)  # their objects, once they are prepared
-    twice: dict[str, list[Container]] = Factory(dict)  # what Docker runs of adopted projects
+    twice: set[str] = Factory(set)  # the adopted projects that Docker runs too
+    unretired: dict[str, list[Container]] = Factory(dict)  # of adopted projects, in Docker
+    jobs: list[mentions.Job] = Factory(list)  # the host's cron lines and units that use Docker
     failed: set[str] = Factory(set)
 
     def plan_all(self, projects: Sequence[str], *, alone: bool) -> None:
         """Print the plan of every project and every refusal, and keep the groups that can move."""
+        self.jobs = mentions.jobs()
         tied = groups.ties(self.containers)
         others = {each.project for each in self.containers if each.project and each.is_running}
         others -= portainer.managing_projects(self.containers)
@@ -94,23 +97,39 @@ class Adoption:
             self.plans[project] = self._make_plan(project, group)
             console.write("\n".join(plan.lines(self.plans[project])))
             return True
-        running = [each for each in self.containers if each.project == project and each.is_running]
-        if running:
-            names = ", ".join(container.name for container in running)
+        if unretired := [each for each in self._containers_of(project) if not each.is_retired]:
+            self.unretired[project] = unretired
+        if running := [each for each in unretired if each.is_running]:
+            names = ", ".join(container.listed_name for container in running)
             console.write(
                 f"{project} is adopted, but Docker runs {names} too. That can ruin its data.\n"
                 "  They will be stopped. What they wrote to Docker's volumes stays there.\n"
             )
-            self.twice[project] = running
+            self.twice.add(project)
         elif saved.state == ADOPTING:
             console.write(f"{project} was started in edgek, and is not known to be ready.\n")
+        elif unretired:
+            console.write(
+                f"{project} is already adopted, but Docker's containers have their old names.\n"
+                "  They will be renamed, so that no job starts them by those.\n"
+            )
         else:
             console.write(f"{project} is already adopted.\n")
-        return bool(running) or saved.state == ADOPTING
+        for note in self._job_notes(project):
+            console.write(f"  Note: {console.indented(note)}\n")
+        return bool(unretired) or saved.state == ADOPTING
+
+    def _containers_of(self, project: str) -> list[Container]:
+        """Return a project's containers in Docker, as the command found them."""
+        return [each for each in self.containers if each.project == project]
+
+    def _job_notes(self, project: str) -> list[str]:
+        """Return a note on the cron lines and units that drive a project through Docker, if any."""
+        return mentions.notes(self._containers_of(project), self.jobs)
 
     def _make_plan(self, project: str, group: Sequence[str]) -> Plan:
         """Return the plan to adopt a project. A repeated attempt keeps the name chosen before."""
-        if not any(container.project == project for container in self.containers):
+        if not self._containers_of(project):
             raise Failure("Docker no longer has its containers", "run `docker compose up -d`")
         saved = self.records.get(project)
         name = self.names.get(project, project)
@@ -120,7 +139,7 @@ class Adoption:
         planned = {other: its.record for other, its in self.plans.items()}
         records = {**self.records, **planned}
         made = planning.make(self.containers, project, name, self.without, records, group)
-        made.notes += findings.notes(made.source.containers)
+        made.notes += findings.notes(made.source.containers) + self._job_notes(project)
         need = plan.room_needed(made, *self.plans.values())
         free = shutil.disk_usage(STATE).free
         if need > free:
@@ -131,7 +150,7 @@ class Adoption:
 
     def _staying(self, group: Sequence[str]) -> list[Container]:
         """Return the containers that Docker goes on running in the networks of a group."""
-        moving = [project for project in group if project not in self.twice]
+        moving = [project for project in group if project not in self.unretired]
         neighbours = groups.neighbours(moving, self.containers)
         return [each for each in neighbours if each.is_running and each.project not in group]
 
@@ -146,9 +165,9 @@ class Adoption:
 
     def carry_out(self) -> None:
         """Do all that needs no downtime for all projects, and then move each group."""
-        for project, running in self.twice.items():  # This cannot wait, or depend on the others.
+        for project, found in self.unretired.items():  # This cannot wait, or depend on the others.
             with console.reporting(self.failed, project):
-                _stop_again(self.records[project], running)
+                _retire_again(self.records[project], found)
         self._for_each(lambda each: console.accept(each.record.project, each.doubts))
         self._for_each(_write_stack)
         given, said = set[str](), set[str]()
@@ -252,7 +271,10 @@ class Adoption:
             cluster.show_state(saved)
         self._report(records, warnings)
         console.write(watching.report(ready_at))
-        console.write("Do not start them with `docker compose`, a unit or a cron job any more.")
+        console.write(
+            f"Docker's containers now end in {docker.RENAMED}. "
+            "Do not start them with `docker compose`, a unit or a cron job any more."
+        )
         console.write(f"To go back: {console.command('--undo', *(r.project for r in records))}\n")
 
     def _checks(self, group: Sequence[str], records: Sequence[Record]) -> list[Check]:
@@ -275,7 +297,7 @@ class Adoption:
         """Return whether going back is for a person to decide. It is if newer data of Docker's
         would be set aside, or if `--undo` would not go on unasked for a project that an earlier
         command has started: that may have had updates and restore points since."""
-        if self.twice.keys() & group:
+        if self.twice.intersection(group):
             return True
         earlier = (saved for saved in records if saved.project not in self.plans)
         try:
@@ -299,6 +321,8 @@ class Adoption:
             made = self.plans.get(saved.project)
             if made and made.source.containers:
                 console.write(f"  After a change to its files, run: {made.source.command}")
+            for note in self._job_notes(saved.project):
+                console.write(f"  {console.indented(note)}")
         made_plans = self._plans_of([saved.project for saved in records])
         reminders = {text: None for each in made_plans for text in each.carried.reminders}
         for warning in (*warnings, *map(console.indented, reminders)):
@@ -317,9 +341,9 @@ def _write_stack(made: Plan) -> None:
         made.source.stack.write()
 
 
-def _stop_again(saved: Record, running: Sequence[Container]) -> None:
-    """Stop the containers that Docker runs of a project whose data edgek has."""
-    saved.policies |= {each.id: each.policy for each in running if each.policy != "no"}
+def _retire_again(saved: Record, found: Sequence[Container]) -> None:
+    """Stop and rename Docker's containers of a project whose data edgek has."""
+    saved.policies |= {each.id: each.policy for each in found if each.policy != "no"}
     saved.save(saved.state)
-    docker.stop(running, saved.needs)
+    docker.retire(found, saved.needs)
     console.say(saved.project, "adopted" if saved.state == ADOPTED else "stopped in Docker")

@@ -16,6 +16,7 @@ from edgek.cli.adopt.record import IN_DOCKER, Record
 from edgek.cli.adopt.returning import Return
 from edgek.cli.client.http import Client
 from edgek.cli.failure import Failure
+from edgek.install import units
 
 
 @click.command(
@@ -48,8 +49,8 @@ def adopt(
 
     It shows a plan and asks. Each project keeps its images and its data. Those that share a network
     move together, and run in Docker again unless their ports and routes answer as before. Nothing
-    of Docker's is removed. After an interruption, run the command again. `edgek help adopt` has
-    more.
+    of Docker's is removed: its containers are stopped and renamed. After an interruption, run the
+    command again. `edgek help adopt` has more.
     """
     Client().require_socket("adopt", "run it on the host that has Docker")
     with record.locked():
@@ -75,6 +76,7 @@ def adopt(
             if not yes and not console.is_confirmed(question):
                 raise Failure("Nothing was changed.", "without a terminal, add --yes")
             run.carry_out()
+            units.watch_docker()
     if run.failed:
         failed = ", ".join(sorted(run.failed))
         if isinstance(run, Adoption):

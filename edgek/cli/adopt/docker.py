@@ -20,6 +20,7 @@ from edgek.cli.failure import Failure
 from edgek.document import Doc
 
 LABEL = "com.docker.compose."
+RENAMED = "-before-edgek"  # It ends the names of an adopted project's containers.
 PORTAINER_DATA = Path("/data")  # where its container has its volume
 HEALTH_S = 120.0  # After this time, a container's dependants are started all the same.
 Needs = Mapping[str, Mapping[str, str]]  # for each service, the condition of each that it awaits
@@ -38,8 +39,19 @@ class Container:
         return str(self.doc["Id"])
 
     @property
-    def name(self) -> str:
+    def listed_name(self) -> str:
+        """The name by which Docker knows the container now."""
         return str(self.doc["Name"]).lstrip("/")
+
+    @property
+    def name(self) -> str:
+        """The name that its owner gave the container."""
+        return self.listed_name.removesuffix(RENAMED)
+
+    @property
+    def is_retired(self) -> bool:
+        """Whether the container is stopped and renamed, as `retire` leaves it."""
+        return not self.is_running and self.listed_name != self.name
 
     @property
     def project(self) -> str:
@@ -145,6 +157,19 @@ def of_compose() -> list[Container]:
     return []
 
 
+def running_by_project() -> dict[str, list[str]]:
+    """Return the names of each project's running containers. Raises Failure.
+
+    It asks only once, so a container that is removed meanwhile does not make it fail."""
+    fields = (f'.Label "{LABEL}project"', f'.Label "{LABEL}oneoff"', ".Names")
+    form = "[" + ",".join("{{json (" + field + ")}}" for field in fields) + "]"
+    found: dict[str, list[str]] = {}
+    for project, one_off, name in map(json.loads, run("ps", "--format", form).splitlines()):
+        if project and one_off != "True":
+            found.setdefault(project, []).append(name)
+    return {project: sorted(names) for project, names in found.items()}
+
+
 def refuse_its_data(folder: str, name: str, *, is_new: bool) -> None:
     """Raise Failure if Docker writes to the files of the project in this folder, or has volumes of
     it that edgek would replace with empty claims. For a new project, a stack of Portainer's with
@@ -156,7 +181,7 @@ def refuse_its_data(folder: str, name: str, *, is_new: bool) -> None:
     adopt = f"sudo edgek adopt {shlex.quote(name if stack else os.path.abspath(folder))}"
     for container in in_folder:
         if container.is_running and any(mount["RW"] for mount in container.mounts("bind").values()):
-            raise Failure(f"Docker runs {container.name} on the same data", f"run: {adopt}")
+            raise Failure(f"Docker runs {container.listed_name} on the same data", f"run: {adopt}")
     with_volumes = [container for container in in_folder if container.mounts("volume")]
     if is_new and with_volumes:
         first = with_volumes[0]
@@ -215,6 +240,31 @@ def stop(members: Sequence[Container], needs: Needs) -> None:
     set_policies({container.id: "no" for container in members})
     for group in reversed(list(_in_start_order(members, needs))):
         run("stop", *(container.id for container in group))
+
+
+def retire(members: Sequence[Container], needs: Needs) -> None:
+    """Stop the containers and rename them, so that a job that has their names starts none."""
+    stop(members, needs)
+    for container in members:
+        if container.listed_name == container.name:
+            run("rename", container.id, container.name + RENAMED)
+
+
+def require_free_names(members: Sequence[Container]) -> None:
+    """Raise Failure if another container has the name that one of these is to get back."""
+    wanted = {each.name for each in members if each.listed_name != each.name}
+    if wanted and (taken := wanted & {*run("ps", "--all", "--format", "{{.Names}}").split()}):
+        name = min(taken)
+        hint = f"run `docker rename {name} {name}-other`, and then this command again"
+        raise Failure(f"another container in Docker has taken the name {name}", hint)
+
+
+def restore_names(members: Sequence[Container]) -> None:
+    """Give the containers the names that they had before `retire`. Raises Failure."""
+    require_free_names(members)
+    for container in members:
+        if container.listed_name != container.name:
+            run("rename", container.id, container.name)
 
 
 def start(members: Sequence[Container], needs: Needs) -> None:

@@ -64,6 +64,7 @@ def doubts(record: Record) -> Iterator[str]:
     containers = _containers(record)
     links.refuse_new(record, containers)
     _refuse_missing_disks(containers)
+    docker.require_free_names(containers)
     for container in containers:
         recorded = record.folders.get(container.service, container.folders)
         if container.folders != recorded:
@@ -298,10 +299,12 @@ def _take_from_edgek(record: Record, containers: Sequence[Container], timeout_s:
 
 
 def _let_go(record: Record, containers: Sequence[Container]) -> None:
-    """Release a project's claims, unless pods run or Docker would follow a link of theirs."""
+    """Name a project's containers as before and release its claims, unless pods run or Docker
+    would follow a link of theirs."""
     _refuse_pods(record.namespace)
     # No pod of the group writes any more, and no reboot would start its containers yet.
     links.refuse_new(record, containers)
+    docker.restore_names(containers)
     release(record, partial(console.say, record.project))
 
 

@@ -54,6 +54,11 @@ class Record:
         """Whether the project is on its way to edgek or to Docker."""
         return self.state not in (IN_DOCKER, ADOPTED)
 
+    @property
+    def must_not_run_in_docker(self) -> bool:
+        """Whether edgek has taken the project's data, and has not begun to give it back."""
+        return self.state == ADOPTED or (self.state == ADOPTING and bool(self.started))
+
     def save(self, state: str) -> None:
         """Write the record to its file atomically with a new state, and then take on that state."""
         content = {"version": VERSION, **asdict(self), "state": state}

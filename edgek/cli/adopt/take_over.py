@@ -18,6 +18,7 @@ from edgek.cli.inspect.settling import UNSETTLED_EXIT, wait_settled
 from edgek.cli.volumes.places import Place
 from edgek.compose import own_files
 from edgek.document import Doc
+from edgek.install import units
 from edgek.sources.tree import Tree
 from edgek.storage.archive import Copied
 
@@ -72,9 +73,10 @@ def switch(plans: Sequence[Plan], docs: Mapping[str, list[Doc]], copies: FirstCo
         plan.record.started = {}
         plan.record.save(ADOPTING)
         cluster.show_state(plan.record)
+        units.watch_docker()
         console.say(plan.record.project, "stopping it in Docker")
     with ThreadPoolExecutor(len(plans) or 1) as pool:
-        list(pool.map(lambda plan: docker.stop(plan.found, plan.record.needs), plans))
+        list(pool.map(lambda plan: docker.retire(plan.found, plan.record.needs), plans))
     for plan in plans:
         _take_data(plan, copies)
     # A proxy comes last, since some end at once if a name does not resolve.

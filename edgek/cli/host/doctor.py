@@ -103,22 +103,25 @@ def _adopted() -> Iterator[Finding]:
     from edgek.cli.adopt import docker, record
 
     with suppress(OSError):  # Only root reads the records.
-        for each in record.read_all().values():
-            if each.state not in (record.ADOPTED, record.IN_DOCKER):
-                words = "--undo " * (each.state != record.ADOPTING) + shlex.quote(each.project)
-                message = f"The project {each.project} is {each.state}. If that was interrupted:"
-                yield Finding("cluster", WARNING, message, (f"sudo edgek adopt {words}",))
-        adopted = [
-            each.project for each in record.read_all().values() if each.state == record.ADOPTED
-        ]
-        running = (
-            {each.project for each in docker.of_compose() if each.is_running} if adopted else ()
-        )
-        for name in (name for name in adopted if name in running):
-            message = (
-                f"Docker runs the adopted project {name} too, which can ruin its data. To stop it:"
-            )
-            yield Finding("cluster", ERROR, message, (f"sudo edgek adopt {shlex.quote(name)}",))
+        records = record.read_all().values()
+        for each in (each for each in records if each.is_moving):
+            words = "--undo " * (each.state != record.ADOPTING) + shlex.quote(each.project)
+            message = f"The project {each.project} is {each.state}. If that was interrupted:"
+            yield Finding("cluster", WARNING, message, (f"sudo edgek adopt {words}",))
+        adopted = [each.project for each in records if each.state == record.ADOPTED]
+        containers = docker.of_compose() if adopted else []
+        for name in adopted:
+            own = [each for each in containers if each.project == name]
+            fix = (f"sudo edgek adopt {shlex.quote(name)}",)
+            if any(each.is_running for each in own):
+                message = f"Docker runs the adopted project {name} too, which can ruin its data."
+                yield Finding("cluster", ERROR, f"{message} To stop it:", fix)
+            elif not all(each.is_retired for each in own):
+                message = (
+                    f"Docker's containers of the adopted project {name} have their old names, "
+                    "by which a cron job can start them. To rename them:"
+                )
+                yield Finding("cluster", WARNING, message, fix)
 
 
 def _ask_agent(socket: str) -> list[Finding]:

@@ -31,6 +31,7 @@ from edgek.api.kinds.node import (
     IMAGES_IMPORTED,
     MANIFESTS_APPLIED,
     NAMES_RESOLVE,
+    OLD_CONTAINERS_STOPPED,
     ROUTES_SERVED,
     STORES_EQUAL,
     NodeDevice,
@@ -61,6 +62,7 @@ from edgek.node.health import (
     COMPARISON,
     DISK,
     DNS,
+    DOCKER,
     INGRESS,
     MEMORY,
     NETWORK,
@@ -229,6 +231,7 @@ def reconcile_node(
         ROUTES_SERVED: parts.get(INGRESS),
         BACKENDS_REACHED: parts.get(BACKENDS, PartHealth(ok=True)),
         DISKS_HAVE_ROOM: parts.get(ROOM),
+        OLD_CONTAINERS_STOPPED: parts.get(DOCKER, PartHealth(ok=True)),
         STORES_EQUAL: parts.get(COMPARISON, PartHealth(ok=True)),
     }
     for type_, health in problems.items():

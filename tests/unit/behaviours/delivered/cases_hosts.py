@@ -5,7 +5,7 @@ from pathlib import Path
 import trio
 
 from edgek.api.core import Node
-from edgek.api.kinds.node import BACKED_UP, MANIFESTS_APPLIED
+from edgek.api.kinds.node import BACKED_UP, MANIFESTS_APPLIED, OLD_CONTAINERS_STOPPED
 from edgek.api.kinds.persistentvolume import CREATED, PersistentVolume
 from edgek.api.meta import Condition
 from edgek.api.pod import LIMITS_ENFORCED
@@ -121,6 +121,12 @@ CASES = (
     Case(
         kind="Node", name="n2", field="Its folders and settings", when=TASK, healthy=applied(),
         broken=node_says(BACKED_UP), words="the scheduled backup failed",
+    ),
+    Case(
+        kind="Node", name="n2", field="Its adopted projects", healthy=applied(),
+        when="Docker runs one of their [old containers](adopt.md#dockers-old-containers).",
+        broken=node_says(OLD_CONTAINERS_STOPPED), words="Docker runs what edgek has adopted",
+        remedy="sudo edgek adopt",
     ),
     Case(
         kind="Node", name="n2", field="The setting `devices`",
