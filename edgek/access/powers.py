@@ -14,7 +14,7 @@ from edgek.access.authorizer import Access, Rights, account
 from edgek.api.autoscalers import AnyAutoscaler
 from edgek.api.claimspec import PersistentVolumeClaimSpec
 from edgek.api.container import Container, SeccompProfile
-from edgek.api.core import Service
+from edgek.api.core import Namespace, Service
 from edgek.api.kinds.certificate import Certificate
 from edgek.api.kinds.controllerrevision import ControllerRevision, RevisionTemplate
 from edgek.api.kinds.issuer import Issuer
@@ -38,7 +38,7 @@ from edgek.api.podspec.validation_security import (
 from edgek.api.registry import KINDS
 from edgek.api.selectors import matches
 from edgek.api.updates import merged, update_of
-from edgek.api.workload import WORKLOADS
+from edgek.api.workload import Workload
 from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
 from edgek.errors import Forbidden
@@ -77,6 +77,7 @@ def of_object(obj: Object, rights: Rights) -> Powers:
                 yield "spec.template", f"its {which} template has {path}: {reason}"
     if COMPOSE_PROJECT in obj.metadata.labels:
         yield from _of_remembered(obj.key, rights)
+    yield from _of_group(obj, snapshot)
     if isinstance(obj, StatefulSet):
         for index, claim in enumerate(obj.spec.volume_claim_templates):
             at, stem = (
@@ -125,14 +126,33 @@ def of_object(obj: Object, rights: Rights) -> Powers:
 
 
 def of_folder(obj: Object | None, snapshot: Snapshot) -> Powers:
-    """A claim on a folder has powers wherever its data is, and so has its replica, which can move
-    the data. Unlike other powers, these also keep a client from deleting the object."""
-    at = f"metadata.annotations[{FOLDER}]"
-    if isinstance(obj, VolumeReplica):
-        at = "spec.claimName"
-        obj = snapshot.get(PersistentVolumeClaim, obj.key.namespace, obj.spec.claim_name)
+    """A claim on a folder has powers wherever its data is, and so has all that protects it.
+
+    Restore points and replicas are of a whole namespace, so that is every policy and replica there.
+    Unlike other powers, these also keep a client from deleting the object."""
     if isinstance(obj, PersistentVolumeClaim) and obj.folder():
-        yield at, f"it holds the files of {obj.folder()} on a host"
+        yield f"metadata.annotations[{FOLDER}]", f"it holds the files of {obj.folder()} on a host"
+    elif isinstance(obj, WorkloadPolicy | VolumeReplica):
+        for folder in _folders_in(obj.key.namespace, snapshot):
+            yield "metadata.namespace", f"it decides how the files of {folder} are protected"
+    elif isinstance(obj, Namespace):
+        for folder in _folders_in(obj.key.name, snapshot):
+            yield "metadata.name", f"it holds the files of {folder} on a host"
+
+
+def _folders_in(namespace: str, snapshot: Snapshot) -> Iterator[str]:
+    return filter(None, (c.folder() for c in snapshot.list(PersistentVolumeClaim, namespace)))
+
+
+def _of_group(obj: Object, snapshot: Snapshot) -> Powers:
+    """A failed update of any member of a project or a group rewinds the folders of all."""
+    if not (isinstance(obj, Workload) and obj.REVISIONED):
+        return
+    labels = obj.template().metadata.labels
+    groups = (p for p in snapshot.list(WorkloadPolicy, obj.key.namespace) if p.spec.together)
+    if COMPOSE_PROJECT in obj.metadata.labels or any(p.selects(obj.KIND, labels) for p in groups):
+        for folder in _folders_in(obj.key.namespace, snapshot):
+            yield "metadata.labels", f"its update can rewind the files of {folder}"
 
 
 def of_account(namespace: str, name: str, rights: Rights) -> str:
@@ -142,48 +162,40 @@ def of_account(namespace: str, name: str, rights: Rights) -> str:
 
 
 def _of_policy(policy: WorkloadPolicy, rights: Rights) -> Powers:
-    if policy.spec.lan:
+    """Whatever a policy sets, it has the powers of the workloads that it decides about."""
+    spec = policy.spec
+    if spec.lan:
         yield "spec.lan", "it puts a pod on the LAN, past every firewall"
-    if policy.spec.rollback:
-        yield from _of_selected("spec.rollback", policy, rights)
-        if policy.spec.rollback.data == RESTORE:
-            yield from _of_restoring("spec.rollback.data", policy, rights)
-    if policy.spec.images:
-        yield from _of_selected("spec.images", policy, rights)
-        if policy.spec.images.follow == APPLY:
-            yield from _of_restoring("spec.images.follow", policy, rights)
-    if policy.spec.together:
-        yield from _of_selected("spec.together", policy, rights)
-        yield from _of_restoring("spec.together", policy, rights)
-    if policy.spec.restore_points:
-        yield from _of_selected("spec.restorePoints", policy, rights)
-        yield from _of_restoring("spec.restorePoints", policy, rights)
-    if policy.spec.restart_on_change:
-        yield from _of_selected("spec.restartOnChange", policy, rights)
-    if policy.spec.rebalance:
-        yield from _of_selected("spec.rebalance", policy, rights)
-
-
-def _of_restoring(at: str, policy: WorkloadPolicy, rights: Rights) -> Powers:
-    any_claim = ObjectKey("PersistentVolumeClaim", policy.key.namespace, "")
-    if not rights.allows(files := Access.to("update", any_claim, "files")):
-        yield at, f"it replaces the data of claims, and you may not {files}"
-
-
-def _of_selected(at: str, policy: WorkloadPolicy, rights: Rights) -> Powers:
-    """The powers of the workloads whose updates or places the policy would decide about."""
-    for cls in (
-        cls
-        for cls in WORKLOADS.values()
-        if (cls.SCALES if at == "spec.rebalance" else cls.REVISIONED)
+    yield from of_folder(policy, rights.snapshot)
+    for workload in _governed_by(policy, rights.snapshot):
+        for path, reason in of_object(workload, rights):
+            yield "spec.targets", f"it applies to {workload.key}, which has {path}: {reason}"
+        change = Access.to("patch", workload.key)
+        is_updated = isinstance(workload, Workload) and workload.REVISIONED
+        if (spec.images or spec.together) and is_updated and not rights.allows(change):
+            yield "spec.targets", f"it applies to {workload.key}, and you may not {change}"
+    any_claim = ObjectKey(PersistentVolumeClaim.KIND, policy.key.namespace, "")
+    files = Access.to("update", any_claim, "files")
+    for at, restores in (
+        ("spec.rollback.data", spec.rollback and spec.rollback.data == RESTORE),
+        ("spec.images.follow", spec.images and spec.images.follow == APPLY),
+        ("spec.together", spec.together),
+        ("spec.restorePoints", spec.restore_points),
     ):
-        for workload in rights.snapshot.list(cls, policy.key.namespace):
-            if policy.selects(cls.KIND, workload.template().metadata.labels):
-                for path, reason in of_object(workload, rights):
-                    yield at, f"it selects {workload.key}, which has {path}: {reason}"
-                change = Access.to("patch", workload.key)
-                if at in ("spec.images", "spec.together") and not rights.allows(change):
-                    yield at, f"it selects {workload.key}, and you may not {change}"
+        if restores and not rights.allows(files):
+            yield at, f"it replaces the data of claims, and you may not {files}"
+
+
+def _governed_by(policy: WorkloadPolicy, snapshot: Snapshot) -> Iterator[Object]:
+    """Yield the workloads and bare pods that a policy selects.
+
+    `keepSnapshots` limits a whole project's restore points, whatever the policy selects."""
+    namespace, rollback = policy.key.namespace, policy.spec.rollback
+    limits_points = rollback and rollback.keep_snapshots and snapshot.has(ProjectHistory, namespace)
+    for obj, labels, _ in _pods_in(namespace, snapshot):
+        is_selected = policy.selects(obj.KIND, labels)
+        if obj.metadata.controller_ref() is None and (is_selected or limits_points):
+            yield obj
 
 
 def _of_sharing(service: Service, snapshot: Snapshot) -> Powers:
@@ -341,6 +353,7 @@ def _of_input(key: ObjectKey, rights: Rights) -> Powers:
             found = chain(found, _of_lan(labels, key.namespace, rights.snapshot))
             if key.kind != PersistentVolumeClaim.KIND:  # A claim would lead back to itself.
                 found = chain(found, _of_volumes(spec, key.namespace, rights))
+                found = chain(found, _of_group(obj, rights.snapshot))
             else:
                 used = {name for kind, name in _inputs(spec) if kind == key.kind}
                 static = _of_reserved("volumes", key.namespace, used.__contains__, rights.snapshot)
