@@ -6,6 +6,7 @@ Rules only add permissions, and are matched as in Kubernetes' RBAC.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from itertools import product
 
 from edgek.access import built_in, credentials
@@ -70,6 +71,16 @@ class Rights:
         self.principal = principal
         self.snapshot = snapshot
         self._rules: dict[str, Rules] = {}
+        self._granted: set[Access] | None = None
+
+    @contextmanager
+    def recording(self) -> Iterator[set[Access]]:
+        """Yield a set that collects each permission which is asked for and given in the block."""
+        outer, self._granted = self._granted, set()
+        try:
+            yield self._granted
+        finally:
+            self._granted = outer
 
     def refresh(self, snapshot: Snapshot) -> None:
         self.snapshot = snapshot
@@ -88,7 +99,10 @@ class Rights:
 
     def allows(self, access: Access) -> bool:
         rules = self.rules("" if access.path else access.namespace)
-        return any(_permits(rule, access) for rule in rules) and not self.withheld(access)
+        is_allowed = any(_permits(rule, access) for rule in rules) and not self.withheld(access)
+        if is_allowed and self._granted is not None:
+            self._granted.add(access)
+        return is_allowed
 
     def withheld(self, access: Access) -> str:
         """Why this access to Secrets is an administrator's whatever the roles say, or ""."""

@@ -1,5 +1,6 @@
 """Serves a request that is not simply the socket's: authenticates it, authorizes it, and ends its
-stream when the credential or the permission goes away.
+stream or long work when the credential or the permission goes away. The permissions are those of
+the route, and all that the handler was given before its answer began.
 
 A member that forwards a client's request names the client in the header `PRINCIPAL_HEADER`. The
 node that the client is connected to watches the credential, and both nodes check the permission.
@@ -24,7 +25,9 @@ from edgek.server.context import Context
 from edgek.server.http.messages import Answer, Reply, Request, Stream
 from edgek.server.native.insight import caught_up
 from edgek.server.routes import Route
+from edgek.util import progress
 
+R = TypeVar("R")
 T = TypeVar("T")
 RECHECK_S = 0.5  # how often an open stream's credential and permission are checked
 
@@ -64,11 +67,20 @@ async def serve(
     def recheck() -> None:
         if not request.user.valid():
             raise Unauthorized("the credential has expired or was revoked")
-        check()
+        with rights.recording():  # What the route's rule asks for is not the handler's need.
+            check()
+            for access in granted:
+                rights.require(access)
 
     check()
-    answer = await verb(evolve(context, rights=rights), route, evolve(request, user=user))
+    began = trio.current_time()
+    handle = partial(verb, evolve(context, rights=rights), route)
+    with rights.recording() as granted:
+        answer = await _answer(recheck, handle, evolve(request, user=user))
     if isinstance(answer, Reply):
+        # The answer to a write is never withheld, because the write has been made.
+        if request.method == "GET" and trio.current_time() > began + RECHECK_S:
+            recheck()
         return answer
     if isinstance(answer, Stream):
         return evolve(answer, produce=partial(_while_allowed, recheck, answer.produce))
@@ -97,20 +109,31 @@ def _impersonated(request: Request) -> tuple[Principal, list[Access]]:
     return Principal(name, tuple(dict.fromkeys((*groups, AUTHENTICATED))), uid), needed
 
 
+async def _answer(
+    check: Callable[[], None], handle: Callable[[Request], Awaitable[Answer]], request: Request
+) -> Answer:
+    """Run a handler. The steps of its long work may be cancelled, so they end if `check` fails."""
+    if not progress.is_followed():  # Long work is then done in a stream.
+        return await handle(request)
+    with progress.followed() as steps:
+        return await _while_allowed(lambda: check() if steps else None, handle, request)
+
+
 async def _while_allowed(
-    check: Callable[[], None], run: Callable[[T], Awaitable[None]], channel: T
-) -> None:
-    """Raises what `run` raises, or cancels it and raises what `check` raises."""
+    check: Callable[[], None], run: Callable[[T], Awaitable[R]], channel: T
+) -> R:
+    """Returns or raises what `run` does, or cancels it and raises what `check` raises."""
+    results: list[R] = []
     failures: list[Exception] = []
 
-    async def watch() -> None:
+    async def watch() -> R:
         while True:
             await trio.sleep(RECHECK_S)
             check()
 
-    async def first_to_end(job: Callable[[], Awaitable[None]]) -> None:
+    async def first_to_end(job: Callable[[], Awaitable[R]]) -> None:
         try:
-            await job()
+            results.append(await job())
         except Exception as error:  # It is raised below, without the nursery's ExceptionGroup.
             failures.append(error)
         nursery.cancel_scope.cancel()
@@ -120,6 +143,7 @@ async def _while_allowed(
         await first_to_end(partial(run, channel))
     if failures:
         raise failures[0]
+    return results[0]
 
 
 async def _session(
