@@ -449,7 +449,8 @@ class Receiver:
     """Writes a tree. Each file appears complete or not at all, and no link is followed.
 
     A file that is replaced keeps its owner and mode. In a volume, a new one gets `owner` or else
-    the owner of its directory. Elsewhere it belongs to the caller, and `umask` applies.
+    the owner of its directory. Elsewhere it belongs to the caller, and `umask` applies. Root gives
+    links to nobody there, so that no later command takes them for its own.
     """
 
     def __init__(
@@ -491,6 +492,8 @@ class Receiver:
             try:
                 if record["op"] == "link":
                     os.symlink(record["target"], temporary, dir_fd=directory)
+                    if not self._in_volume and os.geteuid() == 0:
+                        owner = (UNMAPPED_ID, UNMAPPED_ID)  # See `cli/local_files.py`.
                     self._chown(temporary, owner, dir_fd=directory, follow_symlinks=False)
                 elif record["op"] == "hardlink":
                     self._hard_link(record["target"], directory, temporary)

@@ -18,12 +18,11 @@ def draft(
     It has `mode`, less the umask, from the start. A file on tmpfs, or one that is written often and
     can be made again, need not be `synced`. The next write removes a draft that a crash left.
 
-    In a folder that is `shared` with a user's files and commands, `path` may be a symbolic link,
-    which is followed. The draft then has a unique name, or none where the file system allows it.
+    In a folder that is `shared` with a user's files and commands, the draft has a unique name, or
+    none where the file system allows it.
     """
     temporary, unnamed = path.with_name(f".{path.name}.new"), None
     if shared:
-        path = Path(os.path.realpath(path))
         name = os.fsdecode(os.fsencode(path.name)[:200])
         temporary = path.with_name(f".{name}.{os.urandom(8).hex()}.unfinished")
         with suppress(OSError):

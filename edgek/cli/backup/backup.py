@@ -12,13 +12,12 @@ from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
 from datetime import datetime
 from itertools import chain
-from pathlib import Path
 from typing import Any
 from urllib.parse import urlencode
 
 import click
 
-from edgek.cli import options
+from edgek.cli import local_files, options
 from edgek.cli.backup import age, archive, common, repository
 from edgek.cli.backup.archive import Backup
 from edgek.cli.client import kinds
@@ -28,7 +27,6 @@ from edgek.cli.failure import Failure, printable
 from edgek.cli.output import formats as output
 from edgek.document import Doc
 from edgek.storage.offsite import layout
-from edgek.util.atomic import draft
 from edgek.util.humanize import binary_size, counted
 
 RESTARTS_MAX = 3  # of a backup whose volumes are moved or restored meanwhile
@@ -143,7 +141,7 @@ def _create(
     path: str, passphrase: bytes, about: Doc, write: Callable[[archive.Writer], Doc]
 ) -> Backup:
     _check_target(path)
-    with draft(Path(path), shared=True) as file:
+    with local_files.draft(path) as file:
         with age.encrypting(file, passphrase, path) as plain:
             about.update(write(archive.Writer(plain)))
         os.fsync(file.fileno())

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from edgek.backup.new_host import Data
+from edgek.cli import local_files
 from edgek.cli.failure import Failure
 from edgek.install import project_home
 from edgek.util.atomic import sync_directory
@@ -82,7 +83,9 @@ def aside_name(survivor: Survivor) -> str:
 
 
 def set_aside(survivor: Survivor) -> None:
-    """Raises OSError."""
+    """Raises Failure or OSError."""
     path = Path(survivor.data.path())
-    path.rename(aside_name(survivor))
+    aside = os.path.basename(aside_name(survivor))
+    with local_files.folder(path.parent) as parent:
+        os.rename(path.name, aside, src_dir_fd=parent, dst_dir_fd=parent)
     sync_directory(path.parent)

@@ -8,6 +8,7 @@ from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import Protocol
 
+from edgek.cli import local_files
 from edgek.cli.failure import Failure
 from edgek.cli.volumes.places import Place
 from edgek.cli.volumes.session import session
@@ -70,19 +71,23 @@ def send(records: Records, source: Path, *, as_tar: bool = False) -> None:
 
 
 def receive(records: Records, target: Path) -> None:
-    """Write a tree as the local path `target`, which may be a link or a device. Raises Refused."""
+    """Write a tree as the local path `target`, which may be a link or a device.
+
+    Raises Failure, Refused or OSError."""
+    is_link_to_file = target.is_symlink() and not target.is_dir()
+    if os.geteuid() == 0 and is_link_to_file and not str(target).startswith(("/dev/", "/proc/")):
+        raise local_files.refusal(target, target.readlink())  # An older copy may have left it.
     if target.is_char_device() or target.is_fifo() or target == Path("/dev/stdout"):
         if records.receive()["op"] != "file":
             raise Refused(f"only a file can be written to {target}")
-        with target.open("wb") as file:
+        with local_files.overwrite(target) as file:
             file.writelines(records.receive_data())
         return
-    real = target.resolve()
     umask = os.umask(0o077)
     os.umask(umask)
-    with file_access.opened(str(real.parent), os.O_PATH) as directory:
+    with local_files.located(target) as (directory, name):
         receiver = _WithModes(records, in_volume=False, umask=umask)
-        receiver.receive(directory, real.name or ".", str(target), "")
+        receiver.receive(directory, name, str(target), "")
 
 
 class _WithModes(Receiver):

@@ -36,6 +36,7 @@ def schema(kind: str, file: str, application: str | None) -> None:
     Editors with a YAML language server (VS Code, Neovim, Helix, Emacs) find the schema through a
     comment on the first line of a manifest. --save prints that comment.
     """
+    from edgek.cli import local_files
     from edgek.cli.failure import Failure
 
     if application is None:
@@ -50,8 +51,8 @@ def schema(kind: str, file: str, application: str | None) -> None:
         sys.stdout.write(text)
         return
     try:
-        with open(file, "w", encoding="utf-8") as opened:
-            opened.write(text)
+        with local_files.overwrite(file) as opened:
+            opened.write(text.encode())
     except OSError as error:
         raise Failure(f"write {file}: {error.strerror}") from error
     output.write(f"# yaml-language-server: $schema={os.path.abspath(file)}\n")

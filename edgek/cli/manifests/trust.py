@@ -36,10 +36,11 @@ def read_as(other_verb: str) -> None:
 def reread_grants() -> None:
     """Make the checks of this command aware of the grants that were given since it began."""
     for consent in _consents().values():
-        consent.granted = _granted()
+        consent.granted = granted_folders()
 
 
-def _granted() -> list[str]:
+def granted_folders() -> list[str]:
+    """Return the folders that this host has granted to its pods. Raises Failure."""
     file = os.environ.get("EDGEK_GRANTS_FILE", GRANTS_FILE)
     if not os.path.exists(file):
         return []
@@ -55,7 +56,9 @@ def _is_granted(folder: str) -> bool:
     """Return whether the way to a folder leads through a granted one."""
     path = Path(folder).absolute()
     steps = (path, *path.parents) if ".." not in path.parts else (path,)
-    return any(Path(os.path.realpath(s)).is_relative_to(top) for top in _granted() for s in steps)
+    return any(
+        Path(os.path.realpath(s)).is_relative_to(top) for top in granted_folders() for s in steps
+    )
 
 
 def _is_open(folder: str) -> bool:
@@ -85,7 +88,7 @@ def _cluster(context: click.Context) -> Cluster | None:
 
     if "edgek.cluster" not in context.meta:
         try:
-            is_elsewhere = destination.remote() and not _granted()
+            is_elsewhere = destination.remote() and not granted_folders()
             context.meta["edgek.cluster"] = None if is_elsewhere else exposure.cluster()
         except Failure as failure:
             needs_agent = verb() not in ("validate", "render", "convert", "explain", "schema")
@@ -105,7 +108,7 @@ def _new(folder: str) -> Consent:
     from edgek.cli.manifests.consent import Consent
 
     cluster = _cluster(click.get_current_context())
-    return Consent(folder, cluster, _granted(), verb=verb(), is_open=_is_open(folder))
+    return Consent(folder, cluster, granted_folders(), verb=verb(), is_open=_is_open(folder))
 
 
 def of_project(folder: str) -> Consent:

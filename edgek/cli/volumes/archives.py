@@ -9,12 +9,11 @@ import sys
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, suppress
-from pathlib import Path
 from typing import IO, Any
 
 import click
 
-from edgek.cli import options
+from edgek.cli import local_files, options
 from edgek.cli.client.http import Client
 from edgek.cli.failure import Failure
 from edgek.cli.output import formats as output
@@ -24,7 +23,6 @@ from edgek.cli.volumes.files import parse_owner
 from edgek.cli.volumes.places import Place
 from edgek.cli.volumes.snapshots import Show
 from edgek.storage.file_access import CHUNK_BYTES, Owner, Record
-from edgek.util.atomic import draft
 from edgek.util.bandwidth import bandwidth
 
 RESUME_S = 120.0  # for which an interrupted export is tried again
@@ -79,9 +77,9 @@ def export(claim: str, file: str, name: str, freeze: int, rate: int, namespace: 
         if file == "-":
             sink = sys.stdout.buffer
         elif os.path.exists(file) and not os.path.isfile(file):  # a pipe or a tape
-            sink = stack.enter_context(open(file, "wb"))
+            sink = stack.enter_context(local_files.overwrite(file))
         else:
-            sink = stack.enter_context(draft(Path(file), shared=True))
+            sink = stack.enter_context(local_files.draft(file))
         if file.endswith((".gz", ".tgz")):
             sink = stack.enter_context(gzip.GzipFile("", "wb", 6, sink))
         show = stack.enter_context(progress_bar()).show

@@ -13,7 +13,7 @@ from contextlib import closing, contextmanager
 import click
 from click.shell_completion import CompletionItem
 
-from edgek.cli import options
+from edgek.cli import local_files, options
 from edgek.cli.client.containers import default_of_several
 from edgek.cli.client.http import Client
 from edgek.cli.cluster import common as cluster
@@ -308,7 +308,7 @@ def download(place: Place, target: str) -> None:
     umask, shown = os.umask(0o077), options.on_terminal(sys.stderr)
     os.umask(umask)
     with (
-        file_access.opened(parent or ".", os.O_PATH | os.O_DIRECTORY) as directory,
+        local_files.folder(parent or ".") as directory,
         session("download", place, measure=shown) as records,
     ):
         if name != "." and os.path.islink(target):  # It could be /dev/stdout.

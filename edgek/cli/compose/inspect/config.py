@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 from typing import TYPE_CHECKING
 
 import click
@@ -90,8 +89,10 @@ def _names(listed: str, project: Project, doc: Doc) -> list[str]:
 
 def _save(path: str, text: str) -> None:
     """Write text that may have passwords. A new file is for its owner alone. Raises Failure."""
+    from edgek.cli import local_files
+
     try:
-        with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as file:
+        with local_files.overwrite(path, 0o600) as file:
             file.write(text.encode())
     except OSError as error:
         raise Failure(f"write {path}: {error.strerror}") from error

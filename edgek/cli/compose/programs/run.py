@@ -216,6 +216,7 @@ def _require_claims(context: Context, mounts: Sequence[Mount]) -> None:
 
 def _offer_folders(context: Context, mounts: Sequence[Mount], *, agreed: bool) -> None:
     """Create the missing folders of --volume, as Docker does, and offer the grants they lack."""
+    from edgek.cli import local_files
     from edgek.cli.manifests import compose
     from edgek.compose.host import Ungranted
 
@@ -223,8 +224,9 @@ def _offer_folders(context: Context, mounts: Sequence[Mount], *, agreed: bool) -
     ungranted = Ungranted()
     for source in filter(None, (mount.source.get("hostPath") for mount in mounts)):
         path = source["path"]
-        with suppress(OSError):  # It exists, or the agent will say what it lacks.
-            os.makedirs(path)
+        if not os.path.exists(path):
+            with suppress(OSError):  # The agent will say what it lacks.
+                local_files.make_folders(path)
         if os.path.isdir(path) and not host.keeps_owners(path):
             ungranted.add_folder(path)
     if ungranted.lacking:

@@ -155,8 +155,10 @@ def _is_missing(path: Path) -> bool:
 
 def _make_folder(path: Path, *, agreed: bool) -> None:
     """Create a removed folder as Docker does, which the agent never would. Raises Failure."""
+    from edgek.cli import local_files
+
     try:
-        path.mkdir(mode=0o755, parents=True)
+        local_files.make_folders(path)
     except OSError as error:
         words = ["sudo", "mkdir", "-p", str(path)]
         question = f"A data folder is missing. To start empty, run `{shlex.join(words)}` now?"
