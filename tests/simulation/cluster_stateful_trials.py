@@ -115,14 +115,7 @@ def claim_on_both_sides(seed: int) -> None:
 def static_volume_on_both_sides(seed: int) -> None:
     """Each side puts one static volume on a node of its own. The pod follows the node that wins,
     the other node's files are reported, and a person can choose those instead."""
-    world, (n1, n2, _) = fair(seed)
-    isolate(world, n1)
-    world.net.run(SEEN_S)
-    disk = manifests.static_volume("disk", "media")
-    films = manifests.claim("films", "media", storageClassName="manual")
-    for agent in (n1, n2):
-        world.operators.apply(agent, disk, films, manifests.deployment("films", "media"))
-        world.net.run(SEEN_S)
+    world, (_, n2, _) = _static_volume_twice(seed)
     used = {machine.name for machine in world.staying if machine.containers}
     world.heal_links()
     world.net.run(3 * SEEN_S)
@@ -142,6 +135,60 @@ def static_volume_on_both_sides(seed: int) -> None:
     lacking = [loss.node for loss in losses.of(claim)]
     expect(lacking == [volume.node()], f"the claim is said to lack the writes of {lacking}")
     world.calm()
+
+
+def static_volume_moved_after_a_reunion(seed: int) -> None:
+    """The claim moves on from the node that won. The other node's files stay, and are reported."""
+    world, (_, n2, _) = _static_volume_twice(seed)
+    world.heal_links()
+    world.net.run(3 * SEEN_S)
+    _move_films(world, n2)
+    _check_left_behind(world, n2)
+
+
+def static_volume_moved_before_a_reunion(seed: int) -> None:
+    """The node that loses the volume learns of that when the claim has another one.
+
+    With odd seeds, that is the node from which the claim has moved.
+    """
+    world, (_, n2, _) = _static_volume_twice(seed, minority_wins=seed % 2 == 1)
+    _move_films(world, n2)
+    world.heal_links()
+    world.net.run(3 * SEEN_S)
+    _check_left_behind(world, n2)
+
+
+def _static_volume_twice(
+    seed: int, *, minority_wins: bool = False
+) -> tuple[ClusterWorld, list[Agent]]:
+    """The first host is cut off, and each side has written to the claim "films"."""
+    world, (n1, n2, n3) = fair(seed)
+    isolate(world, n1)
+    world.net.run(SEEN_S)
+    disk = manifests.static_volume("disk", "media")
+    films = manifests.claim("films", "media", storageClassName="manual")
+    for agent in (n2, n1) if minority_wins else (n1, n2):
+        world.operators.apply(agent, disk, films, manifests.deployment("films", "media"))
+        world.net.run(SEEN_S)
+    for machine in world.staying:
+        for box in machine.containers.values():
+            world.data.write(machine, box)
+    return world, [n1, n2, n3]
+
+
+def _move_films(world: ClusterWorld, agent: Agent) -> None:
+    (target,) = (machine for machine in world.staying if not machine.ran)
+    terminal.run(agent, f"edgek volume move films {target.name} --no-wait")
+    world.net.run(3 * SEEN_S)
+    expect(bool(target.containers), "the claim has not moved")
+
+
+def _check_left_behind(world: ClusterWorld, agent: Agent) -> None:
+    (claim,) = agent.snapshot.list(PersistentVolumeClaim)
+    said = losses.describe(claim, agent.snapshot)
+    world.calm()
+    expect("disk on node n1" in said, f"the files on n1 are not named: {said}")
+    expect("edgek annotate" not in said, f"it advises to choose for a former volume: {said}")
 
 
 def claim_outlives_a_deletion(seed: int) -> None:
@@ -259,6 +306,8 @@ TRIALS = (
     created_everywhere,
     claim_on_both_sides,
     static_volume_on_both_sides,
+    static_volume_moved_after_a_reunion,
+    static_volume_moved_before_a_reunion,
     claim_outlives_a_deletion,
     store_lost,
     claim_lost_with_a_store,

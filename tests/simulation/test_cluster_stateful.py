@@ -31,6 +31,11 @@ def test_a_single_accident_ends_well(trial):
         ("a home node waits for no acknowledgement", trials.created_everywhere, "volumes"),
         ("a majority takes over an unbound pod", trials.binding_lost, "identity"),
         ("a home node decides on a minority", trials.clock_set_back, "identity"),
+        (
+            "a static volume's other node says nothing",
+            trials.static_volume_moved_after_a_reunion,
+            "silent",
+        ),
         ("a claim's second volume is not reported", trials.claim_on_both_sides, "volumes"),
         (
             "a directory without a volume goes into the trash",

@@ -16,6 +16,7 @@ from edgek.api.kinds.persistentvolume import NODE, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import LOSS_PREFIX, PersistentVolumeClaim
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
+from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
 from edgek.classes import asdict, evolve, field, frozen
 from edgek.controllers.runtime.writes import edit, with_annotations
@@ -138,6 +139,8 @@ def _place(loss: Loss, snapshot: Snapshot) -> str:
     if volume is not None and volume.is_folder() and volume.node() != loss.node:
         choose = f"edgek annotate pv/{loss.copy} {NODE}={loss.node} --overwrite"
         where = f"{volume.data_path()} on node {loss.node}"
+        if claims.is_superseded(volume, snapshot):  # Its node no longer decides the claim's files.
+            return f"which are only in {where}"
         return f"which are only in {where}; `{choose}` goes on from those files instead"
     if volume is not None and problem_of(volume, snapshot):
         return f"which were only in pv/{loss.copy} on node {loss.node}, and that is unusable"

@@ -102,11 +102,20 @@ def account_reassigned(
     volume: PersistentVolume, former: str, snapshot: Snapshot, now: float
 ) -> tuple[Write, ...]:
     """Report the writes that stay on the node `former`, which used a static volume that now belongs
-    to another node. This replaces an earlier report about the files of that other node."""
-    claim = claims.claim_of(volume, snapshot)
+    to another node. This replaces an earlier report about the files of that other node.
+
+    If the claim has another volume by now, nothing records from which of the two it came. So the
+    files of both nodes are named.
+    """
+    claim = claims.claim_named_by(volume, snapshot)
     if claim is None:
         return ()
     name = volume.metadata.name
+    if claims.is_superseded(volume, snapshot):
+        nodes = (former, volume.node())
+        cause = f"its former volume was used on both node {former} and node {volume.node()}"
+        both = (Loss(cause, losses.BEGINNING, int(now), node, name) for node in nodes)
+        return edit(claim, with_annotations(claim, losses.marks(*both)))
     cause = f"its volume was used on node {former} but now belongs to node {volume.node()}"
     loss = Loss(cause, losses.BEGINNING, int(now), former, name)
     changes = losses.regained(claim, name, volume.node()) | losses.marks(loss)

@@ -9,6 +9,7 @@ from attrs import evolve
 from edgek.cache import claims
 from edgek.controllers.jobs.records import CronRecord, JobRecord
 from edgek.controllers.partition import home
+from edgek.controllers.storage import superseded
 from edgek.storage.volumes.trash import Trash
 
 _volumes_of, _trash = claims.volumes_of, Trash.__init__
@@ -30,6 +31,9 @@ MUTANTS = {
     "a home node decides on a minority": ((home, "_may_be_replaced", lambda obj, snapshot: False),),
     "a majority takes over an unbound pod": ((home, "_must_stay", lambda obj, snapshot: False),),
     "a claim's second volume is not reported": ((claims, "volumes_of", _only_the_named_volume),),
+    "a static volume's other node says nothing": (
+        (superseded, "account_reassigned", lambda *_: ()),
+    ),
     "a directory without a volume goes into the trash": (
         (Trash, "__init__", _trash_what_is_absent),
     ),

@@ -152,7 +152,7 @@ class Data:
         if claim is None or epoch <= max(1, claims.epoch_of(claim, agent.snapshot)):
             return
         before = claims.volumes_of(claim, agent.snapshot)
-        had = {number for volume in before for number in self._expected[volume.metadata.name]}
+        had = {number for volume in before for number in self._held_by(volume)}
         policy = marks.get(pv.FROM_COPY, "").startswith(replicas.PREFIX) and any(
             each.spec.auto_promote for each in replicas.replicas_of(claim.key, agent.snapshot)
         )
@@ -168,6 +168,19 @@ class Data:
         elif not (REQUEST.get() or policy or deleted):
             self._expected[name] |= had
 
+    def _held_by(self, volume: PersistentVolume) -> set[int]:
+        """Return the writes that a successor of the volume must have.
+
+        Each side of a partition can give a static volume a node, and so a directory, of its own.
+        What stays on the node that loses is checked by `rest`, as every other loss is.
+        """
+        if _is_followed(volume) or not volume.node():
+            return self._expected[volume.metadata.name]
+        return self._read(volume)
+
+    def _read(self, volume: PersistentVolume) -> set[int]:
+        return drive.read(self.world.machines[volume.node()].drive.real(volume.path()))
+
     def shown(self, claim: PersistentVolumeClaim, *printed: losses.Loss) -> None:
         """A person reads about the claim's losses, in its verdict and in a command's output."""
         self._shown[claim.metadata.uid] += (*losses.of(claim), *printed)
@@ -179,9 +192,11 @@ class Data:
         snapshot, kept = world.agents[0].snapshot, defaultdict[str, set[int]](set)
         for claim in snapshot.list(PersistentVolumeClaim):
             uid, volume = claim.metadata.uid, claims.volume_of(claim, snapshot)
-            if volume is None or not _is_followed(volume):
+            if volume is None or not volume.node():
                 continue
-            found = drive.read(world.machines[volume.node()].drive.real(volume.spec.host_path.path))
+            found = self._read(volume)
+            if not _is_followed(volume):  # Its own directory is the business of those who made it.
+                found |= {n for n in self._open[uid] if self.writes[n].node == volume.node()}
             silent = {n for n in self._open[uid] - found if not self._was_told(self.writes[n])}
             if silent and not forgot:
                 raise Broken(
