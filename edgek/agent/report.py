@@ -32,19 +32,11 @@ from edgek.store.api import Store
 _BEHIND = {
     Behind.JOINING: (
         "this host is catching up after joining, and runs nothing until a member has sent it all "
-        "objects. If that does not end, check with `edgek members` that one is reachable"
+        "objects. If that does not end, bring back or remove those that `edgek members` shows dead"
     ),
     Behind.REPLAYING: (
         "this host is catching up with the changes that it missed. Its pods keep running, and "
         "it begins nothing until it has them all"
-    ),
-    Behind.INTERRUPTED: (
-        "this host was interrupted while catching up. It runs the pods that it ran before, and "
-        "carries out no change, not even a promotion, until it has the rest. "
-        "Bring another member back, or run "
-        "`edgek node remove HOST --force` for each that is gone for good. This host then acts on "
-        "what it has, even an edit that was undone later, so the last removal first has you "
-        "stop what writes to data"
     ),
 }
 
@@ -113,7 +105,7 @@ class Report:
         }
         behind = self.cache.presence.behind
         if behind is not None:
-            health["objects"] = {"ok": False, "reason": "CatchingUp", "message": _BEHIND[behind]}
+            health["objects"] = {"ok": False, "reason": "CatchingUp", "message": self._why(behind)}
         if not self.witness:
             from edgek.doctor import rootless  # Imported late to keep the idle agent small.
 
@@ -121,6 +113,13 @@ class Report:
                 message = "\n".join(map(str, errors))
                 health["host"] = {"ok": False, "reason": "HostCannotRunPods", "message": message}
         return health
+
+    def _why(self, behind: Behind) -> str:
+        if behind is not Behind.INTERRUPTED:
+            return _BEHIND[behind]
+        from edgek.server import partial_history  # Imported late to keep the idle agent small.
+
+        return partial_history.describe_wait(self.cache.snapshot)
 
     def _cache(self) -> dict[str, Any]:
         stats = self.cache.statistics()

@@ -167,7 +167,14 @@ class Cache:
     def present(self, presence: NodeLiveness) -> None:
         """Apply `presence` to the Nodes, and notify readers of those that changed."""
         last = self.presence
-        self._present(evolve(presence, behind=last.behind, replaying=last.replaying))
+        self._present(
+            evolve(presence, behind=last.behind, replaying=last.replaying, awaited=last.awaited)
+        )
+
+    def set_awaited(self, members: frozenset[str]) -> None:
+        """Set the node ids of the members that have what this node's store still lacks."""
+        if members != self.presence.awaited:
+            self._index.presence = evolve(self.presence, awaited=members)
 
     def set_replaying(self, peers: frozenset[str]) -> None:
         """Set the node ids of the peers that are catching up with this node."""

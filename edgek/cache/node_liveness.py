@@ -86,6 +86,7 @@ class NodeLiveness:
     stalls: bool = field(default=False, eq=False)  # membership expects a link to stall
     behind: Behind | None = None  # set by the cache while this node's store catches up
     replaying: frozenset[str] = frozenset()  # likewise, the ids of the peers that catch up
+    awaited: frozenset[str] = frozenset()  # likewise, the ids of the members that it waits for
     started: float = field(default=0.0, eq=False)  # when this agent started
     off: frozenset[str] = frozenset()  # those of `away` that a person has said to be switched off
 

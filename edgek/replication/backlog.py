@@ -12,20 +12,23 @@ backlog in memory and stores it in one commit, so losing the peer leaves the sto
 peer's routine writes before the first edit are stored at once: any part of them is what the node
 would have if the link had failed a little later.
 
-Where staging is not possible (`_may_stage`), the backlog is stored as it arrives, and a node that
-loses all peers in the middle stays behind.
+Where staging is not possible (`_may_stage`), the backlog is stored as it arrives. The store is then
+partial until it reaches the positions that its peers had, even if those peers die. The node keeps
+these positions across a restart and announces them, so a peer that gets the part from it waits too.
+It stops waiting for a peer that has gone only if that peer is removed from the cluster, or if the
+part is what other members already take for the present (`_is_shared`).
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 from enum import Enum
 
 from edgek.classes import define
 from edgek.replication.foreign import Absorb, Adopt, ForeignWrite, Purge, Repeat
 from edgek.replication.session import Session
 from edgek.replication.streams import Streams
-from edgek.replication.wire import At, Ping, Pong
+from edgek.replication.wire import At, Awaited, Have, Ping, Pong
 
 FRESH_S = 2.0  # Positions that are reached within this time still count as the present.
 NONCE = 0  # The pings that keep a stream alive carry the time instead.
@@ -51,17 +54,19 @@ class _Goal:
 
 
 class Backlog:
-    def __init__(self, streams: Streams, behind: Behind | None) -> None:
-        """`behind` is the state in which the agent starts."""
+    def __init__(self, streams: Streams, behind: Behind | None, awaited: Awaited) -> None:
+        """`behind` is the state in which the agent starts, and `awaited` what it last awaited."""
         self._streams = streams
         self._joining = behind is Behind.JOINING
         self._partial = behind is not None  # The store has a part that it must not act on.
-        self._routine = True  # What was stored for the goals is routine work, or a whole backlog.
+        self._taken: dict[str, int] = {}  # how far that part may reach, by origin
         self._discards = 0  # Staged backlogs that were lost since the last complete one.
-        self._goals: dict[str, _Goal] = {}  # by node id
+        self._goals = {peer: _Goal(0.0, {}, dict(end)) for peer, end in awaited.items()}
         self._offered: dict[str, dict[str, int]] = {}  # the positions when each peer was met
-        self._expected: Collection[str] = ()
-        self._sole_member = False
+        self._members: frozenset[str] | None = None
+        self._announced = awaited
+        for end in awaited.values():
+            _advance(self._taken, end)
 
     @property
     def behind(self) -> Behind | None:
@@ -75,20 +80,33 @@ class Backlog:
     @property
     def must_finish(self) -> bool:
         """Whether the node would stay behind if it stored what has arrived, and got no more."""
-        return self._partial or not self._routine
+        return self._partial
+
+    @property
+    def awaited(self) -> Awaited:
+        """The positions that a partial store must reach, by the peer that had them."""
+        if not self._partial:
+            return {}
+        return {peer: goal.end for peer, goal in self._goals.items() if goal.end}
+
+    def awaited_members(self) -> frozenset[str]:
+        """Return the ids of the members that could send what this node waits for."""
+        return frozenset(
+            member for peer, goal in self._goals.items() for member in self._sources(peer, goal)
+        )
 
     def replaying_peers(self) -> frozenset[str]:
-        """Return the ids of the peers that still lack what this node had when they met."""
+        """Return the ids of the peers that are partial, or lack what this node offered them."""
         for peer, offered in list(self._offered.items()):
             session = self._streams.sessions.get(peer)
             if session is None or self._has_received(session, offered):
                 del self._offered[peer]
-        return frozenset(self._offered)
+        partial = (peer for peer, session in self._streams.sessions.items() if session.awaited)
+        return frozenset((*self._offered, *partial))
 
-    def expect(self, peers: Collection[str], now: float, *, sole_member: bool) -> None:
-        """Set the live peers whose streams will be opened again, and whether all others are
-        removed from the cluster."""
-        self._expected, self._sole_member = peers, sole_member
+    def set_members(self, members: Collection[str], now: float) -> None:
+        """Set the ids of the members. A list without this node's own has not fully arrived."""
+        self._members = frozenset(members) if self._node in members else None
         self.look(now)
 
     def meet(self, session: Session, now: float) -> None:
@@ -124,15 +142,42 @@ class Backlog:
         self, session: Session, writes: list[ForeignWrite], now: float
     ) -> list[ForeignWrite]:
         """Take a peer's writes, and return those that are to be stored now, in one commit."""
+        self._inherit(session, writes, now)
+        stored = self._stage(session, writes, now)
+        if self._partial:
+            for write in stored:
+                _advance(self._taken, _reach(session, write))
+            self._announce()
+        return stored
+
+    def _inherit(self, session: Session, writes: list[ForeignWrite], now: float) -> None:
+        """Wait for the same as a partial peer that passes on what other nodes wrote."""
+        if not session.awaited:
+            return
+        origins = (origin for write in writes for origin in _reach(session, write))
+        if all(_writer(origin) == session.peer for origin in origins):
+            return
+        position, linked = self._streams.source.position, self._linked()
+        for peer, end in session.awaited.items():
+            lacking = {origin: seq for origin, seq in end.items() if seq > position(origin).seq}
+            if lacking and peer != self._node and peer not in linked:
+                _advance(lacking, self._goals[peer].end if peer in self._goals else {})
+                self._goals[peer] = _Goal(now, {}, lacking)
+                self._partial = True
+
+    def _stage(
+        self, session: Session, writes: list[ForeignWrite], now: float
+    ) -> list[ForeignWrite]:
+        """Stage the writes that can wait for the rest of the backlog, and return the others."""
         if not session.staged.writes:
-            if not self._goals or self.must_finish:
+            if not self._goals or self._partial:
                 return writes
             if all(self._is_routine(session.peer, write) for write in writes):
                 return writes
         if not self._may_stage(session, writes):
-            self._routine = False
-            self._partial = self._partial or bool(session.staged.writes)
-            return [*session.unstage(), *writes]
+            stored = [*session.unstage(), *writes]
+            self._partial = self._partial or any(map(self._was_missed, stored))
+            return stored
         at_once: list[ForeignWrite] = []
         for write in writes:
             if isinstance(write, Adopt | Absorb | Purge | Repeat):
@@ -152,8 +197,8 @@ class Backlog:
 
         Several peers each send a part of it. A promotion must stop this node's pods at once.
         """
-        linked = [peer for peer, other in self._streams.sessions.items() if other.ready]
-        if linked != [session.peer] or session.peer not in self._goals or self.must_finish:
+        is_only_peer = list(self._linked()) == [session.peer]
+        if not is_only_peer or session.peer not in self._goals or self._partial:
             return False
         if session.staged.size_bytes > STAGED_BYTES_MAX or self._discards >= DISCARDS_MAX:
             return False
@@ -161,27 +206,24 @@ class Backlog:
 
     def diverged(self) -> None:
         """Record that the store refused a write, so it may have only a part of a staged backlog."""
-        if self._goals:
-            self._routine = False
-
-    def absorbed(self) -> None:
-        """Record that a batch of a snapshot was stored, which moves no position."""
-        if self._goals and not self._routine:
+        for goal in self._goals.values():
             self._partial = True
+            _advance(self._taken, goal.end)
+        self._announce()
 
     def look(self, now: float) -> None:
-        """Drop the goals that are reached, or that nobody can deliver."""
+        """Drop the goals that are reached, or that need not be."""
         if not (self._goals or self._partial):
             return
-        linked = {peer: s for peer, s in self._streams.sessions.items() if s.ready}
-        is_complete = bool(linked) or self._sole_member
+        linked = self._linked()
+        is_complete = bool(linked) or self._members == {self._node}
         for peer, goal in list(self._goals.items()):
             session = linked.get(peer)
             if self._lacks(goal, session):
-                self._partial = self._partial or (not self._routine and self._has_begun(goal))
-                # What a dead peer alone has is not part of the present for the others either.
-                is_lost = self._sole_member or (bool(linked) and peer not in self._expected)
-                if session is None and (is_lost or not self._partial):
+                if session is None and not self._sources(peer, goal):
+                    del self._goals[peer]
+                    is_complete = True
+                elif session is None and self._is_shared(linked.values()):
                     del self._goals[peer]
             elif session is None or (not goal.pinged and now <= goal.since + FRESH_S):
                 if session is not None and session.staged.writes:
@@ -198,8 +240,44 @@ class Backlog:
             is_complete = any(map(_has_written, linked.values()))
         if is_complete and not self._goals:
             self._joining = self._partial = False
-        if not self._goals:
-            self._routine = True
+            self._taken = {}
+        self._announce()
+
+    def _sources(self, peer: str, goal: _Goal) -> set[str]:
+        """Return the members that have what the goal lacks: that peer, and the absent writers."""
+        position = self._streams.source.position
+        writers = {_writer(o) for o, seq in goal.end.items() if seq > position(o).seq}
+        sources = {peer} | (writers - self._linked().keys() - {self._node})
+        return sources if self._members is None else sources & self._members
+
+    def _is_shared(self, linked: Collection[Session]) -> bool:
+        """Return whether the store's part of each log is the present for one of those peers.
+
+        That holds for a log's writer, and for a peer that says that it awaits nothing. An older
+        release does not say.
+        """
+        return all(
+            any(
+                (session.origin == origin or session.awaited == {})
+                and session.theirs.get(origin, At(0)).seq >= seq
+                for session in linked
+            )
+            for origin, seq in self._taken.items()
+        )
+
+    def _announce(self) -> None:
+        """Tell the peers what is awaited. That overtakes the positions and entries sent to them."""
+        if (awaited := self.awaited) != self._announced:
+            self._announced = awaited
+            for session in self._streams.sessions.values():
+                self._streams.say(session, Have({}, awaited=awaited))
+
+    @property
+    def _node(self) -> str:
+        return _writer(self._streams.source.origin)
+
+    def _linked(self) -> dict[str, Session]:
+        return {peer: session for peer, session in self._streams.sessions.items() if session.ready}
 
     def _positions(self) -> dict[str, int]:
         return {origin: at.seq for origin, at in self._streams.source.positions().items()}
@@ -225,7 +303,7 @@ class Backlog:
         if not isinstance(write, Adopt):
             return not isinstance(write, Absorb)
         lacking = (origin for goal in self._goals.values() for origin in goal.end)
-        if not all(origin.startswith(f"{peer}.") for origin in lacking):
+        if not all(_writer(origin) == peer for origin in lacking):
             return False
         return not any(self._streams.source.is_edit(entry) for _, entry in write.entries)
 
@@ -239,11 +317,31 @@ class Backlog:
                 return True
         return False
 
-    def _has_begun(self, goal: _Goal) -> bool:
-        position = self._streams.source.position
-        return any(position(origin).seq > seq for origin, seq in goal.start.items())
+    def _was_missed(self, write: ForeignWrite) -> bool:
+        """Return whether the write belongs to a backlog, and not to a log that is up to date."""
+        if isinstance(write, Adopt):
+            return any(goal.pinged or write.origin in goal.end for goal in self._goals.values())
+        return isinstance(write, Absorb)
 
 
 def _has_written(session: Session) -> bool:
     """A peer without a log of its own is joining too, so it cannot vouch for the present."""
-    return any(origin.startswith(f"{session.peer}.") for origin in session.theirs)
+    return any(_writer(origin) == session.peer for origin in session.theirs)
+
+
+def _writer(origin: str) -> str:
+    return origin.partition(".")[0]
+
+
+def _reach(session: Session, write: ForeignWrite) -> dict[str, int]:
+    """Return how far into each log a peer's write reaches. A snapshot reaches into all of them."""
+    if isinstance(write, Adopt):
+        return {write.origin: write.entries[-1][0]}
+    if isinstance(write, Absorb):
+        return {origin: at.seq for origin, at in session.theirs.items()}
+    return {}
+
+
+def _advance(positions: dict[str, int], to: Mapping[str, int]) -> None:
+    for origin, seq in to.items():
+        positions[origin] = max(seq, positions.get(origin, 0))

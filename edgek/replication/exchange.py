@@ -48,6 +48,7 @@ from edgek.replication.streams import Rng, Streams
 from edgek.replication.wire import (
     HASH_BYTES,
     At,
+    Awaited,
     Bye,
     Compare,
     Compared,
@@ -96,6 +97,7 @@ class Exchange:
         *,
         version: str = "",
         behind: Behind | None = None,
+        awaited: Awaited | None = None,
     ) -> None:
         self.source = source
         self.cluster = cluster
@@ -114,7 +116,7 @@ class Exchange:
         self._own = OwnLog(streams)
         self._statuses = Statuses(streams)
         self.comparisons = Comparisons(streams, self._snapshots)
-        self.backlog = Backlog(streams, behind)
+        self.backlog = Backlog(streams, behind, awaited or {})
         self._handlers: dict[type, Handler] = {
             Have: self._on_have,
             Want: self._feeds.want,
@@ -251,8 +253,6 @@ class Exchange:
         session = self.sessions.get(peer)
         if isinstance(write, ShowStatus):
             self._statuses.shown(write.key)
-        if isinstance(write, Absorb):
-            self.backlog.absorbed()
         if isinstance(write, Absorb) and session is not None:
             session.acknowledge_absorbed()
             self.woken.add(peer)
@@ -337,7 +337,7 @@ class Exchange:
         if hello.node != session.peer or hello.origin.partition(".")[0] != hello.node:
             raise PeerError(f"sync with {session.peer}: the peer claims to be {hello.node}")
         first, before = not session.ready, session.origin
-        session.hello = hello
+        session.hello, session.awaited = hello, hello.awaited
         session.note_lacked()
         session.theirs.clear()
         session.note_theirs(dict(hello.positions), now)
@@ -374,6 +374,8 @@ class Exchange:
     def _on_have(self, session: Session, have: Have, now: float) -> Iterable[ForeignWrite]:
         session.note_theirs(dict(have.positions), now)
         self._note_known(session)
+        if have.awaited is not None:
+            session.awaited = have.awaited
         self.backlog.look(now)
         if have.links is not None:
             self._statuses.relink(session, frozenset(have.links))
@@ -491,4 +493,5 @@ class Exchange:
             self.source.floor(),
             compares=True,
             reports_logs=True,
+            awaited=self.backlog.awaited,
         )

@@ -32,6 +32,7 @@ from edgek.replication.staging import Staged
 from edgek.replication.wire import (
     HASH_BYTES,
     At,
+    Awaited,
     Bye,
     Decoder,
     Entries,
@@ -102,6 +103,7 @@ class Session:
     theirs: dict[str, At] = field(factory=dict)  # by origin
     offered: dict[str, int] = field(factory=dict)  # the positions in this node's first Hello
     lacked: dict[str, int] = field(factory=dict)  # those of the peer's Hello not yet reached
+    awaited: Awaited | None = None  # what the peer last said that it awaits (`backlog.py`)
     links: frozenset[str] = frozenset()  # nodes that the peer has a stream with
     feeds: dict[str, int] = field(factory=dict)  # origin -> the last seq sent to the peer
     statuses: dict[ObjectKey, ForeignStatus] = field(factory=dict)  # waiting

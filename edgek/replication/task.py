@@ -39,6 +39,7 @@ from edgek.replication.foreign import ForeignWrite, Outcome, Progress, Reopen, S
 from edgek.replication.registers import Conflict, Record
 from edgek.replication.stall import StallDetector
 from edgek.replication.topology import dials, wanted
+from edgek.replication.wire import Awaited
 
 log = logging.getLogger(__name__)
 
@@ -76,10 +77,11 @@ class Follower(Protocol):
     """Acts on whether the store is catching up. See `agent.catching_up.CatchingUp`."""
 
     behind: Behind | None
+    awaited: Awaited
 
     def show(self, behind: Behind | None) -> None: ...
-    def show_peers(self, replaying: frozenset[str]) -> None: ...
-    async def before_commit(self) -> None: ...
+    def show_peers(self, replaying: frozenset[str], awaited: frozenset[str]) -> None: ...
+    async def before_commit(self, awaited: Awaited) -> None: ...
 
 
 Dial = Callable[[Peer, str], Awaitable[trio.abc.Stream]]  # peer, protocol; authenticates the peer
@@ -185,8 +187,10 @@ class Replication:
         self._on_conflict = on_conflict
         rng = random.Random(secrets.randbits(64))
         self._follower = follower
-        behind = None if follower is None else follower.behind
-        self._exchange = Exchange(store.replica, cluster_id, rng, version=version, behind=behind)
+        behind, awaited = (None, None) if follower is None else (follower.behind, follower.awaited)
+        self._exchange = Exchange(
+            store.replica, cluster_id, rng, version=version, behind=behind, awaited=awaited
+        )
         self._streams: dict[str, _Live] = {}  # by node id
         self._dialers = Dialers(nursery, rng, self._stream_end, self._connect)
         self._wanted: frozenset[str] = frozenset()
@@ -249,9 +253,8 @@ class Replication:
         self.note_members()
 
     def note_members(self) -> None:
-        """Stop waiting for the writes of members that have died or were removed."""
-        sole_member = self._members is not None and set(self._members()) == {self._me}
-        self._exchange.backlog.expect(self._wanted, trio.current_time(), sole_member=sole_member)
+        """Stop waiting for the writes of members that were removed."""
+        self._exchange.backlog.set_members(self._member_ids(), trio.current_time())
         self._wake_up()
 
     async def _let_go(self, peer: str, live: _Live) -> None:
@@ -361,7 +364,7 @@ class Replication:
     async def _mark_if_partial(self) -> None:
         """Record on disk that the next commit may store only a part of a backlog, if it may."""
         if self._follower is not None and self._exchange.backlog.must_finish:
-            await self._follower.before_commit()
+            await self._follower.before_commit(self._exchange.backlog.awaited)
 
     async def _commit(self, node_id: str, writes: list[ForeignWrite]) -> list[ForeignWrite]:
         """Commit those writes, and return the further writes that they cause."""
@@ -436,8 +439,9 @@ class Replication:
     def _wake_up(self) -> None:
         """Wake the stream writers and the timer. Call it after every call to the exchange."""
         if self._follower is not None:
-            self._follower.show(self._exchange.backlog.behind)
-            self._follower.show_peers(self._exchange.backlog.replaying_peers())
+            backlog = self._exchange.backlog
+            self._follower.show(backlog.behind)
+            self._follower.show_peers(backlog.replaying_peers(), backlog.awaited_members())
         if self._exchange.current:
             self.current.set()
         for peer in self._exchange.woken:
@@ -482,12 +486,12 @@ class Replication:
             self._wake_up()
 
     def _acknowledged(self) -> dict[str, int] | None:
-        members = self._members
-        if members is None:
-            ids = {p.node_id for p in self._membership.view.peers.values()}
-        else:
-            ids = set(members())
-        return self._exchange.acknowledged(ids - {self._me})
+        return self._exchange.acknowledged(self._member_ids() - {self._me})
+
+    def _member_ids(self) -> set[str]:
+        if self._members is None:
+            return {p.node_id for p in self._membership.view.peers.values()}
+        return set(self._members())
 
     # --- people --------------------------------------------------------------------------
 

@@ -9,7 +9,7 @@ JSON objects whose unknown fields are ignored. An unknown message type is skippe
 can add messages. An unknown version ends the stream.
 
     Hello        sent first by both: cluster, node, origin, positions (origin -> seq, hash, base)
-    Have         positions that advanced (also the acknowledgement), and this node's links
+    Have         positions that advanced (also the acknowledgement), links, and what is awaited
     Want, Unwant subscribe to a log from a given seq, or unsubscribe
     Entries      consecutive entries of one log
     Status       in-memory statuses
@@ -41,6 +41,9 @@ HASH_BYTES = 8
 ORIGINS_MAX = 4096  # in one message: a few hundred nodes, a dozen epochs each
 LIST_MAX = 16_384  # of anything else in one message
 
+# The positions that a store with a part of a backlog must reach: peer -> origin -> seq.
+Awaited = Mapping[str, Mapping[str, int]]
+
 _FRAME = struct.Struct(">BBI")
 _ENTRY = struct.Struct(">QI")
 _ITEM = struct.Struct(">BHI")
@@ -66,6 +69,7 @@ class Hello:
     floor: int = 0  # see `Source.floor`
     compares: bool = False  # it understands Compare and Repair
     reports_logs: bool = False  # it says when it has reached each position of the peer's Hello
+    awaited: Awaited | None = None  # None: an older release, which does not say
 
 
 @frozen
@@ -73,6 +77,7 @@ class Have:
     positions: Mapping[str, At]
     links: tuple[str, ...] | None = None  # nodes that the sender has a stream with; None: unchanged
     floor: int = 0  # see `Source.floor`; 0: as before
+    awaited: Awaited | None = None  # None: unchanged
 
 
 @frozen
@@ -276,6 +281,7 @@ def _dump_hello(m: Hello) -> bytes:
             "floor": m.floor,
             "compares": m.compares,
             "reports_logs": m.reports_logs,
+            "awaited": m.awaited,
         }
     )
 
@@ -292,6 +298,7 @@ def _load_hello(data: bytes) -> Hello:
         _seq(doc.get("floor", 0)),
         doc.get("compares") is True,
         doc.get("reports_logs") is True,
+        load_awaited(doc),
     )
 
 
@@ -301,6 +308,8 @@ def _dump_have(m: Have) -> bytes:
         doc["links"] = m.links
     if m.floor:
         doc["floor"] = m.floor
+    if m.awaited is not None:
+        doc["awaited"] = m.awaited
     return orjson.dumps(doc)
 
 
@@ -311,7 +320,18 @@ def _load_have(data: bytes) -> Have:
         _load_positions(doc["positions"]),
         None if links is None else tuple(_text(n) for n in _limited(links)),
         _seq(doc.get("floor", 0)),
+        load_awaited(doc),
     )
+
+
+def load_awaited(doc: Any) -> Awaited | None:
+    """Return a JSON object's `awaited`, if it has that. Raises ValueError if it is malformed."""
+    awaited = doc.get("awaited")
+    if awaited is None:
+        return None
+    if not isinstance(awaited, dict) or not all(isinstance(e, dict) for e in awaited.values()):
+        raise ValueError("positions by peer were expected")
+    return {_text(peer): _seqs(awaited[peer]) for peer in _limited(list(awaited))}
 
 
 def _dump_status(m: Status) -> bytes:

@@ -353,11 +353,13 @@ class _Touched:
 
 
 def is_edit(data: bytes) -> bool:
-    """See `foreign.Source.is_edit`. A tombstone is none, because nothing undoes it."""
+    """See `foreign.Source.is_edit`."""
     try:
         entry = log.decode_entry(data)
         delta = decode(entry.delta)
-        return isinstance(delta, Record) and authors.is_edit(decode_key(entry.key).kind, delta)
+        if not isinstance(delta, Record):
+            return bool(delta.seen)  # Only the tombstone of a user's object has that.
+        return authors.is_edit(decode_key(entry.key).kind, delta)
     except (*_GARBAGE, struct.error):  # Its commit will report that.
         return True
 

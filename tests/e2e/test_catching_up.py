@@ -1,9 +1,10 @@
-"""A host joins under a removed one's name, and receives that one's past over a slow link."""
+"""Hosts that join or return receive the past over a slow link, and do not act on it."""
 
 from __future__ import annotations
 
 import json
 import secrets
+import shlex
 import subprocess
 from collections.abc import Iterator
 
@@ -85,3 +86,77 @@ def test_a_host_goes_on_when_its_only_peer_dies_in_mid_backlog(two: tuple[Node, 
     second.edgek("node", "remove", first.name, "--force")
     assert "undone" not in second.edgek("get", "pods")
     assert not files.exists()
+
+
+def logging_app(word: str, on: Node) -> str:
+    """Return a claim, and a Deployment that appends the word to a file in it at each start."""
+    container = {
+        "name": "app",
+        "image": "localhost/edgek-hello:1",
+        "imagePullPolicy": "Never",
+        "command": ["sh", "-c", f"echo {word} >> /data/log; sync; exec sleep 9999"],
+        "volumeMounts": [{"name": "data", "mountPath": "/data"}],
+    }
+    pod = {
+        "terminationGracePeriodSeconds": 1,
+        "nodeSelector": {"kubernetes.io/hostname": on.name},
+        "containers": [container],
+        "volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": "app"}}],
+    }
+    claim = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "10Mi"}}}
+    deployment = {
+        "strategy": {"type": "Recreate"},
+        "selector": {"matchLabels": {"app": "app"}},
+        "template": {"metadata": {"labels": {"app": "app"}}, "spec": pod},
+    }
+    kinds = (("v1", "PersistentVolumeClaim", claim), ("apps/v1", "Deployment", deployment))
+    return "\n---\n".join(
+        json.dumps({"apiVersion": version, "kind": kind, "metadata": {"name": "app"}, "spec": spec})
+        for version, kind, spec in kinds
+    )
+
+
+def test_two_hosts_with_half_a_backlog_wait_until_its_source_is_removed() -> None:
+    with hosts(3, NAME) as (first, source, third):
+
+        def words() -> set[str]:
+            (log,) = first.state_dir.glob("volumes/*/log")
+            return set(log.read_text().split())
+
+        def is_waiting(node: Node) -> bool:
+            return f"Bring back {source.name} for" in node.edgek("status", check=False)
+
+        first.apply(logging_app("good", first))
+        first.edgek("rollout", "status", "deployment/app", "--timeout=110s")
+        until(lambda: "Bound" in source.edgek("get", "pvc"), "the others know the claim")
+        for node in (first, third):
+            cluster("kill", node.name, name=NAME)
+        source.apply(logging_app("undone", first))
+        fillers = (config(f"filler-{number}", secrets.token_hex(32_000)) for number in range(48))
+        source.apply("\n---\n".join(fillers))
+        source.apply(logging_app("good", first))
+        subprocess.run(["ip", "netns", "exec", source.netns, *SLOW.split()], check=True)
+        cluster("kill", source.name, name=NAME)
+        for node in (first, third, source):
+            cluster("restart", node.name, name=NAME)
+        until(lambda: "filler" in first.edgek("get", "configmaps"), "the edit has arrived", 120)
+        cluster("kill", source.name, name=NAME)
+        until(lambda: is_waiting(first) and is_waiting(third), "both say whom they wait for", 90)
+        for node in (first, third):
+            cluster("restart", node.name, name=NAME)
+        until(lambda: is_waiting(first) and is_waiting(third), "both still wait", 90)
+        status = first.edgek("status", check=False)
+        print(status)
+
+        removal = ("node", "remove", source.name, "--force")
+        assert f"`edgek {' '.join(removal)}`" in status
+        refusal = first.run("edgek", *removal, check=False).stderr
+        print(refusal)
+        for command in refusal.split("`")[1].split(" && "):
+            first.edgek(*shlex.split(command)[1:])
+        first.edgek(*removal)
+        until(lambda: not is_waiting(third), "the other host goes on too")
+        first.apply(logging_app("again", first))
+        first.edgek("start", "--all", "-n", "default")
+        until(lambda: "again" in words(), "the application runs again", 110)
+        assert words() == {"good", "again"}

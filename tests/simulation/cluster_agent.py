@@ -52,7 +52,7 @@ from edgek.replication.copies import copies
 from edgek.replication.exchange import Exchange
 from edgek.replication.foreign import Progress
 from edgek.replication.stall import StallDetector
-from edgek.replication.topology import wanted
+from edgek.replication.wire import Awaited
 from edgek.store.api import Create, Delete, Write, Written
 from edgek.store.core import StoreLimits
 from edgek.store.layout import TOMBSTONES
@@ -104,6 +104,7 @@ class Machine:
     grants: tuple = ()
     key: str = field(default=attrs.Factory(lambda self: self.name, takes_self=True))
     behind: Behind | None = None  # how its next agent starts, by the files of `CatchingUp`
+    awaited: Awaited = field(factory=dict)  # what those files hold
     bytes_per_s: float = math.inf  # what each stream of replication brings to it
 
     @property
@@ -211,7 +212,9 @@ class Agent:
         rng = Random(self.world.rng.random())
         if machine.seeds and not self.store.list(Member.KIND).docs:
             machine.behind = Behind.JOINING
-        self.exchange = Exchange(self.store.replica, "sim", rng, behind=machine.behind)
+        self.exchange = Exchange(
+            self.store.replica, "sim", rng, behind=machine.behind, awaited=machine.awaited
+        )
         self.store.replica.listen(self._progress)
 
     def _open_cache(self) -> None:
@@ -326,9 +329,11 @@ class Agent:
             self.wake()
             with self.waking:
                 self.cache.set_replaying(replaying)
+        self.cache.set_awaited(self.exchange.backlog.awaited_members())
         behind = self.exchange.backlog.behind
         if behind and commits and self.exchange.backlog.must_finish:
             self.machine.behind = self.machine.behind or Behind.INTERRUPTED
+            self.machine.awaited = self.exchange.backlog.awaited
         if behind is not self.cache.presence.behind:
             self.wake()
             if behind:
@@ -340,9 +345,11 @@ class Agent:
         if self.cache.presence.behind:
             members = self.snapshot.list(Member)
             ids = {m.spec.node_id for m in members if not m.metadata.deletion_timestamp}
-            backlog, peers = self.exchange.backlog, wanted(self.node_id, self.view.others())
-            backlog.expect(peers, self.now, sole_member=ids == {self.node_id})
-            self.machine.behind = backlog.behind and self.machine.behind
+            backlog = self.exchange.backlog
+            backlog.set_members(ids, self.now)
+            self.cache.set_awaited(backlog.awaited_members())
+            if not backlog.behind:
+                self.machine.behind, self.machine.awaited = None, {}
             was_joining = self.cache.is_joining()
             with self.waking:
                 self.cache.set_behind(backlog.behind)

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 import pytest
 
 from edgek.api.home import HOME
-from edgek.api.meta import Object, ObjectKey
+from edgek.api.meta import ObjectKey
 from edgek.api.updates import group_of, update_of
 from edgek.cache.cache import Cache
 from edgek.errors import Conflict
@@ -19,12 +19,21 @@ from edgek.replication import backlog
 from edgek.replication.backlog import Behind
 from edgek.replication.session import IN_FLIGHT_BYTES
 from edgek.server.partial_history import check_removal
-from edgek.store import history
-from edgek.store.api import Create, Delete, Replace
+from edgek.store.api import Delete, Replace
 from edgek.updates import groups, leader_choice
+from tests.simulation.backlogs import (
+    BYTES_PER_S,
+    create,
+    create_pod,
+    delete_pod,
+    has_pod,
+    has_received,
+    until,
+    whole_logs,
+    write_much,
+)
 from tests.simulation.cluster_agent import Agent, Machine
-from tests.simulation.cluster_operators import _admit
-from tests.simulation.cluster_world import ClusterWorld, small_limits
+from tests.simulation.cluster_world import ClusterWorld
 from tests.simulation.seeds import seeds
 from tests.simulation.storage.trials import FORCE, _do, _replicated
 from tests.simulation.updates import trials
@@ -32,55 +41,11 @@ from tests.simulation.updates.group import TAGS, GroupWorld
 
 pytestmark = pytest.mark.slow
 
-BYTES_PER_S = 8_000
-PATIENCE_S = 3000.0
-
 
 @pytest.fixture(autouse=True)
-def whole_logs() -> Iterator[None]:
-    """With short logs, a host would get a snapshot and no history."""
-    with small_limits():
-        history.REPLICATION_LOG_KEPT = history.FOREIGN_LOG_KEPT_MIN = 8192
+def _whole_logs() -> Iterator[None]:
+    with whole_logs():
         yield
-
-
-def create(agent: Agent, kind: str, name: str, owner: Object | None = None, **body: object) -> str:
-    meta = {"name": name, "namespace": "default"}
-    if owner is not None:
-        named = {"kind": owner.KIND, "name": owner.key.name, "uid": owner.metadata.uid}
-        meta["ownerReferences"] = [{"apiVersion": "v1", "controller": True, **named}]
-    doc = _admit(agent, {"apiVersion": "v1", "kind": kind, "metadata": meta, **body}, None)
-    (written,) = agent.commit(Create(ObjectKey(kind, "default", name), doc), who="person")
-    return written.doc["metadata"]["uid"]
-
-
-def create_pod(agent: Agent, name: str, node: str) -> str:
-    spec = {"nodeName": node, "containers": [{"name": "c", "image": "img:1"}]}
-    return create(agent, "Pod", name, spec=spec)
-
-
-def delete_pod(agent: Agent, name: str) -> None:
-    agent.commit(Delete(ObjectKey("Pod", "default", name)), who="person")
-
-
-def write_much(agent: Agent, name: str, seconds: int, owner: Object | None = None) -> None:
-    """Write what takes that long on the slow link. With `owner`, it is a controller's work."""
-    for number in range(seconds // 5):
-        text = agent.world.rng.randbytes(5 * BYTES_PER_S // 2).hex()
-        create(agent, "ConfigMap", f"{name}-{number}", owner, data={"text": text})
-
-
-def until(world: ClusterWorld, holds) -> None:
-    assert world._within(PATIENCE_S, holds), "\n".join(world.log)
-
-
-def has_pod(machine: Machine, name: str) -> bool:
-    return machine.agent.store.get(ObjectKey("Pod", "default", name)) is not None
-
-
-def has_received(machine: Machine) -> bool:
-    sessions = machine.agent.exchange.sessions.values()
-    return any(session.counters.entries_new > 2 for session in sessions)
 
 
 def replace(world: ClusterWorld, old: Machine, by: Agent) -> Machine:

@@ -12,7 +12,7 @@ from edgek.api.meta import ObjectKey
 from edgek.errors import Diverged, PeerError
 from edgek.replication import session as session_module
 from edgek.replication import statuses as statuses_module
-from edgek.replication.backlog import DISCARDS_MAX, Behind
+from edgek.replication.backlog import Behind
 from edgek.replication.exchange import Exchange
 from edgek.replication.feeds import PATIENCE_S, STALLED_S
 from edgek.replication.foreign import START, ForeignStatus
@@ -389,22 +389,6 @@ def test_a_store_that_takes_no_writes_replays_nothing(node):
     node.exchange.hold(True)
     node.connect(positions={f"{PEER}.1": At(2)})
     assert node.exchange.backlog.behind is None
-
-
-def test_half_a_backlog_is_the_present_only_among_peers_and_once_its_source_is_dead(node, other):
-    other.commit_now([Create(deployment("d"), {"spec": {}})])
-    backlog = node.exchange.backlog
-    for _ in range(DISCARDS_MAX + 1):  # The last time, it is stored as it arrives.
-        assert backlog.behind is None
-        node.connect(positions={other.replica.origin: At(2)})
-        node.hear(entries_of(other))
-        node.exchange.disconnect(PEER, node.now)
-    assert backlog.behind is Behind.INTERRUPTED
-    backlog.expect({PEER, THIRD}, node.now, sole_member=False)
-    node.connect(THIRD)
-    assert backlog.behind is Behind.INTERRUPTED
-    backlog.expect({THIRD}, node.now, sole_member=False)
-    assert backlog.behind is None
 
 
 @pytest.mark.parametrize(

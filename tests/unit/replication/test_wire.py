@@ -56,6 +56,7 @@ bodies = st.binary(max_size=60)
 items = st.lists(st.builds(SnapshotItem, bodies, bodies, st.booleans()), max_size=3).map(tuple)
 keys = st.sampled_from([b"Job\0default\0batch", b"Node\0\0n1"])
 heads = st.tuples(seqs, st.binary(min_size=32, max_size=32))
+awaited = st.none() | st.dictionaries(texts, st.dictionaries(origins, seqs, max_size=2), max_size=2)
 messages: st.SearchStrategy[Message] = st.one_of(
     st.builds(
         Hello,
@@ -67,6 +68,7 @@ messages: st.SearchStrategy[Message] = st.one_of(
         texts,
         seqs,
         st.booleans(),
+        awaited=awaited,
     ),
     st.builds(Compare, keys, texts, texts),
     st.builds(Compared, keys, texts, st.none() | keys, st.none() | st.dictionaries(keys, texts)),
@@ -76,6 +78,7 @@ messages: st.SearchStrategy[Message] = st.one_of(
         st.dictionaries(origins, ats, max_size=3),
         st.none() | st.lists(texts, max_size=3).map(tuple),
         seqs,
+        awaited,
     ),
     st.builds(Want, origins, seqs),
     st.builds(Unwant, origins),
@@ -170,8 +173,9 @@ def test_the_bytes_of_version_1_are_understood_for_ever():
     heard = [m for row in rows for m in Decoder().receive(b64decode(row["frame"]))]
     assert [type(m).__name__ for m in heard] == [row["type"] for row in rows]
     assert {type(m) for m in heard} == set(wire._DUMP)
-    # These three fields came later.
+    # These four fields came later.
     abilities = ", compares=False, reports_logs=False"
     sent = [repr(m).replace(", floor=0", "").replace(abilities, "") for m in heard]
+    sent = [text.replace(", awaited=None", "") for text in sent]
     # The fixture has the former Python names of two fields. Neither name is sent.
     assert sent == [r["repr"].replace("mark=", "stamp=").replace("aside=", "parked=") for r in rows]
