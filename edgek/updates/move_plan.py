@@ -233,7 +233,8 @@ def _check_one_source(plan: Plan) -> None:
 
 def _check_paths(plan: Plan, snapshot: Snapshot) -> None:
     change = plan.change
-    if change.path and not change.former_path:
+    record = Project(plan.project, snapshot).own_files()
+    if change.path and not (change.former_path or (record and record.folder)):
         raise _refusal(plan, "it was not applied from a folder", "name only the node")
     for part in (part for part in plan.moving() if part.directory):
         target = PurePosixPath(change.relocated(part.claim.folder()))

@@ -16,6 +16,7 @@ from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import folder_restore, move
 from edgek.errors import Conflict
 from edgek.projects import new_home, replacement
+from edgek.projects.project import Project
 from edgek.store.api import Apply
 from edgek.updates import move_plan, probation
 from tests.support.storagekit import (
@@ -91,6 +92,8 @@ def test_only_an_administrators_record_names_the_folder(by_administrator, path):
     assert not new_home.follow_record("default", plan.change, bench.snapshot)
     homes = replacement.left_by(bound(bench, "rows").node(), bench.snapshot)["projects"]
     assert [home["path"] for home in homes.values()] == ([path] if path else [])
+    bench.commit(*planned(bench, "n3", "/mnt/blog").following(bench.snapshot))
+    assert Project("default", bench.snapshot).own_files().folder == "/mnt/blog"
 
 
 def test_a_pinned_service_follows_and_waits_for_its_host_path():
