@@ -23,6 +23,8 @@ ADOPTION = "edgek.dev/adoption"  # on a Namespace, in the apply that takes it ov
 # On a Namespace, while `edgek adopt` moves its project between Docker and edgek:
 # the host, a space, and the arguments that finish the move.
 MOVING = "edgek.dev/moving"
+# On kube-system, while `edgek restore --kit` brings the projects back. It has the same form.
+RESTORING = "edgek.dev/restoring"
 VERSION = 1
 LEVEL = 5  # No record is written until every member has this feature level.
 NAMESPACE = "kube-system"

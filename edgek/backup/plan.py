@@ -251,6 +251,9 @@ def _built_in_namespaces(
             meta = have["metadata"]
             saved = docs[key]["metadata"]
             marks = {n: saved.get(n, {}) | meta.get(n, {}) for n in ("labels", "annotations")}
+            if project_record.RESTORING not in meta.get("annotations", {}):
+                # A restored site's first backup may begin before its restore has ended.
+                marks["annotations"].pop(project_record.RESTORING, None)
             yield Replace(key, {**have, "metadata": {**meta, **marks}}, base=have)
 
 

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import shlex
 
+from edgek.api import project_record
 from edgek.api.core import Namespace
-from edgek.api.project_record import MOVING
+from edgek.api.project_record import MOVING, RESTORING
 from edgek.behaviours.base import Behaviour
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.lifecycle.namespace import CONTROLLER
@@ -17,6 +18,12 @@ from edgek.store.api import Document
 
 
 def _settled(namespace: Namespace, snapshot: Snapshot, now: float) -> Settled:
+    mark = namespace.metadata.annotations.get(RESTORING)
+    if mark and namespace.key.name == project_record.NAMESPACE:
+        node, _, arguments = mark.partition(" ")
+        reason = "the restore from a recovery kit has not finished, and no backups are made"
+        remedy = f"if it no longer runs on {node}, run there: sudo edgek restore {arguments}"
+        return Settled(UNSETTLED, reason, remedy=remedy)
     if not (words := namespace.metadata.annotations.get(MOVING, "").split()):
         return at_rest(namespace, snapshot, now)
     reason = "its project may be stopped: a move between Docker and edgek has not finished"

@@ -2,10 +2,12 @@
 
 Up to the objects, which are created at once, a second run repeats or continues each step. After
 them, it only finishes: the projects' homes, the wait for the services, and the BackupSchedules.
+From the first change to the last, `edgek status` names the command (`unfinished.py`).
 """
 
 from __future__ import annotations
 
+import os
 import sys
 import time
 from collections.abc import Iterable, Sequence
@@ -25,6 +27,7 @@ from edgek.cli.backup import (
     sending,
     site,
     survivors,
+    unfinished,
 )
 from edgek.cli.backup import kit as kits
 from edgek.cli.backup.archive import Backup
@@ -72,7 +75,9 @@ def restore(file: str, address: str | None, credentials: str | None, wishes: Wis
     agree = partial(_agree, wishes)
     kit_point.require_access(kit, node, agree)
     source = Repository(None, kit.repository, bytes_per_s=wishes.bytes_per_s, secret=kit.secret)
-    choice = kit_point.choose(kit, source, wishes.point)
+    # A run that was killed at its very end has already started this cluster's backups.
+    ignored_cluster = here["cluster"] if unfinished.is_marked() else ""
+    choice = kit_point.choose(kit, source, wishes.point, ignored_cluster)
     if choice.point["cluster"] == here["cluster"]:
         hint = "`edgek project restore PROJECT` puts a project back, and `edgek status` helps"
         raise Failure("nothing was changed: this host is in the cluster that made the backup", hint)
@@ -85,16 +90,36 @@ def restore(file: str, address: str | None, credentials: str | None, wishes: Wis
         else:
             plan = kit_plan.make(target, choice, wishes.moves, wishes.surviving)
             agree(plan.lines)
+            unfinished.mark(node, _arguments(file, address, credentials, wishes))
             _carry_out(target, plan, source, unread if wishes.partial else None)
             plans = plan.homes
     problems = _await_projects()
     say(resume_backups(choice.backup, kit, is_changed=kit != original))
+    unfinished.clear()
     say(_last_lines(plans))
     if problems:
         message = "\n  ".join(["the restore has ended, but these are not ready", *problems])
         raise Failure(message, "`edgek status` says what each needs")
     if unread:
         raise SystemExit(common.PARTIAL)
+
+
+def _arguments(
+    file: str, address: str | None, credentials: str | None, wishes: Wishes
+) -> list[str]:
+    """Return the arguments that repeat this restore from any directory."""
+    options = {
+        "--kit": os.path.abspath(file),
+        "--repository": address and repository.address_of(address),
+        "--credentials": credentials and os.path.abspath(credentials),
+        "--point": wishes.point,
+        "--surviving": wishes.surviving,
+        "--bandwidth": wishes.bytes_per_s,
+    }
+    words = [word for flag, value in options.items() if value for word in (flag, str(value))]
+    for old, new in wishes.moves.items():
+        words += ("--folder", f"{old}={new}")
+    return [*words, "--partial"] if wishes.partial else words
 
 
 def _this_agent() -> Doc:

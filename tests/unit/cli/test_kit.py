@@ -162,3 +162,21 @@ def test_an_earlier_loss_is_one_line_of_its_project_and_no_warning():
     project, line = kit_plan._project_lines(found, (), (), (), (), {})
     assert project == "default:"
     assert line.endswith("lacked any writes from 1970-01-01T00:01:00Z to 1970-01-01T00:02:00Z.")
+
+
+@pytest.mark.parametrize("present", [{}, {"edgek.dev/restoring": "new --kit /b"}])
+def test_the_mark_of_an_earlier_restore_does_not_come_back(present):
+    def system(marks):
+        meta = {"name": "kube-system", "uid": "uid", "annotations": marks}
+        return {"apiVersion": "v1", "kind": "Namespace", "metadata": meta}
+
+    plan = planning.make(
+        [system({"edgek.dev/restoring": "old --kit /a"})],
+        node="new",
+        namespace="",
+        with_data=(),
+        existing=lambda _: system(present),
+        directory=lambda *_: "/volumes",
+        token="t",
+    )
+    assert [doc["metadata"]["annotations"] for doc in plan.documents()] == [present]

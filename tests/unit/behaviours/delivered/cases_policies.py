@@ -68,6 +68,11 @@ def image(cluster):
     cluster.advance(60)
 
 
+def restoring(text):
+    marks = {"edgek.dev/restoring": text}
+    return applied(manifest("Namespace", "kube-system", meta={"annotations": marks}))
+
+
 def moving(text):
     return applied(manifest("Namespace", "web", meta={"annotations": {"edgek.dev/moving": text}}))
 
@@ -155,6 +160,12 @@ CASES = (
         when="[`edgek adopt`](adopt.md#the-steps) has stopped its project, and has not finished.",
         healthy=moving(""), broken=moving("n1 --undo web"), mended=moving(""),
         words="a move between Docker and edgek", remedy="sudo edgek adopt --undo web",
+    ),
+    Case(
+        kind="Namespace", name="kube-system", field="`edgek.dev/restoring`",
+        when="`edgek restore --kit` has begun, and has not finished.",
+        healthy=restoring(""), broken=restoring("n1 --kit /root/kit.txt"), mended=restoring(""),
+        words="recovery kit has not finished", remedy="sudo edgek restore --kit /root/kit.txt",
     ),
     Case(
         kind="Namespace", field="Its deletion",
