@@ -70,6 +70,15 @@ async def listing(context: Context, members: Members) -> Listing:
     return Listing(list(chosen.values()), missing, sorted(warnings))
 
 
+async def unsaved(context: Context, members: Members) -> list[Document]:
+    """Return the images that no backup has, because they come from a registry."""
+    found = await listing(context, members)
+    imported = {image["name"] for image in found.images}
+    imported |= {facts["image"] for facts in found.missing.values()}  # A backup reports these.
+    pairs = adopted.left_to_registries(context.cache.snapshot, imported)
+    return [{"namespace": namespace, "image": image} for namespace, image in pairs]
+
+
 def saved_names(snapshot: Snapshot) -> Callable[[str], bool]:
     """Return a function that says whether a backup has the imported image of a name."""
     needed = adopted.needed(snapshot)

@@ -5,9 +5,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 
 from edgek.api import digests
+from edgek.api.digests import Digests
 from edgek.api.kinds.cronjob import CronJob
 from edgek.api.kinds.restorepoint import ImageVersion
 from edgek.api.pod import Pod, PodTemplateSpec
@@ -15,7 +16,7 @@ from edgek.api.updates import as_run, update_of, wanted
 from edgek.api.workload import WORKLOADS, Workload
 from edgek.cache.snapshot import Snapshot
 from edgek.images import point_images
-from edgek.runtime.image_names import BY_DIGEST, repository
+from edgek.runtime.image_names import BY_DIGEST, meanings, repository
 from edgek.updates import history
 
 
@@ -39,6 +40,28 @@ def true_names(snapshot: Snapshot) -> dict[str, str]:
     }
 
 
+def left_to_registries(snapshot: Snapshot, saved: Container[str]) -> list[tuple[str, str]]:
+    """Return the namespace and the name of each image that is asked for, and is not among the
+    `saved` imports under its name or under the digest that runs."""
+    templates = [
+        (workload.key.namespace, as_run(workload).template(), digests.record_of(workload))
+        for workload in _workloads(snapshot)
+    ]
+    for job in snapshot.list(CronJob):
+        templates.append((job.key.namespace, job.spec.job_template.spec.template, Digests()))
+    for pod in snapshot.list(Pod):
+        if not pod.metadata.controller_ref():
+            template = PodTemplateSpec(metadata=pod.metadata, spec=pod.spec)
+            templates.append((pod.key.namespace, template, Digests()))
+    found = set()
+    for namespace, template, record in templates:
+        for image in history.images_in(template, record):
+            names = [*meanings(image.image), *(BY_DIGEST + digest for digest in _digests(image))]
+            if not any(name in saved for name in names):
+                found.add((namespace, image.image))
+    return sorted(found)
+
+
 def _digests(image: ImageVersion) -> list[str]:
     """Return all digests by which the image may be named."""
     named = [image.image.removeprefix(BY_DIGEST)] if image.image.startswith(BY_DIGEST) else []
@@ -56,7 +79,7 @@ def _in_use(snapshot: Snapshot) -> Iterator[ImageVersion]:
     templates = [job.spec.job_template.spec.template for job in snapshot.list(CronJob)]
     templates += (PodTemplateSpec(metadata=p.metadata, spec=p.spec) for p in snapshot.list(Pod))
     for template in templates:
-        yield from history.images_in(template, digests.Digests())
+        yield from history.images_in(template, Digests())
 
 
 def _workloads(snapshot: Snapshot) -> Iterator[Workload]:

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import shlex
 import time
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from datetime import datetime
 
 from edgek.api import project_record
 from edgek.api.podspec.options import COMPOSE_PROJECT
-from edgek.cli.backup import site
+from edgek.cli.backup import common, site
+from edgek.cli.failure import Failure
 from edgek.cli.output import formats as output
 from edgek.cli.output.live import ago
 from edgek.document import Doc
@@ -60,14 +62,25 @@ def gather() -> Doc:
         "unreachableHosts": [host["name"] for host in hosts if not site.is_reachable(host)],
         "witnesses": sum(each["witness"] for each in site.native("membership")["members"]),
         "warnings": data["warnings"],
+        "unsavedImages": _unsaved_images() if schedules else [],
     }
+
+
+def _unsaved_images() -> list[Doc]:
+    try:
+        return list(site.get(f"{common.PATH}/unsaved-images")["items"])
+    except Failure as failure:
+        if not (failure.is_unknown_route() or failure.reason == "Forbidden"):
+            raise
+        return []
 
 
 def text(report: Doc) -> str:
     rows = [_row(project) for project in report["projects"]]
     table = output.table([_HEAD, *rows]) if rows else "There is no project yet.\n"
     gaps = [f"  {gap}" for project in report["projects"] for gap in _gaps(project, report)]
-    lines = [*(["Not protected:", *gaps] if gaps else []), *report["warnings"], *_site(report)]
+    lines = ["Not protected:", *gaps] if gaps else []
+    lines += [*_images(report), *report["warnings"], *_site(report)]
     return table + "\n" + "".join(f"{line}\n" for line in lines)
 
 
@@ -130,6 +143,16 @@ def _gaps(project: Doc, report: Doc) -> Iterator[str]:
             yield f"{title} is saved while it is written, which is not safe for a database"
     if project["lacksFiles"]:
         yield f"{name}: its Compose files are not recorded; run `edgek compose up -d` in its folder"
+
+
+def _images(report: Doc) -> Iterator[str]:
+    by_project = defaultdict[str, list[str]](list)
+    for each in report["unsavedImages"]:
+        by_project[each["namespace"]].append(each["image"])
+    if by_project:
+        yield "These images are in no backup, so a restore needs their registries:"
+        yield from (f"  {project}: {', '.join(names)}" for project, names in by_project.items())
+        yield "  Images that you add with `edgek image import` are in the backups."
 
 
 def _site(report: Doc) -> Iterator[str]:

@@ -2,6 +2,7 @@
 
 GET  cluster                      JSON lines: what else to fetch, the CA, and then every object
 GET  images[?node=&id=]           this node's images, or the archive of one on any node
+GET  unsaved-images               the images in use that come from a registry, and are in no backup
 GET  volumes?volume=              a tar archive of a consistent copy of that volume
 GET  replicas?volume=             if that is lost: a JSON line about its replica, and its archive
 POST offsite?schedule=...         sends one source of a BackupSchedule to its repository
@@ -48,6 +49,7 @@ from edgek.storage.operations import lookup
 from edgek.storage.operations.context import node_volumes
 from edgek.storage.programs import Source
 from edgek.store.api import Document
+from edgek.util import progress
 from edgek.util.nursery import tasks
 
 PATH = "/apis/edgek.dev/v1/backup"
@@ -135,6 +137,10 @@ async def _image(context: Context, request: Request) -> Answer:
     return _from_node(context, request, node, partial(images.export, context, image_id))
 
 
+async def _unsaved_images(context: Context, request: Request) -> Answer:
+    return Reply.json({"items": await images.unsaved(context, Members(context, request.peer.node))})
+
+
 async def _volume(context: Context, request: Request) -> Answer:
     volume = lookup.volume(context.cache.snapshot, subject_of(request.query))
     return _from_node(context, request, volume.node(), partial(volumes.pack, context, volume))
@@ -200,8 +206,8 @@ async def _instant(context: Context, request: Request) -> Answer:
     job = ProjectJob(get("schedule"), get("tags"), get("project"), get("versions"), parents)
 
     async def produce(send: Send) -> None:
-        async def show(*progress: object) -> None:
-            await send(orjson.dumps({"progress": progress}) + b"\n")
+        async def show(*state: object) -> None:
+            await send(orjson.dumps({"progress": state}) + b"\n")
 
         await send(b"")  # The rest may take hours.
         answer: Document
@@ -285,19 +291,27 @@ async def _probe(context: Context, request: Request) -> Answer:
     body = await read_fields(request)
     access = _access(context, body)
     node = request.query.get("node", context.config.node_name)
+    create = bool(request.query.get("create"))
+    phase = f"{'Making' if create else 'Trying'} the repository from {node}"
     if is_elsewhere(context, request, node, "the repository's client"):
         call = Call("POST", request.path, request.query, orjson.dumps(body))
-        return Reply(body=await forward.fetch(context, call, node, ANSWER_BYTES_MAX))
+        with progress.step(phase):
+            return Reply(body=await forward.fetch(context, call, node, ANSWER_BYTES_MAX))
+
+    async def attempt() -> Document:
+        try:
+            return await probing.probe(context, access, create=create)
+        except EdgekError as error:
+            return {"node": node, "state": UNUSABLE, "message": str(error)}
 
     async def produce(send: Send) -> None:
-        await send(b"")  # restic may take longer than a member waits for the head.
-        try:
-            answer = await probing.probe(context, access, create=bool(request.query.get("create")))
-        except EdgekError as error:
-            answer = {"node": node, "state": UNUSABLE, "message": str(error)}
-        await send(orjson.dumps(answer))
+        await send(b"")  # restic may take longer than an older member waits for the head.
+        await send(orjson.dumps(await attempt()))
 
-    return Stream(produce)
+    if not progress.is_followed():
+        return Stream(produce)
+    with progress.step(phase):  # On a distant server, restic makes 256 directories one by one.
+        return Reply.json(await attempt())
 
 
 def _access(context: Context, body: dict[str, Any]) -> Access:
@@ -320,6 +334,7 @@ def _access(context: Context, body: dict[str, Any]) -> Access:
 _HANDLERS: dict[tuple[str, str], Callable[[Context, Request], Awaitable[Answer]]] = {
     ("GET", "cluster"): _cluster,
     ("GET", "images"): _image,
+    ("GET", "unsaved-images"): _unsaved_images,
     ("GET", "volumes"): _volume,
     ("GET", "replicas"): _replica,
     ("POST", "offsite"): _offsite,

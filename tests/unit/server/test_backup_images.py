@@ -100,3 +100,13 @@ async def test_an_adopted_image_is_listed_and_removed_by_its_true_name():
     assert _shown_name(item) == f"docker.io/library/db@{digest}"
     await store.remove(_shown_name(item))
     assert removed == [BY_DIGEST + digest]
+
+
+async def test_the_images_that_come_from_a_registry_are_in_no_backup():
+    adopted_digest, pulled = (f"sha256:{digit * 64}" for digit in "12")
+    context = host(amd64="a")
+    for name, digest in (("app", pulled), ("db", adopted_digest), ("web", pulled)):
+        context.cache.snapshot.put(adopted_service(name, digest))
+    spec = {"name": BY_DIGEST + adopted_digest, "id": "a", "architecture": "amd64"}
+    context.store.list("Image").docs.append({"spec": spec})
+    assert await images.unsaved(context, None) == [{"namespace": "shop", "image": "web:1"}]
