@@ -12,6 +12,7 @@ from edgek.cli.backup.kit import Kit
 from edgek.cli.backup.repository import Repository
 from edgek.cli.failure import Failure
 from edgek.cli.projects import local_time
+from edgek.cli.projects.common import say
 from edgek.document import Doc
 from edgek.security.authority import fingerprint
 from edgek.storage.offsite import layout, states
@@ -33,10 +34,17 @@ def require_access(kit: Kit, node: str, agree: Callable[[Iterable[str]], None]) 
     if answer["state"] == states.NO_DIRECTORY:
         message = f"the repository {kit.repository} is not on this host"
         raise Failure(message, f"mount its disk there; {_MOVED}")
-    if answer["state"] in (states.CLOSED, states.BLOCKED):
+    if answer["state"] not in (states.CLOSED, states.BLOCKED):
+        return
+    try:
         command = probing.directory_command(kit.repository, answer)
         agree([f"{kit.repository} must belong to the user edgek: {probing.shown(command)}"])
         probing.run(command, node)
+    except probing.NotWritable as failure:
+        if not answer["disk"].get("isReadable"):
+            raise
+        remedy = f"The restore only reads it. For new backups, {failure.hint}"
+        say([f"Warning: {failure.message}.", remedy])
 
 
 def site_of(backup: Backup) -> str:

@@ -10,11 +10,14 @@ from __future__ import annotations
 import json
 import os
 import sys
+import threading
 from collections.abc import Sequence
 from contextlib import suppress
+from pathlib import Path
 from typing import Any
 
 from edgek.install import packages
+from edgek.mounts import table
 from edgek.storage.offsite import restic
 from edgek.storage.offsite.states import (
     BLOCKED,
@@ -27,13 +30,13 @@ from edgek.storage.offsite.states import (
     UNUSABLE,
 )
 
-STALL_S = 25.0  # for each command of restic; two of them take less than a client's minute
+STALL_S = 25.0  # without an answer from the repository, while a person waits
 
 
 def main() -> None:
     job = json.load(sys.stdin)
     os.umask(0o077)
-    print(json.dumps(probe(**job)))
+    print(json.dumps(probe(**job)), flush=True)
 
 
 def probe(
@@ -46,7 +49,7 @@ def probe(
         return {"state": NO_PROGRAM, "message": packages.install_command(absent)}
     answer: dict[str, Any] = {"state": "", "message": ""}
     if repository.startswith("/"):
-        answer |= {"state": _directory_problem(repository), "disk": _disk(repository, volumes)}
+        answer |= _look_at_disk(repository, volumes)
     if secret and not answer["state"]:
         answer |= _open(repository, secret, create)
     return answer
@@ -65,6 +68,22 @@ def _open(repository: str, secret: dict[str, str], create: bool) -> dict[str, st
     return {"state": OPEN, "id": config["id"]}
 
 
+def _look_at_disk(path: str, volumes: Sequence[str]) -> dict[str, Any]:
+    """A share whose server is away blocks every call, so a thread makes them."""
+    found = dict[str, Any]()
+
+    def look() -> None:
+        try:
+            found.update(state=_directory_problem(path), disk=_disk(path, volumes))
+        except OSError as error:
+            found.update(state=UNUSABLE, message=f"{path} cannot be used: {error.strerror}")
+
+    thread = threading.Thread(target=look, daemon=True)
+    thread.start()
+    thread.join(STALL_S)
+    return found or {"state": UNUSABLE, "message": restic.stalled(path, STALL_S).message}
+
+
 def _directory_problem(path: str) -> str:
     try:
         os.stat(path)
@@ -79,6 +98,7 @@ def _directory_problem(path: str) -> str:
 
 def _disk(path: str, volumes: Sequence[str]) -> dict[str, Any]:
     """Describe the file system of the path, or of the nearest directory above it that exists."""
+    is_readable = os.access(f"{path}/config", os.R_OK)
     while not os.path.exists(path):
         path = os.path.dirname(path)
     devices = set()
@@ -86,9 +106,16 @@ def _disk(path: str, volumes: Sequence[str]) -> dict[str, Any]:
         with suppress(OSError):
             devices.add(os.stat(volume).st_dev)
     disk = os.statvfs(path)
-    device = os.stat(path).st_dev
+    status = os.stat(path)
+    device = status.st_dev
+    mount = table.Table(table.entries()).disk(Path(os.path.realpath(path)))
     return {
         "nearest": path,
+        "mode": status.st_mode & 0o777,
+        "mountPoint": str(mount.point),
+        "type": mount.type,
+        "isReadOnly": bool(disk.f_flag & os.ST_RDONLY),
+        "isReadable": is_readable,
         "sizeBytes": disk.f_blocks * disk.f_frsize,
         "freeBytes": disk.f_bavail * disk.f_frsize,
         "holdsData": device in devices,
