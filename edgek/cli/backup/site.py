@@ -5,11 +5,13 @@ from __future__ import annotations
 import base64
 import itertools
 import json
+import re
 import time
 from collections.abc import Mapping
 from contextlib import closing
 from typing import NamedTuple
 
+from edgek.cli.backup.kit import PASSWORD
 from edgek.cli.client import kinds
 from edgek.cli.client.http import Client
 from edgek.cli.cluster import common as cluster
@@ -85,7 +87,9 @@ def policies() -> list[Doc]:
 
 
 def slot(address: str) -> Slot:
-    """Return the objects that serve the repository, or else free names for them."""
+    """Return the objects that serve the repository, or else free names for them.
+
+    An attempt that has failed leaves at most a Secret with an SSH key, which keeps no name."""
     schedules = every("BackupSchedule")
     secrets = {name_of(doc): doc for doc in every("Secret", SECRETS)}
     for schedule in schedules:
@@ -94,12 +98,29 @@ def slot(address: str) -> Slot:
             return Slot(address, name_of(schedule), schedule, secret, _values(secrets.get(secret)))
     taken = {name_of(each) for each in schedules}
     taken |= {each["spec"]["secretRef"]["name"] for each in schedules}
-    for name, secret in secrets.items():
-        if secret["metadata"].get("annotations", {}).get(_FOR_REPOSITORY) != address:
-            taken.add(name)
+    unused = {name: doc for name, doc in secrets.items() if name not in taken}
+    for name, doc in unused.items():
+        if _repository_of(doc) == address:
+            return Slot(address, name, None, name, _values(doc))
+    taken |= {name for name, doc in unused.items() if not _is_leftover(doc)}
     numbered = (f"{_SCHEDULE}-{number}" for number in itertools.count(2))
     name = next(name for name in itertools.chain([_SCHEDULE], numbered) if name not in taken)
-    return Slot(address, name, None, name, _values(secrets.get(name)))
+    has_key = name in unused and _login(_repository_of(unused[name])) == _login(address)
+    return Slot(address, name, None, name, _values(unused[name]) if has_key else {})
+
+
+def _repository_of(secret: Doc) -> str:
+    return str(secret["metadata"].get("annotations", {}).get(_FOR_REPOSITORY, ""))
+
+
+def _is_leftover(secret: Doc) -> bool:
+    return bool(_repository_of(secret)) and PASSWORD not in secret.get("data", {})
+
+
+def _login(address: str) -> str:
+    """Return an SFTP address without its path, and any other address whole."""
+    found = re.match(r"sftp:(//[^/]+|[^:]+)", address)
+    return found[0] if found else address
 
 
 def _values(secret: Doc | None) -> dict[str, str]:
@@ -114,15 +135,21 @@ def trimmed(secret: Mapping[str, str]) -> dict[str, str]:
 
 
 def store_secret(place: Slot, secret: Mapping[str, str]) -> None:
+    """Add the values to the Secret. They replace all of those that a failed attempt has left."""
     data = {key: base64.b64encode(text.encode()).decode() for key, text in secret.items()}
+    marks = {"annotations": {_FOR_REPOSITORY: place.address}}
     try:
-        patch("Secret", SECRETS, place.secret_name, {"data": data})
+        present = get(kinds.find("Secret").path(SECRETS, place.secret_name))
     except Failure as failure:
         if failure.reason != "NotFound":
             raise
         meta = {"name": place.secret_name, "namespace": SECRETS}
-        marks = {"annotations": {_FOR_REPOSITORY: place.address}}
         create({"apiVersion": "v1", "kind": "Secret", "metadata": meta | marks, "data": data})
+        return
+    changes: Doc = {"data": data}
+    if _is_leftover(present) and _repository_of(present) != place.address:
+        changes = {"metadata": marks, "data": dict.fromkeys(present.get("data", {})) | data}
+    patch("Secret", SECRETS, place.secret_name, changes)
 
 
 def start_backup(place: Slot) -> None:

@@ -1,7 +1,7 @@
 """Sets up the backups: tries the repository from every host, and writes the kit and the objects.
 
-The order is that of what depends on what: the kit, the repository, the Secret, the schedule. A run
-that was interrupted finds its password in the kit or in the Secret.
+The order is that of what depends on what: the pending kit, the repository, the kit, the Secret, the
+schedule. A run that was interrupted finds its password in a kit or in the Secret.
 """
 
 from __future__ import annotations
@@ -9,13 +9,14 @@ from __future__ import annotations
 import secrets
 import shlex
 import sys
+from collections import ChainMap
 from collections.abc import Callable, Iterable
 
 import click
 
 from edgek.cli import options, person
 from edgek.cli.backup import probing, repository, site
-from edgek.cli.backup.kit import PASSWORD
+from edgek.cli.backup.kit import PASSWORD, Kit
 from edgek.cli.failure import Failure
 from edgek.cli.protect import kit_file, sftp
 from edgek.document import Doc
@@ -23,6 +24,7 @@ from edgek.storage.offsite import states
 from edgek.util.humanize import binary_size
 
 PASSWORD_TRIES = 3
+_NO_LOGIN = ("Denied", "NoSftp")  # The line in authorized_keys may be missing or unfit.
 _S3_KEYS = {"AWS_ACCESS_KEY_ID": "Access key id", "AWS_SECRET_ACCESS_KEY": "Secret access key"}
 
 Agree = Callable[[Iterable[str]], None]  # shows a step that must precede the plan, and asks
@@ -38,9 +40,10 @@ class Backups:
         given = site.trimmed(repository.given_credentials(credentials))
         if not self.address.startswith("s3:"):  # The shell may have keys for something else.
             given = {key: text for key, text in given.items() if not key.startswith("AWS_")}
-        known = kit_file.secret_in(self.kit_path, self.address) | self.slot.secret
-        self._secret = known | given
-        self._passwords = [each[PASSWORD] for each in (known, given) if PASSWORD in each]
+        known = [self.slot.secret, *kit_file.secrets_for(self.kit_path, self.address)]
+        self._secret = dict(ChainMap(given, *map(dict, known)))
+        passwords = (each[PASSWORD] for each in (*known, given) if PASSWORD in each)
+        self._passwords = list(dict.fromkeys(passwords))
         self._hosts = site.hosts()
         self._nodes = list[str]()  # those that can try the repository
         self._warnings = list[str]()
@@ -88,16 +91,48 @@ class Backups:
 
     def set_up(self) -> None:
         """Raises Failure."""
-        kit_file.write(self.kit_path, kit_file.kit_of(self.slot, self._secret))
+        kit = kit_file.kit_of(self.slot, self._secret)
         if self._command:
             probing.run(self._command, self._nodes[0])
         if self._is_new:
-            made = probing.probe(self._nodes[0], self.address, self._secret, create=True)
-            if made["state"] != states.OPEN:
-                raise self._failure(made)
-            self._require_one([self._probe(node) for node in self._nodes[1:]], made)
+            self._create(kit)
+        self._require_same_slot()
+        kit_file.write(self.kit_path, kit)
         site.store_secret(self.slot, self._secret)
         site.start_backup(self.slot)
+
+    def _create(self, kit: Kit) -> None:
+        """Make the repository, and open it from every host. Its password is in a pending kit from
+        before the first write, and stays there unless no repository has come of it."""
+        earlier = kit_file.pending_with(self.kit_path, kit)
+        pending = earlier or kit_file.write_pending(self.kit_path, kit)
+        try:
+            made = probing.probe(self._nodes[0], self.address, self._secret, create=True)
+            if made["state"] != states.OPEN:
+                if not earlier and self._probe(self._nodes[0])["state"] == states.MISSING:
+                    pending.unlink()
+                raise self._not_created(made)
+            self._require_one([self._probe(node) for node in self._nodes[1:]], made)
+        except Failure as failure:
+            if pending.exists():
+                kept = f"The repository may exist, so its password is kept in {pending}."
+                failure.hint = "\n  ".join(filter(None, (failure.hint, kept)))
+            raise
+
+    def _not_created(self, answer: Doc) -> Failure:
+        if self.address.startswith("sftp:") and answer.get("reason") in ("Denied", "Missing"):
+            login = sftp.login_of(self.address)
+            return Failure(
+                f"{login} can log in, but may not create {self.address}, so no backup is set up",
+                "a NAS often has other paths over SFTP than in its shell; name a folder that "
+                f"this command shows: {sftp.browse_command(login)}",
+            )
+        return self._failure(answer)
+
+    def _require_same_slot(self) -> None:
+        """Raise Failure if the Secret has become another repository's since the first look."""
+        if site.slot(self.address).secret_name != self.slot.secret_name:
+            raise Failure("other backups were set up meanwhile", "run this command again")
 
     def _probe(self, node: str) -> Doc:
         return probing.probe(node, self.address, self._secret)
@@ -167,10 +202,11 @@ class Backups:
         """Get a key that the server accepts. It is stored first, so a later run has the same."""
         login = sftp.login_of(self.address)
         is_known = {"identity", "known_hosts"} <= self._secret.keys()
-        if is_known and self._probe(self._nodes[0]).get("reason") != "Denied":
+        if is_known and self._probe(self._nodes[0]).get("reason") not in _NO_LOGIN:
             return
         identity = self._secret.get("identity") or sftp.new_identity()
-        line, host_key = sftp.authorized_line(identity), sftp.host_key(login)
+        server = sftp.server_of(login)
+        line, host_key = sftp.authorized_line(identity, server), server.host_key
         trusted = self._secret.get("known_hosts", host_key)
         if host_key.split()[1] in trusted and host_key.split()[2] not in trusted:
             hint = "if you know why, put its new `known_hosts` in a folder, and add --credentials"
@@ -184,11 +220,13 @@ class Backups:
         )
         keys = {"identity": identity, "known_hosts": trusted}
         self._secret |= keys
+        self._require_same_slot()
         site.store_secret(self.slot, keys)
         sftp.install(login, line)
         answer = self._probe(self._nodes[0])
         if answer.get("reason") == "Denied":
-            raise Failure(f"on {answer['node']}, {answer['message']}", sftp.by_hand(login, line))
+            message = f"{login} does not accept the key of the backups yet"
+            raise Failure(message, sftp.by_hand(login, line, server))
 
     def _try_everywhere(self) -> None:
         first = self._with_password()
@@ -223,6 +261,8 @@ class Backups:
             if (answer["state"], answer.get("id")) == (first["state"], first.get("id")):
                 continue
             if self.address.startswith("/") and answer["state"] in (states.CLOSED, states.BLOCKED):
+                if probing.has_mount_options(answer):
+                    raise probing.not_writable(self.address, answer)
                 message = f"the user edgek of {answer['node']} may not write to {self.address}"
                 raise Failure(message, "give it the same uid on all hosts, or use SFTP")
             if self.address.startswith("/"):

@@ -4,18 +4,21 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from pathlib import Path
+from typing import NamedTuple
 
 import click
 
 from edgek.cli import options
+from edgek.cli.backup import kit as kits
 from edgek.cli.backup import site
-from edgek.cli.backup.kit import PASSWORD
+from edgek.cli.backup.kit import PASSWORD, Kit
 from edgek.cli.client.watching import Deadline
 from edgek.cli.cluster import common as cluster
 from edgek.cli.failure import Failure, printable
 from edgek.cli.output import formats as output
 from edgek.cli.projects import common
 from edgek.cli.protect import kit_file, progress, report
+from edgek.document import Doc
 
 _DRY_RUN = "Nothing was changed (dry run)."
 
@@ -61,33 +64,60 @@ def protect(
     """Set up backups and replicas for every project, also for those that you add later.
 
     It asks for what it needs, tries the repository from every host, and makes the first copies.
-    Keep the recovery kit that it writes away from the hosts. You can run it again at any time; with
-    the same --to, it makes another backup at once.
+    It writes a recovery kit, and proves it by reading from the backup. Keep the kit away from the
+    hosts. You can run it again at any time; with the same --to, it makes another backup at once.
     """
     if "" in (address, kit):
         raise click.UsageError(f"--{'to' if address == '' else 'kit'} needs a value")
     if not address and (credentials or (kit and replicas)):
         raise click.UsageError(f"--{'credentials' if credentials else 'kit'} needs --to")
-    kit_path, problems = None, list[str]()
+    kit_path, problems, proof = None, list[str](), _Proof()
     if address or replicas:
-        setup = _Setup(yes=yes, dry_run=dry_run, form=form)
+        places = site.native("data")["items"]  # It lists every repository, which may take long.
+        setup = _Setup(places, yes=yes, dry_run=dry_run, form=form)
         kit_path, schedule = setup.run(address, kit, credentials, replicas=replicas)
         try:
-            problems = progress.follow(schedule, replicas=replicas, deadline=Deadline(timeout_s))
+            deadline = Deadline(timeout_s)
+            problems = progress.follow(schedule, places, replicas=replicas, deadline=deadline)
         except Failure:
             _name_kit(kit_path, form)
             raise
+        if kit_path:
+            proof = _prove(kit_path)
     elif kit:
-        kit_path = _write_kit_again(kit, form, dry_run=dry_run)
+        kit_path, proof = _write_kit_again(kit, form, dry_run=dry_run)
     found = report.gather()
     if form == "text":
         output.write(printable(report.text(found)))
     else:
-        cluster.show({**found, "kit": str(kit_path or ""), "problems": problems}, form)
+        about_kit = {"kit": str(kit_path or ""), "kitProven": proof.has_passed}
+        cluster.show({**found, **about_kit, "problems": problems}, form)
+    if kit_path:
+        common.say([*kit_file.unused_beside(kit_path), proof.sentence()], form)
     _name_kit(kit_path, form)
     if problems:
         hint = "remove the cause; the agents try again by themselves, and `edgek status` follows it"
         raise Failure("\n  ".join(["it is set up, but not every copy was made", *problems]), hint)
+    if address and not proof.has_passed:
+        hint = "remove the cause, and run this command again"
+        raise Failure(f"the backup was made, but could not be read back: {proof.text}", hint)
+
+
+class _Proof(NamedTuple):
+    has_passed: bool = False
+    text: str = ""  # what was read back, or why nothing was
+
+    def sentence(self) -> str:
+        return self.text if self.has_passed else f"Warning: the kit is not proven: {self.text}"
+
+
+def _prove(kit: Path | Kit) -> _Proof:
+    from edgek.cli.protect import proof  # It is slow to import.
+
+    try:
+        return _Proof(True, proof.read_back(kits.read(kit) if isinstance(kit, Path) else kit))
+    except Failure as failure:
+        return _Proof(False, failure.message)
 
 
 def _name_kit(path: Path | None, form: str) -> None:
@@ -97,7 +127,8 @@ def _name_kit(path: Path | None, form: str) -> None:
 
 
 class _Setup:
-    def __init__(self, *, yes: bool, dry_run: bool, form: str) -> None:
+    def __init__(self, places: list[Doc], *, yes: bool, dry_run: bool, form: str) -> None:
+        self._places = places
         self._yes = yes
         self._dry_run = dry_run
         self._form = form
@@ -109,11 +140,10 @@ class _Setup:
         from edgek.cli.protect import replicas as replica_plan  # These are slow to import.
         from edgek.cli.protect.backups import Backups
 
-        places = site.native("data")["items"]
-        lines = replica_plan.plan(places) if replicas else []
+        lines = replica_plan.plan(self._places) if replicas else []
         backups = Backups(address, kit, credentials) if address else None
         if backups:
-            backups.check(sum(place["sizeBytes"] or 0 for place in places), self._agree)
+            backups.check(sum(place["sizeBytes"] or 0 for place in self._places), self._agree)
             lines += backups.lines()
         self._agree(lines)
         if backups:
@@ -134,8 +164,11 @@ class _Setup:
         common.confirm(yes=self._yes)
 
 
-def _write_kit_again(given: str, form: str, *, dry_run: bool) -> Path | None:
-    """Write the kit of the only BackupSchedule. Raises Failure."""
+def _write_kit_again(given: str, form: str, *, dry_run: bool) -> tuple[Path | None, _Proof]:
+    """Write the kit of the only BackupSchedule. Raises Failure.
+
+    A new file is written even while the repository is away, since it may be the only copy of the
+    password. A kit with other keys is replaced only by one that is proven."""
     addresses = {each["spec"]["repository"] for each in site.every("BackupSchedule")}
     if len(addresses) != 1:
         count = "several repositories" if addresses else "no repository"
@@ -147,6 +180,13 @@ def _write_kit_again(given: str, form: str, *, dry_run: bool) -> Path | None:
     common.say((f"Warning: {warning}" for warning in kit_file.check(path, kit)), form)
     if dry_run:
         common.say([_DRY_RUN], form)
-        return None
+        return None, _Proof()
+    if kit_file.kit_at(path) in (None, kit):
+        kit_file.write(path, kit)
+        return path, _prove(path)
+    proof = _prove(kit)
+    if not proof.has_passed:
+        message = f"{path} is unchanged, since the new kit could not be proven: {proof.text}"
+        raise Failure(message, "to write it all the same, name another file with --kit")
     kit_file.write(path, kit)
-    return path
+    return path, proof

@@ -1,7 +1,12 @@
-"""Decides where the recovery kit goes, and whether it may be written there."""
+"""Decides where the recovery kit goes, and whether it may be written there.
+
+The kit of a repository that is about to be made is a *pending* one, in NAME.pending. It gets its
+name once the repository opens. No kit of either kind is replaced by one with another password.
+"""
 
 from __future__ import annotations
 
+import itertools
 import os
 import stat
 from collections.abc import Iterator, Mapping
@@ -14,33 +19,40 @@ from edgek.api import project_record
 from edgek.cli import person
 from edgek.cli.backup import kit as kits
 from edgek.cli.backup import site
-from edgek.cli.backup.kit import Kit
+from edgek.cli.backup.kit import PASSWORD, Kit
 from edgek.cli.failure import Failure, printable
+
+_PREFIX = "edgek-kit-"
+_PENDING = ".pending"
 
 
 def path_for(schedule: str, given: str | None) -> Path:
     """Without a file's name, it is named after the schedule, by default in the person's home."""
     path = Path(os.path.abspath(given or person.home()))
-    return path / f"edgek-kit-{schedule}.txt" if given is None or path.is_dir() else path
+    return path / f"{_PREFIX}{schedule}.txt" if given is None or path.is_dir() else path
 
 
 def kit_of(slot: site.Slot, secret: Mapping[str, str]) -> Kit:
     return Kit(slot.address, slot.name, site.native("cluster")["caFingerprint"], secret)
 
 
-def secret_in(path: Path, address: str) -> dict[str, str]:
-    """Return the credentials of the kit that is there already, if it is for this repository."""
-    present = _present(path)
-    return dict(present.secret) if present and present.repository == address else {}
+def secrets_for(path: Path, address: str) -> list[Mapping[str, str]]:
+    """Return the repository's credentials in the kit at `path`, and then in pending kits."""
+    found = [kit_at(path), *_pending_beside(path).values()]
+    return [kit.secret for kit in found if kit and kit.repository == address]
 
 
 def check(path: Path, kit: Kit) -> list[str]:
     """Return the warnings about the kit's place. Raises Failure if it cannot be written there."""
     hint = "name another file with --kit"
-    present = _present(path)
-    if os.path.lexists(path) and not (present and kit.opens_the_same(present)):
-        what = "the kit of other backups" if present else "no recovery kit"
-        raise Failure(f"{path} exists, and is {what}", hint)
+    present = kit_at(path)
+    if present and not kit.opens_the_same(present):
+        raise Failure(
+            f"{path} is the kit of other backups, at {present.repository}, and is never replaced",
+            f"rename that file, or {hint}",
+        )
+    if os.path.lexists(path) and not present:
+        raise Failure(f"{path} exists, and is no recovery kit", hint)
     if not path.parent.is_dir() or not os.access(path.parent, os.W_OK | os.X_OK):
         raise Failure(f"the recovery kit cannot be written into {path.parent}", hint)
     real = Path(os.path.realpath(path))
@@ -52,20 +64,72 @@ def check(path: Path, kit: Kit) -> list[str]:
     ]
 
 
+def pending_with(path: Path, kit: Kit) -> Path | None:
+    """Return the pending kit with this one's password, if an earlier run has left one."""
+    others = _pending_beside(path).items()
+    return next((pending for pending, other in others if _has_password_of(other, kit)), None)
+
+
+def write_pending(path: Path, kit: Kit) -> Path:
+    """Write the kit to the first free name for a pending one. Raises Failure or OSError."""
+    numbers = itertools.chain([""], (f".{number}" for number in itertools.count(2)))
+    names = (path.with_name(f"{path.name}{number}{_PENDING}") for number in numbers)
+    pending = next(name for name in names if not os.path.lexists(name))
+    _write_and_compare(pending, kit)
+    return pending
+
+
 def write(path: Path, kit: Kit) -> None:
-    """Write the kit and read it back. Raises Failure or OSError."""
+    """Write the kit under its name, in place of its pending one. Raises Failure or OSError."""
     check(path, kit)  # A person may have taken long to agree.
+    _write_and_compare(path, kit)
+    if stat.S_IMODE(path.stat().st_mode) & 0o077:
+        click.echo(printable(f"Warning: the disk of {path} lets other users read it."), err=True)
+    while pending := pending_with(path, kit):
+        pending.unlink()
+
+
+def unused_beside(path: Path) -> list[str]:
+    """Warn of each kit of this site in the same folder that could be mistaken for one in use."""
+    used = {each["spec"]["repository"] for each in site.every("BackupSchedule")}
+    this_site = site.native("cluster")["caFingerprint"]
+    return [
+        f"Warning: {other} does not open these backups. Keep it only for what is at "
+        f"{kit.repository}, where no backups go."
+        for other, kit in _kits_beside(path).items()
+        if kit.site == this_site and kit.repository not in used
+    ]
+
+
+def kit_at(path: Path) -> Kit | None:
+    with suppress(Failure, OSError):
+        return kits.read(path) if path.is_file() else None
+    return None
+
+
+def _write_and_compare(path: Path, kit: Kit) -> None:
     kits.write(path, kit)
     if not kit.opens_the_same(kits.read(path)):
         raise Failure(f"{path} does not have what was written", "name another file with --kit")
-    if stat.S_IMODE(path.stat().st_mode) & 0o077:
-        click.echo(printable(f"Warning: the disk of {path} lets other users read it."), err=True)
 
 
-def _present(path: Path) -> Kit | None:
-    with suppress(Failure):
-        return kits.read(path) if path.is_file() else None
-    return None
+def _has_password_of(kit: Kit, other: Kit) -> bool:
+    return (kit.repository, kit.secret[PASSWORD]) == (other.repository, other.secret[PASSWORD])
+
+
+def _kits_beside(path: Path) -> dict[Path, Kit]:
+    """Return the other kits in the folder whose names begin like this one's, or like a default."""
+    try:
+        names = sorted(os.listdir(path.parent))
+    except OSError:
+        return {}
+    others = (path.with_name(name) for name in names if name.startswith((_PREFIX, path.name)))
+    real = os.path.realpath(path)
+    return {p: kit for p in others if os.path.realpath(p) != real and (kit := kit_at(p))}
+
+
+def _pending_beside(path: Path) -> dict[Path, Kit]:
+    return {other: kit for other, kit in _kits_beside(path).items() if other.suffix == _PENDING}
 
 
 def _project_folders() -> Iterator[tuple[str, str]]:

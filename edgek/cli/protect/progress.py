@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
 from edgek.cli.backup import site
@@ -24,12 +24,15 @@ class State(NamedTuple):
     problems: list[str]
 
 
-def follow(schedule: str, *, replicas: bool, deadline: Deadline) -> list[str]:
-    """Wait for the schedule's run, if one is named, and return what has failed. Raises Failure."""
+def follow(
+    schedule: str, places: Iterable[Doc], *, replicas: bool, deadline: Deadline
+) -> list[str]:
+    """Wait for the schedule's run, if one is named, and return what has failed. `places` are those
+    of `edgek data`. Raises Failure."""
     live = Live()
     patience = Deadline(PATIENCE_S)
-    places = (place for place in site.native("data")["items"] if place["claim"])
-    titles = {f"claim {p['namespace']}/{p['name']}": report.title_of(p) for p in places}
+    claims = (place for place in places if place["claim"])
+    titles = {f"claim {p['namespace']}/{p['name']}": report.title_of(p) for p in claims}
     try:
         while deadline.left_s:
             backup = _backup(schedule, titles) if schedule else State([], [])

@@ -40,6 +40,11 @@ _SFTP, _ANY_STATUS = "--option=sftp.command=", "sh -fc '$0 $@ || true' "
 _CAUSES = (
     ("Password", "wrong password", "does not open with this password; correct RESTIC_PASSWORD"),
     (
+        "NoSftp",
+        "subsystem request failed|(sftp-server|internal-sftp)\\W+(command )?(not found|no such)",
+        "is on a server that offers no SFTP; turn SFTP on there, or install openssh-sftp-server",
+    ),
+    (
         "Locked",
         "already locked",
         "is locked by another restic; wait for it to end, or 30 minutes if it was killed",

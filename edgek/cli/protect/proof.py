@@ -1,0 +1,27 @@
+"""Proves a recovery kit, by reading a file of the repository with nothing but the kit."""
+
+from __future__ import annotations
+
+from edgek.cli.backup import kit_point, probing, site
+from edgek.cli.backup.kit import Kit
+from edgek.cli.backup.repository import Repository
+from edgek.cli.failure import Failure
+from edgek.storage.offsite import states
+
+
+def read_back(kit: Kit) -> str:
+    """Return a sentence that says what was read. Raises Failure.
+
+    A restore begins with the same file. Without a point, and on a witness, which cannot read one,
+    it is the repository's own configuration."""
+    point = site.native(f"backupschedules/{kit.schedule}").get("status", {}).get("point")
+    node = site.hosts()[0]["name"]
+    if point and node == site.native("cluster")["node"]:
+        backup = Repository(None, kit.repository, secret=kit.secret).contents(point)
+        if kit_point.site_of(backup) != kit.site:
+            raise Failure(f"the backup {point} is of another site than the kit")
+        return f"With nothing but the kit, the file of objects in the backup {point} was read back."
+    answer = probing.probe(node, kit.repository, kit.secret)
+    if answer["state"] != states.OPEN:
+        raise Failure(answer["message"] or f"{node} cannot use the directory {kit.repository}")
+    return "With nothing but the kit, the repository's configuration was read back."
