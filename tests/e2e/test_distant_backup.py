@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shutil
 import subprocess
 from collections.abc import Iterator
@@ -86,7 +87,7 @@ def test_the_requests_of_a_restore_do_not_grow_with_its_directories(site):
         assert (data / path).read_bytes() == photos.content(path)
 
 
-def test_a_host_without_room_for_the_cache_uses_a_temporary_one(site, tmp_path: Path):
+def test_a_folder_comes_back_with_progress_also_without_room_for_the_cache(site, tmp_path: Path):
     node, nas, point = site
     cache = node.state_dir / "restic-cache"
     shutil.rmtree(cache)
@@ -94,9 +95,12 @@ def test_a_host_without_room_for_the_cache_uses_a_temporary_one(site, tmp_path: 
     before = nas.requests()
     try:
         folder = node.projects_dir / "photos/data/thumbs"
-        words = f"--file={folder}", f"--to={tmp_path}"
-        node.edgek("project", "restore", "photos", point, *words, timeout=600)
+        command = f"edgek project restore photos {point} --file={folder} --to={tmp_path}"
+        on_terminal = node.run("script", "-qec", command, "/dev/null", timeout=600).stdout
     finally:
         cache.unlink()
     assert nas.requests() - before < FILES
+    assert re.search(
+        r"Looking for the file.*Fetching the backup: \S+ \w+ of 1.9 MiB", on_terminal, re.S
+    )
     assert sum(len(files) for _, _, files in os.walk(tmp_path / "thumbs")) == FILES

@@ -113,12 +113,14 @@ class Restic:
         env: dict[str, str],
         ssh_log: Path,
         stall_s: float = stall.STALL_S,
+        bytes_per_s: int = 0,
     ) -> None:
         self._name = name
         self._argv = argv
         self._env = env
         self._ssh_log = ssh_log
         self._stall_s = stall_s
+        self._bytes_per_s = bytes_per_s
 
     def run(self, *args: str, stdout: int = subprocess.PIPE) -> bytes:
         """Run a restic command, and return its output. Raises Failure."""
@@ -159,7 +161,8 @@ class Restic:
         process = subprocess.Popen(
             argv, env=self._env, stdin=stdin, stdout=stdout, stderr=subprocess.PIPE
         )
-        detector = stall.Detector(self._stall_s, time.monotonic())
+        bytes_per_s = 0 if "backup" in argv else self._bytes_per_s  # It uploads evenly.
+        detector = stall.Detector(self._stall_s, time.monotonic(), bytes_per_s)
         retries = 0
         try:
             while True:
@@ -319,4 +322,4 @@ def opened(
                 raise Failure("expected sftp:USER@HOST:PATH or sftp://USER@HOST:PORT//PATH")
             ssh = f"{_SSH} -E{log} -i{file('identity')} -oUserKnownHostsFile={file('known_hosts')}"
             argv.append(f"{_SFTP}{ssh} -s ssh://{login[1] or login[2]} sftp")
-        yield Restic(repository, argv, env | _ENV, Path(log), stall_s)
+        yield Restic(repository, argv, env | _ENV, Path(log), stall_s, bytes_per_s)

@@ -16,6 +16,7 @@ from typing import NamedTuple
 STALL_S = 180.0  # A router's reboot, or a NAS that wakes its disks, takes less.
 _NOISE_BYTES_PER_S = 32  # An idle Go program reads a few bytes whenever its timers wake it.
 _PROGRESS_BYTES_MIN = 128
+_BURST_BYTES = 5 * (32 << 20)  # what restic's connections download before they pause, at most
 _COMPUTING_SHARE = 0.1  # of the limit; an idle Go program only collects its garbage
 
 
@@ -26,10 +27,14 @@ class Counters(NamedTuple):
 
 
 class Detector:
-    """Decides from samples of the counters. It is pure."""
+    """Decides from samples of the counters. It is pure.
 
-    def __init__(self, limit_s: float, now: float) -> None:
+    To keep a download at `bytes_per_s`, restic reads much at once, and then pauses for as long."""
+
+    def __init__(self, limit_s: float, now: float, bytes_per_s: int = 0) -> None:
         self._limit_s = limit_s
+        self._bytes_per_s = bytes_per_s
+        self._paused_until = now
         self._last = Counters(0, 0, 0.0)  # at the last progress
         self._progress_at = now
 
@@ -38,11 +43,15 @@ class Detector:
         if has_retried:
             self._last = self._last._replace(read_bytes=counters.read_bytes)
         needed_bytes = max(_PROGRESS_BYTES_MIN, _NOISE_BYTES_PER_S * (now - self._progress_at))
-        has_read = counters.read_bytes - self._last.read_bytes >= needed_bytes
+        read_bytes = counters.read_bytes - self._last.read_bytes
+        has_read = read_bytes >= needed_bytes
         computed_s = counters.processor_s - self._last.processor_s
+        if has_read and self._bytes_per_s:
+            unpaid_bytes = max(0.0, self._paused_until - now) * self._bytes_per_s + read_bytes
+            self._paused_until = now + min(unpaid_bytes, _BURST_BYTES) / self._bytes_per_s
         if has_read or computed_s >= _COMPUTING_SHARE * self._limit_s:
             self.excuse(counters, now)
-        return now - self._progress_at >= self._limit_s
+        return now - max(self._progress_at, self._paused_until) >= self._limit_s
 
     def excuse(self, counters: Counters, now: float) -> None:
         """Start the limit anew."""

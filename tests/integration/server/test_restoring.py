@@ -6,13 +6,18 @@ import shutil
 from functools import partial
 
 import pytest
+import trio
+from attrs import evolve
 
 from edgek.backup import repository as repositories
 from edgek.backup import volumes
-from edgek.errors import Conflict, Unavailable
+from edgek.errors import Conflict, NoRoom, Unavailable
 from edgek.storage import archive
 from edgek.storage.copies import restoring, snapshots
+from edgek.storage.layout.on_disk import SPARE_BYTES
+from edgek.storage.offsite import layout, reader, sender
 from edgek.storage.offsite.sender import Access
+from edgek.storage.offsite.sizes import Size
 from edgek.storage.volumes import room
 from tests.integration.cli.test_backup_repository import FIXTURE, PASSWORD, VOLUME
 from tests.integration.server import test_offsite
@@ -157,3 +162,68 @@ async def test_what_is_given_up_expires_but_not_while_a_restore_goes_on(node, mo
     await restore.stage(slowly, restoring.name_of("pvc-next", "monday"))
     await node.volumes.snapshots.sweep()
     assert not [*restore.folder.parent.glob(".restoring-*")]
+
+
+def with_free_bytes(monkeypatch, node, free_bytes):
+    """Have the checks for room find only so much on the disk of the volumes."""
+    inspect = node.volumes.inspect_directory
+
+    async def small(*args, **more):
+        return evolve(await inspect(*args, **more), free=free_bytes)
+
+    monkeypatch.setattr(node.volumes, "inspect_directory", small)
+
+
+@pytest.mark.parametrize("is_of_release", [False, True])
+async def test_a_sparse_file_needs_no_room_for_its_holes(
+    node, repository, monkeypatch, is_of_release
+):
+    with (node.source / "disk.img").open("wb") as image:
+        image.seek(200 << 20)
+        image.write(b"end")
+    snapshot = await node.send(volume=node.rig.volume().key.name)
+    if is_of_release:  # It recorded no size.
+        test_offsite.run(repository, "tag", "--set=edgek", snapshot)
+        snapshot = layout.parse(test_offsite.run(repository, "snapshots", "--json"))[-1].id
+    with_free_bytes(monkeypatch, node, 100 << 20)
+    restore, access = Restore(node), Access(str(repository), SECRET)
+    fetch = partial(repositories.fetch, node.context, access, snapshot, "old", restore.directory)
+    if b"--sparse" not in test_offsite.run(repository, "restore", "--help"):
+        with pytest.raises(NoRoom, match=r"fills the holes of sparse files, which 0\.15"):
+            await fetch()
+        return
+    status = (restore.folder.with_name(await fetch()) / "data/disk.img").stat()
+    assert status.st_size == (200 << 20) + 3
+    assert status.st_blocks * 512 < 10 << 20
+
+
+async def test_a_restore_is_stopped_before_it_has_filled_the_disk(node, repository, monkeypatch):
+    async def too_low(*_):
+        return Size(1, 1)
+
+    (node.source / "video").write_bytes(os.urandom(48 << 20))
+    snapshot = await node.send(volume=node.rig.volume().key.name)
+    monkeypatch.setattr(reader, "size", too_low)
+    with_free_bytes(monkeypatch, node, SPARE_BYTES + (1 << 20))
+    restore, access = Restore(node), Access(str(repository), SECRET, bytes_per_s=8 << 20)
+    with pytest.raises(NoRoom, match="is full"):
+        await repositories.fetch(node.context, access, snapshot, "old", restore.directory)
+    assert not [*restore.folder.parent.glob(".restoring-*")]
+
+
+async def test_a_slow_transfer_outlasts_the_limit_on_a_stall(node, repository):
+    (node.source / "video").write_bytes(video := os.urandom(1 << 20))
+    snapshot = await node.send(volume=node.rig.volume().key.name)
+    restore, slow = Restore(node), Access(str(repository), SECRET, 100 << 10, stall_s=5)
+    name = await repositories.fetch(node.context, slow, snapshot, "old", restore.directory)
+    assert (restore.folder.with_name(name) / "data/video").read_bytes() == video
+
+
+async def test_a_slow_source_is_not_taken_for_a_stalled_repository(node, repository):
+    async def source(send):
+        await trio.sleep(9)
+        await send(b"image")
+
+    access = Access(str(repository), SECRET, stall_s=5)
+    saved = await sender.run(node.start, access, "backup", "--json", "--stdin", source=source)
+    assert test_offsite.run(repository, "dump", layout.new_id(saved), "/stdin") == b"image"
