@@ -17,11 +17,10 @@ from typing import NamedTuple
 
 import yaml
 
-from edgek.cli import person
+from edgek.cli import local_files, person
 from edgek.cli.backup.repository import SECRET_KEYS
 from edgek.cli.failure import Failure
 from edgek.util import bounded_yaml
-from edgek.util.atomic import draft
 
 FORMAT = "1"
 PASSWORD = "RESTIC_PASSWORD"
@@ -138,9 +137,9 @@ def _open_without_waiting(path: str, flags: int) -> int:
 
 
 def write(path: Path, kit: Kit) -> None:
-    """Write the file durably, for the person alone. Raises OSError."""
+    """Write the file durably, for the person alone. Raises Failure or OSError."""
     login = person.login()
-    with draft(path, shared=True) as file:
+    with local_files.draft(path) as file:
         with suppress(PermissionError):  # A memory stick may have no owners.
             os.fchown(file.fileno(), login.pw_uid, login.pw_gid)
         file.write(encode(kit))

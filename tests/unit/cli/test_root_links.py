@@ -64,7 +64,7 @@ def site(tmp_path, monkeypatch):
     return found
 
 
-@pytest.fixture(params=["compose cp", "volume cp", "export", "backup", "config", "schema"])
+@pytest.fixture(params=["compose cp", "volume cp", "export", "backup", "kit", "config", "schema"])
 def write(request, site, monkeypatch):
     """A function that has a command write a local file."""
 
