@@ -225,6 +225,9 @@ def test_no_project_is_told_to_move_back_to_a_removed_node():
     old = volume(bench, name)
     bench.commit(*edit(old, with_annotations(old, {pv.ACCOUNTED_UNTIL: str(int(bench.now))})))
     assert "move default n1" in remedy()
+    member = bench.snapshot.get(Member, "", "n3")
+    bench.commit(*edit(member, with_annotations(member, {levels.ANNOTATION: "5"})))
+    assert "project move default n1" in remedy(), "the release can move a project too"
     bench.delete(Member, "n1", "")
     assert remedy().endswith("`edgek project move default n2`")
     bench.apply(manifest("ConfigMap", "edgek-replace-n1", meta={"namespace": "kube-system"}))
