@@ -236,7 +236,16 @@ def _restored_digests(
         return evolve(new, failed={})
     named = digests.keys_of(workload.template()).values()
     asked = {key: digest for key, digest in old.taken.items() if key in named}
-    return evolve(new, taken=new.taken | asked)
+    new = evolve(new, taken=new.taken | asked)
+    return evolve(new, failed=new.failed | _no_longer_asked(workload, new))
+
+
+def _no_longer_asked(workload: Workload, restored: Digests) -> dict[str, list[str]]:
+    """Return the digests that a pod pulled by itself, as after a restart, and that the restored
+    record has overwritten. Nothing else would tell a retry which image to bring back."""
+    after = digests.run_by(wanted(workload), restored)
+    before = digests.every(workload).items()
+    return {image: own for image, own in before if set(own).isdisjoint(after.get(image, own))}
 
 
 def _rewound(

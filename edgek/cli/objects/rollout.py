@@ -22,7 +22,6 @@ from edgek.cli.client.watching import Deadline, timed_out, until
 from edgek.cli.failure import Failure
 from edgek.cli.objects.rollout_progress import (
     READERS,
-    RETRY,
     ROLLED_BACK,
     is_on_probation,
     progress,
@@ -285,47 +284,9 @@ def undo(args: tuple[str, ...], to_revision: int, with_data: bool, namespace: st
 @options.namespace_option
 def retry(args: tuple[str, ...], namespace: str) -> None:
     """Try a template or an image again that was rolled back."""
-    target, client = _with_history(args), Client()
-    update = update_of(doc := client.get(target.kind.path(namespace, target.name)))
-    if update and update.state != ROLLED_BACK and _has_failed_offer(doc):
-        query = f"namespace={namespace}&workload={target.kind.name}/{target.name}"
-        client.request("POST", f"/apis/edgek.dev/v1/updates/take?{query}")
-        output.write(f"{target} tries its image again\n")
-        return
-    if update and update.state != ROLLED_BACK and _names_undone_image(client, doc):
-        from edgek.api.updates import RETRY_UNDONE
+    from edgek.cli.objects import rollout_retry
 
-        _patch(client, target, namespace, {"metadata": {"annotations": {RETRY: RETRY_UNDONE}}})
-        output.write(f"{target} tries its image again\n")
-        return
-    if update is None or update.state != ROLLED_BACK:
-        hint = f"to replace its pods, run: edgek rollout restart {target} -n {namespace}"
-        raise Failure(f"{target} is not rolled back", hint)
-    _patch(client, target, namespace, {"metadata": {"annotations": {RETRY: str(update.number)}}})
-    output.write(f"{target} tries its template again\n")
-
-
-def _names_undone_image(client: Client, doc: Doc) -> bool:
-    """Return whether the project's history has an undone image with one of the workload's names."""
-    from edgek.api import codec, digests
-    from edgek.updates import history
-
-    workload: Any = codec.structure_lenient(doc)
-    path = f"/apis/edgek.dev/v1/namespaces/{workload.key.namespace}/projecthistories/history"
-    if not client.exists(path):
-        return False
-    own: Any = codec.structure_lenient(client.get(path))
-    return any(
-        image.image in digests.names_in(workload.template()) for image in history.undone(own)
-    )
-
-
-def _has_failed_offer(doc: Doc) -> bool:
-    """After an undo or an edit, only the record of digests knows of an image's rollback."""
-    from edgek.api import codec, offers
-
-    workload: Any = codec.structure_lenient(doc)
-    return offers.of(workload, failed=True) != offers.of(workload)
+    output.write(rollout_retry.run(Client(), _with_history(args), namespace) + "\n")
 
 
 @rollout.command(

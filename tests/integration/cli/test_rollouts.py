@@ -8,15 +8,17 @@ import trio
 from edgek.api.codec import structure_lenient
 from edgek.api.decisions import ACCEPTED, EXTENDED
 from edgek.api.groups import PASSED, UNDO, Group
-from edgek.api.meta import ObjectKey
-from edgek.api.updates import PREFIX, RETRY, ROLLED_BACK, Update, wanted
+from edgek.api.kinds.restorepoint import ImageVersion, ProjectHistory
+from edgek.api.meta import ObjectKey, ObjectMeta
+from edgek.api.updates import OFF, PREFIX, RETRY, ROLLED_BACK, Update, wanted
 from edgek.controllers.runtime import task as runtime
 from edgek.controllers.runtime.naming import template_hash
-from edgek.controllers.runtime.writes import edit, with_annotations
+from edgek.controllers.runtime.writes import create, edit, with_annotations
 from edgek.controllers.scheduler import controller as scheduler
 from edgek.controllers.workloads import daemonset, statefulset
 from edgek.errors import EdgekError
 from edgek.store.api import Delete, PutStatus
+from edgek.updates import history
 from tests.integration.cli.test_verbs import Edgek
 from tests.integration.server.test_kubectl_api import KUBECTL, Kubectl
 from tests.support.memberkit import node
@@ -129,6 +131,28 @@ async def test_status_retry_and_undo_after_a_rollback(world, tmp_path):
     assert world.store.get(key)["metadata"]["annotations"][RETRY] == "7"
     await edgek("rollout", "undo", "ds/app")
     assert structure_lenient(world.store.get(key)).template() == good
+
+
+async def test_a_retry_that_tries_nothing_does_not_say_that_it_does(world, tmp_path):
+    edgek, key = Edgek(world, tmp_path), ObjectKey("DaemonSet", "default", "app")
+    await edgek("apply", "-f", "-", stdin=manifest("ds", 1))
+    ds = structure_lenient(world.store.get(key))
+    record = Update(number=7, state=OFF, since=0)
+    own = ProjectHistory(metadata=ObjectMeta(name="history", namespace="default"))
+    own = history.with_undone(own, [ImageVersion(image="img:1", digests=("sha256:" + "b" * 64,))])
+    marked = with_annotations(ds, {f"{PREFIX}n1": record.text()})
+    await world.store.commit([create(own), *edit(ds, marked)])
+
+    async def consume_request():
+        """What the controller does if it finds no image to release."""
+        with world.store.watch() as watcher:
+            while RETRY not in world.store.get(key)["metadata"]["annotations"]:
+                await watcher.batch()
+        asked = structure_lenient(world.store.get(key))
+        await world.store.commit(edit(asked, with_annotations(asked, {RETRY: None})))
+
+    world.nursery.start_soon(consume_request)
+    assert "nothing was tried" in await edgek("rollout", "retry", "ds/app", code=1)
 
 
 async def test_an_open_update_is_extended_and_accepted(world, tmp_path):

@@ -2,6 +2,7 @@
 
 import pytest
 
+from edgek.api import digests
 from edgek.api.apps import Deployment
 from edgek.api.codec import unstructure
 from edgek.api.groups import REVERTING
@@ -13,9 +14,10 @@ from edgek.cli.compose.starting import applying
 from edgek.cli.projects import listing
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.projects.project import Project
-from edgek.updates import history, probation, restore_plan
+from edgek.updates import history, pins, probation, restore_plan
 from tests.support.controllerkit import NODE
-from tests.unit.updates.test_history import NEW, OLD, service
+from tests.support.historykit import HistoryBench
+from tests.unit.updates.test_history import MOVED, NEW, OLD, service
 from tests.unit.updates.test_partial_points import Host, db
 from tests.unit.updates.test_project_leader import WithPoints
 
@@ -208,3 +210,34 @@ def test_a_rewind_hides_neither_a_failing_service_nor_a_dead_host_in_the_list():
     assert site.listed_state() == "Running,Rewound,Unsettled"
     site.see_away(NODE)
     assert site.listed_state().startswith("Unreachable,")
+
+
+class AlwaysPulling(Gated):
+    """A Compose project whose node pulls `latest` for a pod without a recorded digest."""
+
+    latest = "sha256:" + "a" * 64
+
+    def run_pod(self, pod, **how):
+        if pod.metadata.labels["app"] == "web":
+            old = self.deployment("web")
+            digest = digests.run_by(pod, digests.record_of(old)).get("web:1", [self.latest])[0]
+            ran = {"web:1": (f"id-{digest}", [digest])}
+            self.commit(*edit(old, pins.noted(old, pod, ran, self.snapshot, NODE, "amd64")))
+        HistoryBench.run_pod(self, pod, **how)
+
+
+def test_a_retry_brings_back_the_image_that_a_restart_had_pulled_before_a_restore():
+    site = AlwaysPulling()
+    site.up(service("web").replace("image:", "imagePullPolicy: Always\n        image:"))
+    site.work(100)
+    first = site.digest()
+    point = site.take()
+    site.latest = MOVED
+    site.restart()
+    site.work(100)
+    assert site.digest() == MOVED
+    site.restore(point)
+    assert site.digest() == first
+    site.retry()
+    site.work()
+    assert site.digest() == MOVED
