@@ -199,6 +199,39 @@ def test_a_replica_gives_back_a_file_and_the_project(pair, outside: Path, tmp_pa
     assert diary.state() == ["1", "secret-1", "monday", "monday"]
 
 
+def test_every_store_gives_back_links_and_a_name_that_is_not_utf_8(
+    pair, outside: Path, tmp_path: Path
+) -> None:
+    first, second = pair
+    diary = Diary(first, tmp_path)
+    diary.apply("1")
+    diary.sh(r"cd /data; mkdir up; echo a >up/$(printf 'caf\351'); ln -s up latest")
+    first.edgek("project", "snapshot", "diary")
+    (local,) = first.json("project", "history", "diary")["items"]
+    backup = diary.back_up(outside / "repository")
+    first.edgek("uncordon", second.name)
+    replica = {
+        "apiVersion": "edgek.dev/v1",
+        "kind": "VolumeReplica",
+        "metadata": {"name": "folder-data", "namespace": "diary"},
+        "spec": {"claimName": "folder-data", "interval": "1h"},
+    }
+    first.apply(json.dumps(replica))
+    until(lambda: len(diary.others("replica")), 1, 120)
+
+    path = os.fsdecode(b"data/up/caf\xe9")
+    for point in (local["name"], f"replica-{second.name}", backup):
+        diary.sh("rm /data/up/*")
+        first.edgek("project", "restore", "diary", point, "--file", path, "--yes")
+        assert (diary.folder / path).read_text() == "a\n"
+    assert "is a symbolic link" in diary.restore(backup, "--file=data/latest", "-y", check=False)
+    assert "leads to" in diary.restore(local["name"], "--file=data/latest", "--yes")
+    diary.sh("cd /data; rm latest; mv up latest; ln -s latest up")
+    assert "replaced as a whole" in diary.restore(backup, "--file=data", "--yes")
+    assert (diary.folder / "data/latest").readlink() == Path("up")
+    assert (diary.folder / path).read_text() == "a\n"
+
+
 def test_a_lost_and_a_deleted_project_come_back(pair, outside: Path, tmp_path: Path) -> None:
     first, second = pair
     diary = Diary(first, tmp_path)

@@ -20,7 +20,7 @@ from edgek.cli.client.watching import Deadline, until
 from edgek.cli.failure import Failure
 from edgek.cli.objects.rollout_progress import READERS, update_of
 from edgek.cli.output import formats as output
-from edgek.cli.projects import agent, common
+from edgek.cli.projects import agent, common, missing_images
 from edgek.document import Doc
 from edgek.util.revisions import RESTORE_DATA
 
@@ -50,6 +50,7 @@ def by_point(client: Client, target: Target, doc: Doc) -> bool:
     members = ", ".join(_workloads(client, project).values())
     request = plan["request"]
     if not request:
+        missing_images.refuse(plan)
         claims = ", ".join(f"pvc/{claim['name']}" for claim in plan["claims"]) or "no claim"
         notes = "".join(f"; {note}" for note in plan["notes"])
         _ask(

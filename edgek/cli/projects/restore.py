@@ -13,7 +13,7 @@ from edgek.cli.client.http import Client
 from edgek.cli.client.watching import Deadline
 from edgek.cli.cluster import common as cluster
 from edgek.cli.failure import Failure
-from edgek.cli.projects import agent, choice, common, local_time, naming, own_files
+from edgek.cli.projects import agent, choice, common, local_time, missing_images, naming, own_files
 from edgek.cli.projects.choice import Wishes
 from edgek.document import Doc
 from edgek.util.humanize import binary_size
@@ -47,6 +47,12 @@ edgek project restore blog POINT --file db:dump.sql --to /tmp
     is_flag=True,
     help="Do not save the present data first. The restore then cannot be undone.",
 )
+@click.option(
+    missing_images.FLAG,
+    "ignores_images",
+    is_flag=True,
+    help="Restore even if an image of that point is gone. Its service then stays down.",
+)
 @click.option("--cancel", is_flag=True, help="Give up a restore that has not replaced data yet.")
 @naming.namespace_option
 @common.yes_option
@@ -62,6 +68,7 @@ def restore(
     to: str | None,
     force: bool,
     discard_present: bool,
+    ignores_images: bool,
     cancel: bool,
     namespace: str | None,
     yes: bool,
@@ -109,11 +116,24 @@ def restore(
         raise Failure("--to is only for --file, or for a project whose host is lost", hint)
     # Whoever repeats --before-update wants the update undone, and not to lose the writes since.
     is_repeated = before_update and _is_done(plan)
-    _rewind(client, plan, wishes, discards=discard_present, is_repeated=is_repeated)
+    _rewind(
+        client,
+        plan,
+        wishes,
+        discards=discard_present,
+        ignores_images=ignores_images,
+        is_repeated=is_repeated,
+    )
 
 
 def _rewind(
-    client: Client, plan: Doc, wishes: Wishes, *, discards: bool, is_repeated: bool
+    client: Client,
+    plan: Doc,
+    wishes: Wishes,
+    *,
+    discards: bool,
+    ignores_images: bool,
+    is_repeated: bool,
 ) -> None:
     """Show the plan, ask, and restore a project whose data is within reach. Raises Failure."""
     project = plan["project"]
@@ -133,6 +153,8 @@ def _rewind(
             cluster.show(plan, form)
         return
     if not request:
+        if not ignores_images:
+            missing_images.refuse(plan, discards=discards)
         common.confirm(yes=wishes.yes)
         # The question's promise holds even if the restore that this one replaces has ended.
         discard = "true" if discards and not plan.get("replaces") else ""
@@ -140,7 +162,7 @@ def _rewind(
     result = {"project": project, "point": plan["point"], "alreadyRestored": is_repeated}
     if "fetch" in plan:
         result["fetchedAs"] = plan["fetch"]["point"]
-    _finish(client, result, request, Deadline(wishes.timeout_s), form)
+    _finish(client, plan, result, request, Deadline(wishes.timeout_s), form)
 
 
 def _arguments(
@@ -217,22 +239,28 @@ def _cancel(client: Client, project: str, form: str, *, dry_run: bool) -> None:
         cluster.show(answer, form)
 
 
-def _finish(client: Client, result: Doc, request: str, deadline: Deadline, form: str) -> None:
+def _finish(
+    client: Client, plan: Doc, result: Doc, request: str, deadline: Deadline, form: str
+) -> None:
     """Wait for the restore and for the services, and print the result. Raises Failure."""
     project = result["project"]
     hint = f"to follow it, run this again; to give it up: {_command(project, '--cancel')}"
     state = agent.follow(client, project, request, deadline, hint)
+    unready = {service["workload"] for service in state["unready"]}
+    waiting = [each for each in plan.get("missingImages", ()) if each["workload"] in unready]
     local = {**result["point"], "name": result.get("fetchedAs") or result["point"]["name"]}
     result = {
         **result,
         "undoPoint": state["point"],
         "undoCommand": _command(project, state["point"]) if state["point"] else "",
-        "notes": state["notes"],
+        "notes": [*state["notes"], *missing_images.ways_out(plan, waiting)],
         "differences": own_files.differences(client, project, local),
         "missingFiles": own_files.missing(client, project, local),
     }
     try:
-        agent.await_ready(project, agent.states(client, project, request, deadline))
+        # Others may depend on a service without its image, so then nothing is worth waiting for.
+        states = [state] if waiting else agent.states(client, project, request, deadline)
+        agent.await_ready(project, states)
     finally:  # The way back matters most if the services do not start.
         if form == "text":
             common.say(_result_lines(result))

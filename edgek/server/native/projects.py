@@ -13,7 +13,7 @@ GET    /NAME/starts                           a stream of how far each service h
 A restore also takes a point of a replica or a backup, and then `takenAt`, which that must still
 have. It fetches the point before it answers, and reports a failure of that under "problem". If the
 project's host is lost, it comes back at once on `node`, by default this one, on the disk of `path`.
-`force` says that its host is off.
+`force` says that its host is off. The dry run of any other restore lists `missingImages`.
 `server/volumes/point_files.py` and `other_points.py` have further routes.
 """
 
@@ -205,7 +205,9 @@ async def _restore(context: Context, name: str, request: Request) -> Answer:
     plan = restore_plan.of(point, project.snapshot)
     answer = reports.described_plan(project, point, plan)
     request_id = _request_under_way(context, project, point, plan, discards)
-    if not (request_id or dry_run(request)):
+    if dry_run(request):
+        answer = await _with_missing_images(answer, context, project, point)
+    elif not request_id:
         request_id = await _ask_restore(context, project, point, discards)
     return Reply.json({**answer, "request": request_id})
 
@@ -235,6 +237,8 @@ async def _restore_other(context: Context, project: Project, request: Request) -
     plan = restore_plan.of(point, snapshot)
     answer = restore_other.fetch_plan(project, other, point, plan)
     request_id = _request_under_way(context, project, point, plan, discards)
+    if dry_run(request):
+        answer = await _with_missing_images(answer, context, project, point)
     if request_id or dry_run(request):
         return Reply.json({**answer, "request": request_id})
 
@@ -248,6 +252,14 @@ async def _restore_other(context: Context, project: Project, request: Request) -
         return {**answer, "request": asked or await _ask_restore(context, project, point, discards)}
 
     return await slow_answer(fetch_and_ask)
+
+
+async def _with_missing_images(
+    plan: Doc, context: Context, project: Project, point: RestorePoint
+) -> Doc:
+    from edgek.server.native import missing_images
+
+    return await missing_images.added_to(plan, context, project, point)
 
 
 def _request_under_way(

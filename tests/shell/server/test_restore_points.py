@@ -1,8 +1,11 @@
 """Who may read, take, restore and delete restore points, and what leaves the cluster with them."""
 
+import json
 from contextlib import asynccontextmanager
+from types import SimpleNamespace
 
 import pytest
+import trio
 
 from edgek.api import levels, project_record, saved_config
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
@@ -15,9 +18,11 @@ from edgek.backup.plan import key_of
 from edgek.cli.inspect import settling
 from edgek.controllers.runtime.writes import delete, edit
 from edgek.controllers.storage import losses
-from edgek.errors import Conflict
+from edgek.errors import Conflict, EdgekError
 from edgek.peers import imports
 from edgek.security import pending
+from edgek.server.http.messages import Query, Request
+from edgek.server.native import projects
 from edgek.server.native.insight import caught_up
 from edgek.store.api import Apply, Delete
 from edgek.updates import history
@@ -325,3 +330,25 @@ async def test_backups_and_the_files_of_points_need_their_rights():
             assert await it.code("vera", "GET", f"{SHOP}/{target}?claim=a&path=x") == 403
         assert await it.code("", "GET", f"{SHOP}/put?claim=a&path=../x") == 400
         assert await it.code("", "GET", f"{SHOP}/replica") == 404
+
+
+@pytest.mark.parametrize(
+    ("registry", "why"),
+    [("has it", ""), ("lacks it", "has no such tag"), ("is silent", "does not answer")],
+)
+async def test_the_plan_of_a_restore_names_an_image_that_nothing_supplies(registry, why):
+    async def digest_of(name, _logins):
+        if registry == "lacks it":
+            raise EdgekError("docker.io has no such tag")
+        if registry == "is silent":
+            await trio.sleep_forever()
+        return name
+
+    async with project() as it:
+        context = it.context(tags=lambda: SimpleNamespace(digest_of=digest_of))
+        request = Request("POST", "", Query.parse("point=monday&dryRun=All"))
+        reply = await projects.serve(context, SimpleNamespace(rest=("shop", "restore")), request)
+        plan = json.loads(reply.body)
+        notes = [note for note in plan["notes"] if note.startswith("web cannot start")]
+        assert [note.endswith(why) for note in notes] == [True] * bool(why)
+        assert [each["image"] for each in plan["missingImages"]] == ["app:1"] * bool(why)

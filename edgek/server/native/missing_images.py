@@ -1,0 +1,147 @@
+"""Finds the images of a restore point that neither a host nor a registry can supply.
+
+Only the plan of a person's restore asks. A rollback goes on without waiting for a registry.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+import trio
+
+from edgek.access.accounts import pull_secret_names
+from edgek.api import digests
+from edgek.api.core import Node, Secret
+from edgek.api.kinds.restorepoint import ImageVersion, RestorePoint
+from edgek.api.meta import ObjectKey, ObjectMeta
+from edgek.api.pod import Pod, PodTemplateSpec
+from edgek.api.podspec import state as podstate
+from edgek.cache.snapshot import Snapshot
+from edgek.document import Doc
+from edgek.errors import EdgekError
+from edgek.images.spares import Holdings
+from edgek.projects.project import Project, updatable
+from edgek.runtime.credentials import Credentials, credentials_for
+from edgek.runtime.image_names import BY_DIGEST, LOCAL, repository
+from edgek.scheduling.images import architecture
+from edgek.server.context import Context
+from edgek.updates import groups, history, versions
+
+REGISTRY_S = 20.0  # for all questions about one image
+
+
+class _Need(NamedTuple):
+    """An image that a service has to start from after the restore."""
+
+    workload: ObjectKey
+    image: ImageVersion
+    logins: Sequence[Credentials]
+    is_running: bool  # The restore would stop a container of the service.
+
+
+async def added_to(plan: Doc, context: Context, project: Project, point: RestorePoint) -> Doc:
+    """Return the plan with `missingImages`, and with a note on each."""
+    problems = dict[int, str]()
+
+    async def look(number: int, need: _Need) -> None:
+        if not await _is_on_a_host(context, need):
+            problems[number] = await _why_not_pulled(context, need)
+
+    needs = list(_needs(project, point, context.config.node_name))
+    async with trio.open_nursery() as nursery:
+        for number, need in enumerate(needs):
+            nursery.start_soon(look, number, need)
+    missing = [(needs[number], why) for number, why in sorted(problems.items()) if why]
+    notes = (
+        f"{need.workload.name} cannot start: no reachable host has its image {need.image.image} "
+        f"of that time, and {why}"
+        for need, why in missing
+    )
+    items = [
+        {
+            "workload": f"{need.workload.kind.lower()}/{need.workload.name}",
+            "image": need.image.image,
+            "running": need.is_running,
+        }
+        for need, _ in missing
+    ]
+    return {**plan, "notes": [*plan["notes"], *notes], "missingImages": items}
+
+
+def _needs(project: Project, point: RestorePoint, me: str) -> Iterator[_Need]:
+    """Yield the point's images, without those that run now. Nothing is known of a service whose
+    host does not tell the others which images it has."""
+    snapshot = project.snapshot
+    workloads = {workload.key: workload for workload in updatable(snapshot, project.name)}
+    present = versions.present(project.name, snapshot)
+    silent = {node.key.name for node in snapshot.list(Node) if node.status.image_store is None}
+    for version in point.spec.workloads:
+        key = version.key_in(project.name)
+        if key not in workloads:
+            continue
+        pods = list(filter(podstate.is_active, project.pods(workloads[key])))
+        if any(pod.spec.node_name in silent - {me} for pod in pods):
+            continue
+        in_use = present[key].images if any(map(podstate.is_ready, pods)) else ()
+        for image in version.images:
+            if not history.is_among(image, in_use):
+                logins = _logins(project.name, version.template, image.image, snapshot)
+                yield _Need(key, image, logins, any(map(groups.has_run, pods)))
+
+
+def _logins(
+    namespace: str, template: PodTemplateSpec, image: str, snapshot: Snapshot
+) -> Sequence[Credentials]:
+    """Return the registry credentials that a pod of the template would have for the image."""
+    pod = Pod(metadata=ObjectMeta(namespace=namespace), spec=template.spec)
+    secrets = (snapshot.get(Secret, namespace, name) for name in pull_secret_names(pod, snapshot))
+    return credentials_for(image, filter(None, secrets))
+
+
+def _pulled_names(image: ImageVersion) -> list[str]:
+    """Return the names by which a pod asks for the image."""
+    return [f"{repository(image.image)}@{digest}" for digest in image.digests] or [image.image]
+
+
+async def _is_on_a_host(context: Context, need: _Need) -> bool:
+    """Return whether this host has the image, or can copy it from a reachable one."""
+    image = need.image
+    snapshot = context.cache.snapshot
+    names = [*_pulled_names(image), *(BY_DIGEST + digest for digest in image.digests)]
+    holdings = Holdings(snapshot)
+    kinds = {architecture(node) for node in snapshot.list(Node)}
+    if any(holdings.by_id.get(image_id) for image_id in image.ids):
+        return True
+    if any(holdings.pulled(name, kind) for name in names for kind in kinds):
+        return True
+    if context.images is None:
+        return False
+    store = await context.images()
+    try:
+        for reference in (*image.ids, *names):
+            if await store.runtime.image(reference):
+                return True
+        return any([await store.present(name, need.logins) for name in names])
+    except EdgekError:  # Podman does not answer, which says nothing about the image.
+        return True
+
+
+async def _why_not_pulled(context: Context, need: _Need) -> str:
+    """Return why the image's registry would not supply it, or "". A witness cannot ask."""
+    image = need.image
+    is_import = any(digests.of_import(image_id) in image.digests for image_id in image.ids)
+    if context.tags is None:
+        return ""
+    if is_import or image.image.startswith(LOCAL):
+        return "it was built or imported, so no registry has it"
+    problem = "its registry does not answer"
+    with trio.move_on_after(REGISTRY_S):
+        for name in _pulled_names(image):
+            try:
+                await context.tags().digest_of(name, need.logins)
+            except EdgekError as error:
+                problem = error.message
+            else:
+                return ""
+    return problem
