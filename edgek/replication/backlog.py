@@ -216,7 +216,7 @@ class Backlog:
         if not (self._goals or self._partial):
             return
         linked = self._linked()
-        is_complete = bool(linked) or self._members == {self._node}
+        is_complete = bool(linked) or self._members == frozenset({self._node})
         for peer, goal in list(self._goals.items()):
             session = linked.get(peer)
             if self._lacks(goal, session):
