@@ -98,6 +98,7 @@ def _start(record: Record, contents: Units, report: Report) -> None:
         storage_driver.configure(STATE)
         units.write(record, contents)
         units.start(record)
+        units.set_up_watch(contents)
     else:
         report("Starting the agent. This host has no systemd, so it will not start at boot.")
         if record.restart_needed:

@@ -103,8 +103,18 @@ def start(record: Record) -> None:
         verb, began = "restart" if record.restart_needed else "start", time.time()
         if run("systemctl", verb, unit, check=False).returncode != 0:
             raise InstallError(f"{unit} did not start. The end of its log:\n{log_end(began, unit)}")
-    run("systemctl", "enable", _DOCKER_WATCH, check=False)  # An upgrade's undoing may lack it.
-    watch_docker()
+
+
+def set_up_watch(contents: dict[Path, bytes]) -> None:
+    """Enable the unit that watches Docker, or remove it if a version without it was put back."""
+    unit = _SYSTEM / _DOCKER_WATCH
+    if unit in contents:
+        run("systemctl", "enable", _DOCKER_WATCH)
+        watch_docker()
+    elif unit.exists():
+        run("systemctl", "disable", "--now", _DOCKER_WATCH)
+        unit.unlink()
+        run("systemctl", "daemon-reload")
 
 
 def watch_docker() -> None:
