@@ -2,12 +2,18 @@
 
 from __future__ import annotations
 
+import errno
+import io
 import os
+import stat
 import sys
+import time
+from typing import BinaryIO
 
 from edgek.cli.failure import Failure
 
 BYTES_MAX = 1 << 20  # of one object, as the agent allows
+WRITER_S = 1.0  # for a program to open the other end of a pipe
 
 
 def content(file: str | os.PathLike[str], hint: str = "", bytes_max: int = BYTES_MAX) -> bytes:
@@ -20,6 +26,24 @@ def content(file: str | os.PathLike[str], hint: str = "", bytes_max: int = BYTES
     if len(data) > bytes_max:
         raise Failure(f"{file} is larger than {bytes_max} bytes", hint)
     return data
+
+
+def open_if_fed(path: str, bytes_max: int) -> BinaryIO:
+    """Open a file, or read a pipe that a program feeds, as password managers do for `.env`.
+
+    A pipe is read to just past `bytes_max`. Raises OSError, also if it has no writer."""
+    if not stat.S_ISFIFO(os.stat(path).st_mode):
+        return open(path, "rb")
+    with open(os.open(path, os.O_RDONLY | os.O_NONBLOCK), "rb") as pipe:
+        first = pipe.read(1)  # It is None while a writer has not written yet.
+        if first == b"":
+            time.sleep(WRITER_S)
+            first = pipe.read(1)
+        if first == b"":
+            message = "it is a pipe that no program writes to, not a regular file"
+            raise OSError(errno.EINVAL, message, path)
+        os.set_blocking(pipe.fileno(), True)
+        return io.BytesIO((first or b"") + pipe.read(bytes_max))
 
 
 def standard_input() -> bytes:

@@ -14,13 +14,11 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from pathlib import Path
 from typing import BinaryIO
 
-from edgek.api.files.documents import FILE_BYTES_MAX
 from edgek.classes import Factory, define
 from edgek.compose import needs
 from edgek.compose.needs import Mount, Need
 from edgek.compose.project import Project
 from edgek.document import Doc
-from edgek.util import input_files
 
 LINKS_MAX = 40  # in one path, as in Linux
 
@@ -97,12 +95,14 @@ class Guard:
             self.require([Need(needs.READ, real)], always=escapes)
         return real
 
-    def open(self, path: str) -> BinaryIO:
-        """Open a file of the project, after any question that this takes. Raises OSError."""
+    def open(self, path: str, opener: Callable[[str], BinaryIO] | None = None) -> BinaryIO:
+        """Open a file of the project, after any question that this takes. Raises OSError.
+
+        `opener` serves the paths that no pod can have changed."""
         real = self.check_read(path)
         if is_within(real, self.writable) or real != self.resolve(path):
             return _open_without_links(real)
-        return input_files.open_if_fed(path, FILE_BYTES_MAX)
+        return opener(path) if opener else open(path, "rb")
 
     def check_access(self, project: Project, docs: Sequence[Doc], claims: dict[str, str]) -> None:
         """Ask for what the project's objects get of the host. `claims` are the cluster's."""

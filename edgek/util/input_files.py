@@ -1,4 +1,4 @@
-"""Opens the files that edgek finds by itself, or that another file names, without hanging.
+"""Checks the kind of a file that edgek finds by itself, or that another file names.
 
 Opening a pipe waits for its other end, and opening a device may have effects. /dev/null is the
 usual way to name an empty file.
@@ -7,13 +7,9 @@ usual way to name an empty file.
 from __future__ import annotations
 
 import errno
-import io
 import os
-import select
 import stat
-from typing import BinaryIO
 
-WRITER_S = 1.0  # for a program to open the other end of a pipe
 _KINDS = {stat.S_IFIFO: "a pipe", stat.S_IFSOCK: "a socket", stat.S_IFDIR: "a folder"}
 
 
@@ -30,19 +26,3 @@ def require_regular(path: str, *, or_pipe: bool = False) -> None:
     if kind != stat.S_IFCHR or status.st_rdev != os.stat(os.devnull).st_rdev:
         message = f"it is {_KINDS.get(kind, 'a device')}, not a regular file"
         raise NotRegular(errno.EINVAL, message, path)
-
-
-def open_if_fed(path: str, bytes_max: int) -> BinaryIO:
-    """Open a file, or read a pipe that a program feeds, as password managers do for `.env`.
-
-    A pipe is read to just past `bytes_max`. Raises OSError, also if it has no writer."""
-    if not stat.S_ISFIFO(os.stat(path).st_mode):
-        return open(path, "rb")
-    with open(os.open(path, os.O_RDONLY | os.O_NONBLOCK), "rb") as pipe:
-        is_ready = select.select([pipe], [], [], WRITER_S)[0]
-        first = pipe.read(1)  # It is None while a writer has not written yet.
-        if first == b"" and not is_ready:
-            message = "it is a pipe that no program writes to, not a regular file"
-            raise NotRegular(errno.EINVAL, message, path)
-        os.set_blocking(pipe.fileno(), True)
-        return io.BytesIO((first or b"") + pipe.read(bytes_max))

@@ -11,11 +11,12 @@ from typing import TYPE_CHECKING, Any, BinaryIO
 
 import click
 
-from edgek.api.files.documents import Written
+from edgek.api.files.documents import FILE_BYTES_MAX, Written
 from edgek.cli.client import destination
 from edgek.cli.client.http import Client
 from edgek.cli.failure import Failure
 from edgek.cli.manifests import trust
+from edgek.cli.reading import open_if_fed
 from edgek.compose.names import files_in
 from edgek.errors import FieldError, Invalid
 from edgek.sources import find, objects
@@ -114,7 +115,9 @@ class Reading:
         self.consent = trust.of_project(folder)
         self.consent.allow_named([*files, *options.env_files])
         trees = click.get_current_context().meta.setdefault("edgek.trees", {})
-        self.tree = trees.setdefault((folder, *files), _Files(self.consent.guard.open))
+        fed = partial(open_if_fed, bytes_max=FILE_BYTES_MAX)
+        opener = partial(self.consent.guard.open, opener=fed)
+        self.tree = trees.setdefault((folder, *files), _Files(opener))
         for file in options.env_files:
             if Path(file).is_fifo():
                 self.tree.known[file] = content(file)
