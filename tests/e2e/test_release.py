@@ -145,10 +145,26 @@ TOUR_OF_LEVEL_4 = """
 0 data -A -o json
 0 update --dry-run
 """
+TOUR_OF_LEVEL_5 = """
+0 get restorepoints,projecthistories,replicapolicies -o json
+0 project list -o json
+0 project history default -o json
+0 project snapshot default --dry-run -o json
+1 project restore default missing --dry-run
+1 project history missing
+0 compose ls
+0 compose version
+"""
+TOURS = TOUR, TOUR_OF_LEVEL_2, TOUR_OF_LEVEL_3, TOUR_OF_LEVEL_4, TOUR_OF_LEVEL_5
 ROUTES = """
 version healthz readyz api apis api/v1 apis/apps/v1 apis/edgek.dev/v1 openapi/v3 api/v1/namespaces
 apis/edgek.dev/v1/status apis/edgek.dev/v1/membership apis/metrics.k8s.io/v1beta1/nodes
 apis/apps/v1/namespaces/default/deployments/hello/scale api/v1/namespaces/default/pods/missing
+"""
+ROUTES_OF_LEVEL_5 = """
+apis/edgek.dev/v1/projects apis/edgek.dev/v1/projects/default/history?stores=replica
+apis/edgek.dev/v1/projects/default/readiness apis/edgek.dev/v1/projects/missing/activity
+apis/edgek.dev/v1/data/next-point?namespace=default
 """
 pytestmark = [
     pytest.mark.timeout(400),
@@ -171,7 +187,12 @@ def checked_out(commit: str) -> Iterator[Path]:
 
 
 @pytest.fixture(
-    scope="module", params=[pytest.param(release.LEVEL_3, marks=pytest.mark.long), release.LEVEL_4]
+    scope="module",
+    params=[
+        pytest.param(release.LEVEL_3, marks=pytest.mark.long),
+        pytest.param(release.LEVEL_4, marks=pytest.mark.long),
+        release.LEVEL_5,
+    ],
 )
 def released(request) -> Iterator[Path]:
     """The checkout. Its folders `grants` and `repository` are shared by the hosts."""
@@ -267,7 +288,7 @@ def stored(node: Node, kinds: str, shown=lambda item: item) -> dict[str, object]
     }
 
 
-def served(node: Node) -> set[str]:
+def served(node: Node, routes: str = ROUTES) -> set[str]:
     """The metrics of a host, and the status and the JSON keys of its routes."""
 
     def get(path: str) -> tuple[str, str]:
@@ -277,7 +298,7 @@ def served(node: Node) -> set[str]:
 
     found = set(re.findall(r"^# TYPE .*", get("metrics")[1], re.MULTILINE))
     assert found
-    for path in ROUTES.split():
+    for path in routes.split():
         code, body = get(path)
         found |= {f"{path} {code}"} | (keys(json.loads(body), path) if "{" in body else set())
     return {key for key in found if "counts.late" not in key}  # Only a starved host has it.
@@ -394,7 +415,7 @@ def test_the_release_opens_a_newer_store_and_joins(three: Trio, released: Path, 
     token = first.edgek("token", "create", "--uses=2").strip()
     second.edgek("join", "-", input=token)
     old.run(command(released), "join", "-", "--discard", input=token)
-    level = release.COMMITS.index(released.name) + 1
+    level = release.level_of(released.name)
     wanted = {"node1": str(LEVEL), "node2": str(LEVEL), "node3": str(level)}
     until(lambda: levels(old) == wanted, "the release knows every member", WAIT_S)
     for node in (second, old):
@@ -407,13 +428,12 @@ def test_the_release_opens_a_newer_store_and_joins(three: Trio, released: Path, 
 
 def test_the_released_command_routes_and_metrics_are_served(three: Trio, released: Path, before):
     first, _, old = three
-    lines = TOUR + TOUR_OF_LEVEL_2.lstrip() + TOUR_OF_LEVEL_3.lstrip()
-    if released.name == release.LEVEL_4:
-        lines += TOUR_OF_LEVEL_4.lstrip()
+    lines = "".join(part.lstrip() for part in TOURS[: release.level_of(released.name)])
     by_old, by_new = together(tour, [lines] * 2, [released] * 2, (old, first))
     assert by_old - by_new == set()
+    routes = ROUTES + ROUTES_OF_LEVEL_5 * (release.level_of(released.name) >= 5)
     # Only node3 had pods that it discarded.
-    lacking = served(old) - served(first)
+    lacking = served(old, routes) - served(first, routes)
     assert [key for key in lacking if "unknownLinks[" not in key] == []
     check_unchanged(first, released, before)
 

@@ -81,6 +81,11 @@ def points(node: Node) -> set[str | None]:
     return {replica["status"].get("copy", {}).get("point") for replica in replicas}
 
 
+def await_one_point(nodes: tuple[Node, Node]) -> None:
+    for node in nodes:
+        until(lambda n=node: len(points(n) - {None}) == 1, "they are one point", WAIT_S)
+
+
 def back_up(node: Node, request: str) -> None:
     node.edgek("annotate", "backupschedule/offsite", f"edgek.dev/run={request}", "--overwrite")
     until(lambda: has_run(node, request), "the backup is complete", WAIT_S)
@@ -101,12 +106,16 @@ def backups(node: Node, project: str) -> list[dict]:
 
 def test_copies_of_either_version_are_renewed_and_read_by_the_other(released: Path) -> None:
     has_backups = released.name != release.LEVEL_2
+    has_points = release.level_of(released.name) >= 5  # It saves a project's claims at one instant.
     with hosts(2, NAME, f"--checkout=2={released}") as nodes:
         new, old = nodes
         start_project(new, old)
         start_project(old, new)
         write_and_replicate(nodes, "mixed")
-        assert points(new) == {None}
+        if has_points:
+            await_one_point(nodes)
+        else:
+            assert points(new) == {None}
         if has_backups:
             (repository := released / "repository").mkdir()
             shutil.chown(repository, "edgek", "edgek")
@@ -115,13 +124,13 @@ def test_copies_of_either_version_are_renewed_and_read_by_the_other(released: Pa
 
         cluster("restart", old.name, f"--checkout={ROOT}", name=NAME)
         write_and_replicate(nodes, "upgraded")
-        for node in nodes:
-            until(lambda n=node: len(points(n) - {None}) == 1, "they are one point", WAIT_S)
+        await_one_point(nodes)
         if has_backups:
             back_up(new, "upgraded")
             mixed, upgraded = backups(new, old.name)
             assert mixed["claims"] == upgraded["claims"] == list(CLAIMS)
-            assert (sorted(mixed["partTimes"]), upgraded["partTimes"]) == (list(CLAIMS), {})
+            assert sorted(mixed["partTimes"]) == ([] if has_points else list(CLAIMS))
+            assert upgraded["partTimes"] == {}
 
         cluster("restart", old.name, f"--checkout={released}", name=NAME)
         write_and_replicate(nodes, "downgraded")
