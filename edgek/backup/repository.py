@@ -6,7 +6,7 @@ from urllib.parse import unquote
 
 from edgek.api.machinery import times
 from edgek.backup.context import Context, cluster_of
-from edgek.storage.offsite import layout, reader, sender
+from edgek.storage.offsite import layout, reader, sender, sizes
 from edgek.storage.offsite.sender import Access
 from edgek.storage.operations.context import node_volumes
 from edgek.storage.programs import Send
@@ -27,12 +27,14 @@ async def dump(context: Context, access: Access, snapshot: str, file: str, outpu
 
 
 async def fetch(
-    context: Context, access: Access, snapshot: str, volume: str, directory: str
+    context: Context, access: Access, snapshot: str, volume: str, directory: str, size: str = ""
 ) -> str:
-    """Stage the files of a volume's snapshot, as `volumes.unpack` does those of an archive."""
+    """Stage the files of a volume's snapshot, as `volumes.unpack` does those of an archive.
+
+    `size` is the snapshot's entry in a point's `sizes`, or ""."""
     start = context.pod_io.start_as_root
     local = await node_volumes(context)
-    return await reader.fetch(start, access, local, snapshot, volume, directory)
+    return await reader.fetch(start, access, local, snapshot, volume, directory, sizes.parse(size))
 
 
 def _described(cluster: str, schedule: str | None, point: layout.Point) -> Document:
@@ -51,6 +53,7 @@ def _described(cluster: str, schedule: str | None, point: layout.Point) -> Docum
         "own": saved.get("cluster") == cluster and schedule in (None, saved.get("schedule")),
         "leftOut": [*map(unquote, saved.all("without"))],
         "notCrashConsistent": [*map(unquote, saved.all("inconsistent"))],
+        "sizes": {part.id: part.get("size") for part in point.parts if part.get("size")},
         "gaps": int(gaps) if gaps.isdecimal() else 0,
         **{
             f"{tag}s": [{tag: p.get(tag), "snapshot": p.id} for p in point.parts if p.get(tag)]

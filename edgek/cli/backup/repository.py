@@ -57,6 +57,7 @@ class Repository:
     ) -> None:
         if bool(schedule) == bool(repository) or (schedule and credentials):
             raise click.UsageError("expected either --schedule, or --repository with --credentials")
+        self._sizes = dict[str, str]()  # of the listed snapshots, which the agent may forget
         self._body: Doc = {"bandwidth": bytes_per_s}
         if repository:
             self._body["repository"] = address_of(repository)
@@ -66,6 +67,8 @@ class Repository:
 
     def points(self) -> list[Doc]:
         *_, done = self._ask("Listing")
+        for point in done["items"]:
+            self._sizes |= point.get("sizes", {})
         return list(done["items"])
 
     def read(self, point: str | None, claim: str | None) -> Backup:
@@ -96,6 +99,8 @@ class Repository:
     def fetch(self, item: Doc, directory: str) -> str:
         """Have the agent fetch a volume, and return the name of its copy."""
         query = {"snapshot": item["snapshot"], "volume": item["name"], "directory": directory}
+        if size := self._sizes.get(item["snapshot"]):
+            query["size"] = size
         *_, done = self._ask(f"volume {common.volume_name(item)}", **query)
         return str(done["copy"])
 

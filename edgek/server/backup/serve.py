@@ -14,7 +14,8 @@ POST volumes?volume=&directory=   unpacks a tar archive, which no pod sees yet. 
 POST objects[?dryRun=All]         JSON lines: a request, and then every object of a backup
 POST repository                   the points in time of a restic repository, oldest first
 POST repository?snapshot=&file=   that file of a snapshot, as "data" records
-POST repository?snapshot=&volume=&directory=    fetches a volume, as POST volumes unpacks one
+POST repository?snapshot=&volume=&directory=    fetches a volume, as POST volumes unpacks one. With
+                                  &size= from a point's `sizes`, it needs no listing
 POST probe[?node=&create=true]    what that node finds when it tries a repository
 """
 
@@ -277,8 +278,9 @@ async def _repository(context: Context, request: Request) -> Answer:
 
         await node_volumes(context)  # It also waits for Podman.
         if volume := query.get("volume"):
-            directory = query.get("directory")
-            return {"copy": await repository.fetch(context, access, snapshot, volume, directory)}
+            directory, size = query.get("directory"), query.get("size")
+            copy = await repository.fetch(context, access, snapshot, volume, directory, size)
+            return {"copy": copy}
         if snapshot:
             await repository.dump(context, access, snapshot, query.get("file"), output)
             return {}

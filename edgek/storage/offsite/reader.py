@@ -46,14 +46,22 @@ async def size(start: Start, access: Access, snapshot: str) -> Size:
 
 
 async def fetch(
-    start: Start, access: Access, local: NodeVolumes, snapshot: str, volume: str, directory: str
+    start: Start,
+    access: Access,
+    local: NodeVolumes,
+    snapshot: str,
+    volume: str,
+    directory: str,
+    known: Size | None = None,
 ) -> str:
-    """Stage a snapshot's files for `restoring.taken`, and return their name."""
+    """Stage a snapshot's files for `restoring.taken`, and return their name.
+
+    A caller that has `known` its size from a listing saves another one."""
     name = restoring.name_of(volume, snapshot)
 
     async def fill(data: Path) -> None:
         """Check the room, have restic restore the snapshot into `data`, and sync the files."""
-        whole = await size(start, access, snapshot)
+        whole = known or await size(start, access, snapshot)
         fetched_bytes = 0
         options = []
         if not await _has_option(start, access, "--overwrite"):
@@ -112,7 +120,7 @@ async def restore(
 
 async def _has_option(start: Start, access: Access, option: str) -> bool:
     """Return whether this host's `restic restore` knows the option."""
-    return option.encode() in await sender.run(start, access, "restore", "--help")
+    return option.encode() in await _unchanging(start, access, "restore", "--help")
 
 
 async def _unchanging(start: Start, access: Access, *args: str) -> bytes:

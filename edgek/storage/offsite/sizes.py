@@ -21,7 +21,12 @@ class Size(NamedTuple):
 
 def recorded(saved: Saved) -> Size | None:
     """Return None for a snapshot of a release up to 2026.12.4."""
-    found = re.fullmatch(r"([0-9]{1,19}):([0-9]{1,19})", saved.get("size"))
+    return parse(saved.get("size"))
+
+
+def parse(text: str) -> Size | None:
+    """Return the size in a tag's value, or None if it has another form."""
+    found = re.fullmatch(r"([0-9]{1,19}):([0-9]{1,19})", text)
     return Size(int(found[1]), int(found[2])) if found else None
 
 

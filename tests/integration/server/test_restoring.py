@@ -93,6 +93,22 @@ async def test_restic_fetches_nothing_twice_that_it_can_keep(node, repository):
     assert (folder / "data/first").stat().st_nlink == 2
 
 
+async def test_a_volume_of_a_listed_size_takes_one_read(node, repository, monkeypatch):
+    async def work(start, access, job, *more, **options):
+        commands.append(job["args"])
+        return await real(start, access, job, *more, **options)
+
+    (node.source / "rows").write_bytes(b"row")
+    snapshot = await node.send(volume=node.rig.volume().key.name)
+    saved = layout.parse(test_offsite.run(repository, "snapshots", "--json", snapshot))[0]
+    commands, real, restore = [], sender.work, Restore(node)
+    monkeypatch.setattr(sender, "work", work)
+    access, place = Access(str(repository), SECRET), ("pvc-old", restore.directory)
+    name = await repositories.fetch(node.context, access, snapshot, *place, saved.get("size"))
+    assert (restore.folder.with_name(name) / "data/rows").read_bytes() == b"row"
+    assert [args[0] for args in commands if "--help" not in args] == ["restore"]
+
+
 async def test_only_a_whole_volume_of_format_1_with_room_is_fetched(node, repository, monkeypatch):
     async def no_room(*_):
         raise Unavailable("no room")
