@@ -14,6 +14,7 @@ from edgek.cli.cluster import common as cluster
 from edgek.cli.failure import Failure
 from edgek.cli.inspect.dismiss import accept_losses, lost_spans
 from edgek.cli.projects import agent, common, naming
+from edgek.document import Doc
 from edgek.util.humanize import binary_size
 
 INBOX = "edgek.dev/inbox"
@@ -68,13 +69,16 @@ def snapshot(
 def delete_point(
     words: tuple[str, ...], namespace: str | None, yes: bool, dry_run: bool, form: str
 ) -> None:
-    """Delete restore points. Their data does not go to the trash."""
+    """Delete restore points. Their data does not go to the trash.
+
+    A backup cannot be deleted by itself. It expires under its schedule's `keep`.
+    """
     client = Client()
     project, names = naming.project_and_points(client, words, namespace)
     history = agent.history(client, project)
     if not names:
         raise Failure("specify which points", f"`edgek project history {project}` lists them")
-    points = [common.find_point(history, name) for name in dict.fromkeys(names)]
+    points = [_local_point(history, name) for name in dict.fromkeys(names)]
     paths = {name: kinds.find("RestorePoint").path(project, name) for name in names}
     for path in paths.values():
         client.request("DELETE", f"{path}?dryRun=All").body()
@@ -91,6 +95,25 @@ def delete_point(
             common.say([f"restorepoint/{name} deleted"], form)
     if form != "text":
         cluster.show({"project": project, "items": points}, form)
+
+
+def _local_point(history: Doc, name: str) -> Doc:
+    """Return the named restore point on the project's own hosts. Raises Failure.
+
+    A backup or a replica is known by its name, so its store need not answer."""
+    is_local = any(point["name"] == name for point in history["items"])
+    if not is_local and name.startswith("backup-"):
+        raise Failure(
+            f"nothing was deleted: {name} names a backup, which all projects share and which is "
+            "removed only when its schedule's `keep` no longer covers it",
+            "to keep fewer backups, lower spec.keep with `edgek edit backupschedules`",
+        )
+    if not is_local and name.startswith("replica-"):
+        raise Failure(
+            f"nothing was deleted: {name} names a replica, which has only its latest copy",
+            f"`edgek get volumereplicas -n {history['project']}` lists the replicas",
+        )
+    return common.find_point(history, name)
 
 
 @click.command(

@@ -34,6 +34,16 @@ async def test_nothing_changes_without_a_terminal_or_in_a_dry_run(tmp_path):
         assert "monday" not in await edgek("export", "--for", "kubernetes")
 
 
+async def test_a_backup_is_not_denied_and_nothing_is_deleted_beside_it(tmp_path):
+    async with project() as it:
+        revision = it.world.store.revision()
+        words = "project", "delete-point", "shop", "monday", "backup-4be1d07a", "--yes"
+        printed = await Edgek(it.world, tmp_path)(*words, code=1)
+        assert "has no restore point" not in printed
+        assert "lower spec.keep" in printed
+        assert it.world.store.revision() == revision
+
+
 async def test_the_way_back_is_printed_although_a_service_does_not_start(tmp_path):
     async def finish_restore():
         with it.world.cache.changes([ProjectHistory]) as changes:
