@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import os
 from collections import defaultdict
-from collections.abc import Sequence
-from contextlib import AsyncExitStack
+from collections.abc import AsyncIterator, Iterable, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -31,8 +31,9 @@ from edgek.storage.programs import Send, Source
 
 _OF_THE_KERNEL = ("/dev", "/sys")
 
-# By volume. Each schedule would take the other's pass for a change.
-_turns = defaultdict[str, trio.Lock](trio.Lock)
+TURN_WAIT_S = 60.0
+
+_turns = defaultdict[str, trio.Lock](trio.Lock)  # by volume
 
 
 def access(context: Context, schedule: BackupSchedule) -> Access:
@@ -78,7 +79,7 @@ async def send(context: Context, job: Job, show: Show = _unwatched) -> str:
     limit_s = _limit_s(schedule)
     work = _Work(context, schedule, job.tags, lambda _, *size: show(*size), had_files=job.filled)
     freeze = partial(local.copies.freeze, part.volume, limit_s)
-    async with _turns[job.volume]:
+    async with _turn([job.volume]):
         await Sender(local, [part], work.run, freeze, limit_s).send(keeps_drafts=False)
     return part.snapshot
 
@@ -94,11 +95,23 @@ async def send_project(context: Context, job: ProjectJob, show: Progress) -> dic
     work = _Work(context, schedule, job.tags, show)
     freeze = partial(local.freeze_project, job.project, limit_s)
     check = partial(projects.check, job.project, job.versions, context.cache.snapshot)
-    async with AsyncExitStack() as stack:
-        for name in sorted(job.parents):
-            await stack.enter_async_context(_turns[name])
+    async with _turn(job.parents):
         await Sender(local, parts, work.run, freeze, limit_s, check).send(keeps_drafts=True)
     return {part.volume.key.name: part.snapshot for part in parts}
+
+
+@asynccontextmanager
+async def _turn(volumes: Iterable[str]) -> AsyncIterator[None]:
+    """Wait for another schedule that is saving these volumes, but not if its repository is slow.
+
+    A pass ends by touching the files that are being written. If that falls into the freeze of
+    another schedule, it looks like a write from outside, and that one has to try again. This is
+    likely only between schedules that keep pace with each other."""
+    async with AsyncExitStack() as stack:
+        with trio.move_on_after(TURN_WAIT_S):
+            for name in sorted(volumes):
+                await stack.enter_async_context(_turns[name])
+        yield
 
 
 @frozen
