@@ -13,6 +13,7 @@ from typing import Any
 
 # The writers build their messages from these parts.
 ROLLED_BACK = "an update was rolled back with its data"
+RESTORED_FROM = "it was restored from"  # begins the cause of a restore in place of a failover
 UNDONE = "a person undid the update with its data"
 FOLDER_MISSING = "is missing, although pods have used it"
 NOT_RESTORED = "its data is another revision's, and "

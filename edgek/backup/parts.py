@@ -7,50 +7,37 @@ volumes were sent together, and under the versions that the present objects have
 from __future__ import annotations
 
 import os
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
-from typing import Protocol
 
 from edgek.backup import projects
-from edgek.backup.context import Job, Progress, ProjectJob
+from edgek.backup.context import Job, ProjectJob
+from edgek.backup.hosts import Hosts
 from edgek.backup.run import Source
+from edgek.backup.status import Reporter
+from edgek.backup.turns import POSTPONED, Turns
 from edgek.classes import evolve
 from edgek.errors import EdgekError
 from edgek.storage.offsite import layout
 from edgek.storage.offsite.layout import Saved
-from edgek.storage.offsite.sender import Show
-
-
-class Nodes(Protocol):
-    """Reaches this node and the others. Raises EdgekError."""
-
-    async def send(self, node: str, job: Job, show: Show) -> str:
-        """Have the node save one source to the repository, and return the snapshot's id."""
-
-    async def send_project(self, node: str, job: ProjectJob, show: Progress) -> dict[str, str]:
-        """Have the node save a project's volumes, and return the snapshot of each."""
 
 
 class Parts:
     """The snapshot or the error of each source, by its first tag."""
 
     def __init__(
-        self,
-        nodes: Nodes,
-        job: Job,
-        saved: Sequence[Saved],
-        sent: Sequence[str],
-        note: Callable[[Sequence[str]], Awaitable[None]],
-        show: Progress,
+        self, nodes: Hosts, job: Job, saved: Sequence[Saved], reporter: Reporter, turns: Turns
     ) -> None:
         """`job` has the schedule and the tags of all snapshots. `saved` are the schedule's
-        snapshots, and `sent` the ids of those of this run. `note` is told of further ones."""
+        snapshots. The status names those of this run, and gets the further ones."""
         self._nodes = nodes
         self._job = job
-        self._note = note
-        self._show = show
+        self._reporter = reporter
+        self._show = reporter.show
+        self._turns = turns
         self._by_id = {snapshot.id: snapshot for snapshot in saved}
         self._earlier = [part for point in layout.points(saved) for part in point.parts]
+        sent = reporter.schedule.status.sent
         self._sent = [self._by_id[id_] for id_ in sent if id_ in self._by_id]
         self.ids = dict[str, str]()
         self.errors = dict[str, EdgekError]()
@@ -75,7 +62,11 @@ class Parts:
     def has_project_changed(self) -> bool:
         """Return whether something is missing, and newer objects may be all that it needs."""
         causes = {error.facts.get("cause") for error in self.errors.values()}
-        return causes == {projects.CHANGED}
+        return causes - {POSTPONED} == {projects.CHANGED}
+
+    def has_postponed(self) -> bool:
+        """Return whether a source has been left for after the others."""
+        return any(error.facts.get("cause") == POSTPONED for error in self.errors.values())
 
     async def _send(self, source: Source) -> str:
         """Have the source's node save it alone, and return the snapshot's id."""
@@ -84,8 +75,10 @@ class Parts:
         if previous := self._previous(source):
             job = evolve(job, parent=self._parent(source), filled=layout.EMPTY not in previous.tags)
         await self._show(source.title, 0, 0)
-        id_ = await self._nodes.send(source.item["node"], job, partial(self._show, source.title))
-        await self._note([id_])
+        show = partial(self._show, source.title)
+        transfer = partial(self._nodes.send, source.item["node"], job, show)
+        id_ = await self._turns.take([source], transfer)
+        await self._reporter.note_sent([id_])
         return id_
 
     async def _send_project(self, sources: Sequence[Source], versions_id: str) -> None:
@@ -109,7 +102,7 @@ class Parts:
         self.ids |= new or kept
         for name in new or kept:
             self.errors.pop(name, None)
-        await self._note(list(new.values()))
+        await self._reporter.note_sent(list(new.values()))
 
     async def _send_together(
         self, node: str, job: ProjectJob, sources: Sequence[Source], *, tries_others: bool
@@ -119,8 +112,10 @@ class Parts:
         while sources:
             parents = {source.job.volume: self._parent(source) for source in sources}
             await self._show(sources[0].title, 0, 0)
+            job = evolve(job, parents=parents)
+            transfer = partial(self._nodes.send_project, node, job, self._show)
             try:
-                ids = await self._nodes.send_project(node, evolve(job, parents=parents), self._show)
+                ids = await self._turns.take(sources, transfer)
             except EdgekError as error:
                 blamed = [s for s in sources if s.job.volume == error.facts.get("volume")]
                 failed = blamed if blamed and tries_others else sources

@@ -65,7 +65,7 @@ def names(objects: Snapshot) -> set[str]:
 def versions_id(project: str, snapshot: Snapshot) -> str:
     """Return a hash of the templates and images that have the project's data. It is "" while a
     restore or a rollback replaces that data, when no version fits it."""
-    if _is_reverting(project, snapshot):
+    if is_reverting(project, snapshot):
         return ""
     present = versions.present(project, snapshot)
     templates = [(key, probation.identity(version.template)) for key, version in present.items()]
@@ -85,7 +85,7 @@ def check(project: str, expected: str, snapshot: Snapshot) -> None:
         raise error.with_facts(cause=CHANGED)
 
 
-def _is_reverting(project: str, snapshot: Snapshot) -> bool:
+def is_reverting(project: str, snapshot: Snapshot) -> bool:
     """Return whether the versions have gone back, and the data may not have followed yet."""
     attempt = project_attempts.under_way(project, snapshot)
     workloads = list(updatable(snapshot, project))

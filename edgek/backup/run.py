@@ -9,7 +9,7 @@ from urllib.parse import quote
 
 from attrs import asdict
 
-from edgek.api.kinds.backupschedule import BackupSchedule
+from edgek.api.kinds.backupschedule import BackupPath, BackupSchedule
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.machinery import times
 from edgek.backup import projects
@@ -33,6 +33,14 @@ class Source(NamedTuple):
     tags: tuple[str, ...]  # The first is its own. A volume's successor shares the second.
     job: Job
     project: str = ""  # of a volume that a claim uses
+
+    def unit(self) -> str:
+        """Return a name that it shares with the sources that are only of use together with it."""
+        return self.project or self.tags[0]
+
+    def problem(self, error: EdgekError | str) -> str:
+        """Return the sentence which says that it could not be saved."""
+        return f"{self.title} on node {self.item['node']}: {error}"
 
 
 class Run:
@@ -69,8 +77,7 @@ class Run:
         )
         for source in self.sources:
             if error := errors.get(source.tags[0]):
-                problem = f"{source.title} on node {source.item['node']}: {error}"
-                facts[problem] = layout.subject(source.group, source.item)
+                facts[source.problem(error)] = layout.subject(source.group, source.item)
         return facts
 
     def marks(self, ids: Mapping[str, str], missing: Mapping[str, Document]) -> list[str]:
@@ -121,6 +128,11 @@ class Run:
         return warnings
 
 
+def path_tag(path: BackupPath) -> str:
+    """Return the tag of a listed path's snapshots."""
+    return f"path={path.node}:{quote(path.path, errors='replace')}"
+
+
 def _claims(schedule: BackupSchedule, docs: Sequence[Document]) -> dict[str, Document]:
     """Return the selected claims by their volumes' names."""
     return {
@@ -167,7 +179,7 @@ def _sources(
             project = item["namespace"] if name in claims else ""
             yield Source("volumes", item, f"claim {claim}", tags, Job(volume=name), project)
     for each in schedule.spec.paths:
-        tag = f"path={each.node}:{quote(each.path, errors='replace')}"
+        tag = path_tag(each)
         yield Source("paths", asdict(each), f"path {each.path}", (tag,), Job(path=each.path))
     for item in about["images"]:
         tag = f"image={item['id']}"

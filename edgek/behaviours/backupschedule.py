@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from edgek.api.advice import command
-from edgek.api.kinds.backupschedule import FOLDERS, NO_FILES, RUN, RUNNING, BackupSchedule
+from edgek.api.kinds.backupschedule import FOLDERS, NO_FILES, REMEDY, RUN, RUNNING, BackupSchedule
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.machinery import times
 from edgek.behaviours.base import Behaviour
@@ -28,6 +28,7 @@ def _settled(schedule: BackupSchedule, snapshot: Snapshot, now: float) -> Settle
     if status.problems:
         more = f" (and {len(status.problems) - 1} more)" if status.problems[1:] else ""
         remedy = f"remove the cause; the run is tried again by itself, or at once with: {again}"
+        remedy = status.facts.get(REMEDY) or remedy
         return Settled(UNSETTLED, f"the backup failed: {status.problems[0]}{more}", remedy=remedy)
     due = schedule.next_run(now)
     if is_stopped := bool(waiting and status.phase == RUNNING):

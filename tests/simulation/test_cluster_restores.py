@@ -52,6 +52,8 @@ def test_a_restore_survives_an_accident_at_any_step(place, trial, accident):
     [
         ("volume", restores.dead_disk),
         ("volume", restores.dead_host),
+        ("volume", restores.stalled_repository),
+        ("volume", restores.full_repository),
         ("volume", restores.storm),
         ("folder", restores.dead_host),
         ("folder", restores.deleted_project),

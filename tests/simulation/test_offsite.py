@@ -118,7 +118,7 @@ def test_another_host_leads_the_runs_and_says_whose_volume_is_missing():
             words = f"on node {home.agent.config.node_name}: it is unreachable"
             site.stop(home, power=True)
             assert site._within(240, lambda: all(words in v.reason for v in site.verdicts())), seed  # noqa: B023
-            assert not site.repository.points()[-1].complete
+            assert site._within(120, lambda: not site.repository.points()[-1].complete)
             site.check_repository()
             site.recover()
 

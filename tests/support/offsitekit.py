@@ -1,14 +1,19 @@
 """A restic repository and the nodes that send to it, in memory, for the loop of BackupSchedules."""
 
+import json
+import math
+
 import trio
 
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds import persistentvolumeclaim as pvc
 from edgek.api.machinery import times
 from edgek.backup import projects
-from edgek.errors import RepositoryMissing, Unavailable
+from edgek.errors import PeerUnavailable, RepositoryMissing, Unavailable
 from edgek.storage.offsite import layout, restic
 
+STALL_S = 180  # after which the worker gives up on restic
+PART_BYTES = 100 << 20
 ONLY_ONE = {"last": 1, "daily": 0, "weekly": 0, "monthly": 0}
 
 
@@ -61,11 +66,11 @@ def web(image):
     return {"kind": "Deployment", "metadata": meta, "spec": {"template": template}}
 
 
-def bound(*claims):
-    """The objects of these claims of a Repository, which make them the project "default"."""
+def bound(*claims, namespace="default"):
+    """The objects of these claims of a Repository, which make them a project."""
     docs = []
     for name in claims:
-        meta = {"name": name, "namespace": "default", "uid": f"uid-{name}"}
+        meta = {"name": name, "namespace": namespace, "uid": f"uid-{name}"}
         claim = {"metadata": meta, "spec": {"volumeName": f"pvc-{name}"}}
         docs.append({"apiVersion": "v1", "kind": "PersistentVolumeClaim", **claim})
         docs.append({"kind": "PersistentVolume", "metadata": {"name": f"pvc-{name}"}})
@@ -81,6 +86,24 @@ class Repository:
         self.project_jobs = []
         self.calls, self.jobs, self.delay_s = [], [], lambda: 1
         self.after_forget, self.empty, self.folders = lambda: None, set(), set()
+        self.is_stalled = False
+        self.silent = set()  # the nodes that never answer, although they are members
+        self.takes_s = {}  # by source: for how much longer it has to be sent
+        self.capacity = math.inf  # in snapshots of volumes and paths
+        self.unpruned = 0  # such snapshots, which are forgotten but still take room
+        self.lacks_room_for = set()  # the commands that fail while it is full
+
+    def namespace_of(self, claim):
+        claims = (doc["metadata"] for doc in self.docs if doc["kind"] == "PersistentVolumeClaim")
+        return next((meta["namespace"] for meta in claims if meta["name"] == claim), "default")
+
+    def parts(self, ids=None):
+        saved = (each.id for each in self.saved if ids is None or each.id in ids)
+        return sum(self.files[id_] == "consistent" for id_ in saved)
+
+    def require_room(self, parts=1):
+        if self.parts() + self.unpruned + parts > self.capacity:
+            raise Unavailable("the repository is full").with_facts(repository="Full")
 
     def points(self):
         return layout.points(self.saved)
@@ -95,7 +118,8 @@ class FakeHosts:
     async def contents(self):
         it = self.repository
         volumes = [
-            {"name": f"pvc-{claim}", "namespace": "default", "claim": claim, "node": node}
+            {"name": f"pvc-{claim}", "namespace": it.namespace_of(claim), "claim": claim}
+            | {"node": node}
             | ({"folder": f"/srv/{claim}"} if claim in it.folders else {})
             for claim, node in it.volumes.items()
         ]
@@ -107,10 +131,20 @@ class FakeHosts:
             *it.docs,
         ]
 
-    async def _call(self, what):
-        self.repository.calls.append(what)
-        await trio.sleep(self.repository.delay_s())
-        if error := self.repository.failing.get(what):
+    async def _call(self, what, node=""):
+        it = self.repository
+        it.calls.append(what)
+        await trio.sleep(it.delay_s())
+        while it.takes_s.get(what, 0) > 0 and not it.is_stalled:
+            await trio.sleep(60)
+            it.takes_s[what] -= 60
+        if node in it.silent:
+            await trio.sleep(STALL_S)
+            raise PeerUnavailable(f"ask node {node}: it is silent")
+        if it.is_stalled:
+            await trio.sleep(STALL_S)
+            raise Unavailable("the repository has not answered").with_facts(repository="Failed")
+        if error := it.failing.get(what):
             raise Unavailable(error)
 
     def _add(self, tags, file, host=""):
@@ -123,7 +157,8 @@ class FakeHosts:
     async def send(self, node, job, show):
         self.repository.jobs.append(job)
         self._add(job.tags, "a pass ahead")
-        await self._call(job.volume or job.path or "image")
+        await self._call(job.volume or job.path or "image", node)
+        self.repository.require_room()
         if not self.reaches(node):
             raise Unavailable("it is unreachable")
         empty = f",{layout.EMPTY}" * (job.path in self.repository.empty)
@@ -135,7 +170,8 @@ class FakeHosts:
         for volume in job.parents:
             await show(volume, 1, 2)
             try:
-                await self._call(volume)
+                await self._call(volume, node)
+                it.require_room(len(job.parents))
             except Unavailable as error:
                 raise error.with_facts(volume=volume) from None
         if not self.reaches(node):
@@ -145,7 +181,7 @@ class FakeHosts:
         ids = {}
         for volume in job.parents:
             claim = volume.removeprefix("pvc-")
-            tags = f"{job.tags},volume={volume},claim=default/{claim},origin=uid-{claim}:1"
+            tags = f"{job.tags},volume={volume},claim={job.project}/{claim},origin=uid-{claim}:1"
             tags += f",{layout.EMPTY}" * (volume in it.empty)
             draft = self._add(tags, "a pass ahead", node)
             ids[volume] = self._add(f"{tags},draft={draft}", "consistent", node)
@@ -165,8 +201,25 @@ class FakeHosts:
         await self._call(command)
         it = self.repository
         it.exists |= command == "init"
+        is_in_place = any(arg.startswith("--unsafe") for arg in args)
+        if command in it.lacks_room_for and not ("--no-lock" in args or is_in_place):
+            it.require_room()
         if command == "check":
             it.calls.append(args[0])
         elif command == "forget":
-            it.saved = [each for each in it.saved if each.id not in args]
-            it.after_forget()
+            await self.forget_without_lock(schedule, args)
+        elif command == "stats":
+            return json.dumps({"total_size": it.parts(args) * PART_BYTES}).encode()
+        elif command == "cat":
+            return b'{"id": "1"}'
+        if is_in_place:
+            await self._call("prune in place")
+        if command == "prune" or "--prune" in args:
+            it.unpruned = 0
+        return b""
+
+    async def forget_without_lock(self, schedule, ids):
+        it = self.repository
+        it.unpruned += it.parts(ids)
+        it.saved = [each for each in it.saved if each.id not in ids]
+        it.after_forget()

@@ -23,6 +23,7 @@ RUN = "edgek.dev/run"  # A new value starts a run.
 FOLDERS = "edgek.dev/folders"  # If "true", it saves folders and static volumes like other claims.
 FOLDERS_LEVEL = 4  # the feature level from which agents back up a static volume
 RUNNING, SUCCEEDED, FAILED = "Running", "Succeeded", "Failed"
+REMEDY = "remedy"  # in the status's facts: what to do about a full repository
 NO_FILES = released_texts.NO_FILES  # ends the warning about a listed path
 _HOST = r"(\w[\w.-]*|\[[0-9a-fA-F:]+\])"
 # It admits no password, no option and no backend that runs a command.
@@ -42,7 +43,7 @@ class BackupPath:
 
 @frozen(kw_only=True)
 class BackupRetention:
-    """Which points in time are kept. Days, weeks and months without a backup do not count."""
+    """Which backups of each project and path are kept. Periods without one do not count."""
 
     last: int | None = None  # The number of newest ones. The default is 3.
     daily: int | None = None  # The number of days whose last one is kept. The default is 7.
@@ -99,7 +100,7 @@ class BackupScheduleStatus:
     repository: str | None = None  # It has existed, and is therefore never created again.
     request: str | None = None  # The value of the annotation edgek.dev/run when the run began.
     observed_generation: int | None = None  # The generation of the spec that the run has.
-    facts: StrMap = field(factory=dict)  # What the warnings say, for members. Answers omit it.
+    facts: StrMap = field(factory=dict)  # More about the runs, for members. Answers omit it.
 
     def empty_paths(self) -> list[str]:
         """Return the listed paths that had no files. An older node names them only in warnings."""

@@ -1,4 +1,4 @@
-"""What edgek keeps in a restic repository, and what of that expires. It is pure.
+"""What edgek keeps in a restic repository. It is pure.
 
 Every snapshot has the tags `edgek`, `cluster=ID`, `schedule=NAME` and `run=TOKEN`, and these
 other tags and files:
@@ -6,12 +6,13 @@ other tags and files:
     volume=NAME claim=NS/NAME origin=CLAIM_UID:EPOCH   /data
     image=ID                                           /image.tar
     path=NODE:QUOTED_PATH                              that path
-    point part=ID... [partial]                         /cluster.jsonl: parts, CA and objects
+    point part=ID... [partial] [extra]                 /cluster.jsonl: parts, CA and objects
 
 A point in time is written after its parts. A snapshot that no point names is a draft, and may be
 inconsistent. A volume or path without files also has the tag `empty`. A point that lacks a
 consistent copy of some places has `gaps=COUNT`, and names them with `without=` or `inconsistent=`.
-It is still complete, which means that it has all that its schedule asked for.
+It is still complete, which means that it has all that its schedule asked for. An `extra` point
+follows a rollback or a restore, and does not count towards `keep`.
 
 Once every member has feature level 5, a point is also a restore point of each project:
 
@@ -27,7 +28,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Collection, Mapping, Sequence
-from datetime import UTC, datetime
+from datetime import datetime
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import quote
 
@@ -38,15 +39,14 @@ if TYPE_CHECKING:
     from edgek.api.kinds.restorepoint import RestorePointSpec
 
 NO_REPOSITORY_CODE = 10  # The worker ends with it if there is no repository at the address.
+REPOSITORY_CODES = {"Full": 11, "Unreachable": 12}  # It ends with these for such failures.
 CONFINED = ("volume", "record", "view", "copy")  # These jobs of the worker need a mount namespace.
 FORMAT = 1
 OBJECTS, IMAGE, DATA = "cluster.jsonl", "image.tar", "data"
-POINT, PARTIAL, EMPTY = "point", "partial", "empty"
+POINT, PARTIAL, EMPTY, EXTRA = "point", "partial", "empty", "extra"
 REASON = "Backup"  # of a project's RestorePointSpec
 ID_CHARS = 8  # restic 0.14 reports no more of a new snapshot's id.
-DRAFT_S = 86400.0  # A younger draft may belong to a run on the other side of a partition.
 NAMED_MAX, NAME_CHARS_MAX = 50, 200  # of a point's gaps, since its tags are one argument
-_PERIODS = {"daily": "%F", "weekly": "%G-%V", "monthly": "%Y-%m"}
 
 
 class Saved(NamedTuple):
@@ -71,6 +71,14 @@ class Point(NamedTuple):
     saved: Saved
     parts: tuple[Saved, ...]  # those that the repository has
     complete: bool
+
+    def is_extra(self) -> bool:
+        """Return whether it was made because a project had been rewound."""
+        return EXTRA in self.saved.tags
+
+    def has_named_parts(self) -> bool:
+        """Return whether the repository has every snapshot that it names."""
+        return len(self.parts) == len(self.saved.all("part"))
 
     def parts_in(self, namespace: str) -> list[Saved]:
         """Return the namespace's volumes, among them the retained ones of deleted claims."""
@@ -169,14 +177,13 @@ def project_points(
         is_named = namespace in point.saved.all("project")
         if not (own or is_named):
             continue
-        has_all_parts = len(point.parts) == len(point.saved.all("part"))
         tokens = {part.get("instant") for part in own}
         found.append(
             ProjectPoint(
                 point=point.saved,
                 taken_at=instant_of(own) if own else point.saved.time,
                 parts={part.get("claim").partition("/")[2]: part for part in own},
-                is_whole=point.complete or (is_named and has_all_parts),
+                is_whole=point.complete or (is_named and point.has_named_parts()),
                 is_one_instant=len(tokens) <= 1 and "" not in tokens,
             )
         )
@@ -221,54 +228,3 @@ def projects_of(about: Document) -> dict[str, RestorePointSpec]:
         assert isinstance(point, RestorePoint)
         specs[namespace] = point.spec
     return specs
-
-
-def expired(
-    saved: Sequence[Saved],
-    new: Saved,
-    keep: Mapping[str, int],
-    claims: Collection[str],
-    held: Collection[tuple[str, float]] = (),
-) -> list[Saved]:
-    """Return the snapshots of one schedule that can be removed under the retention counts in
-    `keep`, now that the point `new` is complete.
-
-    The newest copy of each of the existing `claims` stays. A point that is dated after `new` also
-    stays, and does not count towards `keep`. For each emptied claim and time in `held`, so do the
-    last point with files from before that time, and the last one with files at all."""
-    all_points = points(saved)
-    counted = [point for point in all_points if point.saved.time <= new.time]
-    later = all_points[len(counted) :]
-    complete = [point for point in counted if point.complete]
-    kept = later + complete[-keep["last"] :]
-    for name, form in _PERIODS.items():
-        ranked = sorted(counted, key=lambda point: point.complete)
-        best = {f"{datetime.fromtimestamp(p.saved.time, UTC):{form}}": p for p in ranked}
-        kept += (best[period] for period in sorted(best, reverse=True)[: keep[name]])
-    newest = {part.get("claim"): point for point in counted for part in point.parts}
-    kept += (point for claim, point in newest.items() if claim in claims)
-    for claim, time in held:
-        for before in (time, new.time):
-            kept += [point for point in counted if _has_files(point, claim, before)][-1:]
-    needed = {new, *(snapshot for point in kept for snapshot in (point.saved, *point.parts))}
-    drafts = {part.get("draft") for part in needed if part.id in new.all("part")}
-    needed.update(snapshot for snapshot in saved if snapshot.id in drafts)
-    named = {snapshot for point in all_points for snapshot in (point.saved, *point.parts)}
-    former_drafts = {part.get("draft") for part in named}
-    return [
-        snapshot
-        for snapshot in saved
-        if snapshot not in needed
-        and (
-            snapshot in named
-            or snapshot.id in former_drafts
-            or snapshot.get("run") == new.get("run")
-            or snapshot.time < new.time - DRAFT_S
-        )
-    ]
-
-
-def _has_files(point: Point, claim: str, before: float) -> bool:
-    """Return whether the point has files of the claim from before that time."""
-    parts = (part for part in point.parts if part.get("claim") == claim)
-    return any(part.time < before and EMPTY not in part.tags for part in parts)

@@ -21,7 +21,7 @@ from edgek.storage.offsite import stall
 UNREAD = 3  # restic's exit code for a snapshot that lacks files
 _LOCK_S = 1800  # after which restic counts a lock that was not renewed as abandoned
 MISSING = "holds no restic repository"
-_ENV = {"PATH": packages.PROGRAM_DIRECTORIES, "HOME": "/nonexistent", "LC_ALL": "C", "TZ": "UTC"}
+ENV = {"PATH": packages.PROGRAM_DIRECTORIES, "HOME": "/nonexistent", "LC_ALL": "C", "TZ": "UTC"}
 _PROGRESS = {"RESTIC_PROGRESS_FPS": "1"}  # It overrides --quiet.
 _SAMPLE_S = 1.0
 _RETRY = b"returned error, retrying"
@@ -218,6 +218,10 @@ class Restic:
             thread.join()
         return Backup(done.returncode, summary, done.stderr)
 
+    def sftp_command(self) -> str:
+        """Return the command by which restic reaches an SFTP repository's server."""
+        return next(word.removeprefix(_SFTP) for word in self._argv if word.startswith(_SFTP))
+
     def _has_lock_of_other_user(self) -> bool:
         """Return whether another user's live process on this host has locked the repository.
 
@@ -322,4 +326,4 @@ def opened(
                 raise Failure("expected sftp:USER@HOST:PATH or sftp://USER@HOST:PORT//PATH")
             ssh = f"{_SSH} -E{log} -i{file('identity')} -oUserKnownHostsFile={file('known_hosts')}"
             argv.append(f"{_SFTP}{ssh} -s ssh://{login[1] or login[2]} sftp")
-        yield Restic(repository, argv, env | _ENV, Path(log), stall_s, bytes_per_s)
+        yield Restic(repository, argv, env | ENV, Path(log), stall_s, bytes_per_s)

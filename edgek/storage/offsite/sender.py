@@ -14,7 +14,7 @@ from edgek.api.core import Secret
 from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.cache.snapshot import Snapshot
 from edgek.classes import asdict, field, frozen
-from edgek.errors import RepositoryMissing, Unavailable
+from edgek.errors import EdgekError, RepositoryMissing, Unavailable
 from edgek.storage import programs
 from edgek.storage.offsite import layout, recent, stall
 from edgek.storage.programs import Send, Source, Start
@@ -113,6 +113,9 @@ async def work(
     code, stdout, errors = await programs.run(start, argv, feed, output, errors_max=1000)
     if code == layout.NO_REPOSITORY_CODE:
         raise RepositoryMissing(errors)
+    for reason, known in layout.REPOSITORY_CODES.items():
+        if code == known:
+            raise Unavailable(errors).with_facts(repository=reason)
     if code:
         raise Unavailable(errors or f"restic was ended with code {code}; it may lack memory")
     return stdout
@@ -133,3 +136,13 @@ async def watch(start: Start, access: Access, job: Mapping[str, Any], show: Show
 
     await work(start, access, job, None, take)
     return answer
+
+
+def is_of_repository(error: EdgekError) -> bool:
+    """Return whether the repository was full or did not answer. An older member does not say."""
+    return "repository" in error.facts
+
+
+def is_full(error: EdgekError) -> bool:
+    """Return whether the repository has had no room."""
+    return error.facts.get("repository") == "Full"

@@ -28,6 +28,7 @@ from edgek.node.disk import Room, short_below
 from edgek.storage.copies import together
 from edgek.storage.copies.interface import Pause
 from edgek.storage.layout.on_disk import SPARE_BYTES
+from edgek.storage.offsite import sender
 from edgek.storage.volumes import room
 from edgek.storage.volumes.volumes import NodeVolumes
 
@@ -289,10 +290,13 @@ def _blaming(part: Part) -> Iterator[None]:
 
 @contextmanager
 def _setting_aside(part: Part) -> Iterator[None]:
-    """Turn the block's failure into _NotSetAside."""
+    """Turn the block's failure into _NotSetAside, unless it is the repository's. restic would only
+    meet that again, and perhaps while the containers are frozen."""
     try:
         yield
     except Unavailable as error:
+        if sender.is_of_repository(error):
+            raise
         raise _NotSetAside([part], error) from error
 
 

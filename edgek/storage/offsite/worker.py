@@ -24,7 +24,7 @@ from typing import Any, NamedTuple
 
 from edgek.storage.copies import host, listing
 from edgek.storage.copies.wire import Failed
-from edgek.storage.offsite import layout, restic, set_aside, stall
+from edgek.storage.offsite import layout, restic, set_aside, stall, unlink
 from edgek.storage.offsite.restic import Failure, Restic
 from edgek.storage.offsite.sizes import Tally
 
@@ -73,11 +73,14 @@ def main() -> None:
         with restic.opened(**access) as program:
             if do == "run":
                 program.run(*job["args"], stdout=1)
+            elif do == "unlink":
+                unlink.snapshots(program, place, job["args"])
             else:
                 print(json.dumps(_JOBS[do](program, **job)))
     except Failure as error:
         print(error.message, file=sys.stderr)
-        sys.exit(layout.NO_REPOSITORY_CODE if error.reason == "Missing" else 1)
+        codes = {"Missing": layout.NO_REPOSITORY_CODE, **layout.REPOSITORY_CODES}
+        sys.exit(codes.get(error.reason, 1))
     except Failed as error:
         sys.exit("; ".join(filter(None, error.args)))
     except OSError as error:
@@ -90,7 +93,7 @@ def _ending_if_stalled(repository: str, stall_s: float) -> Iterator[None]:
 
     def give_up() -> None:
         print(restic.stalled(repository, stall_s).message, file=sys.stderr, flush=True)
-        os._exit(1)
+        os._exit(layout.REPOSITORY_CODES["Unreachable"])
 
     timer = threading.Timer(stall_s, give_up)
     timer.start()
@@ -130,7 +133,7 @@ def _restore(program: Restic, args: Sequence[str], disk: str, usable_bytes: int)
 
     def watch(counters: stall.Counters) -> None:
         if _free_bytes(disk) < least_bytes:
-            raise Failure("there is no space left for the files", "Full")
+            raise Failure("there is no space left for the files")
         _show(counters.written_bytes, 0)
 
     program.call(*args, watch=watch)

@@ -12,6 +12,7 @@ from contextlib import AsyncExitStack
 
 import trio
 
+from edgek import released_texts
 from edgek.api import failovers
 from edgek.api.cluster import Member
 from edgek.api.kinds.persistentvolume import EPOCH, ONLY, PersistentVolume
@@ -152,7 +153,7 @@ def _switch(
     _require_still_lost(other, lost, snapshot)
     ran = list(fetched_points.placed_versions(other.project, contents, snapshot))
     since = _lost_since(other)
-    cause = f"it was restored from {other.name} on node {me}"
+    cause = f"{released_texts.RESTORED_FROM} {other.name} on node {me}"
     now = fetch.context.now()
     writes = takeover.switch(other.project, successors, ran, since, cause, snapshot, now, me)
     return [*writes, *_switched_off(other, snapshot)]

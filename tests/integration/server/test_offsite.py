@@ -26,6 +26,7 @@ from edgek.storage.offsite import layout, restic, sender
 from edgek.storage.offsite.volumes import Part, Sender
 from edgek.storage.volumes import disks
 from edgek.store.api import Apply, Replace
+from edgek.util.nursery import tasks
 from tests.integration.pods.test_copies import Side
 from tests.support import gitserver, netns, privileges
 from tests.support.offsitekit import backup_schedule
@@ -349,6 +350,39 @@ async def test_a_writer_that_the_freeze_does_not_stop_fails_the_volume(node):
     with pytest.raises(Unavailable, match="outside of its pods") as caught:
         await Sender(node.volumes, parts, work, freeze, 600).send(keeps_drafts=True)
     assert caught.value.facts == {"volume": "pvc-data"}
+
+
+async def test_a_repository_that_fails_after_the_thaw_causes_no_second_freeze(node):
+    async def work(do, _part, **_):
+        if do == "view":
+            raise Unavailable("it has not answered").with_facts(repository="Unreachable")
+        answer = {"snapshot": "1", "changed": False, "unstable": True, "changed_bytes": 0}
+        return answer | {"differs": True}
+
+    parts, freeze = [Part(node.rig.volume(), "")], partial(node.freeze, None, 600)
+    with pytest.raises(Unavailable, match="has not answered"):
+        await Sender(node.volumes, parts, work, freeze, 600).send(keeps_drafts=True)
+    assert node.freezes == 1
+
+
+async def test_a_slow_repository_does_not_keep_a_volume_from_another(node, monkeypatch):
+    (node.source / "table").write_text("row")
+    watch, is_uploading = sender.watch, trio.Event()
+
+    async def first_takes_days(*args):
+        if not is_uploading.is_set():
+            is_uploading.set()
+            await trio.sleep_forever()
+        return await watch(*args)
+
+    monkeypatch.setattr(sender, "watch", first_takes_days)
+    monkeypatch.setattr(offsite, "TURN_WAIT_S", 0.1, raising=False)
+    async with tasks() as uploads:
+        uploads.start_soon(node.send_project, "pvc-data")
+        await is_uploading.wait()
+        with trio.fail_after(60):
+            (id_,) = (await node.send_project("pvc-data")).values()
+    assert run(node.repository, "dump", id_, "/data/table") == b"row"
 
 
 async def test_data_is_not_saved_under_other_versions_than_the_objects_have(node):

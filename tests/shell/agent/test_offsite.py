@@ -1,76 +1,28 @@
 """The loop of BackupSchedules on one node, with the real store and a repository in memory."""
 
 import json
-from contextlib import asynccontextmanager
 
 import pytest
 import trio
 
-from edgek.admission.batch import Batch
 from edgek.api.home import HOME
-from edgek.api.kinds.backupschedule import RUN
 from edgek.api.kinds.persistentvolumeclaim import INBOX
 from edgek.api.manifest import load
 from edgek.api.meta import ObjectKey
 from edgek.backup import repository, schedules
-from edgek.behaviours.registry import explain, settled
-from edgek.cache.cache import Cache
+from edgek.behaviours.registry import explain
 from edgek.cli.backup.repository import _gaps, _row
-from edgek.config import Config
 from edgek.controllers.storage import emptied, losses
 from edgek.errors import Invalid
-from edgek.storage.offsite import layout
 from edgek.store.api import Apply, Replace
-from tests.fakes.store import MemoryStore
 from tests.support.offsitekit import (
     ONLY_ONE,
-    FakeHosts,
-    Repository,
     backup_schedule,
     bound,
     web,
     writer,
 )
-
-KEY, DAY = ObjectKey("BackupSchedule", "", "nightly"), 86400
-
-
-class World:
-    def __init__(self):
-        self.config, self.repository = Config(node_name="n"), Repository({"a": "n", "b": "far"})
-        self.store, self.offset = MemoryStore(self.config), 1_800_000_000
-
-    def wall(self):
-        return self.offset + trio.current_time()
-
-    @asynccontextmanager
-    async def agent(self):
-        self.cache, hosts = Cache(), FakeHosts(self.repository, self.wall)
-        async with trio.open_nursery() as nursery:
-            await nursery.start(self.cache.run, self.store)
-            nursery.start_soon(schedules.run, "n", self.store, self.cache, hosts, self.wall)
-            yield self
-            nursery.cancel_scope.cancel()
-
-    async def apply(self, *, run="", wait_s=20, **spec):
-        doc = backup_schedule(**spec)
-        doc["metadata"]["annotations"] = {RUN: run}
-        (manifest,) = load(json.dumps(doc).encode())
-        batch = Batch(self.store, self.config, self.cache)
-        doc = await batch.admit(manifest.doc, self.store.get(KEY), apply=True)
-        await self.store.commit([Apply(KEY, doc)])
-        await trio.sleep(wait_s)
-
-    def verdict(self):
-        return settled(self.cache.snapshot.find(KEY), self.cache.snapshot, self.wall())
-
-    def project(self):
-        """The newest point of the project "default", by its tags and by its first line."""
-        point = layout.project_points(self.repository.saved, "default")[-1]
-        return point, layout.projects_of(self.repository.files[point.point.id][0])["default"]
-
-    def complete(self):
-        return [point.complete for point in self.repository.points()]
+from tests.support.schedule_world import DAY, KEY, World
 
 
 @pytest.fixture

@@ -15,6 +15,7 @@ import trio
 from edgek.runtime.exec.nsexec import STDERR, STDOUT
 from edgek.storage.offsite import layout, restic
 from edgek.storage.operations.snapshots import ARCHIVE
+from tests.simulation.host import Broken
 from tests.simulation.storage.drive import WRITE_BYTES, Drive, fill, modified_at, read
 from tests.simulation.storage.workers import COPY_S
 
@@ -29,7 +30,15 @@ class Repository:
         self.world, self.directory = world, f"{world.directory}/repository"
         self.snapshots: dict[str, dict[str, Any]] = {}  # as restic lists them, by id
         self.texts: dict[str, str] = {}  # the one file of a snapshot that is not of a volume
-        self.exists = self.is_down = False
+        self.exists = self.is_down = self.is_stalled = False
+        self.is_full = False  # Not even a lock fits, until a snapshot of a volume is removed.
+        self.is_checked = False
+
+    def mend(self) -> None:
+        self.is_down = self.is_stalled = self.is_full = False
+
+    def points(self) -> list[layout.Point]:
+        return layout.points(layout.parse(json.dumps([*self.snapshots.values()]).encode()))
 
     def add(self, args: Sequence[str], at: float) -> str:
         tags = [t for a in args if a.startswith("--tag=") for t in a.partition("=")[2].split(",")]
@@ -38,10 +47,27 @@ class Repository:
         os.makedirs(f"{self.directory}/{id_}")
         return id_
 
-    def forget(self, id_: str) -> None:
-        if self.snapshots.pop(id_, None):
-            self.world.data.destroying(f"{self.directory}/{id_}")
-            shutil.rmtree(f"{self.directory}/{id_}")
+    def forget(self, ids: Sequence[str]) -> None:
+        """Raises Broken if that costs a claim its last backup, or a point some of its parts."""
+        if not self.is_checked:
+            raise Broken("retention: snapshots are removed before a check has passed")
+        before = self.points()
+        for id_ in ids:
+            if self.snapshots.pop(id_, None):
+                self.is_full &= id_ in self.texts
+                self.world.data.destroying(f"{self.directory}/{id_}")
+                shutil.rmtree(f"{self.directory}/{id_}")
+        after = self.points()
+        if not set(after) <= set(before):
+            raise Broken("retention: a point has lost a part")
+        if any(p.complete for p in before) and not any(p.complete for p in after):
+            raise Broken("retention: the last complete point is removed")
+
+
+class _RepositoryFault(Exception):
+    def __init__(self, message: str, reason: str) -> None:
+        super().__init__(message)
+        self.reason = reason
 
 
 class Restic:
@@ -63,6 +89,13 @@ class Restic:
         drive, repository, args = self.drive, self.repository, job["args"]
         if repository.is_down:
             raise OSError("the repository does not answer")
+        if repository.is_stalled:
+            await trio.sleep(job["access"]["stall_s"])
+            raise _RepositoryFault("the repository has not answered", "Unreachable")
+        if job["do"] == "unlink":
+            return repository.forget(args)
+        if repository.is_full and "--no-lock" not in args and args[0] != "restore":
+            raise _RepositoryFault("the repository is full", "Full")
         if args[0] == "init":
             repository.exists = True
             return None
@@ -83,13 +116,21 @@ class Restic:
             case ["dump", "--no-lock", id_, _]:
                 self._saved(id_)
                 return repository.texts[id_].encode()
+            case ["stats", "--json", "--no-lock", "--mode=raw-data", *ids]:
+                writes = {write for id_ in ids for write in read(self._saved(id_))}
+                return {"total_size": len(writes) * WRITE_BYTES}
+            case ["cat", "config", *_]:
+                return {"id": "1"}
             case ["stats", *_, id_]:
                 return {"total_size": len(read(self._saved(id_))) * WRITE_BYTES}
             case ["restore", "--no-lock", target, id_]:
                 return await self._restore(id_, target.removeprefix("--target="))
-            case ["forget", "--prune", *ids]:
-                return [*map(repository.forget, ids)]
-            case ["check", *_] | ["restore", "--help"]:
+            case ["forget", *ids]:
+                return repository.forget(ids)
+            case ["check", *_]:
+                repository.is_checked = True
+                return None
+            case ["prune", *_] | ["rebuild-index"] | ["restore", "--help"]:
                 return None
         raise NotImplementedError(f"the simulation does not know `restic {' '.join(args)}`")
 
@@ -197,6 +238,9 @@ class _Session:
             if isinstance(answer, bytes):
                 return STDOUT, answer
             return STDOUT, json.dumps(answer).encode() + b"\n"
+        except _RepositoryFault as fault:
+            self._code = layout.REPOSITORY_CODES[fault.reason]
+            return STDERR, str(fault).encode()
         except OSError as error:
             self._code = layout.NO_REPOSITORY_CODE if error.args == (restic.MISSING,) else 1
             return STDERR, (error.strerror or str(error)).encode()

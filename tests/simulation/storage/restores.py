@@ -13,7 +13,7 @@ from edgek.api.pod import Pod
 from edgek.cache import claims
 from edgek.controllers.storage import losses
 from tests.simulation import cluster_manifests as manifests
-from tests.simulation.cluster_agent import Machine
+from tests.simulation.cluster_agent import Agent, Machine
 from tests.simulation.cluster_people import SYNCS_S
 from tests.simulation.cluster_stateful_trials import SEEN_S, expect, isolate
 from tests.simulation.cluster_world import small_limits
@@ -253,6 +253,56 @@ def failover_while_writing(world: Site) -> None:
     world.net.run(PASS_S)
     expect(newest <= drive.read(trial.folder), "the folder lacks the newest writes")
     world.calm()
+
+
+def stalled_repository(world: Site) -> None:
+    """It stalls once the run has begun. Every host says so in time, and the run goes on later."""
+    trial = Trial(world)
+    repository = world.repository
+    count = len(repository.snapshots)
+    world.back_up(trial.other.agent)
+    world.net.run(SEEN_S, until=lambda: len(repository.snapshots) > count)
+    repository.is_stalled = True
+    world.net.run(600, until=lambda: all(map(_problems, world.agents)))
+    expect(all("has not answered" in _problems(a) for a in world.agents), "the stall is not told")
+    repository.mend()
+    _await_backup_of_present(trial)
+
+
+def full_repository(world: Site) -> None:
+    """Not even a lock fits. Nothing is removed until the owner keeps less."""
+    trial = Trial(world)
+    repository = world.repository
+    world.back_up(trial.host.agent)
+    _await_backup_of_present(trial)
+    before = repository.points()
+    repository.is_full = True
+    trial.write()
+    world.back_up(trial.other.agent)
+    world.net.run(SEEN_S)
+    expect("is full" in _problems(trial.other.agent), "it is not told that it is full")
+    expect(repository.points() == before, "lack of room has removed a backup")
+    lower = """-p '{"spec": {"keep": {"last": 1}}}'"""
+    _do(trial.other, f"edgek patch backupschedule/{SCHEDULE.name} {lower}")
+    _await_backup_of_present(trial)
+
+
+def _problems(agent: Agent) -> str:
+    return " ".join(agent.snapshot.find(SCHEDULE).status.problems)
+
+
+def _await_backup_of_present(trial: Trial) -> None:
+    world = trial.world
+    wanted = trial.content()
+
+    def is_saved() -> bool:
+        (part,) = world.repository.points()[-1].parts or (None,)
+        has_all = part and wanted <= drive.read(f"{world.repository.directory}/{part.id}")
+        return bool(has_all) and world.agents[0].snapshot.find(SCHEDULE).status.phase == SUCCEEDED
+
+    world.net.run(SEEN_S)
+    world.net.run(600, until=is_saved)
+    expect(is_saved(), f"there is no new backup: {_problems(world.agents[0])}")
 
 
 def storm(world: Site) -> None:

@@ -49,8 +49,12 @@ class Owners(Operators):
             if self.rng.random() < 0.5:  # Something happens in the middle of it.
                 self.world.net.after(self.rng.expovariate(0.5), self.world.people.strike)
             self.keepers.go_back(agent, self.apps[0])
-        elif roll < 0.40:
+        elif roll < 0.38:
             self.world.repository.is_down ^= True
+        elif roll < 0.39:
+            self.world.repository.is_stalled ^= True
+        elif roll < 0.40:
+            self.world.repository.is_full ^= True
         elif roll < 0.75:
             self.keepers.act(agent)
         else:
@@ -99,7 +103,7 @@ class WithBackups(ClusterWorld):
         terminal.run(agent, f"edgek annotate backupschedule/{SCHEDULE.name} {run} --overwrite")
 
     def calm(self) -> None:
-        self.repository.is_down = False
+        self.repository.mend()
         super().calm()
 
 

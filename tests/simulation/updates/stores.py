@@ -73,6 +73,18 @@ class StoresWorld(FailoverWorld, WithBackups):
         expect(self.saved <= found, "the project lacks writes that the backup has")
         expect(not later & found, "the project has writes from after the backup")
 
+    def expect_new_backup(self) -> None:
+        """The restore has started a run, which has pushed out no earlier backup."""
+
+        def has_one() -> bool:
+            newest = self.repository.points()[-1]
+            return newest.complete and "extra" in newest.saved.tags
+
+        self.net.run(600, until=has_one)
+        expect(has_one(), "the newest backup is from before the restore")
+        names = {f"backup-{point.saved.id}" for point in self.repository.points()}
+        expect(self.backup in names, "the backup from before the restore is gone")
+
     def after_accident(self) -> None:
         self.on_step = None
         self.net.run(trials.AWAY_S[-1] + SEEN_S)
@@ -89,6 +101,7 @@ def from_a_backup(world: StoresWorld, accident: Callable | None = None, at: int 
     world.await_running(FIRST, world.home)
     world.expect_backup(later)
     world.calm()
+    world.expect_new_backup()
     return len(steps)
 
 
@@ -102,6 +115,7 @@ def from_a_replica(world: StoresWorld, accident: Callable | None = None, at: int
     expect(world.saved <= world.content(), "the project lacks writes that the replica has")
     expect(bool(accident) or not later & world.content(), "nothing was rewound")
     world.calm()
+    world.expect_new_backup()
     return len(steps)
 
 

@@ -1,5 +1,6 @@
 """Steps that copy the data, restore it or move it."""
 
+import math
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -56,7 +57,8 @@ def back_up(owner: Owner) -> None:
 def restore_backup(owner: Owner) -> None:
     commands = []
     for claim in owner.claims():
-        copy = newest_copy(owner, claim, "backup")
+        # A rollback or a restore may have started another run since.
+        copy = newest_copy(owner, claim, "backup", owner.backup.taken.until)
         if copy is None or seconds(copy["time"]) < int(owner.backup.taken.since):
             owner.judge([Violation(5, "no-backup", f"the last backup of {claim} is not listed")])
             return
@@ -84,9 +86,12 @@ def move(owner: Owner, node: str) -> None:
         owner.note("moved")
 
 
-def newest_copy(owner: Owner, claim: str, kind: str) -> dict[str, str] | None:
+def newest_copy(
+    owner: Owner, claim: str, kind: str, until: float = math.inf
+) -> dict[str, str] | None:
     listed = owner.must(f"volume recover {claim} -o json").items()
     usable = (c for c in listed if c["kind"] == kind and c["reachable"] and not c["problem"])
+    usable = (copy for copy in usable if seconds(copy["time"]) <= until)
     return max(usable, key=lambda copy: copy["time"], default=None)
 
 

@@ -1,0 +1,191 @@
+"""One repository, host or project never holds up another in the runs of a BackupSchedule."""
+
+import json
+import re
+
+import pytest
+import trio
+
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.meta import ObjectKey
+from edgek.backup import schedules
+from edgek.controllers.storage import losses
+from edgek.storage.offsite import layout
+from edgek.store.api import Apply
+from tests.support.offsitekit import ONLY_ONE, bound
+from tests.support.schedule_world import DAY, KEY, World
+
+HOUR = 3600
+PROJECTS = "abcde"
+
+
+@pytest.fixture
+async def it(monkeypatch):
+    """Five projects, each with one claim of its own name."""
+    monkeypatch.setattr(schedules, "RECHECK_S", HOUR)  # Weeks then pass quickly.
+    async with World().agent() as world:
+        world.repository.volumes = dict.fromkeys(PROJECTS, "n")
+        for name in PROJECTS:
+            claim, volume = bound(name, namespace=name)
+            world.repository.docs += [claim, volume]
+            stored = claim | {"metadata": {"name": name, "namespace": name}}
+            await world.store.commit([Apply(ObjectKey(claim["kind"], name, name), stored)])
+        yield world
+
+
+def whole(it, project):
+    """Return the points that have the project whole."""
+    points = layout.project_points(it.repository.saved, project)
+    return [each.point for each in points if each.is_whole]
+
+
+def status(it):
+    return it.cache.snapshot.find(KEY).status
+
+
+async def until_sending(it, volume):
+    """Wait for the next scheduled run, until it has begun to send the volume."""
+    it.repository.takes_s[volume] = 120
+    it.repository.calls.clear()
+    await trio.sleep(it.cache.snapshot.find(KEY).next_run(it.wall()) - it.wall() + 30)
+    assert it.repository.calls[-1] == volume
+
+
+async def test_a_stall_is_told_within_minutes_and_is_waited_for_only_once(it):
+    await it.apply(wait_s=60)
+    await until_sending(it, "pvc-a")
+    it.repository.is_stalled = True
+    await trio.sleep(300)
+    assert (it.verdict().state, "has not answered" in it.verdict().reason) == ("Unsettled", True)
+    await trio.sleep(HOUR)
+    assert [call for call in it.repository.calls if call.startswith("pvc-")] == ["pvc-a"]
+    it.repository.is_stalled = False
+    await trio.sleep(HOUR)
+    assert (it.verdict().state, it.complete()) == ("Settled", [True, True])
+
+
+async def test_a_silent_member_costs_one_wait_and_the_other_hosts_are_saved(it):
+    it.repository.volumes |= dict.fromkeys("abcd", "far")
+    await it.apply(wait_s=60)
+    await until_sending(it, "pvc-a")
+    it.repository.silent = {"far"}
+    await trio.sleep(320)
+    assert "node far: it is silent" in it.verdict().reason
+    assert [len(whole(it, project)) for project in "ae"] == [1, 2]
+
+
+async def test_a_failure_is_told_while_a_later_project_is_still_being_sent(it):
+    it.repository.failing["pvc-a"] = "its disk is gone"
+    it.repository.takes_s["pvc-b"] = 1800
+    await it.apply(wait_s=60)
+    assert (it.verdict().state, "its disk is gone" in it.verdict().reason) == ("Unsettled", True)
+
+
+async def test_an_upload_of_days_lets_the_other_projects_go_first_and_is_not_pruned(it):
+    it.repository.takes_s["pvc-a"] = 3.5 * DAY
+    await it.apply(keep=ONLY_ONE, wait_s=2 * HOUR)
+    assert [len(whole(it, project)) for project in "ab"] == [0, 1]
+    assert it.verdict().state == "Settling"
+    await trio.sleep(3 * DAY)
+    assert it.wall() - whole(it, "b")[-1].time < DAY
+    assert "forget" in it.repository.calls
+    assert "prune" not in it.repository.calls
+    await trio.sleep(DAY)
+    assert (it.verdict().state, it.complete(), it.repository.unpruned) == ("Settled", [True], 0)
+
+
+async def test_a_missing_disk_costs_its_project_no_backup_and_the_others_still_expire(it):
+    await it.apply(keep=ONLY_ONE | {"daily": 3}, wait_s=5 * DAY)
+    before = whole(it, "a")
+    it.repository.failing["pvc-a"] = "its disk is gone"
+    await trio.sleep(10 * DAY)
+    assert (len(before), whole(it, "a")) == (3, before)
+    assert it.complete() == [True] * 3 + [False] * 3
+    assert it.repository.unpruned == 0
+
+
+async def test_nothing_is_removed_after_a_partial_run_unless_the_check_passes(it):
+    await it.apply(keep=ONLY_ONE, wait_s=60)
+    it.repository.failing = {"pvc-a": "its disk is gone", "check": "it is damaged"}
+    await trio.sleep(4 * DAY)
+    assert "forget" not in it.repository.calls
+    assert any("it is damaged" in problem for problem in status(it).problems)
+
+
+async def fill(it, lacks_room_for=()):
+    """Make four backups, and have the repository lack the room for a fifth."""
+    keep = ONLY_ONE | {"last": 4}
+    for run in "1234":
+        await it.apply(keep=keep, run=run, wait_s=60)
+    it.repository.capacity = it.repository.parts()
+    it.repository.lacks_room_for = set(lacks_room_for)
+    before = it.repository.points()
+    await it.apply(keep=keep, run="5", wait_s=2 * DAY)
+    assert set(before) <= set(it.repository.points()), "lack of room removes nothing"
+    return json.loads(re.search("-p '(.*)'", it.verdict().remedy)[1])["spec"]["keep"]
+
+
+@pytest.mark.parametrize("lacks_room_for", [(), ("check", "forget", "prune")])
+async def test_the_lower_keep_that_is_advised_frees_a_full_repository(it, lacks_room_for):
+    keep = await fill(it, lacks_room_for)
+    assert keep == ONLY_ONE | {"last": 2}
+    assert "is full" in it.verdict().reason
+    assert "free about 1000" in it.verdict().remedy
+    await it.apply(keep=keep, run="5", wait_s=60)
+    assert (it.verdict().state, it.complete()) == ("Settled", [True, True])
+
+
+async def test_an_index_that_was_not_written_is_rebuilt_before_anything_is_sent(it):
+    keep = await fill(it, ["prune"])
+    it.repository.failing["prune in place"] = "the connection is lost"
+    await it.apply(keep=keep, run="5", wait_s=25)
+    assert it.repository.calls[-1] == "prune in place"
+    it.repository.calls.clear()
+    it.repository.failing.clear()
+    await trio.sleep(120)
+    assert it.repository.calls[:2] == ["snapshots", "rebuild-index"]
+    assert it.verdict().state == "Settled"
+
+
+async def test_a_full_repository_with_one_backup_is_not_promised_room(it):
+    await it.apply(wait_s=60)
+    it.repository.capacity = it.repository.parts()
+    await it.apply(run="2", wait_s=120)
+    prunes = it.repository.calls.count("prune")
+    await trio.sleep(HOUR)
+    assert it.verdict().remedy.startswith("no lower `keep` would free room")
+    assert it.repository.calls.count("prune") == prunes, "retries do not prune again"
+
+
+async def roll_back(it):
+    claim = it.cache.snapshot.get(PersistentVolumeClaim, "a", "a")
+    loss = losses.Loss("it was restored", it.wall() - DAY, it.wall(), reason=losses.ROLLBACK)
+    await it.store.commit(losses.report(claim, loss))
+
+
+async def test_each_rollback_starts_a_run_that_pushes_out_no_backup(it):
+    await it.apply(keep=ONLY_ONE, wait_s=60)
+    for count in (2, 3):
+        await roll_back(it)
+        rolled_back_at = it.wall()
+        await trio.sleep(HOUR)
+        assert it.complete() == [True] * count
+        assert 0 < whole(it, "a")[-1].time - rolled_back_at < 60
+    await trio.sleep(DAY)
+    assert it.complete() == [True]
+
+
+async def test_a_rollback_during_a_run_is_followed_by_another(it):
+    await it.apply(wait_s=60)
+    await until_sending(it, "pvc-b")
+    await roll_back(it)
+    await trio.sleep(HOUR)
+    assert it.repository.calls.count("pvc-a") == 2
+
+
+async def test_a_rollback_of_a_project_that_is_not_saved_starts_no_run(it):
+    it.repository.docs.append({"kind": "Namespace", "metadata": {"name": "b"}})
+    await it.apply(namespaces=["b"], wait_s=60)
+    await roll_back(it)
+    await trio.sleep(HOUR)
+    assert it.complete() == [True]
