@@ -35,8 +35,9 @@ from edgek.backup import images, offsite, probing, repository, restore, volumes
 from edgek.backup.contents import contents
 from edgek.backup.context import Job, Progress, ProjectJob, cluster_of
 from edgek.classes import asdict, evolve, frozen
-from edgek.errors import BadRequest, EdgekError, Unavailable, UnknownRoute
+from edgek.errors import BadRequest, EdgekError, UnknownRoute
 from edgek.security.authority import Authority
+from edgek.server.backup import transfers
 from edgek.server.context import Context, dry_run
 from edgek.server.http.messages import Answer, Call, Query, Reply, Request, Send, Stream
 from edgek.server.rest.bodies import read_fields, read_number, read_text
@@ -76,41 +77,29 @@ class Members:
     _asked_by: str = ""  # a member, whose request is not passed on
 
     async def images(self, node: str) -> Sequence[Document]:
-        answer = await self._ask(node, Call("GET", f"{PATH}/images"), LISTING_BYTES_MAX)
-        return list(answer["items"])
+        answers.require_reachable(self._context, node, "it", self._asked_by)
+        call = Call("GET", f"{PATH}/images")
+        with trio.move_on_after(transfers.SILENCE_S):
+            body = await forward.fetch(self._context, call, node, LISTING_BYTES_MAX)
+            return list(orjson.loads(body)["items"])
+        raise transfers.silent(node)
 
     async def send(self, node: str, job: Job) -> str:
         pairs = [("schedule", job.schedule), ("tags", job.tags)]
         pairs += [("parent", job.parent), ("filled", "true" * job.filled)] if job.parent else []
         sources = ("volume", job.volume), ("path", job.path), ("image", job.image)
         query = Query((*pairs, *(pair for pair in sources if pair[1])))
-        answer = await self._ask(node, Call("POST", f"{PATH}/offsite", query), ANSWER_BYTES_MAX)
-        if "error" in answer:
-            raise Unavailable(answer["error"])
+        answer = await self._transfer(node, Call("POST", f"{PATH}/offsite", query))
         return str(answer["snapshot"])
 
     async def send_project(self, node: str, job: ProjectJob, show: Progress) -> dict[str, str]:
-        answer: Any = {"error": "it ended the connection", "facts": {}}
-
-        async def take(line: bytes) -> None:
-            nonlocal answer
-            record = orjson.loads(line)
-            if "progress" in record:
-                await show(*record["progress"])
-            else:
-                answer = record
-
         fields = asdict(job) | {"parents": orjson.dumps(job.parents).decode()}
         call = Call("POST", f"{PATH}/instant", Query(tuple(fields.items())))
-        answers.require_reachable(self._context, node, "it", self._asked_by)
-        await forward.follow(self._context, call, node, take, ANSWER_BYTES_MAX)
-        if "error" in answer:
-            raise Unavailable(answer["error"]).with_facts(**answer["facts"])
-        return dict(answer["snapshots"])
+        return dict((await self._transfer(node, call, show))["snapshots"])
 
-    async def _ask(self, node: str, call: Call, bytes_max: int) -> Any:
+    async def _transfer(self, node: str, call: Call, show: Progress | None = None) -> Document:
         answers.require_reachable(self._context, node, "it", self._asked_by)
-        return orjson.loads(await forward.fetch(self._context, call, node, bytes_max))
+        return await transfers.follow(forward.stream(self._context, call, node).produce, node, show)
 
 
 async def _cluster(context: Context, request: Request) -> Answer:
@@ -187,15 +176,10 @@ async def _offsite(context: Context, request: Request) -> Answer:
     names, get = ("schedule", "tags", "parent", "volume", "path", "image"), request.query.get
     job = Job(filled=bool(get("filled")), **{name: get(name) for name in names})
 
-    async def produce(send: Send) -> None:
-        await send(b"")  # The rest may take hours.
-        try:
-            answer = {"snapshot": await offsite.send(context, job)}
-        except EdgekError as error:
-            answer = {"error": str(error)}
-        await send(orjson.dumps(answer))
+    async def work(_show: Progress) -> Document:
+        return {"snapshot": await offsite.send(context, job)}
 
-    return Stream(produce)
+    return transfers.answer(work, "application/json")
 
 
 async def _instant(context: Context, request: Request) -> Answer:
@@ -206,19 +190,10 @@ async def _instant(context: Context, request: Request) -> Answer:
         raise BadRequest("back up a project: parents must be a JSON object") from None
     job = ProjectJob(get("schedule"), get("tags"), get("project"), get("versions"), parents)
 
-    async def produce(send: Send) -> None:
-        async def show(*state: object) -> None:
-            await send(orjson.dumps({"progress": state}) + b"\n")
+    async def work(show: Progress) -> Document:
+        return {"snapshots": await offsite.send_project(context, job, show)}
 
-        await send(b"")  # The rest may take hours.
-        answer: Document
-        try:
-            answer = {"snapshots": await offsite.send_project(context, job, show)}
-        except EdgekError as error:
-            answer = {"error": str(error), "facts": error.facts}
-        await send(orjson.dumps(answer) + b"\n")
-
-    return Stream(produce, "application/jsonl")
+    return transfers.answer(work, "application/jsonl")
 
 
 async def _authority(context: Context, request: Request) -> Answer:

@@ -1,13 +1,16 @@
 """What a backup asks of another member, byte for byte as older members expect it."""
 
+from functools import partial
 from types import SimpleNamespace
 
+import orjson
 import pytest
 import trio.testing
 
-from edgek.backup.context import Job
+from edgek.backup.context import Job, ProjectJob
 from edgek.cache.cache import Cache
-from edgek.errors import Conflict, Unavailable
+from edgek.errors import Conflict, PeerUnavailable, Unavailable
+from edgek.server.backup import transfers
 from edgek.server.backup.serve import Members
 
 
@@ -49,3 +52,62 @@ async def test_images_are_listed_but_not_for_another_member():
     members, _ = await member(b"", asked_by="n3")
     with pytest.raises(Conflict):
         await members.images("n2")
+
+
+async def member_that_sends(*chunks):
+    """It sends each chunk after a minute, and then nothing more."""
+    near, far = trio.testing.memory_stream_pair()
+
+    async def remote(_node):
+        return near
+
+    async def send():
+        await far.send_all(b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n")
+        for chunk in chunks:
+            await trio.sleep(60)
+            await far.send_all(b"%x\r\n%s\r\n" % (len(chunk), chunk))
+
+    return Members(SimpleNamespace(remote=remote, cache=Cache(), rights=None)), send
+
+
+async def ignore(*_):
+    pass
+
+
+@pytest.mark.parametrize("is_project", [False, True])
+async def test_a_member_that_falls_silent_is_given_up_on(nursery, is_project):
+    members, send = await member_that_sends(*[b" "] * 100)
+    nursery.start_soon(send)
+    began = trio.current_time()
+    project = partial(members.send_project, "n2", ProjectJob("daily", "", "blog", "", {}), ignore)
+    transfer = project if is_project else partial(members.send, "n2", Job(path="/a"))
+    with trio.fail_after(6600), pytest.raises(PeerUnavailable, match="has not answered"):
+        await transfer()
+    assert trio.current_time() - began > 6000
+
+
+async def test_an_older_member_may_be_silent_while_it_works(nursery):
+    members, send = await member_that_sends()
+    nursery.start_soon(send)
+    with trio.move_on_after(7200) as limit:
+        await members.send("n2", Job(path="/a"))
+    assert limit.cancelled_caught
+
+
+async def test_an_older_leader_reads_the_answer_of_a_day_and_a_newer_one_its_facts():
+    async def work(_show):
+        await trio.sleep(86400)
+        raise Unavailable("it is full").with_facts(repository="Full")
+
+    body = bytearray()
+
+    async def send(data):
+        body.extend(data)
+
+    await transfers.answer(work, "application/json").produce(send)
+    assert len(body) < 1 << 16
+    assert orjson.loads(body)["error"] == "it is full"
+    members, _ = await member(bytes(body))
+    with pytest.raises(Unavailable) as caught:
+        await members.send("n2", Job(volume="v"))
+    assert caught.value.facts == {"repository": "Full"}
