@@ -23,6 +23,7 @@ FOLDER = "/home/pi/ledger"
 SERVICE = f"""
     image: {sample.IMAGE}
     init: true
+    environment: {{TZ: UTC}}
     restart: unless-stopped
     entrypoint: [sh, -c, "while sleep 1; do hostname >> /data/writers; done"]
     healthcheck: {{test: [CMD, "true"], interval: 2s}}"""

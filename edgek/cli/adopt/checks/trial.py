@@ -180,7 +180,8 @@ def _writing_pod(name: str, write: _Write) -> Doc:
         "runAsGroup": user.gid,
         "supplementalGroups": [*user.groups],
     }
-    variables = dict(entry.partition("=")[::2] for entry in write.container.doc["Config"]["Env"])
+    entries = write.container.doc["Config"]["Env"] or ()  # Docker gives null for none.
+    variables = dict(entry.partition("=")[::2] for entry in entries)
     env = {key: variables[key] for key in ("PUID", "PGID") if key in variables}
     env["NAME"] = f".edgek-trial-{os.urandom(4).hex()}"
     spec["containers"][0]["env"] = [{"name": key, "value": env[key]} for key in env]
