@@ -82,7 +82,8 @@ def mounted(command, point, options):
 
 
 @pytest.mark.skipif(
-    not all(map(shutil.which, ("bindfs", "mkfs.exfat", *DRIVERS.values()))) or disks.lacking(),
+    not all(map(shutil.which, ("bindfs", "mkfs.exfat", *DRIVERS.values())))
+    or bool(disks.lacking()),
     reason="needs bindfs, exfatprogs, exfat-fuse, ntfs-3g and loop devices",
 )
 def test_a_disk_without_owners_takes_backups_or_the_cause_and_its_remedy_are_named(folder):

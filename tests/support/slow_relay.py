@@ -5,6 +5,7 @@ Usage: python slow_relay.py PORT TARGET_PORT
 
 import sys
 from contextlib import suppress
+from functools import partial
 
 import trio
 
@@ -36,4 +37,4 @@ async def relay(client: trio.SocketStream) -> None:
 
 
 if __name__ == "__main__":
-    trio.run(lambda: trio.serve_tcp(relay, int(sys.argv[1]), host="127.0.0.1"))
+    trio.run(partial(trio.serve_tcp, relay, int(sys.argv[1]), host="127.0.0.1"))

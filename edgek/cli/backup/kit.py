@@ -24,7 +24,7 @@ from edgek.util import bounded_yaml
 
 FORMAT = "1"
 PASSWORD = "RESTIC_PASSWORD"
-BYTES_MAX = 2 << 20  # A Secret has at most half of that.
+BYTES_MAX = 1 << 20
 WRITER_S = 3.0  # for a program to open a named pipe
 _HINT = "expected the unchanged file that `edgek protect` wrote"
 _MARK = "edgek-recovery-kit"
