@@ -134,10 +134,10 @@ def test_a_disk_without_owners_takes_backups_or_the_cause_and_its_remedy_are_nam
 
 @pytest.mark.skipif(bool(sftp_servers.lacking()), reason=sftp_servers.lacking())
 def test_each_ssh_server_takes_backups_or_says_what_it_lacks(folder):
-    def protect(user, server, path, code=0):
+    def protect(user, server, path, *flags, code=0):
         to = f"--to=sftp://{user}@127.0.0.1:{sftp_servers.PORTS[server]}/{path}"
         prefix = sftp_servers.as_person(folder)
-        return edgek(node, "protect", to, f"--kit={folder}", code=code, prefix=prefix)
+        return edgek(node, "protect", to, f"--kit={folder}", *flags, code=code, prefix=prefix)
 
     def lines(user):
         return (folder / "home" / user / ".ssh/authorized_keys").read_text().count("edgek-backup")
@@ -154,7 +154,6 @@ def test_each_ssh_server_takes_backups_or_says_what_it_lacks(folder):
         assert "was read back" in protect("box", "chroot", "backups")
         assert lines("box") == 1
         assert "was read back" in protect("nas", "dropbear", "more")
-        assert "was read back" in protect("nas", "distant", "far")
 
         # The line of an earlier release, which Dropbear cannot run, is replaced.
         keys = folder / "home/nas/.ssh/authorized_keys"
@@ -169,3 +168,7 @@ def test_each_ssh_server_takes_backups_or_says_what_it_lacks(folder):
         identity.write_text(kits.read(folder / "edgek-kit-offsite-3.txt").secret["identity"] + "\n")
         ssh = ["ssh", "-p2201", f"-i{identity}", "-oIdentitiesOnly=yes", "nas@127.0.0.1"]
         assert not node.run(*sftp_servers.as_person(folder), *ssh, "echo shell", input="").stdout
+
+        # Making a repository takes half a minute there. The first check would take several.
+        assert "the agents go on" in protect("nas", "distant", "far", "--timeout=1s", code=1)
+        assert kits.read(folder / "edgek-kit-offsite-4.txt").repository.endswith("2204/far")

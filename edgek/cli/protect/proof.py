@@ -20,7 +20,7 @@ def read_back(kit: Kit) -> str:
         backup = Repository(None, kit.repository, secret=kit.secret).contents(point)
         if kit_point.site_of(backup) != kit.site:
             raise Failure(f"the backup {point} is of another site than the kit")
-        return f"With nothing but the kit, the file of objects in the backup {point} was read back."
+        return f"With nothing but the kit, a file of the backup {point} was read back."
     answer = probing.probe(node, kit.repository, kit.secret)
     if answer["state"] != states.OPEN:
         raise Failure(answer["message"] or f"{node} cannot use the directory {kit.repository}")
