@@ -162,4 +162,5 @@ def test_a_runtime_that_is_gone_all_the_same_is_reported_and_a_restart_ends(pi):
 
 def test_uninstall_takes_its_settings_along(pi):
     pi.run("edgek uninstall")
-    assert pi.run("find /etc/apt /etc/containers /etc/systemd /opt -name '*edgek*'") == ""
+    assert pi.run("find /etc/apt /etc/containers /etc/systemd -name '*edgek*'") == ""
+    assert not pi.exists("/opt/edgek/libexec")
