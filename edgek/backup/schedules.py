@@ -9,7 +9,7 @@ import trio
 
 from edgek.api.core import Secret
 from edgek.api.home import HOME
-from edgek.api.kinds.backupschedule import FAILED, RUN, RUNNING, SUCCEEDED, BackupSchedule
+from edgek.api.kinds.backupschedule import FAILED, REMEDY, RUN, RUNNING, SUCCEEDED, BackupSchedule
 from edgek.backup import cleanup, rewinds
 from edgek.backup.attempt import EXTRA, Attempt
 from edgek.backup.hosts import Hosts
@@ -93,6 +93,8 @@ class _Leader:
         requested = schedule.is_requested()
         rewound_at = rewinds.latest(schedule, reporter.cache.snapshot, reporter.wall())
         facts = {EXTRA: "true" if is_extra else "", rewinds.COVERED: str(rewound_at)}
+        if requested:  # The person may just have followed it.
+            facts[REMEDY] = ""
         if reporter.fact(cleanup.PRUNE) == cleanup.DONE:
             facts[cleanup.PRUNE] = ""
         await reporter.report(

@@ -38,7 +38,7 @@ FILES = 2000  # Their index needs more room than the removal of a few snapshots 
 def site(boot) -> Iterator[tuple[Host, Nas]]:
     if reason := lacking():
         pytest.skip(reason)
-    host = boot("schedules")
+    host = boot("schedules", ssh=True)
     host.run("mkdir /mnt/usb; mount -t tmpfs -o size=200m tmpfs /mnt/usb")
     environments.install(host)
     shutil.copy(shutil.which("restic"), host.path("/usr/bin/restic"))
@@ -141,7 +141,7 @@ def test_the_advised_keep_frees_a_repository_without_room_for_a_lock(site, place
 def test_a_stalled_nas_is_told_in_time_while_the_usb_disk_gets_its_backup(site):
     host, nas = site
     host.run("install -d -o edgek /mnt/usb/backups")
-    request = start_run(host, "nas", nas.repository(), bandwidth="500K")
+    request = start_run(host, "nas", nas.repository(), bandwidth="500k")
 
     def is_uploading() -> bool:
         progress = status(host, "nas").get("progress", {})
