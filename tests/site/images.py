@@ -99,6 +99,12 @@ RECIPES = {
 def fill_cache() -> None:
     for name in RECIPES:
         build(name)
+    backup_programs()
+
+
+def backup_programs() -> Layer:
+    """Return the files of restic and ssh, which the hosts' system lacks."""
+    return layers.of_packages("restic openssh-client")
 
 
 def build(name: str, before_start: str = "") -> Image:

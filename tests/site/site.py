@@ -16,7 +16,7 @@ from pathlib import Path
 from tests.installed import rig
 from tests.installed.cache import RigError, sh
 from tests.installed.host import TIMEOUT_S, Host, eventually
-from tests.site import images, layers, photos, typical_host
+from tests.site import images, photos, typical_host
 from tests.site.applications import BY_PROJECT, CLIENTS, FAILURES, WordPress
 from tests.site.gateway import ADDRESS, REGISTRY_NAME, REGISTRY_PORT, Gateway
 from tests.site.nas import Nas, Switch
@@ -25,7 +25,6 @@ from tests.site.visitor import Log, Write
 
 APPS = "/home/owner/apps"
 PROJECTS = (*BY_PROJECT, "proxy")
-BACKUP_PACKAGES = "restic openssh-client"
 REGISTRY = f"{REGISTRY_NAME}:{REGISTRY_PORT}"
 
 
@@ -120,7 +119,7 @@ class Site:
                 self._prepare_for_backups(host)
 
     def _prepare_for_backups(self, host: Host) -> None:
-        with layers.of_packages(BACKUP_PACKAGES).archive.open("rb") as files:
+        with images.backup_programs().archive.open("rb") as files:
             sh(*host.command("tar", "-C", "/", "--skip-old-files", "-x"), stdin=files)
         self.nas.admit(host, "root")
         host.sync()
