@@ -58,15 +58,17 @@ def edgek(node, *arguments, code=0, prefix=()):
 
 
 @contextmanager
-def formatted(kind, image):
-    """Yield a loop device with an empty file system."""
-    with image.open("wb") as file:
-        file.truncate(256 << 20)
-    device = subprocess.check_output(["losetup", "--find", "--show", image], text=True).strip()
+def new_disk(kind, point, options):
+    """Each has its own device, since another test's namespace can keep an old mount alive."""
+    with tempfile.NamedTemporaryFile(dir=point.parent) as image:
+        image.truncate(256 << 20)
+        attach = ["losetup", "--find", "--show", image.name]
+        device = subprocess.check_output(attach, text=True).strip()
     try:
         quick = ["--quick"] * (kind == "ntfs")
         subprocess.run([f"mkfs.{kind}", *quick, device], check=True, capture_output=True)
-        yield device
+        with mounted([DRIVERS[kind], device], point, options):
+            yield
     finally:
         subprocess.run(["losetup", "--detach", device], check=True)
 
@@ -93,43 +95,35 @@ def test_a_disk_without_owners_takes_backups_or_the_cause_and_its_remedy_are_nam
         to = f"--to={folder}/{disk}/backups"
         return edgek(node, "protect", to, f"--kit={folder}/kit-{disk}.txt", code=code)
 
-    with ExitStack() as devices:
-        commands = {
-            kind: [driver, devices.enter_context(formatted(kind, folder / f"{kind}.img"))]
-            for kind, driver in DRIVERS.items()
-        }
-        (folder / "server").mkdir()
-        share = ["bindfs", folder / "server"]  # As an SMB mount does, it ignores a new owner.
-        as_smb = "force-user=1000,perms=0755,chown-ignore,chgrp-ignore,chmod-ignore"
-        remedies = {}
-        with ExitStack() as stack:
-            for kind, command in commands.items():
-                stack.enter_context(mounted(command, folder / kind, OF_A_PERSON))
-            stack.enter_context(mounted(share, folder / "smb", as_smb))
-            stack.enter_context(mounted(share, folder / "locked", "ro"))
-            (node,) = stack.enter_context(hosts(1, CLUSTER))
-            assert "does not let root give it another owner" in protect(node, "smb", code=1)
-            assert "is mounted read-only" in protect(node, "locked", code=1)
-            for kind in commands:
-                remedies[kind] = re.search(r"set (\S+) among", protect(node, kind, code=1))[1]
-                (folder / kind / "backups").rmdir()
-            assert not list(folder.glob("kit*"))
-        with ExitStack() as stack:
-            for kind, command in commands.items():
-                stack.enter_context(mounted(command, folder / kind, f"uid=1000,{remedies[kind]}"))
-            (node,) = stack.enter_context(hosts(1, CLUSTER))
-            start_blog(node)
-            for kind in commands:
-                assert "was read back" in protect(node, kind)
-            edgek(node, "protect", f"--to={folder}/ntfs/backups", f"--kit={folder}/exfat")
-        # The new host has the disk as it was mounted at first, and so may only read it.
-        with (
-            mounted(commands["exfat"], folder / "exfat", OF_A_PERSON),
-            hosts(1, CLUSTER) as (node,),
-        ):
-            said = edgek(node, "restore", f"--kit={folder}/kit-exfat.txt")
-            assert remedies["exfat"] in said
-            assert in_blog(node, "cat /notes/n") == "one\n"
+    (folder / "server").mkdir()
+    share = ["bindfs", folder / "server"]  # As an SMB mount does, it ignores a new owner.
+    as_smb = "force-user=1000,perms=0755,chown-ignore,chgrp-ignore,chmod-ignore"
+    remedies = {}
+    with ExitStack() as stack:
+        for kind in DRIVERS:
+            stack.enter_context(new_disk(kind, folder / kind, OF_A_PERSON))
+        stack.enter_context(mounted(share, folder / "smb", as_smb))
+        stack.enter_context(mounted(share, folder / "locked", "ro"))
+        (node,) = stack.enter_context(hosts(1, CLUSTER))
+        assert "does not let root give it another owner" in protect(node, "smb", code=1)
+        assert "is mounted read-only" in protect(node, "locked", code=1)
+        for kind in DRIVERS:
+            remedies[kind] = re.search(r"set (\S+) among", protect(node, kind, code=1))[1]
+        assert not list(folder.glob("kit*"))
+    with ExitStack() as stack:
+        for kind in DRIVERS:
+            stack.enter_context(new_disk(kind, folder / kind, f"uid=1000,{remedies[kind]}"))
+        (node,) = stack.enter_context(hosts(1, CLUSTER))
+        start_blog(node)
+        for kind in DRIVERS:
+            assert "was read back" in protect(node, kind)
+        edgek(node, "protect", f"--to={folder}/ntfs/backups", f"--kit={folder}/exfat")
+        shutil.copytree(folder / "exfat/backups", folder / "copy")
+    # The new host has the disk as it was mounted at first, and so may only read it.
+    with new_disk("exfat", folder / "exfat", OF_A_PERSON), hosts(1, CLUSTER) as (node,):
+        subprocess.run(["cp", "-r", folder / "copy", folder / "exfat/backups"], check=True)
+        assert remedies["exfat"] in edgek(node, "restore", f"--kit={folder}/kit-exfat.txt")
+        assert in_blog(node, "cat /notes/n") == "one\n"
 
 
 @pytest.mark.skipif(bool(sftp_servers.lacking()), reason=sftp_servers.lacking())
