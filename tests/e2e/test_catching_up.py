@@ -123,6 +123,9 @@ def test_two_hosts_with_half_a_backlog_wait_until_its_source_is_removed() -> Non
             (log,) = first.state_dir.glob("volumes/*/log")
             return set(log.read_text().split())
 
+        def has_edit(node: Node) -> bool:
+            return "undone" in node.edgek("get", "deployment", "app", "-o", "json")
+
         def is_waiting(node: Node) -> bool:
             return f"Bring back {source.name} for" in node.edgek("status", check=False)
 
@@ -136,22 +139,19 @@ def test_two_hosts_with_half_a_backlog_wait_until_its_source_is_removed() -> Non
         source.apply("\n---\n".join(fillers))
         source.apply(logging_app("good", first))
         subprocess.run(["ip", "netns", "exec", source.netns, *SLOW.split()], check=True)
-        cluster("kill", source.name, name=NAME)
-        for node in (first, third, source):
+        for node in (third, first):
             cluster("restart", node.name, name=NAME)
-        until(lambda: "filler" in first.edgek("get", "configmaps"), "the edit has arrived", 120)
+        until(lambda: has_edit(first) and has_edit(third), "the edit has arrived", 120)
         cluster("kill", source.name, name=NAME)
         until(lambda: is_waiting(first) and is_waiting(third), "both say whom they wait for", 90)
         for node in (first, third):
             cluster("restart", node.name, name=NAME)
         until(lambda: is_waiting(first) and is_waiting(third), "both still wait", 90)
         status = first.edgek("status", check=False)
-        print(status)
 
         removal = ("node", "remove", source.name, "--force")
         assert f"`edgek {' '.join(removal)}`" in status
         refusal = first.run("edgek", *removal, check=False).stderr
-        print(refusal)
         for command in refusal.split("`")[1].split(" && "):
             first.edgek(*shlex.split(command)[1:])
         first.edgek(*removal)
