@@ -22,7 +22,7 @@ from edgek.backup.context import Job, ProjectJob
 from edgek.errors import Conflict, RepositoryMissing, Unavailable
 from edgek.runtime.exec.nsexec import open_zygote
 from edgek.server.context import Context
-from edgek.storage.offsite import layout, restic, sender
+from edgek.storage.offsite import layout, restic, sender, unlink
 from edgek.storage.offsite.volumes import Part, Sender
 from edgek.storage.volumes import disks
 from edgek.store.api import Apply, Replace
@@ -545,6 +545,25 @@ def test_sftp_works_and_names_an_unknown_or_absent_server(repository, tmp_path):
                 assert (repository / "new/config").exists()
         with net.entered():
             assert failure(address, "snapshots", secret=secret) == "Unreachable"
+
+
+@pytest.mark.long
+@pytest.mark.netns
+@gitserver.needs_sshd
+def test_a_snapshot_is_removed_over_sftp_without_a_lock(repository, tmp_path):
+    netns.skip_unless_possible()
+    (file := tmp_path / "file").write_text("row")
+    old, kept = (layout.new_id(run(repository, "backup", "--json", str(file))) for _ in range(2))
+    server = "/usr/lib/openssh/sftp-server"
+    with (
+        netns.Namespace("sftp") as net,
+        gitserver.ssh_server(net, "127.0.0.1", tmp_path, server) as (url, keys),
+    ):
+        address = f"{url.replace('ssh:', 'sftp:')}/{repository}"
+        secret = SECRET | {name: value.decode() for name, value in keys.items()}
+        with net.entered(), restic.opened(address, secret) as program:
+            unlink.snapshots(program, address, [old])
+    assert [path.name[:8] for path in repository.glob("snapshots/*")] == [kept]
 
 
 async def test_only_a_missing_repository_is_reported_as_missing(node, repository):
