@@ -1,4 +1,4 @@
-"""Compose projects that 2026.12.3 runs on granted folders come through an upgrade. It is one story.
+"""Compose projects that a release runs on granted folders come through an upgrade. It is one story.
 
 The release makes all of them on the host pi. `shop` has a snapshot, a replica on the host attic, a
 backup file and an off-site backup. `wiki` is adopted from a real Docker. `good` and `bad` are in
@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import json
 import shutil
+from collections.abc import Iterator
 from typing import NamedTuple
 
 import pytest
@@ -18,6 +19,7 @@ from edgek.api import levels, updates
 from edgek.api.registry import KINDS
 from edgek.install import sample
 from tests.installed import cache
+from tests.installed.conftest import RUNNING
 from tests.installed.host import Host, eventually
 from tests.support import release
 
@@ -179,10 +181,11 @@ def lasting(pi: Host) -> dict[str, object]:
     }
 
 
-def assert_nothing_is_newer_than_the_release(host: Host) -> None:
-    assert json.loads(host.run("edgek members -o json"))["featureLevelInUse"] == 4
+def assert_nothing_is_newer_than_the_release(host: Host, commit: str) -> None:
+    level = release.level_of(commit)
+    assert json.loads(host.run("edgek members -o json"))["featureLevelInUse"] == level
     for doc in host.get(f"{','.join(kind.plural for kind in KINDS.kinds)} -A")["items"]:
-        assert levels.needed(doc["kind"], doc) <= 4, doc
+        assert levels.needed(doc["kind"], doc) <= level, doc
 
 
 def copy(source: Host, target: Host, *paths: str) -> None:
@@ -196,11 +199,19 @@ def boot_with_restic(boot, name: str, docker: bool = False) -> Host:
     return host
 
 
+@pytest.fixture(scope="module", params=[release.LEVEL_4, release.LEVEL_5])
+def commit(request) -> Iterator[str]:
+    """The release. The next one's hosts have the same names."""
+    yield request.param
+    while RUNNING:
+        RUNNING.pop().down()
+
+
 @pytest.fixture(scope="module")
-def released(boot, tmp_path_factory) -> tuple[Host, Host]:
+def released(boot, commit, tmp_path_factory) -> tuple[Host, Host]:
     """Two members that run the release, and have this version ready to be installed."""
     archive = tmp_path_factory.mktemp("release") / "release.tar"
-    cache.sh("git", "-C", cache.ROOT, "archive", "-o", archive, release.LEVEL_4)
+    cache.sh("git", "-C", cache.ROOT, "archive", "-o", archive, commit)
     pi, attic = boot_with_restic(boot, "pi", docker=True), boot_with_restic(boot, "attic")
     pi.unpack(archive, "/srv/release")
     pi.run("python3 -m venv released && released/bin/pip install --no-compile /srv/release")
@@ -250,14 +261,14 @@ def site(released) -> Site:
 
 
 @pytest.mark.timeout(1800)  # It includes building the site, and four installations.
-def test_the_upgrade_writes_nothing_newer_restarts_no_pod_and_uploads_nothing(site):
+def test_the_upgrade_writes_nothing_newer_restarts_no_pod_and_uploads_nothing(site, commit):
     before = lasting(site.pi)
     assert before["updates"] == [updates.PROBATION] * 2
     for number, host in enumerate((site.pi, site.attic)):
         host.run(f"{CURRENT} install", timeout_s=600)  # It also applies each grant again.
         replicate(site, f"after-upgrade-{number}")
         assert lasting(site.pi) == before
-        assert_nothing_is_newer_than_the_release(host)
+        assert_nothing_is_newer_than_the_release(host, commit)
     members = site.pi.get("members")["items"]
     assert {levels.advertised(it["metadata"]["annotations"]) for it in members} == {levels.LEVEL}
 
@@ -279,14 +290,14 @@ def test_the_next_off_site_backup_takes_no_more_than_that_of_the_release(site):
     assert later["images"] == earlier["images"], "the image was not sent again"
 
 
-def test_one_probation_passes_and_the_other_is_rolled_back_with_its_data(site):
+def test_one_probation_passes_and_the_other_is_rolled_back_with_its_data(site, commit):
     pi = site.pi
     pi.run("touch /srv/{good,bad}/data/go")
     eventually(lambda: update_state(pi, "good") == updates.PASSED, "the end of the probation")
     eventually(lambda: update_state(pi, "bad") == updates.ROLLED_BACK, "the rollback")
     await_rows(pi, "bad", "first\n")
     assert pi.run("cd /srv; cat {good,bad}/data/rows; ls bad/data") == "migrated\nfirst\nrows\n"
-    assert_nothing_is_newer_than_the_release(pi)
+    assert_nothing_is_newer_than_the_release(pi, commit)
 
 
 def test_the_adoption_is_undone_with_what_both_versions_wrote(site):
