@@ -25,6 +25,7 @@ from edgek.cli.projects import home, local_time
 from edgek.cli.projects.own_files import read_text
 from edgek.document import Doc
 from edgek.storage.layout.on_disk import SPARE_BYTES
+from edgek.storage.offsite import sizes
 from edgek.util.humanize import binary_size
 
 SCHEDULE = "BackupSchedule"
@@ -42,7 +43,7 @@ def make(
     target: home.Target, choice: Choice, moves: Mapping[str, str], surviving: str | None
 ) -> Plan:
     found = homes.with_moved_records(choice.backup, moves)
-    data = new_host.data_of(found.objects, found.volumes, moves)
+    data = with_saved_sizes(new_host.data_of(found.objects, found.volumes, moves), choice)
     taken_at = oldest_time(found.header)
     times = defaultdict[str, float](lambda: taken_at)  # by project
     times |= {name: oldest_time(each.backup.header) for name, each in choice.older.items()}
@@ -70,6 +71,22 @@ def make(
     warnings += (*common.gaps(found).values(), *common.lacks(found, None))
     lines += (f"Warning: {warning}" for warning in warnings)
     return Plan(sent, used_moves, plans, aside, lines)
+
+
+def with_saved_sizes(data: Sequence[Data], choice: Choice) -> list[Data]:
+    """Raise each size to that of the volume's snapshot. Its host may have measured it long ago."""
+    tags = dict[str, str]()
+    for origin in (choice, *choice.older.values()):
+        tags |= origin.point.get("sizes", {})
+    snapshots = {item["name"]: item["snapshot"] for item in choice.backup.volumes}
+    sized = []
+    for each in data:
+        saved = sizes.parse(tags.get(snapshots[each.volume], ""))
+        if saved and saved.used_bytes > (each.size_bytes or 0):
+            sized.append(each._replace(size_bytes=saved.used_bytes))
+        else:
+            sized.append(each)
+    return sized
 
 
 def _still_news(warnings: Sequence[str], paths: Sequence[str], found: Backup) -> list[str]:

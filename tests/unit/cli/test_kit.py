@@ -11,6 +11,7 @@ from edgek.backup import new_host
 from edgek.backup import plan as planning
 from edgek.backup.new_host import Data
 from edgek.cli.backup import from_kit, kit, kit_plan, site, survivors
+from edgek.cli.backup.kit_point import Choice
 from edgek.cli.failure import Failure
 from edgek.controllers.storage import losses
 from edgek.storage.layout.on_disk import COPIES
@@ -180,3 +181,12 @@ def test_the_mark_of_an_earlier_restore_does_not_come_back(present):
         token="t",
     )
     assert [doc["metadata"]["annotations"] for doc in plan.documents()] == [present]
+
+
+def test_the_plan_has_the_size_of_the_snapshot_if_the_last_measurement_was_lower():
+    names = "grown", "small-files", "of-release"
+    data = [Data(name, "blog", name, "old", 4096, False, "", "", "", "") for name in names]
+    backup = SimpleNamespace(volumes=[{"name": name, "snapshot": name} for name in names])
+    choice = Choice({"sizes": {"grown": "9000000:5000000", "small-files": "7:7"}}, backup, [])
+    sized = kit_plan.with_saved_sizes(data, choice)
+    assert [each.size_bytes for each in sized] == [5_000_000, 4096, 4096]
