@@ -263,7 +263,8 @@ class Tag:
             error = EdgekError(f"{host} refuses {who}, or has no such image (HTTP {status})")
             raise error if self._login else error.with_facts(cause=LOGIN_NEEDED)
         if status != 200:
-            what = "has no such tag" if status == 404 else "gives an unexpected answer"
+            wanted = "digest" if ":" in self._place.tag else "tag"
+            what = f"has no such {wanted}" if status == 404 else "gives an unexpected answer"
             raise EdgekError(f"{host} {what} (HTTP {status})")
         return answer
 
