@@ -49,6 +49,7 @@ class Rootless(NamedTuple):
     systemd: bool = True
     own_mount: bool = False  # The agent mounts cgroup2 for itself, so crun sees no v1 there.
     lost_runtimes: tuple[str, ...] = ()  # Running containers have them, and the host no longer.
+    docker: bool = False  # Its daemon is installed.
 
 
 def own_errors() -> list[Finding]:
@@ -76,6 +77,7 @@ def read(user: str, uid: int | None, root: Path = Path("/")) -> Rootless:
         install_command=packages.install_command(missing) if missing else "",
         systemd=has_systemd(),
         lost_runtimes=_lost_runtimes(root, uid),
+        docker=(root / "usr/bin/dockerd").exists() or (root / "usr/sbin/dockerd").exists(),
     )
 
 
@@ -203,6 +205,9 @@ def _programs(facts: Rootless) -> Iterator[Finding]:
         )
         message = f"Pods cannot start, because this host lacks {names}."
         yield Finding("podman", ERROR, message, (facts.install_command,))
+    elif facts.docker and not facts.crun:
+        fix = packages.install_command([packages.CRUN])
+        yield Finding("podman", WARNING, packages.CRUN_REASON, (fix,))
     for name in facts.lost_runtimes:
         message = (
             f"Running containers were started with {name}, which has been removed. Their health "

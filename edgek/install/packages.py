@@ -45,8 +45,8 @@ WITH_SYSTEMD = (
         ("/usr/share/pam-configs/systemd", "/usr/lib64/security/pam_systemd.so"),
     ),
 )
-# runc will do, but it is often Docker's, and leaves with it.
 CRUN = Package("crun", "crun", ("crun",))
+CRUN_REASON = "This host has no crun, so removing Docker with its runc would remove Podman too."
 HAPROXY = Package("haproxy", "haproxy", ("haproxy",))  # Only Ingresses need it.
 AGE = Package("age", "age", ("age",))  # Only backups need it.
 RESTIC = Package("restic", "restic", ("restic",))  # Only off-site backups need it.

@@ -38,6 +38,7 @@ from edgek.cli.failure import Failure
 from edgek.compose.draft import dns_name
 from edgek.document import Doc
 from edgek.errors import EdgekError
+from edgek.install import packages
 from edgek.install.system import STATE
 from edgek.util.humanize import binary_size
 
@@ -82,6 +83,15 @@ class Adoption:
         plans = self._plans_of(*self.movable)
         for note in dict.fromkeys(note for each in plans for note in each.host_notes):
             console.write(f"Note: {note}\n")
+        if plans and packages.locate(packages.CRUN) is None:
+            install = packages.install_command([packages.CRUN])
+            console.write(f"Note: {packages.CRUN_REASON} Run: {install}\n")
+
+    def question(self, projects: Sequence[str]) -> str:
+        """Return what a terminal is asked before `carry_out`."""
+        is_move = self.plans or any(self.records[each].state != ADOPTED for each in projects)
+        action = "Take over" if is_move else "Stop and rename Docker's containers of"
+        return f"{action} {', '.join(projects)}?"
 
     def _flags(self) -> list[str]:
         """Return the options that another command needs to adopt the projects in the same way."""
@@ -347,3 +357,9 @@ def _retire_again(saved: Record, found: Sequence[Container]) -> None:
     saved.save(saved.state)
     docker.retire(found, saved.needs)
     console.say(saved.project, "adopted" if saved.state == ADOPTED else "stopped in Docker")
+    if any(each.is_running for each in found):
+        history = f"edgek project history {saved.namespace}"
+        console.write(
+            "  Docker's containers are stopped. Two programs may have written to the same folder, "
+            f"so check its data; `{history}` lists the points to go back to."
+        )

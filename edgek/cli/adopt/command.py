@@ -72,7 +72,9 @@ def adopt(
         if moving and dry_run and isinstance(run, Adoption):
             run.name_trials()
         elif moving and not dry_run:
-            question = f"{'Give back' if undo else 'Take over'} {', '.join(moving)}?"
+            question = f"Give back {', '.join(moving)}?"
+            if isinstance(run, Adoption):
+                question = run.question(moving)
             if not yes and not console.is_confirmed(question):
                 raise Failure("Nothing was changed.", "without a terminal, add --yes")
             run.carry_out()

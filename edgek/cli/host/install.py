@@ -99,8 +99,7 @@ def install(token: str | None, with_sample: bool, root: Path | None, agreed: boo
     if packages.lacks_rsync(membership):
         click.echo(f"{packages.RSYNC_REASON} Run: {packages.install_command([packages.RSYNC])}")
     if packages.locate(packages.CRUN) is None:
-        crun = packages.install_command([packages.CRUN])
-        click.echo(f"Pods run under runc, which may be Docker's. Before you remove it, run: {crun}")
+        click.echo(f"{packages.CRUN_REASON} Run: {packages.install_command([packages.CRUN])}")
     if packages.locate(packages.HAPROXY) is None:
         click.echo(f"To serve Ingresses, run: {packages.install_command([packages.HAPROXY])}")
     click.echo(

@@ -383,3 +383,13 @@ def test_a_removed_runtime_of_running_containers_is_an_error(tmp_path):
     assert fixes(os.getuid() + 1) == []
     (tmp_path / "youki").touch(0o755)
     assert fixes(os.getuid()) == []
+
+
+@pytest.mark.parametrize(("docker", "crun"), [(True, False), (True, True), (False, False)])
+def test_a_host_whose_only_runtime_is_dockers_is_warned(tmp_path, docker, crun):
+    if docker:
+        (tmp_path / "usr/bin").mkdir(parents=True)
+        (tmp_path / "usr/bin/dockerd").touch()
+    facts = rootless.read("edgek", None, tmp_path)._replace(uid=999, crun=crun, missing=())
+    fixes = [f.fix[0] for f in rootless.check(facts) if "removing Docker" in f.message]
+    assert [fix.split()[-1] for fix in fixes] == ["crun"] * (docker and not crun)
