@@ -110,10 +110,12 @@ async def restore(
         "usable_bytes": usable_bytes,
     }
     with progress.step("Fetching the backup") as step:
-        step.total_bytes = needs.full_bytes
+        step.total_bytes = needs.used_bytes if keeps_holes else needs.full_bytes
 
         async def show(done_bytes: int, _total_bytes: int) -> None:
             step.done_bytes = done_bytes
+            if done_bytes > 2 * step.total_bytes:  # What seemed to be holes was compressed data.
+                step.total_bytes = needs.full_bytes
 
         await sender.watch(start, access, job, show)
 
