@@ -120,6 +120,9 @@ def history(name: str | None, namespace: str | None, form: str) -> None:
 def _point_lines(answer: Doc) -> Iterator[str]:
     project = answer["project"]
     points = common.every_point(answer)
+    if not points and answer.get("unread"):
+        yield f"{project} has no restore point outside the backups that were left out."
+        return
     if not points:
         yield f"{project} has no restore point. To take one, run: edgek project snapshot {project}"
         return

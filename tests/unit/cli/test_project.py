@@ -166,3 +166,9 @@ def test_a_move_says_why_it_waits_for_a_failing_service():
     service = {"workload": "deployment/db", "reason": "it exited with code 1", "failing": True}
     line = move_report.waiting_line("blog", service)
     assert line == "blog: waiting for deployment/db: it exited with code 1"
+
+
+def test_a_history_without_its_backups_does_not_deny_them():
+    answer = {"project": "blog", "items": [], "otherItems": [], "unread": ["it is left out"]}
+    (line,) = listing._point_lines(answer)
+    assert line == "blog has no restore point outside the backups that were left out."
