@@ -396,6 +396,7 @@ def _place_volume(
             created[key] = _marked(doc, {pv.CREATED: "true"})
         if ref.get("uid") and was_on:
             created[key] = _marked(created[key], {pv.RESTORED_WITHOUT_DATA: "true"})
+        if ref.get("uid") and was_on and claim_key in created:  # No pod waits for a deleted claim.
             volume = structure_lenient(doc)
             assert isinstance(volume, pv.PersistentVolume)
             plan.warnings.append(
