@@ -50,7 +50,8 @@ def verdict(
         kept = f"; what was written to {names.replace(' ', ', ')} meanwhile is in the trash"
         return evolve(own, remedy=own.remedy + kept) if names else own
     topic, since_s = f"group {state.policy}", max(0.0, now - state.since)
-    doing = f"rollback ({state.fault})" if state.phase == REVERTING else "update"
+    rollback = f"rollback ({state.fault})" if state.fault else "restore"
+    doing = rollback if state.phase == REVERTING else "update"
     reason = f"its group's {doing} {'waits' if state.remedy else 'is under way'}"
     reason += f": {state.awaited}" * bool(state.awaited)
     if state.remedy:
