@@ -4,6 +4,7 @@ GET                     list them
 POST   [?name=NAME]     import the docker or OCI archive in the body, which may be of any size
 GET    ?volumes=NAME    the VOLUMEs of an image, or null if it is not here; POST pulls it first
 GET    ?ports=NAME      the TCP ports of its EXPOSE, or null if it is not here
+GET    ?has=ID          whether this node's Podman has that image now
 DELETE ?name=NAME       remove one
 """
 
@@ -26,6 +27,8 @@ async def serve(context: Context, _route: Route, request: Request) -> Answer:
         return Reply.json({"volumes": await store.volumes(image, pull=request.method == "POST")})
     if request.method == "GET" and request.query.get("ports"):
         return Reply.json({"ports": await store.ports(request.query.get("ports"))})
+    if request.method == "GET" and request.query.get("has"):
+        return Reply.json({"has": await store.runtime.image(request.query.get("has")) is not None})
     if request.upload is not None:
         return Reply.json({"items": await store.load(request.upload, name)})
     if request.method == "DELETE":

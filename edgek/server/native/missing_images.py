@@ -8,7 +8,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
+import orjson
 import trio
+from attrs import evolve
 
 from edgek.access.accounts import pull_secret_names
 from edgek.api import digests
@@ -26,9 +28,12 @@ from edgek.runtime.credentials import Credentials, credentials_for
 from edgek.runtime.image_names import BY_DIGEST, LOCAL, repository
 from edgek.scheduling.images import architecture
 from edgek.server.context import Context
+from edgek.server.http.messages import Call, Query
+from edgek.server.streams import forward
 from edgek.updates import groups, history, versions
 
 REGISTRY_S = 20.0  # for all questions about one image
+ANSWER_BYTES_MAX = 8 << 20  # An older member lists all images.
 
 
 class _Need(NamedTuple):
@@ -111,10 +116,12 @@ async def _is_on_a_host(context: Context, need: _Need) -> bool:
     names = [*_pulled_names(image), *(BY_DIGEST + digest for digest in image.digests)]
     holdings = Holdings(snapshot)
     kinds = {architecture(node) for node in snapshot.list(Node)}
-    if any(holdings.by_id.get(image_id) for image_id in image.ids):
-        return True
-    if any(holdings.pulled(name, kind) for name in names for kind in kinds):
-        return True
+    reports = [holdings.by_id.get(image_id, {}) for image_id in image.ids]
+    reports += (holdings.pulled(name, kind) for name in names for kind in kinds)
+    holders = {(node, held.id) for report in reports for node, held in report.items()}
+    for node, image_id in sorted(holders):
+        if node != context.config.node_name and await _still_has(context, node, image_id):
+            return True
     if context.images is None:
         return False
     store = await context.images()
@@ -125,6 +132,18 @@ async def _is_on_a_host(context: Context, need: _Need) -> bool:
         return any([await store.present(name, need.logins) for name in names])
     except EdgekError:  # Podman does not answer, which says nothing about the image.
         return True
+
+
+async def _still_has(context: Context, node: str, image_id: str) -> bool:
+    """Ask another host, whose Node still lists an image that was removed with Podman itself.
+
+    An older member ignores the question, and its Node is then believed."""
+    call = Call("GET", "/apis/edgek.dev/v1/images", Query((("has", image_id),)))
+    try:
+        answer = await forward.fetch(evolve(context, rights=None), call, node, ANSWER_BYTES_MAX)
+    except EdgekError:
+        return False
+    return bool(orjson.loads(answer).get("has", True))
 
 
 async def _why_not_pulled(context: Context, need: _Need) -> str:

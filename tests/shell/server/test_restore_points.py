@@ -24,7 +24,8 @@ from edgek.security import pending
 from edgek.server.http.messages import Query, Request
 from edgek.server.native import projects
 from edgek.server.native.insight import caught_up
-from edgek.store.api import Apply, Delete
+from edgek.server.streams import forward
+from edgek.store.api import Apply, Delete, PutStatus
 from edgek.updates import history
 from tests.shell.server.test_project_records import CLAIM as FOLDER_CLAIM
 from tests.shell.server.test_roles import HOST_PATH, NATIVE, SIZE, cluster, doc, path, workload
@@ -352,3 +353,36 @@ async def test_the_plan_of_a_restore_names_an_image_that_nothing_supplies(regist
         notes = [note for note in plan["notes"] if note.startswith("web cannot start")]
         assert [note.endswith(why) for note in notes] == [True] * bool(why)
         assert [each["image"] for each in plan["missingImages"]] == ["app:1"] * bool(why)
+
+
+@pytest.mark.parametrize(
+    ("holder", "answer", "is_missing"),
+    [("n1", {}, True), ("n2", {"has": False}, True), ("n2", {"has": True}, False),
+     ("n2", {"items": []}, False)],
+)  # fmt: skip
+async def test_a_host_is_asked_for_an_image_that_its_node_still_lists(
+    monkeypatch, holder, answer, is_missing
+):
+    async def nothing(*_):
+        return None
+
+    async def images():
+        return SimpleNamespace(runtime=SimpleNamespace(image=nothing), present=nothing)
+
+    async def digest_of(*_):
+        raise EdgekError("docker.io has no such digest")
+
+    async def fetch(_context, call, node, _bytes_max):
+        assert (node, call.query.get("has")) == ("n2", "a" * 64)
+        return json.dumps(answer).encode()
+
+    monkeypatch.setattr(forward, "fetch", fetch)
+    async with project() as it:
+        old = version() | {"images": [{"image": "app:1", "ids": ["a" * 64]}]}
+        node = {"apiVersion": "v1", "kind": "Node", "metadata": {"name": holder}}
+        await as_agent(it, point("tuesday", 2, workloads=[old]), node)
+        await commit(it, PutStatus(key_of(node), {"imageStore": {"images": [{"id": "a" * 64}]}}))
+        context = it.context(images=images, tags=lambda: SimpleNamespace(digest_of=digest_of))
+        request = Request("POST", "", Query.parse("point=tuesday&dryRun=All"))
+        reply = await projects.serve(context, SimpleNamespace(rest=("shop", "restore")), request)
+        assert bool(json.loads(reply.body)["missingImages"]) == is_missing
