@@ -15,7 +15,7 @@ Both streams consist of records: one line of JSON each, with the key "op". A tre
 
 and `size` raw bytes follow each "data" record. The answer ends with "done" or "error". Bytes of a
 name that are not UTF-8 travel as surrogate escapes. The `target` of a "hardlink" is an earlier
-file's path in the tree.
+file's path in the tree. A "file" that is `sparse` gets holes where its data is all zeros.
 """
 
 from __future__ import annotations
@@ -332,6 +332,11 @@ def size_of(directory: int, name: str, path: str) -> int:
     return sum(s.st_size for _, s, _ in walk(directory, name, path) if stat.S_ISREG(s.st_mode))
 
 
+def used_bytes(status: os.stat_result) -> int:
+    """Return a file's size without its holes."""
+    return min(status.st_size, status.st_blocks * 512)
+
+
 def is_system(real_path: str) -> bool:
     """Return whether a path without links belongs to the operating system or to edgek."""
     path = PurePosixPath("/", *_parts(os.path.normpath(real_path)))
@@ -433,7 +438,8 @@ def send_tree(
             records.send("end")
         elif kind == "file":
             file = stack.enter_context(opened(f"/proc/self/fd/{fd}", os.O_RDONLY | os.O_NONBLOCK))
-            records.send(kind, size=file_stat.st_size, **about)
+            holes = {"sparse": True} if used_bytes(file_stat) < file_stat.st_size else {}
+            records.send(kind, size=file_stat.st_size, **holes, **about)
             left = file_stat.st_size  # A file that keeps growing must not make the copy endless.
             while data := os.read(file, min(left, CHUNK_BYTES)):
                 records.send_data(data)
@@ -559,7 +565,13 @@ class Receiver:
             fd = os.open(name, flags, 0o600, dir_fd=directory)
             unnamed = False
         with open(fd, "wb") as file:
-            file.writelines(self._records.receive_data())
+            for data in self._records.receive_data():
+                if record.get("sparse") and data == bytes(len(data)):
+                    file.seek(len(data), os.SEEK_CUR)
+                else:
+                    file.write(data)
+            if record.get("sparse"):
+                file.truncate()  # It may end in a hole.
             file.flush()
             self._chown(fd, owner)
             _chmod(fd, mode)

@@ -46,19 +46,22 @@ def shown(text: str) -> str:
 
 
 def _has(records: Records, job: Record, _request: Record) -> None:
-    """Say whether the point has the path, with its size, the journal that it needs, and where its
-    links lead. That path is percent-encoded, because it may not be UTF-8."""
+    """Say whether the point has the path, with its size, its room, the journal that it needs, and
+    where its links lead. That path is percent-encoded, because it may not be UTF-8."""
     path = job["path"]
     if not _exists(job["root"], path):
         records.send("has", exists=False)
         return
     with located(job["root"], path) as (directory, name):
-        size = file_access.size_of(directory, name, path)
+        every = file_access.walk(directory, name, path)
+        sizes = Counter(size=0, roomBytes=0)
+        for status in (status for _, status, _ in every if stat.S_ISREG(status.st_mode)):
+            sizes.update(size=status.st_size, roomBytes=file_access.used_bytes(status))
         journal = shown(_journal_of(directory, name))
         folder = os.readlink(f"/proc/self/fd/{directory}")
         with opened(job["root"], os.O_PATH) as root:
             real = posixpath.relpath(f"{folder}/{name}", os.readlink(f"/proc/self/fd/{root}"))
-        records.send("has", exists=True, size=size, journal=journal, leadsTo=quoted(real))
+        records.send("has", exists=True, journal=journal, leadsTo=quoted(real), **sizes)
 
 
 def _exists(root: str, path: str) -> bool:

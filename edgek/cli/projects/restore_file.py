@@ -149,7 +149,7 @@ def _put_back(source: Source, found: Doc, what: str, asked: Asked) -> Doc:
     target = agent.url(source.project, "put", **source.query())
     with session_at(target, onlyChecks=True) as checking:
         checked = checking.receive()
-    _require_room(found["size"], checked["freeBytes"])
+    _require_room(found, checked["freeBytes"])
     mounts = checked["fileMounts"]
     common.say(_plan_lines(source, what, mounts), asked.form)
     restarts = list(dict.fromkeys(mount["restart"] for mount in mounts))
@@ -157,7 +157,7 @@ def _put_back(source: Source, found: Doc, what: str, asked: Asked) -> Doc:
     if asked.dry_run:
         return result
     common.confirm(yes=asked.yes)
-    done = _relay(source, target, found["size"])
+    done = _relay(source, target, found)
     common.say(_result_lines(source, what, done, restarts), asked.form)
     counts = {key: done[key] for key in ("added", "replaced", "unchanged")}
     return {**result, "kept": done["kept"] and source.title(done["kept"]), **counts}
@@ -197,7 +197,7 @@ def _download(source: Source, size: int, directory: int, name: str) -> None:
             receiver.receive(directory, name, source.title(), "")
 
 
-def _relay(source: Source, target: str, size: int) -> Doc:
+def _relay(source: Source, target: str, found: Doc) -> Doc:
     """Pass the files from the point's node to the volume's, and return what that has done."""
     kept = ""  # It is set once a folder may be partly back.
     try:
@@ -205,9 +205,9 @@ def _relay(source: Source, target: str, size: int) -> Doc:
             is_folder = reading.receive()["isFolder"]
             with session_at(target, onlyChecks=False) as writing:
                 checked = writing.receive()
-                _require_room(size, checked["freeBytes"])
+                _require_room(found, checked["freeBytes"])
                 kept = checked["kept"] if is_folder else ""
-                with progress_bar("Copying", size) as bar:
+                with progress_bar("Copying", found["size"]) as bar:
                     reading.on_data = bar.advance
                     _pass_tree(reading, writing)
                     return writing.receive()
@@ -223,7 +223,8 @@ def _relay(source: Source, target: str, size: int) -> Doc:
         ) from None
 
 
-def _require_room(size: int, free: int) -> None:
+def _require_room(found: Doc, free: int) -> None:
+    size = found["roomBytes" if "roomBytes" in found else "size"]  # An older agent has only that.
     if size > free:
         message = f"it needs {binary_size(size)}, and its disk has {binary_size(free)} free"
         raise Failure(f"nothing was changed: {message}", "make room, or add --to DIR")

@@ -95,6 +95,9 @@ async def has_in_backup(context: Context, other: OtherPoint, claim: str, path: s
     if "isLink" in found:
         hint = "name the path that it leads to, or for the link itself, the folder that holds it"
         raise BadRequest(f"{shown(path)} is a symbolic link in that backup", hint=hint)
+    whole = await reader.size(context.pod_io.start_as_root, access, other.parts[claim].snapshot)
+    holes_bytes = whole.full_bytes - whole.used_bytes  # They may all be in this path.
+    found["roomBytes"] = max(0, found["size"] - holes_bytes)
     recent.keep(key, found)
     return dict(found)
 
@@ -114,9 +117,7 @@ async def in_backup(
     args = f"--include={pattern}", other.parts[claim].snapshot
     access = other_points.access_to(context, other.schedule)
     start = context.pod_io.start_as_root
-    whole = await reader.size(start, access, other.parts[claim].snapshot)
-    holes_bytes = whole.full_bytes - whole.used_bytes  # They may all be in this path.
-    size = Size(found["size"], max(0, found["size"] - holes_bytes))
+    size = Size(found["size"], found["roomBytes"])
     async with local.snapshots.staging(directory) as staged:
         await reader.restore(start, access, local, directory, staged, args, size)
         yield staged / layout.DATA

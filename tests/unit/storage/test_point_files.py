@@ -61,6 +61,20 @@ def test_a_file_returns_with_its_folder_and_mode(tmp_path):
     assert (volume / "up/2026/a").stat().st_mode & 0o777 == 0o640
 
 
+def test_a_sparse_file_keeps_its_holes_and_needs_no_room_for_them(tmp_path):
+    point, volume = tree(tmp_path / "point", image="head"), tree(tmp_path / "volume", other="")
+    with (point / "image").open("r+b") as image:
+        image.seek(10 << 20)
+        image.write(b"middle")
+        image.truncate(20 << 20)
+    found = run("has", point, "image").receive()
+    put_back(point, volume, "image")
+    assert (volume / "image").read_bytes() == (point / "image").read_bytes()
+    assert (volume / "image").stat().st_blocks * 512 < 1 << 20
+    assert found["size"] == 20 << 20
+    restore_file._require_room(found, 1 << 20)
+
+
 def test_a_folder_keeps_later_files_and_what_it_replaces(tmp_path):
     point = tree(tmp_path / "point", same="1", edited="old", removed="old")
     volume = tree(tmp_path / "volume", same="1", edited="new", later="new")
@@ -117,7 +131,7 @@ def test_a_folder_that_is_partly_back_names_what_it_has_replaced(tmp_path, monke
     sessions = [run("put", volume, ".", until_b), run("read", point, ".")]
     monkeypatch.setattr(restore_file, "session_at", lambda *_, **__: nullcontext(sessions.pop()))
     with pytest.raises(Failure, match="only partly back") as failure:
-        restore_file._relay(source_of("."), "", 6)
+        restore_file._relay(source_of("."), "", {"size": 6})
     kept = failure.value.hint.rpartition("data:")[2]
     assert [(volume / name).read_text() for name in ("a", f"{kept}/a")] == ["old", "new"]
 
