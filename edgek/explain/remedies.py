@@ -19,6 +19,8 @@ from edgek.api.podspec import state as podstate
 from edgek.api.podspec.hostports import taken
 from edgek.api.podspec.options import COMPOSE_SERVICE, DEPENDS_ON, entries
 from edgek.api.podspec.state import AWAITS
+from edgek.api.updates import ROLLED_BACK, update_of
+from edgek.api.workload import Workload
 from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.scheduler.architectures import built_for
@@ -34,6 +36,7 @@ from edgek.scheduling.demand import room
 from edgek.scheduling.filters import condition_taints, refusals
 from edgek.scheduling.images import architecture, suits
 from edgek.scheduling.topology import Topology
+from edgek.updates import undone
 
 GRACE_S = 30.0  # What an object refers to may be applied this much later without an alarm.
 LOCAL_IMAGE = "localhost/"  # Podman's prefix for images that are not in a registry
@@ -209,7 +212,9 @@ def waiting(pod: Pod, container: ContainerStatus, snapshot: Snapshot) -> Settled
         if node is not None and not suits(architecture(node), built):
             move = f"{by_hand(pod, snapshot)}, or " * claims.keeps_data_on_node(pod, snapshot)
             remedy = f"it is only for {' and '.join(sorted(built))}, so {move}{remedy}"
-        if state.fact("cause") != "RateLimited":
+        if retry := _retry_command(pod, snapshot):  # Its file does not name that image.
+            remedy = f"bring that earlier image back, or run the later version again: {retry}"
+        elif state.fact("cause") != "RateLimited":
             remedy += f", or correct its name: {edit}"
         return Settled(UNSETTLED, remedy=remedy, causes=known, topic=f"image {image}")
     if limit := start_errors.limit_remedy(start_errors.cause_of(state), pod.spec.node_name):
@@ -236,6 +241,16 @@ def waiting(pod: Pod, container: ContainerStatus, snapshot: Snapshot) -> Settled
     if cause == "CdiSpec":
         host = f"generate the spec on node {pod.spec.node_name} (see `edgek help devices`)"
     return Settled(UNSETTLED, remedy=f"{host}, or change what it asks for: {edit}")
+
+
+def _retry_command(pod: Pod, snapshot: Snapshot) -> str:
+    """Return the command that ends the undo or restore whose version the pod runs, or ""."""
+    workload = top_workload(pod, snapshot)
+    update = update_of(workload) if workload else None
+    if not (isinstance(workload, Workload) and update):
+        return ""
+    is_undone = update.state == ROLLED_BACK or undone.named_by(workload, snapshot)
+    return command("rollout retry", workload.key) if is_undone else ""
 
 
 def of_failed_pull(pod: Pod, snapshot: Snapshot) -> str:

@@ -21,6 +21,7 @@ from tests.support.polling import until
 
 REGISTRY = "10.90.0.1:5000"  # on the first host
 IMAGE = f"{REGISTRY}/app:latest"
+RETRY = "edgek rollout retry deployment/app -n shop"
 COMPOSE = f"""\
 services:
   app: {{image: "{IMAGE}", restart: always, stop_grace_period: 0s, volumes: ["db:/db"]}}
@@ -111,5 +112,11 @@ def test_a_restore_stops_no_service_whose_image_is_gone(node: Node, tmp_path: Pa
     assert (folder / "restored-db/db/row").read_text() == "monday\n"
 
     (way_out,) = re.findall(r"run: (edgek rollout retry .*)", run(f"{go_on} --yes", 1))
+    until(lambda: f"version again: {RETRY}" in node.edgek("status", check=False), "a remedy", 120)
     run(way_out)
     until(lambda: state(node) == ["two", "monday"], "the later version runs", 180)
+
+    run(f"{go_on} --yes", 1)
+    until(lambda: f"version again: {RETRY}" in node.edgek("status", check=False), "a remedy", 120)
+    run(RETRY)
+    until(lambda: state(node) == ["two", "monday"], "the later version runs again", 180)

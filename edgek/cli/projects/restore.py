@@ -259,8 +259,9 @@ def _finish(
     }
     try:
         # Others may depend on a service without its image, so then nothing is worth waiting for.
-        states = [state] if waiting else agent.states(client, project, request, deadline)
-        agent.await_ready(project, states)
+        if waiting:
+            raise Failure(f"{project} is restored, but an image is missing", "see: edgek status")
+        agent.await_ready(project, agent.states(client, project, request, deadline))
     finally:  # The way back matters most if the services do not start.
         if form == "text":
             common.say(_result_lines(result))
