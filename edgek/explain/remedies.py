@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from attrs import evolve
 
 from edgek import released_texts
+from edgek.api import digests
 from edgek.api.advice import command, namespace_flag
 from edgek.api.apps import Deployment
 from edgek.api.container import Probe
@@ -212,8 +213,8 @@ def waiting(pod: Pod, container: ContainerStatus, snapshot: Snapshot) -> Settled
         if node is not None and not suits(architecture(node), built):
             move = f"{by_hand(pod, snapshot)}, or " * claims.keeps_data_on_node(pod, snapshot)
             remedy = f"it is only for {' and '.join(sorted(built))}, so {move}{remedy}"
-        if retry := _retry_command(pod, snapshot):  # Its file does not name that image.
-            remedy = f"bring that earlier image back, or run the later version again: {retry}"
+        if state.fact("cause") == "UnknownManifest" and (way := _later_image(pod, image, snapshot)):
+            remedy = f"bring that earlier image back, or {way}"
         elif state.fact("cause") != "RateLimited":
             remedy += f", or correct its name: {edit}"
         return Settled(UNSETTLED, remedy=remedy, causes=known, topic=f"image {image}")
@@ -243,14 +244,17 @@ def waiting(pod: Pod, container: ContainerStatus, snapshot: Snapshot) -> Settled
     return Settled(UNSETTLED, remedy=f"{host}, or change what it asks for: {edit}")
 
 
-def _retry_command(pod: Pod, snapshot: Snapshot) -> str:
-    """Return the command that ends the undo or restore whose version the pod runs, or ""."""
+def _later_image(pod: Pod, image: str, snapshot: Snapshot) -> str:
+    """Say how a pod gets a later image in place of one that has run before, or return ""."""
     workload = top_workload(pod, snapshot)
-    update = update_of(workload) if workload else None
-    if not (isinstance(workload, Workload) and update):
+    if not isinstance(workload, Workload):
         return ""
-    is_undone = update.state == ROLLED_BACK or undone.named_by(workload, snapshot)
-    return command("rollout retry", workload.key) if is_undone else ""
+    update = update_of(workload)
+    if (update and update.state == ROLLED_BACK) or undone.named_by(workload, snapshot):
+        return f"run the later version again: {command('rollout retry', workload.key)}"
+    if image in digests.every(workload):
+        return f"take the newest image of its tag: {command('update', workload.key)}"
+    return ""
 
 
 def of_failed_pull(pod: Pod, snapshot: Snapshot) -> str:

@@ -86,6 +86,10 @@ def test_a_restore_stops_no_service_whose_image_is_gone(node: Node, tmp_path: Pa
         assert done.returncode == code
         return done.stdout + done.stderr
 
+    def status() -> str:
+        print(said := node.edgek("status", check=False))
+        return said
+
     folder = node.projects_dir / "shop"
     folder.mkdir()
     (folder / "compose.yaml").write_text(COMPOSE)
@@ -112,11 +116,15 @@ def test_a_restore_stops_no_service_whose_image_is_gone(node: Node, tmp_path: Pa
     assert (folder / "restored-db/db/row").read_text() == "monday\n"
 
     (way_out,) = re.findall(r"run: (edgek rollout retry .*)", run(f"{go_on} --yes", 1))
-    until(lambda: f"version again: {RETRY}" in node.edgek("status", check=False), "a remedy", 120)
+    until(lambda: f"version again: {RETRY}" in status(), "a remedy", 120)
     run(way_out)
     until(lambda: state(node) == ["two", "monday"], "the later version runs", 180)
 
     run(f"{go_on} --yes", 1)
-    until(lambda: f"version again: {RETRY}" in node.edgek("status", check=False), "a remedy", 120)
-    run(RETRY)
+    until(lambda: f"version again: {RETRY}" in status(), "a remedy", 120)
+    run("edgek compose up -d", 1)
+    for _ in range(2):  # A retry may only release the image, and then names the update.
+        (remedy,) = re.findall(r"earlier image back, or .*: (edgek .*)", status())
+        if node.run(*shlex.split(remedy), check=False, timeout=300).returncode == 0:
+            break
     until(lambda: state(node) == ["two", "monday"], "the later version runs again", 180)

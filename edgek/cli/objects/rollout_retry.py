@@ -43,7 +43,7 @@ def run(client: Client, target: Target, namespace: str) -> str:
     if update and update.state == ROLLED_BACK:
         raise Failure(f"{target} is still rolled back: {update.fault}", f"see: {why}")
     raise Failure(
-        f"nothing was tried: {target} already runs the image that it asks for",
+        f"nothing was tried: {target} asks for no other image, though none is held back any more",
         f"to take the newest image of its tag, run: edgek update {target.at(namespace)}",
     )
 
