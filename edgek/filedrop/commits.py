@@ -72,6 +72,9 @@ class Committer:
         Raises Invalid with every error, Unavailable while one of the objects is terminating, or the
         store's errors. Nothing has changed then.
         """
+        used = self._used_by(manifests, deletes)
+        held = (*held, *used)
+        deletes = tuple(each for each in deletes if each not in used)
         self.refuse_second_writer(name, manifests, deletes)
         admitted = await self.admitted(name, manifests, deletes)
         keys = [write.key for write in admitted]
@@ -87,6 +90,12 @@ class Committer:
         complete = {key: uid or now[key].doc["metadata"]["uid"] for key, uid in objects.items()}
         changed = tuple(key for key, written in now.items() if written.changed)
         return evolve(applied, objects=complete), changed
+
+    def _used_by(self, manifests: Collection[Manifest], deletes: Keyed) -> Keyed:
+        """Return the ConfigMaps and Secrets among `deletes` that the arriving objects use."""
+        awaited = self.awaited(arriving=manifests)
+        values = (each for each in deletes if each[0].kind in ("ConfigMap", "Secret"))
+        return tuple((key, uid) for key, uid in values if awaited(key))
 
     def refuse_second_writer(
         self, name: str, manifests: Collection[Manifest], deletes: Keyed
