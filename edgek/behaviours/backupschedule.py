@@ -2,10 +2,19 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator
 
 from edgek.api.advice import command
-from edgek.api.kinds.backupschedule import FOLDERS, NO_FILES, REMEDY, RUN, RUNNING, BackupSchedule
+from edgek.api.kinds.backupschedule import (
+    FOLDERS,
+    KIT_REPOSITORY,
+    NO_FILES,
+    REMEDY,
+    RUN,
+    RUNNING,
+    BackupSchedule,
+)
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.machinery import times
 from edgek.behaviours.base import Behaviour
@@ -49,6 +58,7 @@ def _settled(schedule: BackupSchedule, snapshot: Snapshot, now: float) -> Settle
         return Settled(UNSETTLED, reason, remedy=remedy)
     remedy = "mount its disk; if it is meant to be empty, create any file in it"
     cautions = [Caution(f"path {path} {NO_FILES}", remedy) for path in status.empty_paths()]
+    cautions += _outdated_kit(schedule, snapshot)
     if waiting:
         cautions.append(Caution(f"its next run is {waiting}", _way_on(schedule, snapshot)))
     if FOLDERS not in schedule.metadata.annotations:
@@ -62,6 +72,19 @@ def _way_on(schedule: BackupSchedule, snapshot: Snapshot) -> str:
     if node in snapshot.presence.away:
         return remedies.of_absence(node, snapshot)
     return "bring its home node back"
+
+
+def _outdated_kit(schedule: BackupSchedule, snapshot: Snapshot) -> Iterator[Caution]:
+    """Warn if the repository was changed after its kit was written."""
+    secret = snapshot.find(schedule.spec.secret())
+    named = secret.metadata.annotations.get(KIT_REPOSITORY) if secret else None
+    repository = schedule.spec.repository
+    if named not in (None, repository):
+        file = f"edgek-kit-{schedule.key.name}-{schedule.metadata.generation}.txt"
+        yield Caution(
+            f"its recovery kit names {named}, and so finds none of the backups at {repository}",
+            f"write a new kit: edgek protect --to {shlex.quote(repository)} --kit ~/{file}",
+        )
 
 
 def _without_folders(schedule: BackupSchedule, snapshot: Snapshot) -> Iterator[Caution]:

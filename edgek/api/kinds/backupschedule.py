@@ -22,6 +22,8 @@ from edgek.classes import evolve, field, frozen
 RUN = "edgek.dev/run"  # A new value starts a run.
 FOLDERS = "edgek.dev/folders"  # If "true", it saves folders and static volumes like other claims.
 FOLDERS_LEVEL = 4  # the feature level from which agents back up a static volume
+# On a Secret: the repository of its recovery kit, whose schedule may not exist yet.
+KIT_REPOSITORY = "edgek.dev/repository"
 RUNNING, SUCCEEDED, FAILED = "Running", "Succeeded", "Failed"
 REMEDY = "remedy"  # in the status's facts: what to do about a full repository
 NO_FILES = released_texts.NO_FILES  # ends the warning about a listed path

@@ -239,8 +239,10 @@ def resume_backups(found: Backup, kit: Kit, *, is_changed: bool) -> list[str]:
             site.patch(kit_plan.SCHEDULE, "", name, {"spec": {"suspend": None}})
         if spec.get("suspend"):
             state = "were suspended, and stay so"
-        else:
+        elif name == kit.schedule:
             state = "go on, and keep the old site's points"
+        else:
+            state = "are tried again; `edgek status` says if this host cannot reach them"
         lines.append(f"The backups to {spec['repository']} {state}.")
     return lines
 

@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from contextlib import closing
 from typing import NamedTuple
 
+from edgek.api.kinds.backupschedule import KIT_REPOSITORY
 from edgek.cli.backup.kit import PASSWORD
 from edgek.cli.client import kinds
 from edgek.cli.client.http import Client
@@ -21,7 +22,6 @@ from edgek.document import Doc
 SECRETS = "kube-system"
 POLICY = "all"  # the name of the ReplicaPolicy
 _SCHEDULE = "offsite"  # the name of the first BackupSchedule, and of its Secret
-_FOR_REPOSITORY = "edgek.dev/repository"  # on a Secret, whose schedule may not exist yet
 _RUN = "edgek.dev/run"
 
 
@@ -110,7 +110,7 @@ def slot(address: str) -> Slot:
 
 
 def _repository_of(secret: Doc) -> str:
-    return str(secret["metadata"].get("annotations", {}).get(_FOR_REPOSITORY, ""))
+    return str(secret["metadata"].get("annotations", {}).get(KIT_REPOSITORY, ""))
 
 
 def _is_leftover(secret: Doc) -> bool:
@@ -137,7 +137,7 @@ def trimmed(secret: Mapping[str, str]) -> dict[str, str]:
 def store_secret(place: Slot, secret: Mapping[str, str]) -> None:
     """Add the values to the Secret. They replace all of those that a failed attempt has left."""
     data = {key: base64.b64encode(text.encode()).decode() for key, text in secret.items()}
-    marks = {"annotations": {_FOR_REPOSITORY: place.address}}
+    marks = {"annotations": {KIT_REPOSITORY: place.address}}
     try:
         present = get(kinds.find("Secret").path(SECRETS, place.secret_name))
     except Failure as failure:
@@ -150,6 +150,14 @@ def store_secret(place: Slot, secret: Mapping[str, str]) -> None:
     if _is_leftover(present) and _repository_of(present) != place.address:
         changes = {"metadata": marks, "data": dict.fromkeys(present.get("data", {})) | data}
     patch("Secret", SECRETS, place.secret_name, changes)
+
+
+def note_kit(place: Slot) -> None:
+    """Record on the Secret that a kit names the repository, if the last one named another."""
+    secret = get(kinds.find("Secret").path(SECRETS, place.secret_name))
+    if _repository_of(secret) not in ("", place.address):
+        marks = {"annotations": {KIT_REPOSITORY: place.address}}
+        patch("Secret", SECRETS, place.secret_name, {"metadata": marks})
 
 
 def start_backup(place: Slot) -> None:

@@ -99,6 +99,7 @@ class Backups:
         self._require_same_slot()
         kit_file.write(self.kit_path, kit)
         site.store_secret(self.slot, self._secret)
+        site.note_kit(self.slot)
         site.start_backup(self.slot)
 
     def _create(self, kit: Kit) -> None:

@@ -183,10 +183,12 @@ def _write_kit_again(given: str, form: str, *, dry_run: bool) -> tuple[Path | No
         return None, _Proof()
     if kit_file.kit_at(path) in (None, kit):
         kit_file.write(path, kit)
+        site.note_kit(slot)
         return path, _prove(path)
     proof = _prove(kit)
     if not proof.has_passed:
         message = f"{path} is unchanged, since the new kit could not be proven: {proof.text}"
         raise Failure(message, "to write it all the same, name another file with --kit")
     kit_file.write(path, kit)
+    site.note_kit(slot)
     return path, proof

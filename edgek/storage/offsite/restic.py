@@ -52,12 +52,12 @@ _CAUSES = (
     (
         "Full",
         "no space left|quota ?exceeded|storage ?full|insufficient storage|free (disk|drive)",
-        "is full; give it more room, or set spec.repository to a larger one",
+        "is full; give it more room, or run `edgek protect --to` with a larger one",
     ),
     (
         "Full",
         "write.*SSH_FX_FAILURE",  # OpenSSH does not say why.
-        "is probably full; give it more room, or set spec.repository to a larger one",
+        "is probably full; give it more room, or run `edgek protect --to` with a larger one",
     ),
     (
         "Denied",

@@ -3,7 +3,7 @@
 import json
 
 from edgek.api.home import HOME
-from edgek.api.kinds.backupschedule import BackupSchedule
+from edgek.api.kinds.backupschedule import KIT_REPOSITORY, BackupSchedule
 from edgek.api.machinery import times
 from edgek.store.api import PutStatus
 from tests.support.offsitekit import backup_schedule
@@ -25,6 +25,16 @@ def _ran(*problems, phase="Succeeded", warnings=(), **spec):
     return step
 
 
+def _kit_names(repository):
+    def step(cluster):
+        marks = {KIT_REPOSITORY: repository}
+        meta = {"name": "backup", "namespace": "kube-system", "annotations": marks}
+        cluster.apply(json.dumps({"apiVersion": "v1", "kind": "Secret", "metadata": meta}))
+        cluster.settle()
+
+    return step
+
+
 def _home_fails(cluster):
     """Another node fails with it, so that no majority can choose a new home node."""
     home = cluster.snapshot.get(BackupSchedule, "", "nightly").metadata.annotations[HOME]
@@ -41,6 +51,11 @@ CASES = (
     Case(
         **_OF_ALL, field="`repository`", when="The last run or its check has failed.",
         broken=_ran("the repository is full"), words="is full", remedy="edgek.dev/run=",
+    ),
+    Case(
+        **_OF_ALL | {"mended": _kit_names("/mnt/backup")}, field="`repository`", state=WARNING,
+        when="Its recovery kit names another one.", broken=_kit_names("/mnt/old"),
+        words="kit names /mnt/old", remedy="edgek protect --to /mnt/backup --kit",
     ),
     Case(
         **_OF_ALL, field="`schedule`", when="A run has not begun ten minutes after its time.",
