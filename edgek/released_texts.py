@@ -115,6 +115,11 @@ def is_rollback(cause: str) -> bool:
     return cause == ROLLED_BACK
 
 
+def is_restore(cause: str) -> bool:
+    """Return whether a loss's cause is a restore in place of a failover."""
+    return cause.startswith(RESTORED_FROM)
+
+
 def is_undone_by_hand(fault: str) -> bool:
     """Return whether a group is rolled back because a person asked for it."""
     return fault == UNDONE

@@ -52,7 +52,7 @@ def _rewinds(
             found += ((project, float(gap.split()[1])) for gap in attempt.group.gaps)
     for claim in snapshot.list(PersistentVolumeClaim):  # Its project may have no history.
         for loss in losses.of(claim):
-            if loss.is_rollback() or loss.cause.startswith(released_texts.RESTORED_FROM):
+            if loss.is_rollback() or released_texts.is_restore(loss.cause):
                 found.append((claim.key.namespace, loss.until))
     asked = schedule.spec.namespaces
     for project, time in found:

@@ -33,8 +33,7 @@ def ready(world):
         pod = machine.agent.snapshot.find(box.key)
         return box.ready and pod is not None and pod.metadata.deletion_timestamp is None
 
-    machines = [world.machines[name] for name in HOSTS]
-    return [sum(stays(m, box) for box in m.containers.values()) for m in machines]
+    return [sum(stays(m, box) for box in m.containers.values()) for m in world.machines.values()]
 
 
 def watch(world, seconds, most=0):
@@ -49,6 +48,8 @@ def watch(world, seconds, most=0):
 
 def power_cut(seed, order, text, *, delete_originals=False):
     world = _fair(seed)
+    names = dict(zip(HOSTS, world.machines, strict=True))  # A refused join uses up a name.
+    order = [names[host] for host in order]
     _apply(world.agents[0], text)
     world.net.run(15)
     assert ready(world) == [1, 1, 1]

@@ -44,6 +44,7 @@ FOREIGN = {
     "runtime.exec.oci": 2,
     "runtime.podman.client": 1,
     "runtime.podman.pullstream": 2,
+    "runtime.podman.responses": 1,
     "server.rest.read": 1,
     "storage.archive": 1,
     "storage.copies.receiver": 1,

@@ -27,7 +27,7 @@ class Repository:
         self.saved.append(Saved(point, time, "n", ("cluster=", "point", *parts)))
         self.bound[point] = bound
 
-    async def listing(self, *_):
+    async def listing(self, *_, having=""):
         return self.saved
 
     async def run(self, _start, _access, _dump, _no_lock, point, _file):
@@ -43,14 +43,14 @@ class Repository:
             pod_io=SimpleNamespace(start_as_root=None),
             cluster=None,
         )
-        points = await other_points._in_repository(context, "blog", "nightly")
+        points = await other_points._in_repository(context, "blog", "nightly", "")
         return [point.parts["db"].snapshot for point in points]
 
 
 @pytest.fixture
 def repository(monkeypatch):
     repository = Repository()
-    monkeypatch.setattr(other_points, "access_to", lambda *_: None)
+    monkeypatch.setattr(other_points, "access_to", lambda *_: sender.Access("/mnt/backup", {}))
     monkeypatch.setattr(sender, "listing", repository.listing)
     monkeypatch.setattr(sender, "run", repository.run)
     return repository

@@ -28,12 +28,12 @@ def test_a_readable_draft_of_a_crash_is_not_used_again(tmp_path):
 
 
 @pytest.mark.parametrize("shared", [False, True])
-def test_a_link_is_followed_only_in_a_shared_folder(tmp_path, shared):
+def test_a_link_is_replaced_and_never_followed(tmp_path, shared):
     (tmp_path / "link").symlink_to("target")
     with atomic.draft(tmp_path / "link", shared=shared) as file:
         file.write(b"new")
     assert (tmp_path / "link").read_bytes() == b"new"
-    assert (tmp_path / "target").exists() == shared
+    assert not (tmp_path / "target").exists()
 
 
 @pytest.mark.parametrize("synced", [False, True])
