@@ -12,7 +12,8 @@ A point in time is written after its parts. A snapshot that no point names is a 
 inconsistent. A volume or path without files also has the tag `empty`. A point that lacks a
 consistent copy of some places has `gaps=COUNT`, and names them with `without=` or `inconsistent=`.
 It is still complete, which means that it has all that its schedule asked for. An `extra` point
-follows a rollback or a restore, and does not count towards `keep`.
+follows a rollback or a restore, and does not count towards `keep`. A volume has the tag
+`size=BYTES:USED` of `sizes.py`, unless a release up to 2026.12.4 has saved it.
 
 Once every member has feature level 5, a point is also a restore point of each project:
 
