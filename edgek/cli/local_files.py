@@ -25,7 +25,7 @@ from edgek.install.system import USER
 from edgek.storage.file_access import LINKS_MAX, UNMAPPED_ID, opened
 from edgek.util import atomic
 
-_FOLDER = os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW
+_FOLDER = getattr(os, "O_PATH", 0) | os.O_DIRECTORY | os.O_NOFOLLOW  # Only Linux has O_PATH.
 
 
 @contextmanager
@@ -51,6 +51,9 @@ def folder(path: str | Path) -> Iterator[int]:
 
 def make_folders(path: str | Path) -> None:
     """Create a folder, and those above it that are missing."""
+    if not _is_guarded():
+        os.makedirs(path, 0o755, exist_ok=True)
+        return
     for step in (*reversed(Path(path).parents), Path(path)):
         with located(step) as (directory, name), _naming(step), suppress(FileExistsError):
             os.mkdir(name, 0o755, dir_fd=directory)
@@ -59,7 +62,7 @@ def make_folders(path: str | Path) -> None:
 def overwrite(path: str | Path, mode: int = 0o666) -> BinaryIO:
     """Open a file, a pipe or a device for writing. A new file gets `mode`, less the umask."""
     flags = os.O_WRONLY | os.O_CREAT | os.O_TRUNC
-    if os.geteuid() != 0:
+    if not _is_guarded():
         return open(os.open(path, flags, mode), "wb")
     with located(path) as (directory, name), _naming(path):
         flags |= 0 if _has_descriptors(directory) else os.O_NOFOLLOW
@@ -69,6 +72,10 @@ def overwrite(path: str | Path, mode: int = 0o666) -> BinaryIO:
 @contextmanager
 def draft(path: str | Path) -> Iterator[IO[bytes]]:
     """Yield a private file that replaces `path`, or what it links to, if the block succeeds."""
+    if not _is_guarded():
+        with atomic.draft(Path(os.path.realpath(path)), shared=True) as file:
+            yield file
+        return
     with located(path) as (directory, name):
         pinned = _through(directory)
         try:
@@ -87,6 +94,11 @@ def refusal(link: str | Path, target: str | Path) -> Failure:
         "so root does not write through it",
         "remove the link, or name the place without it",
     )
+
+
+def _is_guarded() -> bool:
+    """Return whether this is root on Linux. Anyone else writes by path, as other systems can."""
+    return os.geteuid() == 0 and hasattr(os, "O_PATH")
 
 
 def _walk(path: Path, stack: ExitStack) -> tuple[int, str]:

@@ -13,6 +13,7 @@ import pytest
 import trio
 import yaml
 
+from edgek.cli import local_files
 from edgek.cli.client import destination, kubeconfig
 from edgek.cli.failure import Failure
 from edgek.cli.host import local_users
@@ -176,6 +177,15 @@ def test_a_bad_kubeconfig_is_explained(tmp_path, old, new, message):
     (tmp_path / "config").write_text(CONFIG.replace(old, new))
     with pytest.raises(Failure, match=message):
         kubeconfig.load(str(tmp_path / "config"), "")
+
+
+def test_files_are_written_without_what_only_linux_has(tmp_path, monkeypatch):
+    monkeypatch.delattr(os, "O_PATH")
+    local_files.make_folders(tmp_path / "new/folder")
+    (tmp_path / "link").symlink_to("new/folder/backup.age")
+    with local_files.draft(tmp_path / "link") as file:
+        file.write(b"backup")
+    assert (tmp_path / "new/folder/backup.age").read_bytes() == b"backup"
 
 
 def test_the_verbs_load_without_what_only_a_node_has():
