@@ -205,7 +205,7 @@ def _await_projects() -> list[str]:
     try:
         while True:
             verdicts = {key: site.verdict(*key) for key in waiting}
-            waiting = [key for key in waiting if verdicts[key]["state"] != "Settled"]
+            waiting = [key for key in waiting if not _is_up(key[1], verdicts[key])]
             lines = [f"{key[1]}/{key[2]}: {verdicts[key]['reason']}" for key in waiting]
             if any(verdicts[key]["state"] == "Settling" for key in waiting):
                 patience = Deadline(FAILING_S)
@@ -215,6 +215,13 @@ def _await_projects() -> list[str]:
             time.sleep(POLL_S)
     finally:
         live.clear()
+
+
+def _is_up(project: str, verdict: Doc) -> bool:
+    """A service that was rolled back is Unsettled, even when its earlier version is ready."""
+    if verdict.get("rolledBack"):
+        return not site.native(f"projects/{project}/readiness")["unready"]
+    return bool(verdict["state"] == "Settled")
 
 
 def resume_backups(found: Backup, kit: Kit, *, is_changed: bool) -> list[str]:
