@@ -14,7 +14,7 @@ import pytest
 
 from edgek.install import sample
 from tests.e2e.conftest import NAME, Node, hosts
-from tests.site import photos
+from tests.site import nights, photos
 from tests.site.nas import Nas, Switch, lacking, running
 from tests.support.offsitekit import backup_schedule
 
@@ -104,3 +104,12 @@ def test_a_folder_comes_back_with_progress_also_without_room_for_the_cache(site,
         r"Looking for the file.*Fetching the backup: \S+ \w+ of 1.9 MiB", on_terminal, re.S
     )
     assert sum(len(files) for _, _, files in os.walk(tmp_path / "thumbs")) == FILES
+
+
+def test_a_repository_with_700_snapshots_is_listed_without_a_cache(site):
+    node, nas, _ = site
+    nights.add_earlier_nights(nas.home / "backups", "sesame", 700)
+    shutil.rmtree(node.state_dir / "restic-cache", ignore_errors=True)
+    history = json.loads(node.edgek("project", "history", "photos", "-ojson", timeout=600))
+    assert history["unread"] == []
+    assert len(history["otherItems"]) > 100
