@@ -37,7 +37,6 @@ from edgek.scheduling.demand import room
 from edgek.scheduling.filters import condition_taints, refusals
 from edgek.scheduling.images import architecture, suits
 from edgek.scheduling.topology import Topology
-from edgek.updates import undone
 
 GRACE_S = 30.0  # What an object refers to may be applied this much later without an alarm.
 LOCAL_IMAGE = "localhost/"  # Podman's prefix for images that are not in a registry
@@ -246,6 +245,8 @@ def waiting(pod: Pod, container: ContainerStatus, snapshot: Snapshot) -> Settled
 
 def _later_image(pod: Pod, image: str, snapshot: Snapshot) -> str:
     """Say how a pod gets a later image in place of one that has run before, or return ""."""
+    from edgek.updates import undone  # An idle agent does not load it.
+
     workload = top_workload(pod, snapshot)
     if not isinstance(workload, Workload):
         return ""
