@@ -33,8 +33,8 @@ from edgek.api.workload import Workload
 from edgek.behaviours.base import Behaviour
 from edgek.behaviours.pod import all_ready_s
 from edgek.cache.snapshot import Snapshot
-from edgek.controllers.networking.backends import workloads_in
-from edgek.controllers.networking.endpoints import selected_pods, serving_pods
+from edgek.controllers.networking.backends import selected_pods, workloads_in
+from edgek.controllers.networking.endpoints import serving_pods
 from edgek.explain.settled import (
     PATIENCE_S,
     SETTLED,

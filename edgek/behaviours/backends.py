@@ -29,13 +29,8 @@ from edgek.api.selectors import selector_text
 from edgek.behaviours.pod import all_ready_s, worst_pod
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.networking import backends
-from edgek.controllers.networking.endpoints import (
-    address_of,
-    owned_slices,
-    selected_pods,
-    serving_pods,
-    target_port,
-)
+from edgek.controllers.networking.backends import selected_pods, target_port
+from edgek.controllers.networking.endpoints import address_of, owned_slices, serving_pods
 from edgek.controllers.policies import is_lost
 from edgek.explain.settled import (
     PATIENCE_S,

@@ -31,13 +31,8 @@ from edgek.behaviours.backends import backend_verdict, patch_command, selector_r
 from edgek.behaviours.base import Behaviour
 from edgek.behaviours.pod import waited_for
 from edgek.cache.snapshot import Snapshot
-from edgek.controllers.networking.backends import sockets_of
-from edgek.controllers.networking.endpoints import (
-    CONTROLLER,
-    owned_slices,
-    selected_pods,
-    target_port,
-)
+from edgek.controllers.networking.backends import selected_pods, sockets_of, target_port
+from edgek.controllers.networking.endpoints import CONTROLLER, owned_slices
 from edgek.controllers.networking.service import make
 from edgek.controllers.networking.shared_addresses import awaits_consent, obstacle, ungranted
 from edgek.explain.settled import UNSETTLED, Settled, named, seconds_since

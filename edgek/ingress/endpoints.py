@@ -17,8 +17,7 @@ from edgek.api.core import Service
 from edgek.api.kinds.autoscaler import Autoscaler
 from edgek.api.networkpolicy import NetworkPolicy
 from edgek.cache.snapshot import Snapshot
-from edgek.controllers.networking.backends import blocked
-from edgek.controllers.networking.endpoints import selected_pods
+from edgek.controllers.networking.backends import blocked, selected_pods
 from edgek.ingress.proxy import Proxy, write_private
 from edgek.ingress.servers import map_lines, name_of
 from edgek.ingress.text import ENDPOINTS

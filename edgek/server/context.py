@@ -36,6 +36,7 @@ if TYPE_CHECKING:
     from edgek.storage.replicas.task import Replicas
     from edgek.storage.volumes.volumes import NodeVolumes
 
+CATCH_UP_S = 0.5  # the cache follows within milliseconds; a status must come even if it cannot
 REVISION_DIGITS_MAX = 20
 
 Remote = Callable[[str], Awaitable[trio.abc.Stream]]  # node name -> a stream that speaks HTTP/1.1
@@ -199,3 +200,9 @@ def _with_aggregated_rules(context: Context, doc: Document) -> Document:
     assert isinstance(role, ClusterRole)
     rules = rules_of(role, context.cache.snapshot)
     return {**doc, "rules": [codec.unstructure_part(rule) for rule in rules]}
+
+
+async def caught_up(context: Context) -> None:
+    """Waits briefly for the cache to reach the store, so that a client sees its own writes."""
+    with trio.move_on_after(CATCH_UP_S):
+        await context.cache.wait_revision(context.store.revision())

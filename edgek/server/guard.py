@@ -21,9 +21,8 @@ from edgek.access.principal import AUTHENTICATED, PRINCIPAL_HEADER, Principal
 from edgek.errors import BadRequest, EdgekError, Unauthorized
 from edgek.server import permissions
 from edgek.server.authentication import authenticate
-from edgek.server.context import Context
+from edgek.server.context import Context, caught_up
 from edgek.server.http.messages import Answer, Reply, Request, Stream
-from edgek.server.native.insight import caught_up
 from edgek.server.routes import Route
 from edgek.util import progress
 

@@ -33,9 +33,8 @@ from edgek.behaviours.base import Host
 from edgek.cache.cache import Cache
 from edgek.cache.node_liveness import LivenessTracker
 from edgek.controllers.ipam.delegation import MemberSelf, PendingAllocations, admission, removal
-from edgek.controllers.nodes.disk_pressure import unable
 from edgek.controllers.runtime.loop import Loop
-from edgek.controllers.runtime.sharding import Ownership, eligible_owners
+from edgek.controllers.runtime.sharding import Ownership, eligible_owners, unable
 from edgek.controllers.runtime.task import SETTLE_S
 from edgek.errors import EdgekError
 from edgek.gossip.broadcast import QUEUE_MAX

@@ -7,7 +7,7 @@ from edgek.api.apps import Deployment
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.podspec import state as podstate
-from edgek.controllers.nodes.disk_pressure import unable
+from edgek.controllers.runtime.sharding import unable
 from edgek.errors import StoreUnavailable
 from edgek.node.health import DISK, STORE
 from edgek.replication.foreign import ShowStatus

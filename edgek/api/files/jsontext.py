@@ -18,7 +18,6 @@ from typing import Any
 from attrs import define, field
 
 from edgek.api.files.places import (
-    DEPTH_MAX,
     DOCUMENTS_MAX,
     NODES_MAX,
     OBJECT_NODES_MAX,
@@ -28,6 +27,7 @@ from edgek.api.files.places import (
     note_duplicate,
     object_too_large,
 )
+from edgek.api.machinery.limits import DEPTH_MAX
 from edgek.errors import FieldError
 
 _BLANK = re.compile(r"[ \t\r\n]*")

@@ -9,7 +9,6 @@ from __future__ import annotations
 from edgek.classes import field, frozen
 from edgek.errors import FieldError
 
-DEPTH_MAX = 64  # a pod template's deepest field is at 14; each level costs a frame later on
 DOCUMENTS_MAX = 20_000  # of one file
 NODES_MAX = 500_000  # values of one file: 8 MB of Deployments have 400,000; each costs 300 bytes
 # Values of one document or List item at which reading stops, rather than seconds later. Admission

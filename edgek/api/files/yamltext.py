@@ -35,7 +35,6 @@ from yaml.events import (
 from edgek.api.files.invisible import misplaced_hint
 from edgek.api.files.places import (
     BOOLEAN_WORDS,
-    DEPTH_MAX,
     DOCUMENTS_MAX,
     NODES_MAX,
     OBJECT_NODES_MAX,
@@ -46,7 +45,7 @@ from edgek.api.files.places import (
     note_duplicate,
     object_too_large,
 )
-from edgek.api.machinery.limits import TEXT_BYTES_MAX, utf8_bytes
+from edgek.api.machinery.limits import DEPTH_MAX, TEXT_BYTES_MAX, utf8_bytes
 from edgek.errors import FieldError
 
 ALIASED_NODES_MAX = 20_000  # nodes that aliases repeat, in one file; each is checked as if typed

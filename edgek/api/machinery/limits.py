@@ -9,8 +9,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from edgek.api.files.places import DEPTH_MAX
-
+DEPTH_MAX = 64  # a pod template's deepest field is at 14; each level costs a frame later on
 # Values in one object. An EndpointSlice of 1,000 endpoints has 13,000, and a Deployment has 50.
 # A larger object would block the event loop for longer while it is compared, merged or printed.
 VALUES_MAX = 20_000

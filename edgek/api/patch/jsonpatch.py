@@ -10,8 +10,9 @@ from typing import Any
 
 import orjson
 
-from edgek.api.files.places import DEPTH_MAX, NODES_MAX
+from edgek.api.files.places import NODES_MAX
 from edgek.api.machinery import limits
+from edgek.api.machinery.limits import DEPTH_MAX
 from edgek.errors import BadRequest, FieldError, Invalid
 
 OPERATIONS_MAX = 10_000  # of one patch, as Kubernetes

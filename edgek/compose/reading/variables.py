@@ -9,7 +9,8 @@ import re
 from collections import ChainMap
 from collections.abc import Mapping
 
-from edgek.api.files.places import DEPTH_MAX, FileSpot
+from edgek.api.files.places import FileSpot
+from edgek.api.machinery.limits import DEPTH_MAX
 from edgek.compose.reading.values import Report, Value
 
 _USE = re.compile(r"\$(?:(\$)|([A-Za-z_]\w*)|\{(?:([A-Za-z_]\w*)(?:\}|(:?[-+?])))?)", re.ASCII)

@@ -14,14 +14,13 @@ from edgek import released_texts
 from edgek.api.core import Node, Service, ServicePort
 from edgek.api.kinds.pod import PORTS_OPEN
 from edgek.api.machinery.indexes import label_pair
-from edgek.api.meta import Condition, StrMap, get_condition
+from edgek.api.meta import Condition, LabelSelector, StrMap, get_condition
 from edgek.api.networkpolicy import IPBlock, NetworkPolicy
 from edgek.api.pod import Pod
 from edgek.api.selectors import matches
 from edgek.api.workload import WORKLOADS, OnNodeLost, Workload
 from edgek.cache.snapshot import Snapshot
 from edgek.classes import frozen
-from edgek.controllers.networking.endpoints import target_port
 from edgek.network.ipam import gateway
 from edgek.network.listeners import TCP
 from edgek.network.policy.ranges import holds, named_ports, port_span, resolved
@@ -178,3 +177,26 @@ def _admitted(
 @lru_cache(maxsize=256)
 def _within(block: IPBlock, addresses: frozenset[str]) -> frozenset[str]:
     return frozenset(address for address in addresses if holds(block, address))
+
+
+def selected_pods(service: Service, snapshot: Snapshot) -> tuple[Pod, ...]:
+    selector = LabelSelector(match_labels=service.spec.selector)
+    return snapshot.list(Pod, service.metadata.namespace or "", selector)
+
+
+def target_port(port: ServicePort, pod: Pod) -> int | None:
+    """Resolve `targetPort` for this pod, or return None if it has no port of that name."""
+    target = port.target_port if port.target_port is not None else port.port
+    if isinstance(target, int):
+        return target
+    protocol = port.protocol or "TCP"
+    sidecars = (c for c in pod.spec.init_containers if c.is_sidecar)
+    return next(
+        (
+            p.container_port
+            for container in (*pod.spec.containers, *sidecars)
+            for p in container.ports
+            if p.name == target and (p.protocol or "TCP") == protocol
+        ),
+        None,
+    )

@@ -26,7 +26,7 @@ from functools import partial
 import attrs
 
 from edgek.api.apps import Endpoint, EndpointConditions, EndpointPort, EndpointSlice
-from edgek.api.core import Node, Service, ServicePort
+from edgek.api.core import Node, Service
 from edgek.api.kinds.service import ip_families
 from edgek.api.machinery import dualstack
 from edgek.api.meta import LabelSelector, ObjectKey, ObjectMeta, ObjectReference, StrMap
@@ -35,6 +35,7 @@ from edgek.api.podspec import state as podstate
 from edgek.cache.index import SERVICE_NAME_LABEL
 from edgek.cache.node_liveness import NodeLiveness, away_since, concerns, is_back
 from edgek.cache.snapshot import Snapshot
+from edgek.controllers.networking.backends import selected_pods, target_port
 from edgek.controllers.runtime.naming import child_name
 from edgek.controllers.runtime.types import DONE, Controller, Result
 from edgek.controllers.runtime.writes import controller_of, create, delete, edit
@@ -116,11 +117,6 @@ def owned_slices(service: Service, snapshot: Snapshot) -> list[EndpointSlice]:
     return [s for s, ref in refs if ref is not None and ref.uid == service.metadata.uid]
 
 
-def selected_pods(service: Service, snapshot: Snapshot) -> tuple[Pod, ...]:
-    selector = LabelSelector(match_labels=service.spec.selector)
-    return snapshot.list(Pod, service.metadata.namespace or "", selector)
-
-
 # --- endpoints -------------------------------------------------------------------------------
 
 
@@ -190,24 +186,6 @@ def _ports(service: Service, pod: Pod) -> Ports:
         )
         for port, number in found
         if number is not None
-    )
-
-
-def target_port(port: ServicePort, pod: Pod) -> int | None:
-    """Resolve `targetPort` for this pod, or return None if it has no port of that name."""
-    target = port.target_port if port.target_port is not None else port.port
-    if isinstance(target, int):
-        return target
-    protocol = port.protocol or "TCP"
-    sidecars = (c for c in pod.spec.init_containers if c.is_sidecar)
-    return next(
-        (
-            p.container_port
-            for container in (*pod.spec.containers, *sidecars)
-            for p in container.ports
-            if p.name == target and (p.protocol or "TCP") == protocol
-        ),
-        None,
     )
 
 

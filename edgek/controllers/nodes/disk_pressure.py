@@ -13,7 +13,7 @@ would put there again. `pods/eviction` uses the same rule for memory and process
 As in Kubernetes, PodDisruptionBudgets are ignored: a pod that cannot write its files is no more
 useful than one that is starting. Evicting one pod at a time protects Services instead.
 
-A node whose store rejects writes (`unable`) also hands its controller work to the next member.
+A node whose store rejects writes also hands its controller work to the next member.
 
 Source: Kubernetes' pkg/kubelet/eviction.
 """
@@ -27,7 +27,7 @@ from attrs import define
 
 from edgek.api.core import Node, Taint
 from edgek.api.machinery import times
-from edgek.api.meta import Condition, ObjectKey, get_condition, set_condition
+from edgek.api.meta import Condition, ObjectKey, set_condition
 from edgek.api.pod import Pod, PodStatus
 from edgek.api.podspec import state as podstate
 from edgek.api.podspec.state import EVICTED
@@ -122,15 +122,6 @@ def pressure_since(node: Node) -> float | None:
     short = [c for c in node.status.conditions if _is_short(c)]
     at = [times.to_epoch(c.last_transition_time) for c in short if c.last_transition_time]
     return min(at, default=0.0) if short else None
-
-
-def unable(snapshot: Snapshot) -> frozenset[str]:
-    """Return the nodes whose store rejects writes, and which therefore cannot run controllers."""
-    return frozenset(
-        node.metadata.name
-        for node in snapshot.list(Node)
-        if _is(node.status.conditions, "StoreReady", "False")
-    )
 
 
 def leaving(node: Node, snapshot: Snapshot) -> list[Pod]:
@@ -251,8 +242,3 @@ def _hint(node: Node) -> str:
 
 def _is_short(condition: Condition) -> bool:
     return (condition.type, condition.status) in (("DiskPressure", "True"), ("StoreReady", "False"))
-
-
-def _is(conditions: tuple[Condition, ...], type_: str, status: str) -> bool:
-    found = get_condition(conditions, type_)
-    return found is not None and found.status == status

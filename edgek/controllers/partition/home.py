@@ -34,7 +34,7 @@ from edgek.api.registry import KINDS
 from edgek.cache.claims import pinned_node
 from edgek.cache.snapshot import Snapshot
 from edgek.classes import frozen
-from edgek.controllers.nodes.disk_pressure import unable
+from edgek.controllers.runtime.sharding import unable
 from edgek.controllers.runtime.types import DONE, Controller, MapToKeys, Notice, Result
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.scheduling.ownership import root

@@ -19,7 +19,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from edgek.api.meta import Object, ObjectKey
+from edgek.api.core import Node
+from edgek.api.meta import Object, ObjectKey, get_condition
 from edgek.cache.node_liveness import START_GRACE_S
 from edgek.cache.snapshot import Snapshot
 from edgek.membership import View
@@ -133,3 +134,13 @@ def root_of(key: ObjectKey, snapshot: Snapshot) -> str:
     """Return the uid of the root owner, or the key itself if the object does not exist."""
     obj = snapshot.find(key)
     return str(key) if obj is None else shard_of(obj, snapshot.find)
+
+
+def unable(snapshot: Snapshot) -> frozenset[str]:
+    """Return the nodes whose store rejects writes, and which therefore cannot run controllers."""
+    return frozenset(
+        node.metadata.name
+        for node in snapshot.list(Node)
+        if (ready := get_condition(node.status.conditions, "StoreReady"))
+        and ready.status == "False"
+    )

@@ -26,10 +26,9 @@ from edgek.api.core import Node
 from edgek.api.meta import Object, ObjectKey
 from edgek.cache.cache import Cache
 from edgek.classes import frozen
-from edgek.controllers.nodes.disk_pressure import unable
 from edgek.controllers.runtime.events import Recorder
 from edgek.controllers.runtime.loop import Loop, LoopStatistics
-from edgek.controllers.runtime.sharding import Ownership, eligible_owners
+from edgek.controllers.runtime.sharding import Ownership, eligible_owners, unable
 from edgek.controllers.runtime.types import Controller, Result
 from edgek.errors import EdgekError
 from edgek.membership import Membership

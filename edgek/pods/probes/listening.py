@@ -16,8 +16,7 @@ from pathlib import Path
 from edgek.api.core import Service
 from edgek.api.podspec.hostports import as_docker, host_ports
 from edgek.cache.snapshot import Snapshot
-from edgek.controllers.networking.backends import Sockets, needs
-from edgek.controllers.networking.endpoints import target_port
+from edgek.controllers.networking.backends import Sockets, needs, target_port
 from edgek.network.listeners import tcp_ipv4_only, tcp_listeners
 from edgek.pods.dependencies import ServiceRouting
 from edgek.pods.state import PodState

@@ -21,7 +21,7 @@ from edgek.api.meta import Condition
 from edgek.api.pod import Pod
 from edgek.api.podspec import state as podstate
 from edgek.api.updates import as_run, group_of
-from edgek.controllers.networking.endpoints import target_port
+from edgek.controllers.networking.backends import target_port
 from edgek.errors import EdgekError
 from edgek.explain.findings import top_workload
 from edgek.network.listeners import tcp_inodes

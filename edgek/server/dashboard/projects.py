@@ -15,10 +15,9 @@ from edgek.behaviours import project_reports as reports
 from edgek.document import Doc, Document
 from edgek.projects import state, stopping
 from edgek.projects.project import AnyWorkload, Project, compose_name
-from edgek.server.context import Context
+from edgek.server.context import Context, caught_up
 from edgek.server.dashboard import project_data
 from edgek.server.http.messages import Reply, Request
-from edgek.server.native.insight import caught_up
 from edgek.server.routes import Route
 
 

@@ -27,10 +27,10 @@ from edgek.errors import Conflict, EdgekError
 from edgek.explain.unprotected import in_compose
 from edgek.printers.ages import human
 from edgek.projects.project import Project
-from edgek.server.context import Context
+from edgek.server.context import Context, caught_up
 from edgek.server.http.messages import Answer, Call, Query, Reply, Request
 from edgek.server.native import next_point
-from edgek.server.native.insight import DATA_KINDS, caught_up, visible_places
+from edgek.server.native.insight import DATA_KINDS, visible_places
 from edgek.server.rest.events import cluster_events
 from edgek.server.routes import Route
 from edgek.server.streams import forward

@@ -24,9 +24,8 @@ from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import replicas, switch
 from edgek.document import Doc
 from edgek.errors import Conflict, EdgekError, NotFound
-from edgek.server.context import Context, dry_run
+from edgek.server.context import Context, caught_up, dry_run
 from edgek.server.http.messages import Answer, Call, Query, Reply, Request
-from edgek.server.native.insight import caught_up
 from edgek.server.native.retries import with_retries
 from edgek.server.routes import Route
 from edgek.server.streams import forward

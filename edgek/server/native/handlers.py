@@ -29,7 +29,15 @@ from edgek.api.workload import WORKLOADS, Workload
 from edgek.behaviours.registry import behaviour_of
 from edgek.errors import BadRequest, EdgekError, FieldError, Invalid, UnknownRoute
 from edgek.printers.describe import describe
-from edgek.server.context import Context, admission, built_in, find_kind, not_found, shown
+from edgek.server.context import (
+    Context,
+    admission,
+    built_in,
+    caught_up,
+    find_kind,
+    not_found,
+    shown,
+)
 from edgek.server.http.messages import TEXT, Answer, Reply, Request, Send, Stream
 from edgek.server.native import conflicts, insight
 from edgek.server.native.planning import lacks_of_valid, plan
@@ -55,10 +63,10 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
             with memory.bulk():
                 return await _apply(context, request)
         case "status", ():
-            await insight.caught_up(context)
+            await caught_up(context)
             return _status(context, request)
         case "why", (kind_name, namespace, name):
-            await insight.caught_up(context)
+            await caught_up(context)
             return await _why(context, request, kind_name, namespace, name)
         case "describe", (kind_name, namespace, name):
             return await _describe(context, request, route.rest)
@@ -110,7 +118,7 @@ async def _apply(context: Context, request: Request) -> Reply:
     if "projectFiles" in body:
         from edgek.updates import on_apply
 
-        await insight.caught_up(context)
+        await caught_up(context)
         writes += _record_writes(context, request, body["projectFiles"], items, warnings)
         first = on_apply.writes(
             writes,
@@ -142,7 +150,7 @@ async def _image_records(
     """Return the annotations that give the applied services their pulled or built images."""
     from edgek.updates import on_up
 
-    await insight.caught_up(context)
+    await caught_up(context)
     snapshot = context.cache.snapshot
     records = {}
     for item in (item for item in items if item.key.kind in WORKLOADS):
@@ -174,7 +182,7 @@ async def _version_warnings(
         return []
     from edgek.updates import on_apply
 
-    await insight.caught_up(context)
+    await caught_up(context)
     return list(on_apply.warnings(writes, context.cache.snapshot, time.time(), updated))
 
 
@@ -330,7 +338,7 @@ def _status(context: Context, request: Request) -> Answer:
         if request.query.flag("level"):
             await send(b"")  # Clients have a shorter timeout for the response's head.
             await context.level()
-            await insight.caught_up(context)
+            await caught_up(context)
         with context.cache.changes(k.cls for k in KINDS.kinds) as changes:
             while True:
                 began_s = time.thread_time()

@@ -9,7 +9,6 @@ from collections.abc import Iterable, Iterator
 from itertools import groupby
 from typing import TYPE_CHECKING, Any
 
-import trio
 from attrs import evolve
 
 from edgek.api import levels
@@ -35,7 +34,6 @@ if TYPE_CHECKING:
     from edgek.controllers.storage.places import Place
 
 DATA_KINDS = ("Pod", "PersistentVolumeClaim")  # Who may list both sees a namespace's data.
-CATCH_UP_S = 0.5  # the cache follows within milliseconds; a status must come even if it cannot
 # These sections hold counters. Their changes do not wake a watcher.
 COUNTING = frozenset({"api", "cache", "store", "controllers", "dns"})
 HOST_PATH = "HostPathNotAccessible"  # the reason of an Event
@@ -44,12 +42,6 @@ NOBODY = ObjectKey("", "", "")  # in place of an object that the client may not 
 HIDDEN = "the cause is in an object that your role does not cover"
 HIDDEN_REMEDY = "ask a cluster administrator to run `edgek status`"
 OWN_REMEDY = "; `edgek status --all` shows what it means for your objects"
-
-
-async def caught_up(context: Context) -> None:
-    """Waits briefly for the cache to reach the store, so that a client sees its own writes."""
-    with trio.move_on_after(CATCH_UP_S):
-        await context.cache.wait_revision(context.store.revision())
 
 
 def status(context: Context, *, every: bool = False) -> dict[str, Any]:

@@ -25,7 +25,7 @@ from edgek.behaviours.registry import settled
 from edgek.controllers.lifecycle.gc import owner_key
 from edgek.errors import UnknownRoute
 from edgek.routes.certificates import validity
-from edgek.server.context import Context, built_in, find_kind, shown
+from edgek.server.context import Context, built_in, caught_up, find_kind, shown
 from edgek.server.http.messages import Answer, Reply, Request, Send, Stream
 from edgek.server.native import handlers, insight
 from edgek.server.rest.read import unstored
@@ -56,7 +56,7 @@ def named(route: Route) -> tuple[Kind, ObjectKey]:
 
 async def serve(context: Context, route: Route, request: Request) -> Answer:
     kind, key = named(route)
-    await insight.caught_up(context)
+    await caught_up(context)
     if not request.query.flag("watch"):
         return Reply.json(_with_yaml(await _inspect(context, request, kind, key)))
 

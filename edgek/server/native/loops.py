@@ -21,9 +21,9 @@ from edgek.errors import UnknownRoute
 from edgek.explain import loops
 from edgek.explain.loops import Action, ControlLoop, DescribeLoop
 from edgek.printers.ages import seconds_of
-from edgek.server.context import Context
+from edgek.server.context import Context, caught_up
 from edgek.server.http.messages import Query, Reply, Request
-from edgek.server.native import autoscaling, insight
+from edgek.server.native import autoscaling
 from edgek.server.rest.events import cluster_events
 from edgek.server.rest.selection import Selection
 from edgek.server.routes import Route
@@ -37,7 +37,7 @@ async def serve(context: Context, route: Route, request: Request) -> Reply:
     if len(route.rest) > 1:
         raise UnknownRoute()
     namespace = route.rest[0] if route.rest else ""
-    await insight.caught_up(context)
+    await caught_up(context)
     query = Query((("fieldSelector", "type=Normal,involvedObject.kind!=Pod"),))
     nodes = cluster_events.others(context, request)
     far = await cluster_events.gather(

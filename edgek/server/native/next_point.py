@@ -16,9 +16,9 @@ from edgek.api.meta import Object, ObjectKey
 from edgek.document import Document
 from edgek.errors import BadRequest
 from edgek.explain import next_point
-from edgek.server.context import Context
+from edgek.server.context import Context, caught_up
 from edgek.server.http.messages import Answer, Reply, Request
-from edgek.server.native.insight import DATA_KINDS, caught_up
+from edgek.server.native.insight import DATA_KINDS
 from edgek.server.native.slow_answer import slow_answer
 from edgek.server.routes import Route
 from edgek.server.streams import forward

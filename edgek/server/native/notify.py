@@ -10,9 +10,8 @@ from edgek.api.kinds.notifier import KIND, Notifier
 from edgek.errors import UnknownRoute
 from edgek.notifications import messages, record, sending
 from edgek.notifications.receiver import NotDelivered, heartbeat_of, receiver_of
-from edgek.server.context import Context, not_found
+from edgek.server.context import Context, caught_up, not_found
 from edgek.server.http.messages import Reply, Request
-from edgek.server.native import insight
 from edgek.server.routes import Route
 
 
@@ -20,7 +19,7 @@ async def serve(context: Context, route: Route, _request: Request) -> Reply:
     """Sends it and a heartbeat from this node, once. Raises UnusableSecret or NotDelivered."""
     if len(route.rest) != 2:
         raise UnknownRoute()
-    await insight.caught_up(context)
+    await caught_up(context)
     snapshot, node = context.cache.snapshot, context.config.node_name
     notifier = snapshot.get(Notifier, *route.rest)
     if notifier is None:

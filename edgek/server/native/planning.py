@@ -15,8 +15,7 @@ from edgek.behaviours.registry import simulate_scheduling
 from edgek.errors import EdgekError
 from edgek.explain.dry_run import SchedulingDryRun
 from edgek.explain.remedies import port_holder
-from edgek.server.context import Context
-from edgek.server.native.insight import caught_up
+from edgek.server.context import Context, caught_up
 from edgek.store.preview import applied
 from edgek.util.timeslice import TimeSlice, offload
 

@@ -28,9 +28,8 @@ from edgek.errors import BadRequest, Conflict, NotFound, Unavailable
 from edgek.mounts.folders import Folders
 from edgek.projects import new_home
 from edgek.projects.project import Project, every_project
-from edgek.server.context import Context, dry_run
+from edgek.server.context import Context, caught_up, dry_run
 from edgek.server.http.messages import Answer, Reply, Request
-from edgek.server.native.insight import caught_up
 from edgek.server.native.retries import with_retries
 from edgek.server.routes import Route
 from edgek.storage.operations.move import await_sizes

@@ -41,9 +41,9 @@ from edgek.behaviours import starts
 from edgek.document import Doc
 from edgek.errors import AlreadyExists, Conflict, NotFound, Unavailable, UnknownRoute
 from edgek.projects.project import Project
-from edgek.server.context import Context, dry_run
+from edgek.server.context import Context, caught_up, dry_run
 from edgek.server.http.messages import Answer, Reply, Request, Send, Stream
-from edgek.server.native.insight import DATA_KINDS, caught_up
+from edgek.server.native.insight import DATA_KINDS
 from edgek.server.native.slow_answer import slow_answer
 from edgek.server.routes import Route
 from edgek.server.streams import forward

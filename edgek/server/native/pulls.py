@@ -27,9 +27,8 @@ from edgek.errors import BadRequest, Conflict, NotFound
 from edgek.projects.project import Project, compose_name
 from edgek.runtime import image_names
 from edgek.runtime.credentials import Credentials, credentials_for
-from edgek.server.context import Context
+from edgek.server.context import Context, caught_up
 from edgek.server.http.messages import Answer, Reply, Request
-from edgek.server.native.insight import caught_up
 from edgek.server.native.projects import begin_history
 from edgek.server.native.slow_answer import slow_answer
 from edgek.server.native.updates import require_rollback_rights

@@ -14,9 +14,8 @@ from edgek.controllers.runtime.events import event_document, put_event
 from edgek.controllers.runtime.writes import create
 from edgek.controllers.workloads import rebalancing
 from edgek.errors import Conflict, NotFound
-from edgek.server.context import Context, dry_run
+from edgek.server.context import Context, caught_up, dry_run
 from edgek.server.http.messages import Reply, Request
-from edgek.server.native.insight import caught_up
 from edgek.server.routes import Route
 from edgek.util.timeslice import TimeSlice
 

@@ -6,8 +6,7 @@ from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
 from edgek.errors import Conflict
-from edgek.server.context import Context
-from edgek.server.native.insight import caught_up
+from edgek.server.context import Context, caught_up
 
 T = TypeVar("T")
 

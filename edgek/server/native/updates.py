@@ -18,9 +18,8 @@ from edgek.behaviours.newer_images import Problems, item
 from edgek.controllers.runtime.events import event_document, put_event
 from edgek.errors import BadRequest, Conflict, NotFound
 from edgek.projects.project import Project, updatable
-from edgek.server.context import Context, dry_run
+from edgek.server.context import Context, caught_up, dry_run
 from edgek.server.http.messages import Reply, Request
-from edgek.server.native.insight import caught_up
 from edgek.server.native.retries import with_retries
 from edgek.server.routes import Route
 from edgek.updates import probation, start_update

@@ -8,9 +8,8 @@ from edgek.access.authorizer import Access, Rights
 from edgek.access.principal import Principal
 from edgek.api import codec
 from edgek.errors import BadRequest
-from edgek.server.context import Context
+from edgek.server.context import Context, caught_up
 from edgek.server.http.messages import Reply, Request
-from edgek.server.native.insight import caught_up
 from edgek.server.rest.bodies import read_body
 from edgek.server.routes import REVIEWS, Route
 

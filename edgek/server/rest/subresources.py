@@ -29,6 +29,7 @@ from edgek.server import statuses
 from edgek.server.context import (
     Context,
     admission,
+    caught_up,
     dry_run,
     fetch,
     key_of,
@@ -37,7 +38,6 @@ from edgek.server.context import (
     revision_of,
 )
 from edgek.server.http.messages import Reply, Request
-from edgek.server.native.insight import caught_up
 from edgek.server.rest import status_metadata
 from edgek.server.rest.bodies import ensure_object, read_body
 from edgek.server.rest.patch import PATCH_ATTEMPTS_MAX, patched

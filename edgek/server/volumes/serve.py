@@ -34,9 +34,8 @@ from edgek.api.meta import ObjectKey
 from edgek.cache import claims
 from edgek.controllers.storage import known_copies
 from edgek.errors import BadRequest, Conflict, NotFound, PeerUnavailable, UnknownRoute
-from edgek.server.context import Context
+from edgek.server.context import Context, caught_up
 from edgek.server.http.messages import Answer, Query, Reply, Request, Send, Stream
-from edgek.server.native.insight import caught_up
 from edgek.server.native.retries import with_retries
 from edgek.server.rest.events import cluster_events
 from edgek.server.routes import Route

@@ -12,7 +12,7 @@ from edgek.api.point_requests import DONE, requests_of
 from edgek.cli.adopt import go_back
 from edgek.cli.adopt.record import GOING_BACK, IN_DOCKER, Record
 from edgek.cli.failure import Failure
-from edgek.server.native.insight import caught_up
+from edgek.server.context import caught_up
 from edgek.updates import point_requests
 from tests.integration.cli.test_verbs import Edgek
 from tests.shell.server.test_restore_points import RESTORE, commit, history_in, project

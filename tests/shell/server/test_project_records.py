@@ -15,7 +15,7 @@ from edgek.backup import admit, plan
 from edgek.controllers.lifecycle import namespace
 from edgek.peers import imports
 from edgek.projects import spared_files
-from edgek.server.native.insight import caught_up
+from edgek.server.context import caught_up
 from edgek.store.api import Apply, Delete
 from tests.shell.server.test_roles import NATIVE, SIZE, binding, cluster, doc, path, pod
 

@@ -21,9 +21,9 @@ from edgek.controllers.storage import losses
 from edgek.errors import Conflict, EdgekError
 from edgek.peers import imports
 from edgek.security import pending
+from edgek.server.context import caught_up
 from edgek.server.http.messages import Query, Request
 from edgek.server.native import projects
-from edgek.server.native.insight import caught_up
 from edgek.server.streams import forward
 from edgek.store.api import Apply, Delete, PutStatus
 from edgek.updates import history

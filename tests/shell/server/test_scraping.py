@@ -8,7 +8,7 @@ import pytest
 
 from edgek.api.meta import ObjectKey
 from edgek.server import routes
-from edgek.server.native.insight import caught_up
+from edgek.server.context import caught_up
 from edgek.store.api import Bind, Create, PutStatus
 from tests.reference import exchanges
 from tests.shell.server.streams.test_forward import Way

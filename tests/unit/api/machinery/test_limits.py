@@ -5,9 +5,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from edgek.api.files.places import DEPTH_MAX
 from edgek.api.machinery.decode import admit
-from edgek.api.machinery.limits import VALUES_MAX, excess, is_over
+from edgek.api.machinery.limits import DEPTH_MAX, VALUES_MAX, excess, is_over
 from edgek.api.machinery.rules import MARKS_MAX
 from edgek.errors import Invalid
 from tests.support.apikit import obj, one_refusal

@@ -10,6 +10,7 @@ from edgek.behaviours import registry as behaviours
 from edgek.behaviours.node import node_state
 from edgek.controllers.nodes import disk_pressure
 from edgek.controllers.nodes.disk_pressure import PATIENCE_S, PAUSE_S, Pace
+from edgek.controllers.runtime.sharding import unable
 from edgek.controllers.workloads.replicaset import FAILURE_BACKOFF_S
 from edgek.node.health import DISK, STORE
 from tests.support.controllerkit import Bench, deployment_yaml
@@ -208,12 +209,12 @@ def test_a_clock_that_was_set_back_makes_nobody_wait_longer():
 
 def test_whose_store_takes_nothing_cannot_decide():
     bench = crowded("n2")
-    assert disk_pressure.unable(bench.snapshot) == frozenset()
+    assert unable(bench.snapshot) == frozenset()
     bench.fill(STORE)
-    assert disk_pressure.unable(bench.snapshot) == {"n1"}
+    assert unable(bench.snapshot) == {"n1"}
     bench.empty(STORE)
     bench.fill(DISK)
-    assert disk_pressure.unable(bench.snapshot) == frozenset(), "short, but it still writes"
+    assert unable(bench.snapshot) == frozenset(), "short, but it still writes"
 
 
 def test_the_node_is_named_in_the_table():

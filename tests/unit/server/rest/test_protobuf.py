@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from edgek.api.files.places import DEPTH_MAX
+from edgek.api.machinery.limits import DEPTH_MAX
 from edgek.errors import BadRequest, TooLarge, Unsupported
 from edgek.server.rest import protobuf
 from tests.support.protobuf import encode, envelope, field, varint
