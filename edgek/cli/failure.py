@@ -50,3 +50,8 @@ def _current_folder_is_gone() -> bool:
 def printable(text: str) -> str:
     """Spell out every invisible character, so that an error message shows what is wrong."""
     return "".join(c if c.isprintable() or c in "\n\t" else repr(c)[1:-1] for c in text)
+
+
+def one_line(text: str) -> str:
+    """A reason can quote a container's output, which must not pass for a line of edgek's."""
+    return printable(text).replace("\n", r"\n")

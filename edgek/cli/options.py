@@ -180,3 +180,31 @@ def colours() -> bool:
 def examples(text: str) -> str:
     """An epilog that click does not re-wrap."""
     return "\b\nExamples:\n" + "\n".join(f"  {line}" for line in text.strip().splitlines())
+
+
+def add_destination_options(command: click.Command) -> None:
+    """Accept the flags of `destination` on this command and those below it, as kubectl does."""
+    taken = {name for param in command.params for name in param.opts}
+    command.params += [
+        click.Option(
+            [name], hidden=True, is_eager=True, expose_value=False, callback=_choose_destination
+        )
+        for name in destination.FLAGS
+        if name not in taken
+    ]
+    for below in getattr(command, "commands", {}).values():
+        add_destination_options(below)
+
+
+def _choose_destination(ctx: click.Context, param: click.Parameter, value: str | None) -> None:
+    flag = param.opts[0]
+    if value is None or (flag, value) == ("--socket", ""):
+        return
+    if not value:  # An unset shell variable must not send the command to another cluster.
+        raise click.BadParameter("the value is empty")
+    given = ctx.meta.setdefault("edgek.destination", set())
+    given.add(flag)
+    if "--socket" in given and (others := given - {"--socket"}):
+        raise click.UsageError(f"--socket and {min(others)} cannot be used together")
+    os.environ.pop(destination.SOCKET, None)
+    os.environ[destination.FLAGS[flag]] = value

@@ -14,8 +14,8 @@ from contextlib import suppress
 import click
 
 from edgek import __version__
-from edgek.cli import terminal
-from edgek.cli.client import destination
+from edgek.cli import options, terminal
+from edgek.cli.client import caller, destination
 from edgek.cli.failure import INTERRUPTED, Failure, from_os_error, printable
 from edgek.cli.verbs import VERBS, overview
 
@@ -89,7 +89,7 @@ class Verbs(click.Group):
             return None
         module, _, name = row[0].partition(":")
         command: click.Command = getattr(importlib.import_module(f"edgek.cli.{module}"), name)
-        destination.add_options(command)
+        options.add_destination_options(command)
         return command
 
     def resolve_command(
@@ -139,7 +139,22 @@ def edgek() -> None:
     pass
 
 
-destination.add_options(edgek)
+class _CommandLine(caller.Caller):
+    def name(self) -> str:
+        context = click.get_current_context(silent=True)
+        return " ".join(("edgek", *(context.command_path.split()[1:] if context else ())))
+
+    def show_progress(self, report: str) -> None:
+        from edgek.cli.client import progress
+
+        if report:
+            progress.show(report)
+        else:
+            progress.clear()
+
+
+options.add_destination_options(edgek)
+caller.current = _CommandLine()
 
 
 def run(arguments: list[str]) -> int:

@@ -9,8 +9,6 @@ from __future__ import annotations
 import os
 from functools import lru_cache
 
-import click
-
 from edgek.cli.failure import Failure
 
 TYPE_CHECKING = False
@@ -56,29 +54,3 @@ def namespace(default: str = "default") -> str:
     except Failure:
         found = None
     return (found and found.namespace) or default
-
-
-def add_options(command: click.Command) -> None:
-    """Accept the `FLAGS` on this command and those below it, as kubectl does."""
-    taken = {name for param in command.params for name in param.opts}
-    command.params += [
-        click.Option([name], hidden=True, is_eager=True, expose_value=False, callback=_choose)
-        for name in FLAGS
-        if name not in taken
-    ]
-    for below in getattr(command, "commands", {}).values():
-        add_options(below)
-
-
-def _choose(ctx: click.Context, param: click.Parameter, value: str | None) -> None:
-    flag = param.opts[0]
-    if value is None or (flag, value) == ("--socket", ""):
-        return
-    if not value:  # An unset shell variable must not send the command to another cluster.
-        raise click.BadParameter("the value is empty")
-    given = ctx.meta.setdefault("edgek.destination", set())
-    given.add(flag)
-    if "--socket" in given and (others := given - {"--socket"}):
-        raise click.UsageError(f"--socket and {min(others)} cannot be used together")
-    os.environ.pop(SOCKET, None)
-    os.environ[FLAGS[flag]] = value

@@ -14,10 +14,8 @@ import sys
 from collections.abc import Iterator
 from contextlib import suppress
 
-import click
-
 from edgek import released_texts
-from edgek.cli.client import destination
+from edgek.cli.client import caller, destination
 from edgek.cli.failure import Failure
 
 SOCKET_DEFAULT = "/run/edgek/edgek.sock"
@@ -121,7 +119,8 @@ class Client:
 
     def send(self, method: str, path: str, body: bytes | None, headers: dict[str, str]) -> Answer:
         """Return the response, whatever its status. Raises Failure if there is none."""
-        head = f"{self._head(method, path)}user-agent: {_program()}\r\n{PROGRESS_HEADER}: 1\r\n"
+        head = f"{self._head(method, path)}user-agent: {caller.current.name()}\r\n"
+        head += f"{PROGRESS_HEADER}: 1\r\n"
         head += "".join(f"{k}: {v}\r\n" for k, v in headers.items())
         if body is not None:
             if b"\\udc" in body and headers.get("content-type", "").endswith("json"):
@@ -255,14 +254,12 @@ class Client:
         answer = self._read_any_head()
         if answer.status != 102:
             return answer
-        from edgek.cli.client import progress
-
         try:
             while answer.status == 102:
-                progress.show(answer.headers[PROGRESS_HEADER])
+                caller.current.show_progress(answer.headers[PROGRESS_HEADER])
                 answer = self._read_any_head()
         finally:
-            progress.clear()
+            caller.current.show_progress("")
         return answer
 
     def _read_any_head(self) -> Answer:
@@ -386,12 +383,6 @@ def failure_of(answer: Answer) -> Failure:
     failure = Failure(text, hint, reason=reason)
     failure.facts = released_texts.facts_of_status(status)
     return failure
-
-
-def _program() -> str:
-    """For example, "edgek scale". The agent records it as the writer of a change."""
-    context = click.get_current_context(silent=True)
-    return " ".join(("edgek", *(context.command_path.split()[1:] if context else ())))
 
 
 def _require_text(body: bytes) -> None:

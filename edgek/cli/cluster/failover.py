@@ -16,8 +16,7 @@ from edgek.cli.client.watching import Deadline
 from edgek.cli.cluster import common as cluster
 from edgek.cli.cluster import failover_homes
 from edgek.cli.cluster.failover_homes import Home
-from edgek.cli.failure import INTERRUPTED, Failure, printable
-from edgek.cli.output.causes import one_line
+from edgek.cli.failure import INTERRUPTED, Failure, one_line, printable
 from edgek.cli.output.live import Live
 from edgek.cli.projects import agent, common, local_time
 from edgek.document import Doc

@@ -10,7 +10,6 @@ from typing import NamedTuple
 import click
 
 from edgek.cli import options
-from edgek.cli.client import destination
 from edgek.cli.compose import flags
 from edgek.cli.compose.context import Context
 from edgek.cli.failure import Failure
@@ -98,7 +97,7 @@ class ComposeVerbs(click.Group):
             return None
         module, _, name = VERBS[cmd_name].place.partition(":")
         command: click.Command = getattr(importlib.import_module(f"{__package__}.{module}"), name)
-        destination.add_options(command)
+        options.add_destination_options(command)
         if all("--dry-run" not in param.opts for param in command.params):
             click.option(
                 "--dry-run", is_flag=True, hidden=True, expose_value=False, callback=_note_dry_run

@@ -10,8 +10,7 @@ import click
 
 from edgek.cli import options
 from edgek.cli.client.http import Client
-from edgek.cli.failure import Failure
-from edgek.cli.output.causes import one_line
+from edgek.cli.failure import Failure, one_line
 from edgek.document import Doc
 
 LINK_PATH = "/apis/edgek.dev/v1/dashboard/link"

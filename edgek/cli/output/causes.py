@@ -8,7 +8,7 @@ from itertools import groupby
 from typing import Any
 
 from edgek.cli.client import kinds, targets
-from edgek.cli.failure import printable
+from edgek.cli.failure import one_line
 from edgek.cli.output.live import ago
 
 Entry = dict[str, Any]
@@ -85,8 +85,3 @@ def named(entry: Entry) -> str:
     kind = kinds.named(entry["kind"])
     word = kind.resource if kind is not None else entry["kind"].lower()
     return f"{word}/{entry['name']}{targets.namespace_flag(entry['namespace'])}"
-
-
-def one_line(text: str) -> str:
-    """A reason can quote a container's output, which must not pass for a line of edgek's."""
-    return printable(text).replace("\n", r"\n")

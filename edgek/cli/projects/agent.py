@@ -12,8 +12,7 @@ import click
 from edgek.cli.client.http import Client
 from edgek.cli.client.watching import Deadline
 from edgek.cli.cluster.common import BASE
-from edgek.cli.failure import INTERRUPTED, Failure
-from edgek.cli.output.causes import one_line
+from edgek.cli.failure import INTERRUPTED, Failure, one_line
 from edgek.cli.output.live import Live
 from edgek.document import Doc
 from edgek.util.humanize import binary_size

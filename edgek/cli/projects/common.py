@@ -8,8 +8,7 @@ from collections.abc import Iterable
 import click
 
 from edgek.cli import options
-from edgek.cli.failure import Failure
-from edgek.cli.output.causes import one_line
+from edgek.cli.failure import Failure, one_line
 from edgek.cli.projects import local_time
 from edgek.document import Doc
 

@@ -17,8 +17,7 @@ from edgek.cli import options
 from edgek.cli.client.http import Client
 from edgek.cli.client.watching import Deadline
 from edgek.cli.cluster import common as cluster
-from edgek.cli.failure import INTERRUPTED, Failure
-from edgek.cli.output.causes import one_line
+from edgek.cli.failure import INTERRUPTED, Failure, one_line
 from edgek.cli.output.live import Live
 from edgek.cli.projects import agent, common, home, move_report, naming
 from edgek.document import Doc

@@ -6,7 +6,7 @@ import shlex
 from collections.abc import Iterator
 
 from edgek.api.grant import host_command
-from edgek.cli.output.causes import one_line
+from edgek.cli.failure import one_line
 from edgek.document import Doc
 from edgek.util.humanize import binary_size
 

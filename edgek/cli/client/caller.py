@@ -1,0 +1,15 @@
+"""The program that uses the client. It may set `current` once, before its first request."""
+
+from __future__ import annotations
+
+
+class Caller:
+    def name(self) -> str:
+        """For example, "edgek scale". The agent records it as the writer of a change."""
+        return "edgek"
+
+    def show_progress(self, report: str) -> None:
+        """Show the agent's report on a slow answer, which is JSON. An empty one erases it."""
+
+
+current = Caller()

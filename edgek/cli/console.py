@@ -1,0 +1,61 @@
+"""The console of a command: standard output for results, and standard error for all else."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Sequence
+
+import click
+
+from edgek.cli import options
+from edgek.cli.failure import printable
+from edgek.cli.output.live import Live
+
+
+class Terminal:
+    """With `is_document`, standard output is left to a JSON or YAML document."""
+
+    def __init__(self, *, is_document: bool = False) -> None:
+        self._is_document = is_document
+        self._live = Live()
+
+    @property
+    def can_ask(self) -> bool:
+        return options.on_terminal(sys.stdin)
+
+    def say(self, text: str) -> None:
+        self._live.clear()
+        click.echo(printable(text), err=self._is_document)
+
+    def note(self, text: str) -> None:
+        self._live.clear()
+        click.echo(printable(text), err=True)
+
+    def progress(self, lines: Sequence[str]) -> None:
+        if lines:
+            self._live.show(lines)
+        else:
+            self._live.clear()
+
+    def confirm(self, question: str, *, default: bool = False) -> bool:
+        self._live.clear()
+        return click.confirm(printable(question), default=default, err=True)
+
+    def prompt(
+        self,
+        question: str,
+        *,
+        default: str | None = None,
+        choices: Sequence[str] = (),
+        hidden: bool = False,
+    ) -> str:
+        self._live.clear()
+        answer = click.prompt(
+            printable(question),
+            default=default,
+            type=click.Choice(choices, case_sensitive=False) if choices else None,
+            hide_input=hidden,
+            show_default=bool(default),
+            err=True,
+        )
+        return str(answer)
