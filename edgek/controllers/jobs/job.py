@@ -54,8 +54,14 @@ from edgek.controllers.policies import is_lost, lost_in_s, needs_lease
 from edgek.controllers.runtime.adoption import claim
 from edgek.controllers.runtime.disruptions import TRACKING
 from edgek.controllers.runtime.types import DONE, Controller, Notice, Result
-from edgek.controllers.runtime.writes import create, delete, edit, put_status, with_annotations
-from edgek.controllers.workloads.replicaset import BURST_REPLICAS
+from edgek.controllers.runtime.writes import (
+    BURST_REPLICAS,
+    create,
+    delete,
+    edit,
+    put_status,
+    with_annotations,
+)
 from edgek.scheduling.ownership import root
 from edgek.store.api import Write
 from edgek.util.backoff import backoff_s

@@ -18,6 +18,8 @@ from edgek.store.api import Create, Delete, PutStatus, Replace, Revision, Write
 
 POD_GRACE_S = 30  # Kubernetes' default
 
+BURST_REPLICAS = 500  # pods created or deleted in one transaction, as in Kubernetes
+
 
 def create(obj: Object) -> Create:
     return Create(obj.key, unstructure(obj))

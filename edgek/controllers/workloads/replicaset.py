@@ -53,7 +53,7 @@ from edgek.controllers.policies import lost_in_s
 from edgek.controllers.runtime.adoption import claim, owner_keys
 from edgek.controllers.runtime.naming import child_name
 from edgek.controllers.runtime.types import DONE, Controller, Notice, Result
-from edgek.controllers.runtime.writes import controller_of, delete, put_status
+from edgek.controllers.runtime.writes import BURST_REPLICAS, controller_of, delete, put_status
 from edgek.controllers.workloads import surplus
 from edgek.controllers.workloads.creator_grace import MADE_BY, creator_grace_s
 from edgek.controllers.workloads.disruption import may_evict
@@ -68,7 +68,6 @@ SLOT = "edgek.dev/slot"
 ATTEMPT = "edgek.dev/attempt"
 FAILURES = "edgek.dev/failures"  # consecutive failures in the slot before this pod
 
-BURST_REPLICAS = 500  # pods created or deleted in one transaction, as in Kubernetes
 FAILURE_BACKOFF_S = 10.0
 FAILURE_BACKOFF_MAX_S = 300.0
 FAILURE_RESET_S = 600.0  # a pod that ran this long resets the failure count
