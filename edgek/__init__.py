@@ -16,4 +16,7 @@ Core modules do no I/O: they take `now` and `rng` as arguments and return values
 runs each of them. The import contracts in pyproject.toml enforce this separation.
 """
 
+import os
+
 __version__ = "2026.12.5"
+LOCATION = os.path.dirname(os.path.dirname(__file__))  # what a child process needs in `sys.path`

@@ -18,6 +18,8 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any
 
+from edgek import LOCATION
+
 SECONDS_MAX = 30
 MEMORY_BYTES_MAX = 512 << 20
 ANSWER_BYTES_MAX = 64 << 20
@@ -54,7 +56,7 @@ def ask(
         "seconds": SECONDS_MAX,
     }
     paths = [path for path in sys.path if path not in ("", os.getcwd())]
-    paths.append(os.path.dirname(os.path.dirname(os.path.dirname(__file__))))
+    paths.append(LOCATION)
     sys.stderr.flush()
     with subprocess.Popen(
         [sys.executable, "-P", "-c", _START, *paths],

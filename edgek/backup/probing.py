@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import os
 import sys
-from pathlib import Path
 
 import orjson
 
-import edgek
+from edgek import LOCATION
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.backup.context import Context
 from edgek.errors import Unavailable
@@ -39,7 +38,7 @@ async def probe(context: Context, access: Access, *, create: bool) -> Document:
     async def feed(send: programs.Send) -> None:
         await send(orjson.dumps(job))
 
-    argv = [sys.executable, "-I", "-S", "-c", _START, str(Path(edgek.__file__).parents[1])]
+    argv = [sys.executable, "-I", "-S", "-c", _START, LOCATION]
     code, output, errors = await programs.run(context.pod_io.start_as_root, argv, feed)
     if code:
         raise Unavailable(f"try the repository on node {me}: {errors or f'exit code {code}'}")

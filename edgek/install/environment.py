@@ -20,13 +20,13 @@ import tomllib
 from importlib import metadata
 from pathlib import Path
 
-from edgek import __version__
+from edgek import LOCATION, __version__
 from edgek.install import sample
 from edgek.install.record import Record, remove
 from edgek.install.system import PREFIX, VENV, InstallError, run
 from edgek.util import atomic
 
-PACKAGE = Path(__file__).parents[1]
+PACKAGE = Path(LOCATION, "edgek")
 STAMP = ".edgek-source"  # Marks an environment as ours, and holds the hash of what is in it.
 CONTENTS = "share/contents.txt"  # Only the one file's environment has this list.
 _FRESH, _OLD = PREFIX / "venv.new", PREFIX / "venv.old"
@@ -209,7 +209,8 @@ def add_program(fresh: Path, site: Path) -> None:
 
 def _try(fresh: Path) -> None:
     modules = "edgek.agent.daemon, edgek.cli.root, podman, pyroute2, yaml, h2, wsproto"
-    modules += ", edgek.certificates.acme.child, edgek.certificates.acme.records, lexicon.client"
+    modules += ", edgek.certificates.acme.child, lexicon.client"
+    modules += ", edgek.certificates.acme.records"
     run(fresh / "bin" / "python", "-IB", "-c", f"import {modules}")
 
 

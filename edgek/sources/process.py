@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 import trio
 
+from edgek import LOCATION
 from edgek.api.manifest import Manifest
 from edgek.api.project_record import ProjectRecord
 from edgek.compose.host import unknown_volumes_warning
@@ -124,7 +125,7 @@ async def _ask_child(path: str, request: bytes) -> Built:
         with trio.move_on_after(TIME_LIMIT_S):
             try:
                 done = await trio.run_process(
-                    [sys.executable, "-P", "-c", _START, *paths, __file__.rsplit("/", 3)[0]],
+                    [sys.executable, "-P", "-c", _START, *paths, LOCATION],
                     stdin=request,
                     capture_stdout=True,
                     capture_stderr=True,

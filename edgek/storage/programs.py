@@ -5,11 +5,11 @@ from __future__ import annotations
 import sys
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
-from pathlib import Path
 from typing import Any, NamedTuple
 
 import trio
 
+from edgek import LOCATION
 from edgek.util.nursery import tasks
 
 PYTHON = (sys.executable, "-I", "-S", "-X", "utf8")
@@ -29,7 +29,7 @@ class Result(NamedTuple):
 def python_module(name: str) -> list[str]:
     """Return the command that calls `main` of one of edgek's modules."""
     start = f"import sys; sys.path.append(sys.argv.pop(1)); from {name} import main; main()"
-    return [*PYTHON, "-c", start, str(Path(__file__).parents[2])]
+    return [*PYTHON, "-c", start, LOCATION]
 
 
 async def run(

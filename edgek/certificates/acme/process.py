@@ -17,6 +17,7 @@ import attrs
 import cattrs
 import trio
 
+from edgek import LOCATION
 from edgek.certificates.acme.model import (
     CLEANUP_S,
     AcmeFailed,
@@ -60,7 +61,7 @@ async def run(request: Request, timeout_s: float | None = None) -> object:
     seconds = timeout_s or time_limit_s(request)
     question = [type(request).__name__, attrs.asdict(request), seconds]
     paths = [path for path in sys.path if path not in ("", os.getcwd())]
-    paths.append(__file__.rsplit("/", 4)[0])
+    paths.append(LOCATION)
     try:
         child = await trio.lowlevel.open_process(
             [sys.executable, "-P", "-c", _START, *paths],

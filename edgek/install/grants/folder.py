@@ -431,7 +431,7 @@ def _apply(grant: Grant, files: Files) -> None:
     os.chown(VIEWS, 0, agent.pw_gid)
     for uid in folder.uids:
         files.directory(folder.view(uid), 0)
-    program = f"{VENV}/bin/python -I -m {__name__}"
+    program = f"{VENV}/bin/python -I -m edgek.install.grants.folder"
     _install_refresher(files, program)
     is_new = not (file := _UNITS / unit).exists()
     disk = "" if folder.disk in ("/", "/home") else unit_name(Path(folder.disk), "mount")

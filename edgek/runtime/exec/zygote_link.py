@@ -21,10 +21,10 @@ from typing import Any
 
 import trio
 
+from edgek import LOCATION
 from edgek.errors import NotFound, RuntimeFailed, Unavailable
 from edgek.runtime.exec import zygote
 
-_ROOT = Path(__file__).parents[3]
 _PROGRAM = (
     "import sys; sys.path.insert(0, sys.argv[2]); "
     "from edgek.runtime.exec.zygote import main; main()"
@@ -145,7 +145,7 @@ class Link:
         ours, theirs = trio.socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         with ours, theirs:
             self.process = await trio.lowlevel.open_process(
-                [sys.executable, "-I", "-S", "-c", _PROGRAM, str(theirs.fileno()), str(_ROOT)],
+                [sys.executable, "-I", "-S", "-c", _PROGRAM, str(theirs.fileno()), LOCATION],
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,
                 pass_fds=[theirs.fileno()],

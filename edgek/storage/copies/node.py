@@ -14,7 +14,7 @@ from typing import Any
 import trio
 from attrs import evolve, fields_dict
 
-import edgek
+from edgek import LOCATION
 from edgek.api.codec import structure_lenient, unstructure
 from edgek.api.kinds.persistentvolume import CREATED, FROM_COPY, MOVED, PersistentVolume
 from edgek.cache import claims
@@ -531,7 +531,7 @@ def worker_command(do: str, **job: Any) -> list[str]:
     confines = do in ("send", "receive", "put", "rewind", "rewind_cost", "snapshot_cost")
     confines |= do in ("make_draft", "put_draft")
     own_mounts = ["unshare", "--mount", "--propagation=slave"] if confines else []
-    python = [sys.executable, "-I", "-S", "-c", _START, str(Path(edgek.__file__).parents[1])]
+    python = [sys.executable, "-I", "-S", "-c", _START, LOCATION]
     return [*own_mounts, *python, json.dumps({"do": do, **job})]
 
 

@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Hashable, Mapping
 from pathlib import Path
 from typing import Any
 
-import edgek
+from edgek import LOCATION
 from edgek.api.core import Secret
 from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.cache.snapshot import Snapshot
@@ -101,7 +101,7 @@ async def work(
     """Run `worker.py` with a job, and return its output unless `output` takes that."""
     head = json.dumps({**job, "access": asdict(access)}).encode()
     argv = ["unshare", "--mount", "--propagation=slave"]
-    argv += [sys.executable, "-I", "-S", "-c", _START, str(Path(edgek.__file__).parents[1])]
+    argv += [sys.executable, "-I", "-S", "-c", _START, LOCATION]
 
     async def feed(send: Send) -> None:
         """Write the job, and then the data of `source`, to the worker's stdin."""
