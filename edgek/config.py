@@ -1,6 +1,6 @@
 """The agent's settings, with their defaults and help texts.
 
-`edgek/configload.py` reads them from these sources, of which a later one wins: the defaults,
+`edgek/agent/configload.py` reads them from these sources, of which a later one wins: the defaults,
 `/etc/edgek/agent.toml`, EDGEK_* environment variables, and the flags of `edgek agent`.
 """
 
@@ -10,7 +10,7 @@ from enum import Enum
 from pathlib import Path
 from typing import TypeVar
 
-from edgek.classes import field, frozen
+from edgek.util.classes import field, frozen
 
 T = TypeVar("T")
 

@@ -15,11 +15,11 @@ import orjson
 import trio
 
 from edgek.api.cluster import Member
-from edgek.cache.cache import Cache
+from edgek.cluster.cache.cache import Cache
+from edgek.cluster.replication.backlog import Behind
+from edgek.cluster.replication.wire import Awaited, load_awaited
+from edgek.cluster.store.api import Store
 from edgek.errors import EdgekError, StoreUnavailable
-from edgek.replication.backlog import Behind
-from edgek.replication.wire import Awaited, load_awaited
-from edgek.store.api import Store
 from edgek.util import files
 
 log = logging.getLogger(__name__)
@@ -29,7 +29,7 @@ VERSION = 1
 
 
 class CatchingUp:
-    """It implements `edgek.replication.task.Follower`."""
+    """It implements `edgek.cluster.replication.task.Follower`."""
 
     def __init__(self, state_dir: Path, store: Store, cache: Cache) -> None:
         """Call it only on a host that has peers. One whose store has no Member is joining."""

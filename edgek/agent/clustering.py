@@ -28,36 +28,36 @@ import trio
 from edgek import __version__
 from edgek.agent import differences
 from edgek.agent.catching_up import CatchingUp
+from edgek.agent.peers.directory import PeerIdentity
+from edgek.agent.peers.levels import GuardedStream
+from edgek.agent.peers.listener import TLSStream
+from edgek.agent.peers.task import Peers
 from edgek.api.cluster import Member
 from edgek.api.levels import LEVEL
 from edgek.api.meta import Object, ObjectKey
-from edgek.cache.cache import Cache
-from edgek.cache.node_liveness import START_GRACE_S
-from edgek.classes import define, evolve, field, frozen
+from edgek.cluster.cache.cache import Cache
+from edgek.cluster.cache.node_liveness import START_GRACE_S
+from edgek.cluster.gossip import settings as gossip_settings
+from edgek.cluster.gossip.events import Clone, NameClash, NameClashEnded
+from edgek.cluster.membership import Alone, Listener, Membership, Peer, View
+from edgek.cluster.replication import task as replication
+from edgek.cluster.replication.task import Replication
+from edgek.cluster.security import clone_detection
+from edgek.cluster.security.keyring import KeyRing as Held
+from edgek.cluster.security.trust import Trust
+from edgek.cluster.store.disk.lmdb import LmdbStore
 from edgek.config import Config
 from edgek.controllers.ipam.delegation import is_leaving
 from edgek.controllers.runtime import conflict_events
 from edgek.controllers.runtime.sharding import CATCH_UP_S
 from edgek.errors import Unavailable
-from edgek.gossip import settings as gossip_settings
-from edgek.gossip.events import Clone, NameClash, NameClashEnded
-from edgek.membership import Alone, Listener, Membership, Peer, View
-from edgek.node.addresswatch import AddressWatch
-from edgek.node.health import HealthRegistry
-from edgek.peers.directory import PeerIdentity
-from edgek.peers.levels import GuardedStream
-from edgek.peers.listener import TLSStream
-from edgek.peers.task import Peers
-from edgek.replication import task as replication
-from edgek.replication.task import Replication
-from edgek.security import clone_detection
-from edgek.security.keyring import KeyRing as Held
-from edgek.security.trust import Trust
-from edgek.store.disk.lmdb import LmdbStore
+from edgek.host.facts.addresswatch import AddressWatch
+from edgek.host.facts.health import HealthRegistry
+from edgek.util.classes import define, evolve, field, frozen
 from edgek.util.systemd import host_is_stopping
 
 if TYPE_CHECKING:
-    from edgek.gossip.task import Gossip  # loads cryptography
+    from edgek.cluster.gossip.task import Gossip  # loads cryptography
 
 log = logging.getLogger(__name__)
 
@@ -198,8 +198,8 @@ class Cluster:
     async def _gossip(
         self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
     ) -> None:
-        from edgek.gossip import task as gossip  # loads cryptography
-        from edgek.gossip.seal import KeyRing
+        from edgek.cluster.gossip import task as gossip  # loads cryptography
+        from edgek.cluster.gossip.seal import KeyRing
 
         def sealing(ring: Held) -> KeyRing:
             return KeyRing(ring.version, ring.keys)

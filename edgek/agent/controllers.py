@@ -8,10 +8,10 @@ from functools import partial
 from edgek.api.meta import Object
 from edgek.api.pod import Pod
 from edgek.api.registry import KINDS
-from edgek.behaviours.base import Host
-from edgek.behaviours.registry import BEHAVIOURS, controllers_of
-from edgek.cache.cache import Cache
+from edgek.cluster.cache.cache import Cache
 from edgek.controllers.runtime.task import Later
+from edgek.status.behaviours.base import Host
+from edgek.status.behaviours.registry import BEHAVIOURS, controllers_of
 from edgek.util.on_demand import OnDemand
 
 

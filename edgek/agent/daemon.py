@@ -31,48 +31,50 @@ from edgek.agent.clustering import Cluster, ClusterTasks, LiveMembership, catch_
 from edgek.agent.disks import Disks
 from edgek.agent.leases import PROTOCOL as FENCE
 from edgek.agent.leases import Leases
+from edgek.agent.peers import levels
+from edgek.agent.peers.admin import ClusterAdmin
+from edgek.agent.peers.directory import PeerIdentity
+from edgek.agent.peers.listener import HTTP, Handler, TLSStream
+from edgek.agent.peers.task import Peers
 from edgek.agent.report import Report
 from edgek.api.autoscalers import AUTOSCALERS
 from edgek.api.levels import LEVEL
 from edgek.api.meta import ObjectKey
 from edgek.api.policies import WorkloadPolicy
 from edgek.api.registry import KINDS
-from edgek.behaviours import registry as behaviours
-from edgek.behaviours.base import Host
-from edgek.cache import liveness_task
-from edgek.cache.cache import Cache
+from edgek.cluster.cache import liveness_task
+from edgek.cluster.cache.cache import Cache
+from edgek.cluster.membership import Peer
+from edgek.cluster.security import clone_detection, identity, wirekey
+from edgek.cluster.security.nodekey import Identity
+from edgek.cluster.security.trust import Trust, choose_address, chosen_network
+from edgek.cluster.store.disk.lmdb import LmdbStore, open_store
 from edgek.config import Config, Encryption
 from edgek.controllers.ipam.delegation import MemberSelf, PendingAllocations
 from edgek.controllers.ipam.grant import MemberAdmission
 from edgek.controllers.runtime import task as runtime
-from edgek.dns import task as dns
 from edgek.errors import EdgekError, first_of
-from edgek.filedrop import task as filedrop
-from edgek.filedrop import upgrade
+from edgek.host.facts import disk, ranges
+from edgek.host.facts.address import device_addresses, is_held, node_address, vpn_towards
+from edgek.host.facts.addresswatch import AddressWatch
+from edgek.host.facts.advertised_key import AdvertisedKey
+from edgek.host.facts.devices import Devices
+from edgek.host.facts.facts import read_facts
+from edgek.host.facts.grants import Grants
+from edgek.host.facts.health import STORE, HealthRegistry, PartHealth
+from edgek.host.facts.pressure import read_left
+from edgek.host.runtime.exec.nsexec import Zygote, open_zygote
+from edgek.host.runtime.podman import keyring
 from edgek.images.manager import Peers as ImagePeers
-from edgek.ingress import task as http
-from edgek.membership import Peer
 from edgek.network import lan
+from edgek.network.dns import task as dns
+from edgek.network.ingress import task as http
 from edgek.network.ipv6_support import detect_ipv6
 from edgek.network.links.host import Links
 from edgek.network.links.pods import PodNetwork, plugged
 from edgek.network.links.wireguard import WireGuardConfig
 from edgek.network.links.wireguard_netlink import WireGuardNetlink
 from edgek.network.task import run_dataplane
-from edgek.node import disk, ranges
-from edgek.node.address import device_addresses, is_held, node_address, vpn_towards
-from edgek.node.addresswatch import AddressWatch
-from edgek.node.advertised_key import AdvertisedKey
-from edgek.node.devices import Devices
-from edgek.node.facts import read_facts
-from edgek.node.grants import Grants
-from edgek.node.health import STORE, HealthRegistry, PartHealth
-from edgek.node.pressure import read_left
-from edgek.peers import levels
-from edgek.peers.admin import ClusterAdmin
-from edgek.peers.directory import PeerIdentity
-from edgek.peers.listener import HTTP, Handler, TLSStream
-from edgek.peers.task import Peers
 from edgek.pods import manager as podman
 from edgek.pods.exec.io import NodePodIO
 from edgek.pods.files import log_end
@@ -80,18 +82,16 @@ from edgek.pods.hooks import HookRunner
 from edgek.pods.interface import Pods
 from edgek.pods.probes.runner import Prober
 from edgek.pods.stale_status import correct_stale_statuses
-from edgek.runtime.exec.nsexec import Zygote, open_zygote
-from edgek.runtime.podman import keyring
-from edgek.security import clone_detection, identity, wirekey
-from edgek.security.nodekey import Identity
-from edgek.security.trust import Trust, choose_address, chosen_network
 from edgek.server import task as server
 from edgek.server.context import Context
 from edgek.server.http.messages import Peer as Client
 from edgek.server.listener import Server
 from edgek.server.port import Port
-from edgek.settledness.monitor import Monitor
-from edgek.store.disk.lmdb import LmdbStore, open_store
+from edgek.sources.filedrop import task as filedrop
+from edgek.sources.filedrop import upgrade
+from edgek.status.behaviours import registry as behaviours
+from edgek.status.behaviours.base import Host
+from edgek.status.settledness.monitor import Monitor
 from edgek.util import memory
 from edgek.util.on_demand import OnDemand
 from edgek.util.systemd import (
@@ -103,13 +103,13 @@ from edgek.util.systemd import (
 )
 
 if TYPE_CHECKING:
-    from edgek.autoscaling.task import Loops
-    from edgek.certificates.task import Jobs
+    from edgek.agent.autoscaling.task import Loops
+    from edgek.controllers.certificates.task import Jobs
+    from edgek.host.runtime.interface import Runtime
     from edgek.images.peers.transfers import Transfers
     from edgek.images.store import ImageStore
     from edgek.images.tags.checks import Checker
-    from edgek.notifications.task import Sender
-    from edgek.runtime.interface import Runtime
+    from edgek.status.notifications.task import Sender
     from edgek.storage.volumes.volumes import NodeVolumes
 
 log = logging.getLogger(__name__)
@@ -195,7 +195,7 @@ async def _agent(config: Config, who: Identity) -> None:
                     workers.start_soon(agent.run_tag_checks)
                     workers.start_soon(agent.run_backup_schedules, store)
                 if config.backup_schedule:
-                    from edgek.backup import periodic
+                    from edgek.storage.backup import periodic
 
                     workers.start_soon(periodic.run, agent.config, who.cluster_id, agent.health)
                 agent.announce_ready(workers, store)
@@ -344,7 +344,7 @@ class _Agent:
         await infra.start(leases.run)
         self.on_stop.append(leases.renew)
         if config.discovery:
-            from edgek.discovery import task as discovery  # It is off by default.
+            from edgek.cluster.discovery import task as discovery  # It is off by default.
 
             await infra.start(discovery.run, config, trust.cluster_id)
 
@@ -363,7 +363,7 @@ class _Agent:
         jobs = OnDemand(partial(_certificate_jobs, workers))
 
         def is_full(path: str) -> bool:
-            from edgek.storage.volumes import full_disk
+            from edgek.storage.local import full_disk
 
             return full_disk.is_full(path, self.grants.all)
 
@@ -459,7 +459,7 @@ class _Agent:
         await sender.run()
 
     def _build_sender(self, store: LmdbStore, started: float) -> Sender:
-        from edgek.notifications.task import Sender
+        from edgek.status.notifications.task import Sender
 
         return Sender(
             self.cache,
@@ -472,9 +472,9 @@ class _Agent:
 
     async def run_git_sources(self, store: LmdbStore) -> None:
         await self.cache.wait_for_any((KINDS.by_name["GitSource"].cls,))
-        from edgek.gitsource.repository import Repositories
-        from edgek.gitsource.task import Sources
         from edgek.sources.cluster import Cluster
+        from edgek.sources.gitsource.repository import Repositories
+        from edgek.sources.gitsource.task import Sources
 
         repositories = Repositories(self.config, Cluster(store, self.images))
         await Sources(self.config, store, self.cache, repositories, time.time).run()
@@ -505,8 +505,8 @@ class _Agent:
 
     async def run_backup_schedules(self, store: LmdbStore) -> None:
         await self.cache.wait_for_any((KINDS.by_name["BackupSchedule"].cls,))
-        from edgek.backup import schedules
         from edgek.server.backup.serve import Members
+        from edgek.storage.backup import schedules
 
         assert self.report.pods is not None
         await self.report.pods.adopted.wait()  # Podman's namespaces exist by then.
@@ -518,7 +518,7 @@ class _Agent:
         await loops.run()
 
     def _build_loops(self, store: LmdbStore) -> Loops:
-        from edgek.autoscaling.task import Loops
+        from edgek.agent.autoscaling.task import Loops
 
         return Loops(self, store, self.peers.open_api, time.time)
 
@@ -536,7 +536,7 @@ class _Agent:
         memory.settle()
 
     async def _wake(self, store: LmdbStore, workload: ObjectKey, service: ObjectKey) -> None:
-        from edgek.autoscaling.wakeup import wake  # Most clusters never need it.
+        from edgek.agent.autoscaling.wakeup import wake  # Most clusters never need it.
 
         await wake(store, self.cache, self.config.node_name, workload, service)
 
@@ -620,7 +620,7 @@ async def _await_signals(
 
 
 def _certificate_jobs(nursery: trio.Nursery) -> Jobs:
-    from edgek.certificates.task import Jobs
+    from edgek.controllers.certificates.task import Jobs
 
     return Jobs(nursery)
 

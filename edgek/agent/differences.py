@@ -12,12 +12,12 @@ from attrs import evolve
 
 from edgek.api.core import Node
 from edgek.api.meta import Object
-from edgek.cache.cache import Cache
+from edgek.cluster.cache.cache import Cache
+from edgek.cluster.store.api import Store
+from edgek.cluster.store.layout import decode_key
 from edgek.controllers.runtime.writes import edit
 from edgek.errors import EdgekError
-from edgek.node.health import COMPARISON, HealthRegistry
-from edgek.store.api import Store
-from edgek.store.layout import decode_key
+from edgek.host.facts.health import COMPARISON, HealthRegistry
 
 log = logging.getLogger(__name__)
 

@@ -1,4 +1,4 @@
-"""Tells `node/disk.py` which disks to watch, and what takes the most space on one."""
+"""Tells `host/facts/disk.py` which disks to watch, and what takes the most space on one."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ from edgek.api.kinds.node import (
     USER,
 )
 from edgek.api.kinds.persistentvolume import PersistentVolume
-from edgek.cache import claims
-from edgek.cache.cache import Cache
+from edgek.cluster.cache import claims
+from edgek.cluster.cache.cache import Cache
 from edgek.config import Config
-from edgek.node.disk import Lack, Places
-from edgek.node.grants import Grants
-from edgek.node.health import HealthRegistry
+from edgek.host.facts.disk import Lack, Places
+from edgek.host.facts.grants import Grants
+from edgek.host.facts.health import HealthRegistry
 from edgek.pods.interface import Pods
 from edgek.util.humanize import binary_size
 
@@ -62,8 +62,8 @@ class Disks:
         if not granted:
             return {}
         # An idle agent does not need their memory.
-        from edgek.mounts.folders import Folder
-        from edgek.mounts.table import Table, entries
+        from edgek.host.mounts.folders import Folder
+        from edgek.host.mounts.table import Table, entries
 
         table, ways = Table(entries()), dict[Path, Path]()
         for folder in map(Folder.of, granted):

@@ -1,6 +1,7 @@
 """Starts `Fencing` on demand, tells it about pods, and provides its status messages and commands.
 
-The pod tasks decide which pods need a lease, and `edgek.fencing` implements the lease protocol.
+The pod tasks decide which pods need a lease, and `edgek.cluster.fencing` implements the lease
+protocol.
 
 Fencing is not loaded until a local pod needs a lease, a member asks for this node's vote, earlier
 votes are found on disk, or `edgek voters` is run. The node that created the cluster creates the
@@ -33,38 +34,31 @@ from typing import TYPE_CHECKING, Any
 import trio
 from attrs import asdict
 
+from edgek.agent.peers.directory import PeerIdentity
+from edgek.agent.peers.listener import TLSStream
+from edgek.agent.peers.task import Peers
 from edgek.api.cluster import Member
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
-from edgek.cache.cache import Cache
+from edgek.cluster.cache.cache import Cache
+from edgek.cluster.membership import Membership, View
+from edgek.cluster.security.pending import FENCING_FILE
+from edgek.cluster.security.trust import Trust
 from edgek.config import Config
 from edgek.controllers.ipam.delegation import is_leaving
-from edgek.controllers.partition.voter_warning import advice
+from edgek.controllers.nodes.voter_warning import advice
 from edgek.controllers.policies import needs_lease
-from edgek.errors import (
-    BadRequest,
-    EdgekError,
-    NotFound,
-    PeerUnavailable,
-    Unavailable,
-    first_of,
-)
-from edgek.membership import Membership, View
-from edgek.node.health import HealthRegistry
-from edgek.peers.directory import PeerIdentity
-from edgek.peers.listener import TLSStream
-from edgek.peers.task import Peers
+from edgek.errors import BadRequest, EdgekError, NotFound, PeerUnavailable, Unavailable, first_of
+from edgek.host.facts.health import HealthRegistry
 from edgek.pods.dependencies import LeaseRequest
-from edgek.security.pending import FENCING_FILE
-from edgek.security.trust import Trust
 
 if TYPE_CHECKING:
-    from edgek.fencing.task import Fencing  # loaded when first needed
+    from edgek.cluster.fencing.task import Fencing  # loaded when first needed
 
 log = logging.getLogger(__name__)
 
 PART = "fencing"  # our entry in the node's health registry
-PROTOCOL = "edgek-fence/1"  # as edgek.fencing.stream
+PROTOCOL = "edgek-fence/1"  # as edgek.cluster.fencing.stream
 RETRY_S = 5.0  # after a record that could not be read or written
 START_S = 1.0  # how long a member's request waits for fencing to start; the member retries
 DIAL_S = 2.0  # to a voter; a lease of 6 s has room for two attempts
@@ -370,8 +364,8 @@ class Leases:
             await trio.sleep(RETRY_S)
 
     async def _run_once(self) -> None:
-        from edgek.fencing.disk import Disk
-        from edgek.fencing.task import Fencing
+        from edgek.cluster.fencing.disk import Disk
+        from edgek.cluster.fencing.task import Fencing
 
         fencing = Fencing(
             self._trust.node_id,
@@ -440,7 +434,7 @@ class Leases:
     def _pass_on(self) -> None:
         if self._fencing is None or not self._adopted:
             return
-        from edgek.fencing.task import Fenced
+        from edgek.cluster.fencing.task import Fenced
 
         self._fencing.set_pods(
             Fenced(**asdict(pod, recurse=False)) for pod in self._wanted.values()

@@ -6,8 +6,8 @@ import logging
 from pathlib import Path
 
 from edgek.api.kinds.node import PROJECTS
-from edgek.node.health import DOCKER, HealthRegistry
-from edgek.node.old_containers import FILE_NAME, read
+from edgek.host.facts.health import DOCKER, HealthRegistry
+from edgek.host.facts.old_containers import FILE_NAME, read
 from edgek.util.inotify import IN_DELETE, IN_MOVED_TO, Inotify
 
 log = logging.getLogger(__name__)

@@ -17,17 +17,17 @@ from edgek.api.cluster import Member
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.machinery.fields import camel
 from edgek.api.meta import ObjectKey
-from edgek.cache.cache import Cache
-from edgek.cache.claims import older_members
+from edgek.cluster.cache.cache import Cache
+from edgek.cluster.cache.claims import older_members
+from edgek.cluster.replication.backlog import Behind
+from edgek.cluster.store.api import Store
 from edgek.controllers.nodes import disk_pressure
 from edgek.controllers.runtime.task import Runtime
-from edgek.dns.task import DnsServer
-from edgek.filedrop.task import FileDrop
+from edgek.host.facts.health import HealthRegistry
+from edgek.network.dns.task import DnsServer
 from edgek.network.nftables.dataplane import Dataplane
-from edgek.node.health import HealthRegistry
 from edgek.pods.interface import Pods
-from edgek.replication.backlog import Behind
-from edgek.store.api import Store
+from edgek.sources.filedrop.task import FileDrop
 
 _BEHIND = {
     Behind.JOINING: (
@@ -107,7 +107,7 @@ class Report:
         if behind is not None:
             health["objects"] = {"ok": False, "reason": "CatchingUp", "message": self._why(behind)}
         if not self.witness:
-            from edgek.doctor import rootless  # Imported late to keep the idle agent small.
+            from edgek.agent.doctor import rootless  # Imported late to keep the idle agent small.
 
             if errors := rootless.own_errors():
                 message = "\n".join(map(str, errors))

@@ -7,13 +7,13 @@ from typing import TYPE_CHECKING
 
 import trio
 
+from edgek.agent.peers.directory import PeerIdentity
+from edgek.agent.peers.listener import TLSStream
+from edgek.agent.peers.task import Peers
+from edgek.cluster.membership import Membership
 from edgek.config import Config
 from edgek.errors import PeerUnavailable
-from edgek.membership import Membership
-from edgek.peers.directory import PeerIdentity
-from edgek.peers.listener import TLSStream
-from edgek.peers.task import Peers
-from edgek.runtime.interface import Runtime
+from edgek.host.runtime.interface import Runtime
 from edgek.util.on_demand import OnDemand
 from edgek.util.sockets import allow_slow_reader
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Any, ClassVar
 
 from edgek.api.meta import LabelSelector
-from edgek.classes import field, frozen
+from edgek.util.classes import field, frozen
 
 # --- nodes ------------------------------------------------------------------------------------
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from edgek import released_texts
+from edgek.api import released_texts
 from edgek.api.kinds.autoscaler import Autoscaler, pauses
 from edgek.api.kinds.horizontalpodautoscaler import HorizontalPodAutoscaler
 from edgek.api.meta import Condition, ObjectKey, get_condition

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
 
-from edgek.document import Document
+from edgek.api.document import Document
 
 CONFIG_MAP, SECRET = "ConfigMap", "Secret"
 _WORKLOADS = ("CronJob", "Deployment", "StatefulSet", "DaemonSet", "Job", "ReplicaSet")

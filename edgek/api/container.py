@@ -6,7 +6,7 @@ from typing import Any, ClassVar
 
 from edgek.api.meta import IntOrString, merged, wire
 from edgek.api.quantity import Quantity, Resources
-from edgek.classes import field, frozen
+from edgek.util.classes import field, frozen
 
 
 @frozen(kw_only=True)

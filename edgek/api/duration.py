@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from functools import total_ordering
 
-from edgek.classes import field, frozen
+from edgek.util.classes import field, frozen
 
 _UNITS_MS = {"h": 3_600_000, "m": 60_000, "s": 1000, "ms": 1}
 _PART = re.compile(r"(\d{1,9})(ms|h|m|s)", re.ASCII)

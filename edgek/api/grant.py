@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Mapping
 
-from edgek.classes import field, frozen
+from edgek.util.classes import field, frozen
 
 DEVICE, DOCKER, UFW = "device", "docker", "ufw"
 HOST_NETWORK, PRIVILEGED = "host-network", "privileged"

@@ -16,11 +16,12 @@ from typing import Any
 import orjson
 
 from edgek.api.cluster import Member
-from edgek.api.decisions import ACCEPT, EXTEND
+from edgek.api.kinds import hostports
 from edgek.api.kinds.ingress_annotations import RESTRICTING
 from edgek.api.kinds.service import ALIASES, NETWORKS, SOURCE_RANGES
-from edgek.api.podspec import hooks, hostports, options, sysctls
+from edgek.api.podspec import hooks, options, sysctls
 from edgek.api.registry import KINDS
+from edgek.api.stored.decisions import ACCEPT, EXTEND
 
 LEVEL = 6  # of this agent
 ANNOTATION = "edgek.dev/feature-level"  # on a Member; without it the level is 1

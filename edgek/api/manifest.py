@@ -11,6 +11,7 @@ from typing import Any
 
 import attrs
 
+from edgek.api.decoding.decode import examine, tidy
 from edgek.api.files.documents import (
     ERRORS_MAX,
     FILE_BYTES_MAX,
@@ -20,13 +21,12 @@ from edgek.api.files.documents import (
     objects,
     tolerate_duplicates,
 )
-from edgek.api.files.places import Place
 from edgek.api.machinery import fields
-from edgek.api.machinery.decode import examine, tidy
+from edgek.api.machinery.places import Place
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.registry import KINDS
-from edgek.classes import frozen
 from edgek.errors import FieldError
+from edgek.util.classes import frozen
 
 OBJECTS_MAX = 20_000  # of one file, List items counted
 _OF_THE_SYSTEM = ("uid", "resourceVersion")  # of the cluster that an export came from

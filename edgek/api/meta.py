@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 
 import attrs
 
-from edgek.classes import field, frozen
+from edgek.util.classes import field, frozen
 
 StrMap = Mapping[str, str]
 IntOrString = int | str

@@ -13,7 +13,7 @@ from functools import cache
 from typing import NamedTuple
 
 from edgek.api import config_references
-from edgek.document import Document
+from edgek.api.document import Document
 
 CLAIM, VOLUME = "PersistentVolumeClaim", "PersistentVolume"
 # These repeat constants of modules that need attrs. A test compares them.

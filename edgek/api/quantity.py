@@ -13,7 +13,7 @@ from decimal import Context, Decimal
 from fractions import Fraction
 from functools import total_ordering
 
-from edgek.classes import field, frozen
+from edgek.util.classes import field, frozen
 
 _SUFFIX: dict[str, Decimal] = {
     "n": Decimal("1e-9"),

@@ -9,9 +9,9 @@ from __future__ import annotations
 
 from importlib import import_module
 
-from edgek.api.machinery.kind import Kind as Kind
+from edgek.api.kind import Kind as Kind
 from edgek.api.meta import Object
-from edgek.classes import field, frozen
+from edgek.util.classes import field, frozen
 
 # Discovery lists the kinds in this order.
 _MODULES = (

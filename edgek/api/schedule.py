@@ -15,7 +15,7 @@ from datetime import UTC, datetime, tzinfo
 from functools import lru_cache
 
 from edgek.api.duration import Duration
-from edgek.classes import frozen
+from edgek.util.classes import frozen
 
 _MACROS = {
     "@yearly": "0 0 1 1 *",

@@ -16,8 +16,8 @@ import attrs
 
 from edgek.api.machinery import fields
 from edgek.api.meta import LabelSelector, LabelSelectorRequirement, Object, StrMap
-from edgek.classes import frozen
 from edgek.errors import BadRequest
+from edgek.util.classes import frozen
 
 SELECTOR_CHARS_MAX = 8192  # of a typed selector; a request line cannot carry more either
 NOTHING_SAID: StrMap = {}

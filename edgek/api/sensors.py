@@ -5,7 +5,7 @@ from __future__ import annotations
 from edgek.api.container import SecretKeySelector
 from edgek.api.duration import Duration
 from edgek.api.quantity import Quantity
-from edgek.classes import frozen
+from edgek.util.classes import frozen
 
 
 @frozen(kw_only=True)

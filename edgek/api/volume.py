@@ -5,7 +5,7 @@ from __future__ import annotations
 from edgek.api.claimspec import PersistentVolumeClaimTemplate
 from edgek.api.container import ObjectFieldSelector, ResourceFieldSelector
 from edgek.api.quantity import Quantity
-from edgek.classes import field, frozen
+from edgek.util.classes import field, frozen
 
 NO_DRIVERS = "edgek has no cloud or storage drivers"
 

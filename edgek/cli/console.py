@@ -8,8 +8,8 @@ from collections.abc import Sequence
 import click
 
 from edgek.cli import options
-from edgek.cli.failure import printable
 from edgek.cli.output.live import Live
+from edgek.client.failure import printable
 
 
 class Terminal:

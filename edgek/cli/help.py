@@ -8,8 +8,8 @@ from importlib import resources
 import click
 
 from edgek.cli import options
-from edgek.cli.failure import Failure
 from edgek.cli.verbs import VERBS, overview
+from edgek.client.failure import Failure
 
 # The topics in reading order. A test holds that the README lists the same ones.
 GROUPS = {

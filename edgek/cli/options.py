@@ -10,8 +10,9 @@ from typing import Any, TypeVar
 
 import click
 
-from edgek.cli.client import complete, destination
-from edgek.cli.failure import Failure
+from edgek.cli.client import complete
+from edgek.client import destination
+from edgek.client.failure import Failure
 
 F = TypeVar("F", bound=Callable[..., Any])
 LONGEST_S = 200 * 365 * 86400.0  # Timers overflow at 292 years.

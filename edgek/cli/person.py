@@ -6,7 +6,7 @@ import os
 import pwd
 from typing import Any
 
-from edgek.cli.failure import Failure
+from edgek.client.failure import Failure
 
 
 def login() -> pwd.struct_passwd:

@@ -15,9 +15,9 @@ import click
 
 from edgek import __version__
 from edgek.cli import options, terminal
-from edgek.cli.client import caller, destination
-from edgek.cli.failure import INTERRUPTED, Failure, from_os_error, printable
 from edgek.cli.verbs import VERBS, overview
+from edgek.client import caller, destination
+from edgek.client.failure import INTERRUPTED, Failure, from_os_error, printable
 
 NEAREST_MAX = 3
 # The verbs of kubectl and Docker that have another name here
@@ -145,7 +145,7 @@ class _CommandLine(caller.Caller):
         return " ".join(("edgek", *(context.command_path.split()[1:] if context else ())))
 
     def show_progress(self, report: str) -> None:
-        from edgek.cli.client import progress
+        from edgek.cli.output import progress
 
         if report:
             progress.show(report)

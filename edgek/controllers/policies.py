@@ -5,7 +5,7 @@ continue. After `lostAfter`, a cut-off node stops its pods with `onPartition: st
 replacement to the other nodes. This is not fencing: a hung agent stops nothing.
 
 A pod with `onPartition: witness` is fenced. It runs only while a majority of voters grants its node
-a lease (`edgek/fencing`). Once the lease expires, a replacement may run elsewhere
+a lease (`edgek/cluster/fencing`). Once the lease expires, a replacement may run elsewhere
 (`lease_slots.py`, `failover.py`). A bare pod is never replaced unless it is fenced. A pod with
 a local volume is never lost: it waits for its node.
 
@@ -17,24 +17,24 @@ from __future__ import annotations
 
 import math
 
-from edgek.api import digests
 from edgek.api.core import Secret
 from edgek.api.duration import Duration
+from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.restorepoint import ProjectHistory
 from edgek.api.kinds.workloadpolicy import RESTORE, PolicyRollback
 from edgek.api.machinery import times
 from edgek.api.meta import LabelSelector, Object
 from edgek.api.pod import Pod
-from edgek.api.podspec import state as podstate
 from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.api.policies import WorkloadPolicy
 from edgek.api.selectors import matches
-from edgek.api.updates import PROBATION, ROLLED_BACK, update_of, wanted
+from edgek.api.stored import digests
+from edgek.api.stored.update_record import PROBATION, ROLLED_BACK, update_of, wanted
 from edgek.api.workload import OnNodeLost, Workload, on_node_lost
-from edgek.cache import node_liveness
-from edgek.cache.claims import keeps_data_on_node
-from edgek.cache.node_liveness import away_since
-from edgek.cache.snapshot import Snapshot, workload_of
+from edgek.cluster.cache import node_liveness
+from edgek.cluster.cache.claims import keeps_data_on_node
+from edgek.cluster.cache.node_liveness import away_since
+from edgek.cluster.cache.snapshot import Snapshot, workload_of
 
 # The default `lostAfter`, counted from when gossip declares the node dead. It equals the time that
 # ownership takes to settle (runtime.SETTLE_S), so it adds no delay to a failover. A longer value

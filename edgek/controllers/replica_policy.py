@@ -17,12 +17,13 @@ from edgek.api.kinds.volumereplica import VolumeReplica, VolumeReplicaSpec
 from edgek.api.kinds.workloadpolicy import WorkloadPolicy
 from edgek.api.meta import Object, ObjectKey, ObjectMeta, OwnerReference
 from edgek.api.pod import Pod
-from edgek.cache import claims
-from edgek.cache.snapshot import Snapshot
-from edgek.classes import frozen
+from edgek.cluster.cache import claims
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.controllers.claims import replicas
 from edgek.controllers.runtime.types import DONE, Controller, Result
 from edgek.controllers.runtime.writes import create
-from edgek.controllers.storage import places, replicas
+from edgek.controllers.storage import places
+from edgek.util.classes import frozen
 
 _STEM_CHARS_MAX = 240  # of a name that gets a suffix
 _WATCHED = (

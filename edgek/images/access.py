@@ -22,9 +22,9 @@ import orjson
 import trio
 
 from edgek.errors import RuntimeFailed, StoreUnavailable, Unavailable
-from edgek.runtime import image_names
-from edgek.runtime.credentials import Credentials
-from edgek.runtime.interface import Runtime
+from edgek.host.runtime import image_names
+from edgek.host.runtime.credentials import Credentials
+from edgek.host.runtime.interface import Runtime
 from edgek.util import files
 
 FILE = "private-images.json"

@@ -7,17 +7,17 @@ from __future__ import annotations
 
 from collections.abc import Container, Iterator
 
-from edgek.api import digests
-from edgek.api.digests import Digests
 from edgek.api.kinds.cronjob import CronJob
 from edgek.api.kinds.restorepoint import ImageVersion
 from edgek.api.pod import Pod, PodTemplateSpec
-from edgek.api.updates import as_run, update_of, wanted
+from edgek.api.stored import digests
+from edgek.api.stored.digests import Digests
+from edgek.api.stored.update_record import as_run, update_of, wanted
 from edgek.api.workload import WORKLOADS, Workload
-from edgek.cache.snapshot import Snapshot
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.host.runtime.image_names import BY_DIGEST, meanings, repository
 from edgek.images import point_images
-from edgek.runtime.image_names import BY_DIGEST, meanings, repository
-from edgek.updates import history
+from edgek.projects.updates import history
 
 
 def needed(snapshot: Snapshot) -> set[str]:

@@ -9,7 +9,7 @@ import re
 from collections.abc import Iterable
 
 from edgek.api.advice import LOGIN
-from edgek.runtime import image_names
+from edgek.host.runtime import image_names
 
 _DENIED = re.compile(
     r"unauthorized|authentication required|invalid username/password|(?<!permission )denied"

@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import re
 
-from edgek.node.facts import ARCHITECTURES
+from edgek.host.facts.facts import ARCHITECTURES
 
 _PREFIX = "localhost/edgek-for-"
 

@@ -25,8 +25,8 @@ from contextlib import suppress
 from typing import IO, Any
 
 from edgek.errors import BadRequest
+from edgek.host.runtime import image_names
 from edgek.images.architectures import OWN, normalised, stored_name
-from edgek.runtime import image_names
 
 CHUNK_BYTES = 256 << 10
 CONTENTS_BYTES_MAX = 1 << 20  # a table of contents takes about 1 kB an image

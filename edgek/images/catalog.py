@@ -15,15 +15,15 @@ from attrs import evolve
 from edgek.api.kinds.image import Image, ImageSpec, object_name
 from edgek.api.kinds.restorepoint import RestorePoint
 from edgek.api.meta import ObjectKey, ObjectMeta
-from edgek.cache.cache import Cache
+from edgek.cluster.cache.cache import Cache
+from edgek.cluster.store.api import Store, Write
 from edgek.controllers.runtime import writes
 from edgek.errors import AlreadyExists, Conflict, RuntimeFailed
+from edgek.host.runtime import image_names
+from edgek.host.runtime.interface import Runtime
+from edgek.host.runtime.model import StoredImage
 from edgek.images import architectures
 from edgek.images.imported import Imported
-from edgek.runtime import image_names
-from edgek.runtime.interface import Runtime
-from edgek.runtime.model import StoredImage
-from edgek.store.api import Store, Write
 
 log = logging.getLogger(__name__)
 

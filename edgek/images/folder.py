@@ -18,8 +18,8 @@ from urllib.parse import quote
 import trio
 
 from edgek.errors import BadRequest, EdgekError
+from edgek.host.facts.health import PartHealth
 from edgek.images.imported import Imported
-from edgek.node.health import PartHealth
 from edgek.util import inotify
 
 log = logging.getLogger(__name__)

@@ -18,9 +18,9 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
-from edgek.classes import define, field, frozen
-from edgek.runtime.image_names import LOCAL
-from edgek.runtime.model import StoredImage
+from edgek.host.runtime.image_names import LOCAL
+from edgek.host.runtime.model import StoredImage
+from edgek.util.classes import define, field, frozen
 
 
 @frozen

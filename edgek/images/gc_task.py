@@ -19,12 +19,12 @@ import trio
 from edgek.api.core import ContainerImage
 from edgek.config import Config
 from edgek.errors import RuntimeFailed, Unavailable
+from edgek.host.facts.disk import Room, read_room
+from edgek.host.facts.health import HealthRegistry
+from edgek.host.runtime.interface import Runtime
+from edgek.host.runtime.model import StoredImage
 from edgek.images.gc import GcPolicy, ImageHistory, is_pinned, used_percent
 from edgek.images.imported import Imported
-from edgek.node.disk import Room, read_room
-from edgek.node.health import HealthRegistry
-from edgek.runtime.interface import Runtime
-from edgek.runtime.model import StoredImage
 
 log = logging.getLogger(__name__)
 

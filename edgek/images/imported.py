@@ -12,7 +12,7 @@ from pathlib import Path
 import trio
 
 from edgek.errors import Unavailable
-from edgek.runtime import image_names
+from edgek.host.runtime import image_names
 from edgek.util import atomic
 
 FILE = "imported-images"  # one full name a line, the newest last

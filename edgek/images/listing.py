@@ -7,11 +7,11 @@ from typing import Any
 
 from edgek.api.core import Node
 from edgek.api.kinds.image import Image
+from edgek.api.kinds.pod_state import is_terminal
 from edgek.api.pod import Pod
-from edgek.api.podspec.state import is_terminal
-from edgek.cache.snapshot import Snapshot
-from edgek.runtime import image_names
-from edgek.scheduling import images
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.controllers.scheduling import images
+from edgek.host.runtime import image_names
 
 Item = dict[str, Any]
 

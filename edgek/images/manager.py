@@ -21,18 +21,18 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 import trio
 
-from edgek.classes import define, field, frozen
+from edgek.controllers.scheduling.images import runs
 from edgek.errors import EdgekError, RuntimeFailed
+from edgek.host.runtime import image_names
+from edgek.host.runtime.credentials import Credentials
+from edgek.host.runtime.interface import Runtime
+from edgek.host.runtime.model import Image
 from edgek.images import advice, architectures
 from edgek.images.access import Access
 from edgek.images.imported import Imported
 from edgek.images.pulls import ANSWER_S, STALLED_S, Pulled, Pulls
 from edgek.images.rate_limits import RateLimits
-from edgek.runtime import image_names
-from edgek.runtime.credentials import Credentials
-from edgek.runtime.interface import Runtime
-from edgek.runtime.model import Image
-from edgek.scheduling.images import runs
+from edgek.util.classes import define, field, frozen
 
 if TYPE_CHECKING:
     from edgek.images.spares import Copy

@@ -8,17 +8,17 @@ from math import inf
 
 import trio
 
-from edgek.access.accounts import pull_secret_names
 from edgek.api.core import Node, Secret
 from edgek.api.kinds.node import ImagePlatforms
 from edgek.api.pod import Pod
-from edgek.cache.cache import Cache
+from edgek.cluster.accounts import pull_secret_names
+from edgek.cluster.cache.cache import Cache
 from edgek.controllers.scheduler.architectures import WAIT_S, answer, questions
 from edgek.errors import EdgekError
+from edgek.host.runtime import image_names
+from edgek.host.runtime.credentials import credentials_for
 from edgek.images.architectures import normalised
 from edgek.images.tags.registry import Registries
-from edgek.runtime import image_names
-from edgek.runtime.credentials import credentials_for
 
 AGAIN_S = 60.0  # while a pod cannot start, since the tag may gain an architecture
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from edgek.api.kinds.restorepoint import ImageVersion, ProjectHistory, RestorePoint
-from edgek.cache.snapshot import Snapshot
-from edgek.runtime.model import StoredImage
-from edgek.updates import history
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.host.runtime.model import StoredImage
+from edgek.projects.updates import history
 
 # Followed by the start of its id, this names an image that only restore points keep.
 KEPT = "restore-points.invalid/kept:"

@@ -13,11 +13,11 @@ from collections.abc import Callable
 
 import trio
 
-from edgek.classes import define, frozen
 from edgek.errors import RuntimeFailed
-from edgek.runtime.credentials import Credentials
-from edgek.runtime.interface import Runtime
-from edgek.runtime.model import Image
+from edgek.host.runtime.credentials import Credentials
+from edgek.host.runtime.interface import Runtime
+from edgek.host.runtime.model import Image
+from edgek.util.classes import define, frozen
 
 QUIET_S = 10.0  # Podman reports progress every second
 # Ten times a registry's usual time to respond. A shorter time would lose the download in a brief

@@ -13,10 +13,10 @@ from contextlib import suppress
 import trio
 
 from edgek.errors import EdgekError, RuntimeFailed
+from edgek.host.runtime import image_names
+from edgek.host.runtime.credentials import Credentials
 from edgek.images.advice import LIMITED
 from edgek.images.pulls import ANSWER_S, Pulled, RegistrySilent
-from edgek.runtime import image_names
-from edgek.runtime.credentials import Credentials
 
 
 class RateLimits:

@@ -16,18 +16,18 @@ from typing import Any, NamedTuple, TypeVar
 import trio
 
 from edgek.errors import Conflict, EdgekError, RuntimeFailed
+from edgek.host.facts.health import HealthRegistry
+from edgek.host.mounts.rootwork import RootWork
+from edgek.host.runtime import image_names
+from edgek.host.runtime.interface import Listed
+from edgek.host.runtime.model import Phase, StoredImage
+from edgek.host.runtime.podman.client import Client
 from edgek.images.manager import EmitEvent, Images
-from edgek.mounts.rootwork import RootWork
-from edgek.node.health import HealthRegistry
-from edgek.runtime import image_names
-from edgek.runtime.interface import Listed
-from edgek.runtime.model import Phase, StoredImage
-from edgek.runtime.podman.client import Client
 
 log = logging.getLogger(__name__)
 T = TypeVar("T")
 
-PROGRAM = "edgek.runtime.podman.store.check"
+PROGRAM = "edgek.host.runtime.podman.store.check"
 CHECK_TIMEOUT_S = 3600.0  # for gigabytes on an SD card
 BOOT_WAIT_S = 60.0  # After this, pods start although the check goes on.
 RETRY_S = 60.0  # after a check that failed
@@ -177,7 +177,7 @@ class Repair:
             back = [name for name in self._lost.names if await self._client.image(name)]
             await self._lost.change(remove=back)
             if self._lost.names:
-                from edgek.runtime.podman.store import remains
+                from edgek.host.runtime.podman.store import remains
 
                 self._remains = (await self._client.storage_paths()).graph_root / remains.FOLDER
             self._report()
@@ -273,7 +273,7 @@ class Repair:
 
     async def _free_volumes(self, unused: Sequence[Path]) -> None:
         """Give back the lock of each anonymous volume that has no container, and keep its files."""
-        from edgek.runtime.podman.store import volumes
+        from edgek.host.runtime.podman.store import volumes
 
         root, moved = (await self._client.storage_paths()).graph_root, 0
         for volume in unused:

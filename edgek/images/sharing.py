@@ -23,26 +23,26 @@ from edgek.api.kinds.node import HeldImage, NodeImages
 from edgek.api.kinds.restorepoint import ProjectHistory
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.pod import Pod
-from edgek.cache.cache import Cache
+from edgek.cluster.cache.cache import Cache
+from edgek.cluster.store.api import Store
 from edgek.config import Config
 from edgek.controllers.scheduler.architectures import mixed
+from edgek.controllers.scheduling.images import chosen
 from edgek.errors import EdgekError, RuntimeFailed, Unavailable
+from edgek.host.facts.health import HealthRegistry
+from edgek.host.runtime import image_names, model
+from edgek.host.runtime.credentials import Credentials, credentials_for
+from edgek.host.runtime.interface import Runtime
 from edgek.images import architectures
 from edgek.images.access import is_granted
 from edgek.images.catalog import Catalog, stored_name
 from edgek.images.gc_task import ImageCollector
 from edgek.images.manager import COPYING, EmitEvent, Images, ImageUnavailable, Peers
 from edgek.images.spares import Copy, Holdings
-from edgek.node.health import HealthRegistry
-from edgek.runtime import image_names, model
-from edgek.runtime.credentials import Credentials, credentials_for
-from edgek.runtime.interface import Runtime
-from edgek.scheduling.images import chosen
-from edgek.store.api import Store
 from edgek.util.humanize import binary_size
 
 if TYPE_CHECKING:
-    from edgek.runtime.model import StoredImage
+    from edgek.host.runtime.model import StoredImage
 
 log = logging.getLogger(__name__)
 

@@ -11,20 +11,20 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 
-from edgek.api import digests
 from edgek.api.core import Node
 from edgek.api.kinds.image import Image
 from edgek.api.kinds.node import HeldImage
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.pod import Pod
+from edgek.api.stored import digests
 from edgek.api.workload import OnNodeLost
-from edgek.cache.snapshot import Snapshot, workload_of
-from edgek.classes import frozen
-from edgek.runtime import image_names
-from edgek.scheduling import filters, images
-from edgek.scheduling.demand import NodeUsage
-from edgek.scheduling.ownership import weight
-from edgek.scheduling.topology import Topology
+from edgek.cluster.cache.snapshot import Snapshot, workload_of
+from edgek.cluster.ownership import weight
+from edgek.controllers.scheduling import filters, images
+from edgek.controllers.scheduling.demand import NodeUsage
+from edgek.controllers.scheduling.topology import Topology
+from edgek.host.runtime import image_names
+from edgek.util.classes import frozen
 
 COPIES = 2
 _LASTING = (

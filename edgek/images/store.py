@@ -10,15 +10,15 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import trio
 
 from edgek.api.kinds.image import Image as SharedImage
-from edgek.cache.snapshot import Snapshot
+from edgek.cluster.cache.snapshot import Snapshot
 from edgek.errors import BadRequest, Conflict, NotFound, RuntimeFailed
+from edgek.host.runtime import image_names
+from edgek.host.runtime.credentials import Credentials
+from edgek.host.runtime.interface import Runtime
+from edgek.host.runtime.model import Image, StoredImage
 from edgek.images import architectures
 from edgek.images.imported import Imported
 from edgek.images.manager import Images, ImageUnavailable
-from edgek.runtime import image_names
-from edgek.runtime.credentials import Credentials
-from edgek.runtime.interface import Runtime
-from edgek.runtime.model import Image, StoredImage
 
 if TYPE_CHECKING:
     from edgek.images.sharing import Sharing

@@ -1,4 +1,4 @@
-"""Tidies a host's images after updates (`api/digests.py`).
+"""Tidies a host's images after updates (`api/stored/digests.py`).
 
 An update pulls by digest, which leaves the tag on the old image. The tag is moved once the update
 has passed, so that a workload which is deleted and created again does not start an older version on
@@ -10,16 +10,16 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from edgek.api import digests
-from edgek.api.updates import as_run, update_of, wanted
+from edgek.api.stored import digests
+from edgek.api.stored.update_record import as_run, update_of, wanted
 from edgek.api.workload import WORKLOADS, Workload
-from edgek.cache.snapshot import Snapshot
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.host.runtime.image_names import BY_DIGEST, full, meanings
+from edgek.host.runtime.interface import Runtime
 from edgek.images import point_images
 from edgek.images.architectures import OWN
 from edgek.images.gc_task import ImageCollector
 from edgek.images.imported import Imported
-from edgek.runtime.image_names import BY_DIGEST, full, meanings
-from edgek.runtime.interface import Runtime
 
 KINDS = tuple(cls for cls in WORKLOADS.values() if cls.REVISIONED)
 

@@ -17,9 +17,9 @@ from ipaddress import AddressValueError, IPv4Address, IPv4Network
 
 from edgek.api.cluster import AddressBlocks
 from edgek.api.kinds.addresspool import address_span
-from edgek.classes import frozen
 from edgek.config import Config
 from edgek.errors import Invalid, Unavailable
+from edgek.util.classes import frozen
 
 GIVEN_BLOCKS_MAX = 16  # of one kind in one grant: every node keeps every Member, so they stay small
 POOL_MAX = 4096  # external addresses: one LAN's; the search for a free one walks them

@@ -9,18 +9,12 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from typing import TYPE_CHECKING
 
-from edgek.access.accounts import API_SERVICE_PORT, api_needed
 from edgek.api import levels
 from edgek.api.apps import EndpointSlice
 from edgek.api.cluster import Member
 from edgek.api.core import Namespace, Node, Service
 from edgek.api.kinds.addresspool import IPAddressPool, L2Advertisement
-from edgek.api.kinds.serviceaccount import ServiceAccount
-from edgek.api.machinery.dualstack import ipv6_of
-from edgek.api.meta import LabelSelector, Object, ObjectKey
-from edgek.api.networkpolicy import NetworkPolicy
-from edgek.api.pod import Pod
-from edgek.api.podspec.hostports import (
+from edgek.api.kinds.hostports import (
     ANY,
     HostPort,
     host_ports,
@@ -29,9 +23,15 @@ from edgek.api.podspec.hostports import (
     published,
     with_localhost,
 )
-from edgek.api.podspec.state import is_terminal
+from edgek.api.kinds.pod_state import is_terminal
+from edgek.api.kinds.serviceaccount import ServiceAccount
+from edgek.api.machinery.dualstack import ipv6_of
+from edgek.api.meta import LabelSelector, Object, ObjectKey
+from edgek.api.networkpolicy import NetworkPolicy
+from edgek.api.pod import Pod
+from edgek.cluster.accounts import API_SERVICE_PORT, api_needed
+from edgek.cluster.membership import View
 from edgek.config import Config
-from edgek.membership import View
 from edgek.network.ipam import gateway, nth
 from edgek.network.links.route_reconciler import Objects, RouteReconciler
 from edgek.network.nftables.balancing import Hold

@@ -17,14 +17,14 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
-from edgek import released_texts
+from edgek.api import released_texts
 from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.kinds.node import ANNOUNCING
 from edgek.api.machinery.dualstack import IPV4, family
 from edgek.api.meta import get_condition
-from edgek.membership import View
-from edgek.scheduling.ownership import owner_node
+from edgek.cluster.membership import View
+from edgek.cluster.ownership import owner_node
 
 EXCLUDED = "node.kubernetes.io/exclude-from-external-load-balancers"
 CLAIMS_LEVEL = 3  # Agents below this feature level choose by the hash alone.

@@ -16,14 +16,14 @@ from typing import NamedTuple
 from edgek.api.grant import DOCKER, UFW, host_command
 from edgek.api.machinery.dualstack import ipv6_block_of, ipv6_of
 from edgek.config import Config, Encryption
+from edgek.host.facts.address import vpn_towards
+from edgek.host.facts.findings import ERROR, WARNING, Finding
 from edgek.network import legacy
 from edgek.network.foreign import FORWARD, INPUT, OUTPUT, BaseChain, ForeignTable, has_legacy_docker
-from edgek.network.links.route_plan import TUNNEL_PORT
 from edgek.network.nftables.expressions import INET, IPV4, IPV6
 from edgek.network.nftables.nfnl import Netfilter
 from edgek.network.nftables.verdicts import ACCEPT, DROP, TCP, UDP, Packet, Walk
-from edgek.node.address import vpn_towards
-from edgek.node.findings import ERROR, WARNING, Finding
+from edgek.network.route_plan import TUNNEL_PORT
 
 POD, _OTHER_POD = "ek00000000001", "ek00000000002"
 WORLD = "198.51.100.1"

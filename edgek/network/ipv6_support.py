@@ -5,12 +5,12 @@ The dataplane checks once at startup, and everything else uses `Dataplane.ipv6_p
 
 from __future__ import annotations
 
-from edgek.classes import frozen
 from edgek.config import Config
 from edgek.errors import NetworkUnavailable
+from edgek.host.facts.ipv6 import ipv6_missing
 from edgek.network.nftables.kernel import KernelTable
 from edgek.network.nftables.rules import program
-from edgek.node.ipv6 import ipv6_missing
+from edgek.util.classes import frozen
 
 
 @frozen

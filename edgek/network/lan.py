@@ -15,10 +15,10 @@ from zlib import crc32
 from attrs import evolve
 
 from edgek.config import Config
+from edgek.host.facts.ranges import DEFAULTS
 from edgek.network.blocks import address_spans, clip
 from edgek.network.nftables.expressions import Compare, Masquerade, Meta, Program, Rule, Step
 from edgek.network.nftables.headers import families
-from edgek.node.ranges import DEFAULTS
 
 _SPARE_RANGES = (
     *(f"10.{n}.0.0/16" for n in range(44, 50)),

@@ -13,7 +13,7 @@ from ipaddress import ip_address
 from pathlib import Path
 from typing import NamedTuple
 
-from edgek.api.podspec.hostports import is_loopback
+from edgek.api.kinds.hostports import is_loopback
 
 PROC = Path("/proc/thread-self/net")  # /proc/net is the main thread's, in tests another host's
 TCP, UDP = 6, 17

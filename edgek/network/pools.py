@@ -15,9 +15,9 @@ from edgek.api.kinds.service import pool_name
 from edgek.api.machinery.dualstack import family
 from edgek.api.meta import LabelSelector, Object
 from edgek.api.selectors import matches
-from edgek.cache.snapshot import Snapshot
-from edgek.classes import frozen
+from edgek.cluster.cache.snapshot import Snapshot
 from edgek.network.blocks import Spans
+from edgek.util.classes import frozen
 
 
 @frozen

@@ -13,9 +13,9 @@ from typing import NamedTuple
 
 from attrs import define
 
+from edgek.api.kinds.hostports import ANY, is_loopback
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
-from edgek.api.podspec.hostports import ANY, is_loopback
 
 FREE_S = 3.0  # A port must be free for this long after its holder was last seen.
 WATCH_S = 300.0  # Then the holder has this long to return.

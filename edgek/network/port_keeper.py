@@ -15,9 +15,9 @@ from contextlib import suppress
 from functools import cache
 from ipaddress import ip_address, ip_network
 
+from edgek.api.kinds.hostports import ANY, HostPort
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
-from edgek.api.podspec.hostports import ANY, HostPort
 from edgek.config import Config
 from edgek.errors import EdgekError
 from edgek.network.listeners import Listener, sockets

@@ -21,7 +21,7 @@ from edgek.api.core import Service
 from edgek.api.kinds.autoscaler import Autoscaler
 from edgek.api.meta import ObjectKey, StrMap
 from edgek.api.workload import Workload
-from edgek.cache.snapshot import Snapshot
+from edgek.cluster.cache.snapshot import Snapshot
 from edgek.network.nftables.balancing import WAKE_LIMIT_S, Hold
 from edgek.network.nftables.render import Live
 

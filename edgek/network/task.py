@@ -28,10 +28,11 @@ from edgek.api.kinds.user import User
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.registry import KINDS as REGISTRY
-from edgek.cache.snapshot import Snapshot
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.membership import Membership, View
 from edgek.config import Config, Encryption
 from edgek.errors import NetworkUnavailable
-from edgek.membership import Membership, View
+from edgek.host.facts.health import HIDES_LAN, HealthRegistry
 from edgek.network import lan
 from edgek.network.change_tracker import INGRESS_OWNER, KINDS, ChangeTracker
 from edgek.network.external import unannounced_facts
@@ -53,7 +54,6 @@ from edgek.network.nftables.kernel import Events, KernelTable
 from edgek.network.nftables.nfnl import Drifted, Netfilter
 from edgek.network.nftables.render import Stale, split
 from edgek.network.nftables.rules import program
-from edgek.node.health import HIDES_LAN, HealthRegistry
 from edgek.util import memory
 from edgek.util.backoff import next_backoff_s
 
@@ -76,7 +76,7 @@ class Changes(Protocol):
 
 
 class Cache(Protocol):
-    """`edgek.cache.cache.Cache`."""
+    """`edgek.cluster.cache.cache.Cache`."""
 
     @property
     def snapshot(self) -> Snapshot: ...

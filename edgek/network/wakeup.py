@@ -15,7 +15,7 @@ import trio
 from edgek.api.apps import EndpointSlice
 from edgek.api.core import Service
 from edgek.api.meta import ObjectKey
-from edgek.cache.snapshot import Snapshot
+from edgek.cluster.cache.snapshot import Snapshot
 from edgek.errors import EdgekError, NetworkUnavailable
 from edgek.network.nftables.balancing import Hold
 from edgek.network.nftables.dataplane import Dataplane

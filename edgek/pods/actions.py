@@ -17,24 +17,24 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import trio
 
-from edgek.access import accounts
-from edgek.api import digests, restarts
 from edgek.api.advice import login_for
 from edgek.api.container import Container, EphemeralContainer
 from edgek.api.core import Secret, Service
 from edgek.api.grant import HOST_NETWORK, PRIVILEGED
 from edgek.api.kinds.job import Job
 from edgek.api.kinds.pod import unkept_message
+from edgek.api.kinds.pod_state import is_evicted
 from edgek.api.kinds.restorepoint import ProjectHistory
 from edgek.api.kinds.runtimeclass import NVIDIA_GPU
 from edgek.api.pod import Pod
 from edgek.api.podspec import options, references, vpn_client
 from edgek.api.podspec.devices import classes
 from edgek.api.podspec.spec import HostAlias
-from edgek.api.podspec.state import is_evicted
-from edgek.api.updates import update_of
+from edgek.api.stored import digests, restarts
+from edgek.api.stored.update_record import update_of
 from edgek.api.workload import GOOD_IMAGES, WORKLOADS, Workload
-from edgek.classes import evolve, frozen
+from edgek.cluster import accounts
+from edgek.controllers.findings import top_workload
 from edgek.errors import (
     ConfigError,
     EdgekError,
@@ -44,27 +44,16 @@ from edgek.errors import (
     StoreUnavailable,
     Unavailable,
 )
-from edgek.explain import start_errors
-from edgek.explain.findings import top_workload
-from edgek.images.architectures import OWN
-from edgek.images.manager import COPYING, EmitEvent, ImageHeld, ImageUnavailable
-from edgek.mounts.cleanup import pause_pid
-from edgek.mounts.contents import Sources
-from edgek.mounts.env import resolve_env
-from edgek.mounts.model import Mount, PathRefused
-from edgek.mounts.prepare import Prepared, Root, Source, prepare, write_token
-from edgek.mounts.rootwork import RootWork
-from edgek.mounts.subpaths import bind_sub_paths
-from edgek.pods import adopt
-from edgek.pods.dependencies import Dependencies
-from edgek.pods.host import hostpath_advice
-from edgek.pods.host.devices import DeviceWatch, closed_devices
-from edgek.pods.lifecycle import ContainerLifecycle
-from edgek.pods.state import Context, PodState
-from edgek.pods.status import MESSAGE_CHARS_MAX
-from edgek.runtime.credentials import Credentials, credentials_for
-from edgek.runtime.ids import Ids, ids_of
-from edgek.runtime.model import (
+from edgek.host.mounts.cleanup import pause_pid
+from edgek.host.mounts.contents import Sources
+from edgek.host.mounts.env import resolve_env
+from edgek.host.mounts.model import Mount, PathRefused
+from edgek.host.mounts.prepare import Prepared, Root, Source, prepare, write_token
+from edgek.host.mounts.rootwork import RootWork
+from edgek.host.mounts.subpaths import bind_sub_paths
+from edgek.host.runtime.credentials import Credentials, credentials_for
+from edgek.host.runtime.ids import Ids, ids_of
+from edgek.host.runtime.model import (
     Action,
     AllocateAddress,
     CheckImage,
@@ -84,14 +73,25 @@ from edgek.runtime.model import (
     StartSandbox,
     WaitingReason,
 )
-from edgek.runtime.podman import payload, responses
-from edgek.runtime.podman.exits import wait_process
-from edgek.runtime.podman.security_context import Allowed, User, user_of, verify_ids
+from edgek.host.runtime.podman import payload, responses
+from edgek.host.runtime.podman.exits import wait_process
+from edgek.host.runtime.podman.security_context import Allowed, User, user_of, verify_ids
+from edgek.images.architectures import OWN
+from edgek.images.manager import COPYING, EmitEvent, ImageHeld, ImageUnavailable
+from edgek.pods import adopt
+from edgek.pods.dependencies import Dependencies
+from edgek.pods.host import hostpath_advice
+from edgek.pods.host.devices import DeviceWatch, closed_devices
+from edgek.pods.lifecycle import ContainerLifecycle
+from edgek.pods.state import Context, PodState
+from edgek.pods.status import MESSAGE_CHARS_MAX
+from edgek.status.explain import start_errors
 from edgek.util.backoff import backoff_s
+from edgek.util.classes import evolve, frozen
 
 if TYPE_CHECKING:
-    from edgek.mounts.folders import Folders
-    from edgek.mounts.protected import Protected
+    from edgek.host.mounts.folders import Folders
+    from edgek.host.mounts.protected import Protected
 
 log = logging.getLogger(__name__)
 T = TypeVar("T")
@@ -258,7 +258,7 @@ class ActionRunner:
     def _volume_facts(self) -> dict[str, str]:
         """Return the cause "Share" if a volume that cannot be mounted is on a granted share, and
         "Disk" if it is another hostPath."""
-        from edgek.storage.volumes import shares
+        from edgek.storage.local import shares
 
         pod, grants = self._state.pod, self._deps.grants.of("share")
         for volume in pod.spec.volumes:
@@ -276,7 +276,7 @@ class ActionRunner:
         if not isinstance(top, Workload) or self._state.observed.containers:
             return
         if (snapshot.presence.back or snapshot.presence.starting) and update_of(top):
-            from edgek.updates import saved_config
+            from edgek.projects.updates.records import saved_config
 
             if saved_config.may_be_late(pod, top, snapshot):
                 raise Unavailable("waiting for this host to receive the saved values, if any")
@@ -316,7 +316,7 @@ class ActionRunner:
     def _folders(self) -> Folders | None:
         if not (granted := self._deps.grants.of("folder")):
             return None
-        from edgek.mounts.folders import Folders
+        from edgek.host.mounts.folders import Folders
 
         return Folders(granted)
 
@@ -338,16 +338,16 @@ class ActionRunner:
         others = (w for cls in kinds for w in self._deps.snapshot.list(cls, state.key.namespace))
         is_stamped = digests.STAMP in state.pod.metadata.annotations
         if is_stamped or (top and any(map(digests.has_record, (top, *others)))):
-            from edgek.pods.updates import pinned
+            from edgek.pods.versions import pinned
 
             image = await pinned.ensure(state.pod, top, action.image, self._deps, event, known)
         if image is None and top is not None and GOOD_IMAGES + OWN in top.metadata.annotations:
-            from edgek.pods.updates import kept
+            from edgek.pods.versions import kept
 
             image = await kept.ensure(state.pod, action, self._deps, event, known)
         image = image or await self._image_by_name(action, event, known)
         if image.health is None and options.HEALTHCHECK in state.pod.metadata.annotations:
-            from edgek.pods.options.health import with_check
+            from edgek.pods.probes.health import with_check
 
             image = await with_check(image, self._deps.runtime, partial(event, "Warning", "Failed"))
         state.images[action.image] = image
@@ -360,7 +360,7 @@ class ActionRunner:
         image = await deps.images.ensure(action.image, action.policy, event, known)
         if not self._has_history():
             return image
-        from edgek.pods.updates import gate
+        from edgek.pods.versions import gate
 
         version = gate.version_of(action.image, image.id, deps)
         return await gate.in_place_of(self._state.pod, version, deps, event, known) or image
@@ -558,7 +558,7 @@ class ActionRunner:
         verify_ids(state.pod, user, ids)
         env = self._environment(spec)
         if self._has_history():
-            from edgek.pods.updates import gate
+            from edgek.pods.versions import gate
 
             await gate.admit(state.pod, spec.name, action.image, image, deps, self._context.event)
         await self._note_values(spec)
@@ -706,7 +706,7 @@ class ActionRunner:
     async def _note_values(self, spec: Container) -> None:
         state = self._state
         if any(references.of_pod(state.pod.spec)):
-            from edgek.mounts import staleness
+            from edgek.host.mounts import staleness
 
             taken = staleness.digests(state.pod, spec, state.objects.find)
             await self._write(partial(staleness.note, state.files.values(), spec.name, taken))
@@ -731,7 +731,7 @@ class ActionRunner:
         everything = pod.spec.enable_service_links
         if not everything and not accounts.has_token(pod, accounts.account_of(pod, snapshot)):
             return {}
-        from edgek.mounts.service_links import link_variables
+        from edgek.host.mounts.service_links import link_variables
 
         services = snapshot.list(Service, pod.key.namespace) if everything else ()
         return link_variables((*services, accounts.api_service(accounts.api_address(config))))

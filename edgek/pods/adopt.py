@@ -12,13 +12,13 @@ from collections.abc import Iterable, Iterator, Mapping
 from attrs import evolve
 
 from edgek.api.container import Container
+from edgek.api.kinds.pod_state import CUT_OFF, container_statuses
 from edgek.api.machinery import times
 from edgek.api.pod import ContainerStateRunning, ContainerStatus, Pod
-from edgek.api.podspec.state import CUT_OFF, container_statuses
+from edgek.host.runtime.interface import Listed
+from edgek.host.runtime.model import ContainerKind, ObservedContainer, ObservedPod, Phase, Sandbox
+from edgek.host.runtime.podman import payload
 from edgek.pods.status import UNKNOWN_EXIT, end_reason
-from edgek.runtime.interface import Listed
-from edgek.runtime.model import ContainerKind, ObservedContainer, ObservedPod, Phase, Sandbox
-from edgek.runtime.podman import payload
 
 # Labels can be edited by hand, so counts read from them are capped.
 COUNT_MAX = 1_000_000

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from edgek.api.pod import Pod
-from edgek.cache.snapshot import Snapshot
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.replication.backlog import Behind
 from edgek.controllers.policies import STOP, WITNESS, on_partition
-from edgek.replication.backlog import Behind
 
 WAITING = "this node is catching up with the other members"
 

@@ -18,36 +18,36 @@ import trio
 
 from edgek.api.container import Container, LifecycleHandler
 from edgek.api.core import ConfigMap, Node, Secret
+from edgek.api.kinds.pod_state import is_deleting
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import Pod
-from edgek.api.podspec.state import is_deleting
 from edgek.api.quantity import Quantity
-from edgek.cache.cache import Cache
-from edgek.cache.snapshot import Snapshot
-from edgek.classes import field, frozen
+from edgek.cluster.cache.cache import Cache
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Allocate, PutEvent, Store
 from edgek.config import Config
 from edgek.controllers.runtime.events import Recorder
 from edgek.controllers.runtime.types import Notice
 from edgek.errors import EdgekError, Unavailable
+from edgek.host.facts.devices import Devices
+from edgek.host.facts.grants import Grants
+from edgek.host.mounts.model import Mount
+from edgek.host.mounts.prepare import Source
+from edgek.host.mounts.rootwork import RootWork
+from edgek.host.runtime.exec.overrides import NONE, Overrides
+from edgek.host.runtime.interface import Info, Runtime
+from edgek.host.runtime.model import ProbeFacts
 from edgek.images.manager import Images
-from edgek.mounts.model import Mount
-from edgek.mounts.prepare import Source
-from edgek.mounts.rootwork import RootWork
 from edgek.network.ipam import allocate, contains
-from edgek.node.devices import Devices
-from edgek.node.grants import Grants
 from edgek.pods.kept_addresses import KeptAddresses
 from edgek.pods.logs.rotation import LogKeeper
 from edgek.pods.plan import RestartBackoff
 from edgek.pods.termination import grace_s
-from edgek.runtime.exec.overrides import NONE, Overrides
-from edgek.runtime.interface import Info, Runtime
-from edgek.runtime.model import ProbeFacts
 from edgek.storage.obstacles import Obstacle
-from edgek.store.api import Allocate, PutEvent, Store
+from edgek.util.classes import field, frozen
 
 if TYPE_CHECKING:
-    from edgek.mounts.protected import Protected
+    from edgek.host.mounts.protected import Protected
     from edgek.network.links.lan_device import LanDevice
 
 log = logging.getLogger(__name__)

@@ -10,7 +10,7 @@ from math import inf
 
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import DEPENDS_ON
-from edgek.cache.snapshot import Snapshot
+from edgek.cluster.cache.snapshot import Snapshot
 from edgek.pods.state import PodState
 
 RESUME_WAIT_S = 300.0  # After this long, a container that has run before starts without its peers.

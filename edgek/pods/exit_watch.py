@@ -13,15 +13,15 @@ from functools import partial
 import trio
 from attrs import evolve
 
-from edgek.api.podspec.state import CUT_OFF
+from edgek.api.kinds.pod_state import CUT_OFF
+from edgek.host.runtime.interface import Exit
+from edgek.host.runtime.model import ContainerKind, Hook, Phase
+from edgek.host.runtime.podman.oom import OomKills, cgroup_of
 from edgek.pods.dependencies import Dependencies
 from edgek.pods.probes.state import ProbeTasks
 from edgek.pods.state import Context, PodState
 from edgek.pods.status import UNKNOWN_EXIT, end_reason
 from edgek.pods.termination import grace_s, why_stopping
-from edgek.runtime.interface import Exit
-from edgek.runtime.model import ContainerKind, Hook, Phase
-from edgek.runtime.podman.oom import OomKills, cgroup_of
 
 log = logging.getLogger(__name__)
 

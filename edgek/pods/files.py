@@ -11,12 +11,12 @@ from contextlib import suppress
 from pathlib import Path
 
 from edgek.api.container import Container
+from edgek.api.kinds.pod_state import has_exited
 from edgek.api.pod import ContainerStatus, Pod
-from edgek.api.podspec.state import has_exited
 from edgek.config import Config
-from edgek.mounts.prepare import pod_dir, run_pod_dir
+from edgek.host.mounts.prepare import pod_dir, run_pod_dir
+from edgek.host.runtime.model import ObservedContainer
 from edgek.pods.logs import rotation
-from edgek.runtime.model import ObservedContainer
 from edgek.util import atomic
 
 CUT_OFF_LATE_S = 10.0  # from writing the marker to the first signal, during a shutdown

@@ -14,9 +14,9 @@ import trio
 
 from edgek.api.container import Container, LifecycleHandler
 from edgek.errors import EdgekError
+from edgek.host.runtime.exec.nsexec import Zygote
+from edgek.host.runtime.exec.overrides import NONE, Overrides
 from edgek.pods.probes.runner import OUTPUT_CHARACTERS_MAX, ask_http
-from edgek.runtime.exec.nsexec import Zygote
-from edgek.runtime.exec.overrides import NONE, Overrides
 
 
 class HookRunner:

@@ -10,17 +10,17 @@ from pathlib import Path
 import trio
 
 from edgek.api.meta import ObjectKey
-from edgek.classes import frozen
 from edgek.controllers.scheduler.priority import priorities
+from edgek.host.facts.health import RUNTIME, HealthRegistry
+from edgek.host.runtime.model import Phase
 from edgek.images.store import ImageStore
-from edgek.node.health import RUNTIME, HealthRegistry
 from edgek.pods.dependencies import Dependencies
 from edgek.pods.eviction.ranking import CRITICAL
 from edgek.pods.eviction.storage import written_bytes
 from edgek.pods.exec.attach import Attached
 from edgek.pods.volume_users import VolumeUsers
-from edgek.runtime.model import Phase
 from edgek.storage.task import Storage
+from edgek.util.classes import frozen
 
 UNKNOWN_SHOWN_MAX = 20  # quarantined pods listed by name; the count includes all
 

@@ -7,15 +7,15 @@ kills the containers when a lease expires.
 
 from __future__ import annotations
 
+from edgek.api.kinds.pod_state import is_deleting, is_leased
 from edgek.api.kinds.workloadpolicy import LAN_ADDRESS
 from edgek.api.meta import get_condition
-from edgek.api.podspec.state import is_deleting, is_leased
-from edgek.cache.snapshot import Snapshot
+from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.partition.lease_slots import identity, is_fenced
+from edgek.host.runtime.model import Phase
 from edgek.pods.dependencies import LeaseRequest, Leases
 from edgek.pods.state import PodState
 from edgek.pods.termination import grace_s
-from edgek.runtime.model import Phase
 
 
 def sync(state: PodState, snapshot: Snapshot, leases: Leases | None) -> None:

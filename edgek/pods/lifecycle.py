@@ -15,16 +15,11 @@ from signal import SIGKILL
 import trio
 
 from edgek.api.container import Container, ExecAction, Lifecycle, LifecycleHandler
+from edgek.api.kinds.pod_state import CUT_OFF
 from edgek.api.podspec import hooks
-from edgek.api.podspec.state import CUT_OFF
-from edgek.classes import evolve, frozen
-from edgek.pods.dependencies import Hooks
-from edgek.pods.probes.state import ProbeTasks
-from edgek.pods.state import Context, PodState
-from edgek.pods.termination import why_stopping
-from edgek.runtime.exec.overrides import rules_of
-from edgek.runtime.interface import Runtime
-from edgek.runtime.model import (
+from edgek.host.runtime.exec.overrides import rules_of
+from edgek.host.runtime.interface import Runtime
+from edgek.host.runtime.model import (
     Hook,
     ObservedContainer,
     Phase,
@@ -33,6 +28,11 @@ from edgek.runtime.model import (
     Signal,
     Stopping,
 )
+from edgek.pods.dependencies import Hooks
+from edgek.pods.probes.state import ProbeTasks
+from edgek.pods.state import Context, PodState
+from edgek.pods.termination import why_stopping
+from edgek.util.classes import evolve, frozen
 
 log = logging.getLogger(__name__)
 

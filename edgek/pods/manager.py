@@ -20,45 +20,55 @@ from typing import TYPE_CHECKING, Protocol
 
 import trio
 
-from edgek.api import digests, saved_config
 from edgek.api.core import ConfigMap, Node, Secret
 from edgek.api.grant import LOGS
 from edgek.api.ingress import Ingress, IngressClass
 from edgek.api.kinds.gateway import Gateway, GatewayClass, ReferenceGrant
+from edgek.api.kinds.hostports import taken
 from edgek.api.kinds.httproute import HTTPRoute
 from edgek.api.kinds.image import Image
 from edgek.api.kinds.ingressroute import IngressRoute
 from edgek.api.kinds.job import Job
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.kinds.pod_state import is_terminal
 from edgek.api.kinds.restorepoint import ProjectHistory, RestorePoint
 from edgek.api.kinds.service import Service
 from edgek.api.kinds.serviceaccount import ServiceAccount
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.podspec import references
-from edgek.api.podspec.hostports import taken
-from edgek.api.podspec.state import is_terminal
 from edgek.api.policies import WorkloadPolicy
+from edgek.api.stored import digests, saved_config
 from edgek.api.workload import WORKLOADS
-from edgek.cache.cache import Cache
+from edgek.cluster.cache.cache import Cache
+from edgek.cluster.security.pending import former_clusters
+from edgek.cluster.store.api import PutStatus, Store
 from edgek.config import Config
 from edgek.controllers.policies import may_have_saved_values
+from edgek.controllers.scheduling.demand import demand, room
 from edgek.errors import EdgekError, RuntimeFailed, RuntimeUnavailable, Unavailable
+from edgek.host.facts import pressure
+from edgek.host.facts.devices import Devices
+from edgek.host.facts.grants import Grants
+from edgek.host.facts.health import HealthRegistry, PartHealth
+from edgek.host.facts.pressure import Left
+from edgek.host.mounts.cleanup import UserNamespace, cleanup, empty, pause_pid
+from edgek.host.mounts.prepare import POD_VOLUMES
+from edgek.host.mounts.rootwork import MountNamespace, RootWork
+from edgek.host.runtime import image_names
+from edgek.host.runtime.exec.nsexec import Zygote
+from edgek.host.runtime.interface import Listed, Runtime
+from edgek.host.runtime.model import CheckImage, Phase
+from edgek.host.runtime.podman import payload, registry_config
+from edgek.host.runtime.podman.client import Client
+from edgek.host.runtime.podman.service import PodmanService
 from edgek.images.gc_task import ImageCollector
 from edgek.images.imported import Imported
 from edgek.images.manager import Images, Peers
 from edgek.images.rate_limits import RateLimits
 from edgek.images.repair import Repair
 from edgek.images.store import ImageStore
-from edgek.mounts.cleanup import UserNamespace, cleanup, empty, pause_pid
-from edgek.mounts.prepare import POD_VOLUMES
-from edgek.mounts.rootwork import MountNamespace, RootWork
-from edgek.node import pressure
-from edgek.node.devices import Devices
-from edgek.node.grants import Grants
-from edgek.node.health import HealthRegistry, PartHealth
-from edgek.node.pressure import Left
 from edgek.pods import adopt
 from edgek.pods.dependencies import (
     Addresses,
@@ -79,19 +89,9 @@ from edgek.pods.state import PodState
 from edgek.pods.usage import Gauge
 from edgek.pods.volume_users import VolumeUsers
 from edgek.pods.worker import PodWorker, stub
-from edgek.runtime import image_names
-from edgek.runtime.exec.nsexec import Zygote
-from edgek.runtime.interface import Listed, Runtime
-from edgek.runtime.model import CheckImage, Phase
-from edgek.runtime.podman import payload, registry_config
-from edgek.runtime.podman.client import Client
-from edgek.runtime.podman.service import PodmanService
-from edgek.scheduling.demand import demand, room
-from edgek.security.pending import former_clusters
 from edgek.storage.context import Connect, Context
 from edgek.storage.obstacles import are_rivals
 from edgek.storage.task import Storage
-from edgek.store.api import PutStatus, Store
 from edgek.util import inotify
 from edgek.util.on_demand import OnDemand
 
@@ -635,7 +635,7 @@ class _PodManager:
             ):
                 await changes.wait()
         from edgek.images import superseded
-        from edgek.pods.updates import kept, pinned, ports
+        from edgek.pods.versions import kept, pinned, ports
 
         def states() -> Iterator[PodState]:
             return (worker.state for worker in self._pods.workers.values())

@@ -27,15 +27,11 @@ from __future__ import annotations
 from math import inf
 
 from edgek.api.container import Container
+from edgek.api.kinds.pod_state import AWAITS, AWAITS_CLIENT, CUT_OFF, SIGNALLED, is_evicted
 from edgek.api.pod import Pod
 from edgek.api.podspec import vpn_client
 from edgek.api.podspec.options import RESTART, restart_rule
-from edgek.api.podspec.state import AWAITS, AWAITS_CLIENT, CUT_OFF, SIGNALLED, is_evicted
-from edgek.classes import evolve, frozen
-from edgek.pods.options import vpn
-from edgek.pods.plan_builder import PlanBuilder
-from edgek.pods.termination import UNWANTED, end, grace_s
-from edgek.runtime.model import (
+from edgek.host.runtime.model import (
     AllocateAddress,
     CheckImage,
     ContainerKind,
@@ -58,7 +54,11 @@ from edgek.runtime.model import (
     StartSandbox,
     WaitingReason,
 )
+from edgek.pods.options import vpn
+from edgek.pods.plan_builder import PlanBuilder
+from edgek.pods.termination import UNWANTED, end, grace_s
 from edgek.util.backoff import backoff_s
+from edgek.util.classes import evolve, frozen
 
 # After running this long, a container's earlier crashes are forgotten, as in kubelet.
 BACKOFF_RESET_S = 600.0

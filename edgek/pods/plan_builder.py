@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from edgek.api.container import Container
 from edgek.api.pod import Pod
-from edgek.classes import field, frozen
-from edgek.runtime.model import Action, Plan, PlanInputs, WaitingReason
+from edgek.host.runtime.model import Action, Plan, PlanInputs, WaitingReason
+from edgek.util.classes import field, frozen
 
 
 @frozen

@@ -14,8 +14,6 @@ from typing import TypeVar
 import trio
 from attrs import evolve
 
-from edgek.access import tokens
-from edgek.access.accounts import account_of, automounts
 from edgek.api.container import Container, ObjectFieldSelector, VolumeMount
 from edgek.api.core import ConfigMap
 from edgek.api.meta import ObjectKey
@@ -30,10 +28,12 @@ from edgek.api.volume import (
     Volume,
     VolumeProjection,
 )
+from edgek.cluster.accounts import account_of, automounts
+from edgek.cluster.security import authority, nodekey, trust
+from edgek.controllers.access import tokens
 from edgek.errors import ObjectMissing
-from edgek.mounts.contents import Sources
+from edgek.host.mounts.contents import Sources
 from edgek.pods.dependencies import Dependencies
-from edgek.security import authority, nodekey, trust
 from edgek.util import clock_jump
 
 log = logging.getLogger(__name__)

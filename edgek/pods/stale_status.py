@@ -14,14 +14,14 @@ from collections.abc import Callable, Iterator
 
 from attrs import evolve
 
-from edgek import released_texts
+from edgek.api import released_texts
 from edgek.api.codec import unstructure_part
 from edgek.api.machinery import times
 from edgek.api.meta import Condition, set_condition
 from edgek.api.pod import ContainerState, ContainerStateWaiting, ContainerStatus, Pod, PodStatus
-from edgek.cache.snapshot import Snapshot
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import PutStatus, Store
 from edgek.errors import EdgekError
-from edgek.store.api import PutStatus, Store
 
 log = logging.getLogger(__name__)
 

@@ -9,17 +9,13 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from edgek.api.container import Container
+from edgek.api.kinds.pod_state import is_one_off
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.podspec.devices import ClosedDevices
-from edgek.api.podspec.state import is_one_off
-from edgek.classes import define, evolve, field, frozen
-from edgek.mounts.pinned import Pinned
-from edgek.mounts.prepare import Prepared, Source
-from edgek.pods.exec.attach import FirstClient
-from edgek.pods.files import PodFiles
-from edgek.pods.plan import finished
-from edgek.runtime.model import (
+from edgek.host.mounts.pinned import Pinned
+from edgek.host.mounts.prepare import Prepared, Source
+from edgek.host.runtime.model import (
     Image,
     ObservedContainer,
     ObservedPod,
@@ -28,6 +24,10 @@ from edgek.runtime.model import (
     Stopping,
     WaitingReason,
 )
+from edgek.pods.exec.attach import FirstClient
+from edgek.pods.files import PodFiles
+from edgek.pods.plan import finished
+from edgek.util.classes import define, evolve, field, frozen
 
 
 @frozen

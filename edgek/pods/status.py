@@ -7,9 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 
-from edgek import released_texts
+from edgek.api import released_texts
 from edgek.api.container import Container
 from edgek.api.kinds.pod import HEALTHY, PROBE_NOT_RUN, PROBE_REJECTED, PROBES_PASSING
+from edgek.api.kinds.pod_state import COMPLETED, LEASED, has_ended
 from edgek.api.machinery import times
 from edgek.api.meta import Condition, get_condition, set_condition
 from edgek.api.pod import (
@@ -28,11 +29,8 @@ from edgek.api.pod import (
 from edgek.api.podspec.devices import ClosedDevices, closed_by_container, closed_facts
 from edgek.api.podspec.hooks import POST_START_ERROR
 from edgek.api.podspec.qos import qos_of
-from edgek.api.podspec.state import COMPLETED, LEASED, has_ended
-from edgek.classes import evolve, field, frozen
-from edgek.explain import start_errors
-from edgek.runtime.image_names import with_digest
-from edgek.runtime.model import (
+from edgek.host.runtime.image_names import with_digest
+from edgek.host.runtime.model import (
     ContainerKind,
     Hook,
     ObservedContainer,
@@ -41,7 +39,9 @@ from edgek.runtime.model import (
     ProbeFacts,
     WaitingReason,
 )
-from edgek.runtime.podman.payload import unenforced
+from edgek.host.runtime.podman.payload import unenforced
+from edgek.status.explain import start_errors
+from edgek.util.classes import evolve, field, frozen
 
 MESSAGE_CHARS_MAX = 4096  # as Kubernetes bounds a termination message
 UNKNOWN_EXIT = 137  # Kubernetes' exit code for a container whose exit was not observed

@@ -14,11 +14,11 @@ import trio
 
 from edgek.api.codec import unstructure_part
 from edgek.api.kinds.pod import HEALTHY, PORTS_FREE, PORTS_OPEN
+from edgek.api.kinds.pod_state import EVICTED, LEASED
 from edgek.api.meta import ObjectKey, get_condition
 from edgek.api.pod import ContainerState, PodStatus
-from edgek.api.podspec.state import EVICTED, LEASED
+from edgek.cluster.store.api import PutStatus, Store
 from edgek.errors import Conflict, EdgekError, NotFound
-from edgek.store.api import PutStatus, Store
 
 log = logging.getLogger(__name__)
 

@@ -17,8 +17,8 @@ from __future__ import annotations
 from math import inf
 
 from edgek.api.pod import Pod
+from edgek.host.runtime.model import Hook, ObservedContainer, RunPreStop, Signal, Stopping
 from edgek.pods.plan_builder import PlanBuilder
-from edgek.runtime.model import Hook, ObservedContainer, RunPreStop, Signal, Stopping
 
 UNWANTED = "Killing"  # the reason where nothing is wrong with the container
 GRACE_S_DEFAULT = 30

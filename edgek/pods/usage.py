@@ -1,7 +1,7 @@
 """Measures the containers' resource usage on demand, from two samples taken WINDOW_S apart.
 
 Concurrent requests share one measurement. The numbers come from the kernel's files (see
-`node/usage.py`), not from Podman.
+`host/facts/usage.py`), not from Podman.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 
 import trio
 
-from edgek.node.usage import Measured, Sample, between, read_container, read_host
+from edgek.host.facts.usage import Measured, Sample, between, read_container, read_host
 
 # Long enough that one clock tick (10 ms) is 1% of a CPU, and short enough for a user to wait.
 WINDOW_S = 1.0

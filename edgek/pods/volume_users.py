@@ -9,11 +9,11 @@ import trio
 
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
-from edgek.classes import field, frozen
 from edgek.errors import Unavailable
+from edgek.host.runtime.model import ObservedContainer, Phase
 from edgek.pods.state import PodState
 from edgek.pods.worker import PodWorker
-from edgek.runtime.model import ObservedContainer, Phase
+from edgek.util.classes import field, frozen
 
 
 @frozen

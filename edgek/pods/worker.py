@@ -40,13 +40,7 @@ from edgek.api.kinds.pod import (
     VOLUMES_KEPT,
     unkept_message,
 )
-from edgek.api.kinds.workloadpolicy import LAN_ADDRESS
-from edgek.api.machinery import times
-from edgek.api.meta import Condition, ObjectMeta, StrMap, get_condition, set_condition
-from edgek.api.pod import LIMITS_ENFORCED, Pod, PodStatus
-from edgek.api.podspec import references, vpn_client
-from edgek.api.podspec.options import COMPOSE_SERVICE, DEPENDS_ON, RESTART, restart_rule
-from edgek.api.podspec.state import (
+from edgek.api.kinds.pod_state import (
     AWAITS_CLIENT,
     AWAITS_POINT,
     CUT_OFF,
@@ -56,7 +50,15 @@ from edgek.api.podspec.state import (
     has_docker_names,
     least_grace_s,
 )
+from edgek.api.kinds.workloadpolicy import LAN_ADDRESS
+from edgek.api.machinery import times
+from edgek.api.meta import Condition, ObjectMeta, StrMap, get_condition, set_condition
+from edgek.api.pod import LIMITS_ENFORCED, Pod, PodStatus
+from edgek.api.podspec import references, vpn_client
+from edgek.api.podspec.options import COMPOSE_SERVICE, DEPENDS_ON, RESTART, restart_rule
 from edgek.api.workload import NEXT_IMAGES, Workload
+from edgek.cluster.store.api import Delete
+from edgek.controllers.findings import top_workload
 from edgek.controllers.policies import (
     cut_off_message,
     lan_policy,
@@ -65,11 +67,23 @@ from edgek.controllers.policies import (
     unheard_message,
 )
 from edgek.errors import Conflict, EdgekError, NotFound, Unavailable
-from edgek.explain.findings import top_workload
+from edgek.host.mounts.contents import has_downward_api
+from edgek.host.mounts.pinned import Pinned
+from edgek.host.mounts.usage import StorageLimits, limits_of
+from edgek.host.runtime.interface import Listed
+from edgek.host.runtime.model import (
+    Action,
+    ContainerKind,
+    Disconnect,
+    Finish,
+    Phase,
+    Plan,
+    PlanInputs,
+    RunPreStop,
+    Signal,
+    WaitingReason,
+)
 from edgek.images.manager import COPYING
-from edgek.mounts.contents import has_downward_api
-from edgek.mounts.pinned import Pinned
-from edgek.mounts.usage import StorageLimits, limits_of
 from edgek.pods import adopt as adopting
 from edgek.pods import catching_up, lease
 from edgek.pods.actions import ActionRunner
@@ -95,28 +109,14 @@ from edgek.pods.status import (
 )
 from edgek.pods.status_writer import StatusWriter
 from edgek.pods.termination import STOP_MARGIN_S, grace_s
-from edgek.runtime.interface import Listed
-from edgek.runtime.model import (
-    Action,
-    ContainerKind,
-    Disconnect,
-    Finish,
-    Phase,
-    Plan,
-    PlanInputs,
-    RunPreStop,
-    Signal,
-    WaitingReason,
-)
 from edgek.storage.obstacles import Obstacle
-from edgek.store.api import Delete
 
 if TYPE_CHECKING:
     from edgek.pods.host.lan import LanAddress
     from edgek.pods.host.lost_folders import FolderWatch
     from edgek.pods.options.tunnel_watch import TunnelWatch
-from edgek.routes.targets import is_direct
-from edgek.routes.usage import routed_ports
+from edgek.network.routes.targets import is_direct
+from edgek.network.routes.usage import routed_ports
 
 log = logging.getLogger(__name__)
 
@@ -150,7 +150,7 @@ class PodWorker:
         self._exits = ExitWatcher(state, context, deps, probes)
         self.eviction = Eviction(state, context)
         self.ports = PortWatch(state, deps.snapshot, deps.routing)
-        self.listening: Condition | None = None  # set by `pods/updates/ports.py`
+        self.listening: Condition | None = None  # set by `pods/versions/ports.py`
         self._tunnel: TunnelWatch | None = None
         self._folder_watches: dict[str, FolderWatch] = {}  # by container id
         self.lan: LanAddress | None = None  # set once the pod has or had a LAN address
@@ -457,7 +457,7 @@ class PodWorker:
         state, snapshot, found = self.state, self._deps.snapshot, {}
         top = top_workload(state.pod, snapshot)
         if isinstance(top, Workload) and may_have_saved_values(top, snapshot):
-            from edgek.updates import saved_config
+            from edgek.projects.updates.records import saved_config
 
             found = saved_config.for_pod(state.pod, top, snapshot)
         if found != state.objects.saved and not state.is_ending():
@@ -471,7 +471,7 @@ class PodWorker:
             self._fetching, self._fetch_scope = request, trio.CancelScope()
             self.state.next_images.clear()
             if request:
-                from edgek.pods.updates.prefetch import run
+                from edgek.pods.versions.prefetch import run
 
                 self._background(
                     run, request, self.state, self._deps, self._event, self._fetch_scope
@@ -867,7 +867,7 @@ class PodWorker:
         state = self.state
         if not any(references.of_pod(state.pod.spec)):
             return None
-        from edgek.mounts.staleness import condition
+        from edgek.host.mounts.staleness import condition
 
         running = (c for c in state.pod.spec.every_container if state.running(c.name))
         return condition(state.pod, running, state.files.values(), self._deps.snapshot.find)

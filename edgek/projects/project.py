@@ -11,13 +11,13 @@ from edgek.api.kinds.pod import Pod
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.api.workload import WORKLOADS, Workload
-from edgek.cache.snapshot import Snapshot
-from edgek.classes import frozen
+from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.policies import policy_for
 from edgek.projects import stopping
+from edgek.util.classes import frozen
 
 if TYPE_CHECKING:
-    from edgek.api.project_record import ProjectRecord
+    from edgek.api.stored.project_record import ProjectRecord
     from edgek.controllers.storage.places import Place
 
 T = TypeVar("T", bound=Object)
@@ -61,7 +61,7 @@ class Project:
 
         The record holds secrets, so only an administrator may be shown any part of it.
         """
-        from edgek.api import project_record
+        from edgek.api.stored import project_record
 
         return project_record.read(self.snapshot.find(project_record.key_of(self.name)))
 

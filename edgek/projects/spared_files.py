@@ -11,10 +11,10 @@ from pathlib import PurePosixPath
 
 from edgek.api.kinds.persistentvolume import ONLY
 from edgek.api.kinds.persistentvolumeclaim import FOLDER, PersistentVolumeClaim
-from edgek.cache.snapshot import Snapshot
-from edgek.classes import frozen
-from edgek.compose.host import SOURCE
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.projects.compose.host import SOURCE
 from edgek.projects.project import Project
+from edgek.util.classes import frozen
 
 # Below this feature level, an agent never replaces the usual names at the top of any folder.
 LEVEL = 5

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from enum import StrEnum
 from typing import NamedTuple
 
-from edgek.document import Doc
+from edgek.api.document import Doc
 
 
 class Stage(StrEnum):

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from edgek.api.codec import unstructure
+from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.pod import Pod
-from edgek.api.podspec import state as podstate
 from edgek.projects import stopping
 from edgek.projects.project import AnyWorkload
 

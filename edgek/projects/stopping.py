@@ -11,7 +11,7 @@ import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
-from edgek.document import Doc, Document
+from edgek.api.document import Doc, Document
 
 STOPPED = "edgek.dev/replicas-before-stop"
 DEPENDS_ON = "edgek.dev/depends-on"  # as in `api/podspec/options.py`

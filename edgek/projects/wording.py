@@ -7,7 +7,7 @@ from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.pod import Pod
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.podspec.options import COMPOSE_PROJECT, COMPOSE_SERVICE, listed
-from edgek.cache.snapshot import Snapshot, workload_of
+from edgek.cluster.cache.snapshot import Snapshot, workload_of
 
 EDIT_FILE = "edit the Compose file"
 
@@ -24,7 +24,7 @@ def service_of(obj: Object, snapshot: Snapshot, container: str = "") -> str:
         return ""
     # An agent without Compose projects does not need their memory.
     from edgek.api.kinds.service import ALIASES
-    from edgek.compose.names import dns_name
+    from edgek.projects.compose.names import dns_name
 
     name = container or obj.metadata.labels[COMPOSE_SERVICE]
     record = snapshot.find(ObjectKey("Service", obj.key.namespace, name))
@@ -67,7 +67,7 @@ def _path_in_file(claim: PersistentVolumeClaim) -> str:
     """Return the path by which a Compose file names the claim's folder, or ""."""
     if COMPOSE_PROJECT not in claim.metadata.labels:
         return ""
-    from edgek.compose.host import SOURCE
+    from edgek.projects.compose.host import SOURCE
 
     path = claim.metadata.annotations.get(SOURCE, "")
     return path if not path or path.startswith((".", "/")) else f"./{path}"

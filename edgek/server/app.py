@@ -13,7 +13,8 @@ from functools import partial
 
 from attrs import evolve
 
-from edgek.access.principal import AUTHENTICATED, PRINCIPAL_HEADER
+from edgek.cluster.store.authors import WRITER
+from edgek.controllers.access.principal import AUTHENTICATED, PRINCIPAL_HEADER
 from edgek.errors import EdgekError, Forbidden
 from edgek.server import audit, routes, statuses
 from edgek.server.context import Context, kind_of
@@ -23,7 +24,6 @@ from edgek.server.native import handlers as native
 from edgek.server.rest import answers, bodies, discovery, patch, read, write
 from edgek.server.routes import Route
 from edgek.server.writers import writer_of
-from edgek.store.authors import WRITER
 
 log = logging.getLogger(__name__)
 
@@ -182,7 +182,7 @@ def _occasional(verb: str) -> Verb:
         case "pulls":
             from edgek.server.native.pulls import serve
         case "updates":
-            from edgek.server.native.updates import serve
+            from edgek.server.native.image_updates import serve
         case "project-move":
             from edgek.server.native.project_move import serve
         case "project":
@@ -194,13 +194,13 @@ def _occasional(verb: str) -> Verb:
         case "data":
             from edgek.server.native.data import serve
         case "autoscaling":
-            from edgek.server.native.autoscaling import serve
+            from edgek.server.autoscaling import serve
         case "loops":
             from edgek.server.native.loops import serve
         case "inspect":
             from edgek.server.native.inspection import serve
         case "plan":
-            from edgek.server.native import action_plans
+            from edgek.server.dashboard import action_plans
 
             return partial(action_plans.serve, handle)
         case "drain":
@@ -230,7 +230,7 @@ def _occasional(verb: str) -> Verb:
         case "processes":
             from edgek.server.native.processes import serve
         case "files":
-            from edgek.server.streams.files import serve
+            from edgek.server.volumes.container_files import serve
         case "log":
             from edgek.server.streams.pods import log as serve
         case "exec":

@@ -6,16 +6,16 @@ reaches connections that are already open.
 
 from __future__ import annotations
 
-from edgek.access import tokens
-from edgek.access.principal import AUTHENTICATED, SESSION_PREFIX, Principal
 from edgek.api.kinds.user import RESERVED, User
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
+from edgek.cluster.security.api_certificates import read_user
+from edgek.cluster.store.api import Document
+from edgek.controllers.access import tokens
+from edgek.controllers.access.principal import AUTHENTICATED, SESSION_PREFIX, Principal
 from edgek.errors import Unauthorized
-from edgek.security.api_certificates import read_user
 from edgek.server.context import Context
 from edgek.server.http.messages import Request
-from edgek.store.api import Document
 
 ANONYMOUS = Principal("system:anonymous", ("system:unauthenticated",))
 PUBLIC_PATHS = frozenset({"/healthz", "/livez", "/readyz", "/version"})
@@ -28,8 +28,8 @@ def authenticate(context: Context, request: Request) -> Principal:
     if _is_before_login(request):
         return ANONYMOUS
     if SESSION_PREFIX in request.header("authorization") + request.header("sec-websocket-protocol"):
-        from edgek.dashboard.sessions import token_of
         from edgek.server.dashboard.login import refuse_other_origins, sessions_of
+        from edgek.server.dashboard.sessions import token_of
 
         refuse_other_origins(request)
         return sessions_of(context).user_of(token_of(request.headers))

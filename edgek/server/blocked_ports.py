@@ -7,8 +7,8 @@ from contextlib import closing
 
 import trio
 
+from edgek.api.document import Doc
 from edgek.config import Config
-from edgek.document import Doc
 from edgek.errors import EdgekError
 from edgek.network import firewall
 from edgek.network.foreign import filter_chains

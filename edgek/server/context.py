@@ -8,31 +8,31 @@ from typing import TYPE_CHECKING, Protocol
 
 import trio
 
-from edgek.admission.batch import Batch
 from edgek.api import codec
 from edgek.api.core import Node
 from edgek.api.kinds.rbac import ClusterRole
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.registry import KINDS, Kind
-from edgek.cache.cache import Cache
-from edgek.cache.node_liveness import present_node, present_pod
-from edgek.classes import frozen
+from edgek.cluster.cache.cache import Cache
+from edgek.cluster.cache.node_liveness import present_node, present_pod
+from edgek.cluster.store.api import Document, Revision, Store
 from edgek.config import Config
+from edgek.controllers.admission.batch import Batch
 from edgek.errors import BadRequest, NotFound
-from edgek.printers import describe_storage
 from edgek.server.http.messages import Request
 from edgek.server.port import Port
 from edgek.server.routes import Route
 from edgek.server.statuses import resource
 from edgek.server.streams.pod_io import PodIO
-from edgek.store.api import Document, Revision, Store
+from edgek.status.printers import describe_storage
+from edgek.util.classes import frozen
 
 if TYPE_CHECKING:
-    from edgek.access.authorizer import Rights
+    from edgek.cluster.security.authority import Authority
+    from edgek.controllers.access.authorizer import Rights
     from edgek.images.store import ImageStore
     from edgek.images.tags.checks import Checker
-    from edgek.security.authority import Authority
     from edgek.storage.replicas.task import Replicas
     from edgek.storage.volumes.volumes import NodeVolumes
 
@@ -43,7 +43,7 @@ Remote = Callable[[str], Awaitable[trio.abc.Stream]]  # node name -> a stream th
 
 
 class Cluster(Protocol):
-    """Administers the cluster, as `edgek.peers.admin.ClusterAdmin` does."""
+    """Administers the cluster, as `edgek.agent.peers.admin.ClusterAdmin` does."""
 
     def describe(self) -> Document: ...
     def create_token(self, ttl_s: int, uses: int) -> Document: ...
@@ -63,7 +63,7 @@ class Cluster(Protocol):
 
 
 class Autoscaling(Protocol):
-    """This node's autoscaling loops, as `edgek.autoscaling.task.Loops` runs them."""
+    """This node's autoscaling loops, as `edgek.agent.autoscaling.task.Loops` runs them."""
 
     def reports(self) -> Sequence[Document]: ...
     async def measure(self, topic: str) -> object: ...
@@ -135,7 +135,7 @@ def shown(context: Context, doc: Document) -> Document:
     if presence.away and doc["kind"] == Pod.KIND:
         return present_pod(doc, presence)
     if presence.away and doc["kind"] == "GitSource":
-        from edgek.behaviours.gitsource import presented
+        from edgek.status.behaviours.gitsource import presented
 
         return presented(doc, context.cache.snapshot)
     if "aggregationRule" in doc:
@@ -146,7 +146,7 @@ def shown(context: Context, doc: Document) -> Document:
 def built_in(kind: str, store: Store) -> dict[str, Document]:
     """The objects of a kind that exist without being stored, by name."""
     if kind == "ClusterRole":
-        from edgek.access.built_in import ROLES
+        from edgek.controllers.access.built_in import ROLES
 
         return {name: codec.unstructure(role) for name, role in ROLES.items()}
     return describe_storage.built_in(kind, store)
@@ -194,7 +194,7 @@ def _with_port(node: Document, port: int) -> Document:
 
 def _with_aggregated_rules(context: Context, doc: Document) -> Document:
     """A ClusterRole with the rules that it collects, which are never stored."""
-    from edgek.access.authorizer import rules_of
+    from edgek.controllers.access.authorizer import rules_of
 
     role = codec.structure_lenient(doc)
     assert isinstance(role, ClusterRole)

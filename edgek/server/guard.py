@@ -16,8 +16,8 @@ import orjson
 import trio
 from attrs import evolve
 
-from edgek.access.authorizer import ACCOUNT_PREFIX, Access, Rights, account
-from edgek.access.principal import AUTHENTICATED, PRINCIPAL_HEADER, Principal
+from edgek.controllers.access.authorizer import ACCOUNT_PREFIX, Access, Rights, account
+from edgek.controllers.access.principal import AUTHENTICATED, PRINCIPAL_HEADER, Principal
 from edgek.errors import BadRequest, EdgekError, Unauthorized
 from edgek.server import permissions
 from edgek.server.authentication import authenticate

@@ -14,6 +14,7 @@ from collections.abc import Iterator
 from edgek.api.advice import command
 from edgek.api.cluster import Member
 from edgek.api.codec import unstructure
+from edgek.api.document import Doc
 from edgek.api.kinds.cronjob import CronJob
 from edgek.api.kinds.job import Job
 from edgek.api.kinds.pod import Pod
@@ -21,12 +22,11 @@ from edgek.api.kinds.statefulset import StatefulSet
 from edgek.api.meta import Object
 from edgek.api.podspec.spec import PodSpec
 from edgek.api.workload import WORKLOADS, Workload
-from edgek.cache.snapshot import Snapshot
-from edgek.controllers.storage.replicas import members
-from edgek.document import Doc
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.replication.backlog import Behind
+from edgek.controllers.claims.replicas import members
 from edgek.errors import Conflict
 from edgek.projects import stopping
-from edgek.replication.backlog import Behind
 
 
 def describe_wait(snapshot: Snapshot) -> str:

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 
-from edgek.access import powers
-from edgek.access.authorizer import ADMINISTER, Access, Rights
 from edgek.api.meta import ObjectKey
+from edgek.controllers.access import powers
+from edgek.controllers.access.authorizer import ADMINISTER, Access, Rights
 from edgek.errors import Forbidden
 from edgek.server.context import find_kind, key_of
 from edgek.server.http.messages import Request

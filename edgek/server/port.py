@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from edgek.node.health import HealthRegistry, PartHealth
-from edgek.security.trust import Trust
+from edgek.cluster.security.trust import Trust
+from edgek.host.facts.health import HealthRegistry, PartHealth
 
 if TYPE_CHECKING:
-    from edgek.dashboard.sessions import Sessions
+    from edgek.server.dashboard.sessions import Sessions
 
 log = logging.getLogger(__name__)
 

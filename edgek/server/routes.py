@@ -38,8 +38,8 @@ from urllib.parse import unquote
 
 from edgek.api.machinery import unsupported
 from edgek.api.registry import KINDS, Kind
-from edgek.classes import evolve, frozen
 from edgek.errors import EdgekError, NotFound, UnknownRoute
+from edgek.util.classes import evolve, frozen
 
 NATIVE_GROUP = "edgek.dev"
 NATIVE_VERBS = frozenset({"apply", "status", "why", "describe", "conflicts"})

@@ -11,15 +11,15 @@ from collections.abc import Awaitable, Callable
 import trio
 from attrs import evolve
 
-from edgek.access.accounts import api_needed
 from edgek.api.kinds.serviceaccount import ServiceAccount
 from edgek.api.kinds.user import User
 from edgek.api.pod import Pod
+from edgek.cluster.accounts import api_needed
+from edgek.cluster.store.api import Document
 from edgek.server import app
 from edgek.server.context import Context
 from edgek.server.listener import Server, limits_of, listening
 from edgek.server.port import Port
-from edgek.store.api import Document
 from edgek.util.sockets import bind
 
 log = logging.getLogger(__name__)

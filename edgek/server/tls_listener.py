@@ -18,11 +18,11 @@ from functools import partial
 import trio
 from attrs import evolve
 
-from edgek.access.accounts import api_address
+from edgek.cluster.accounts import api_address
+from edgek.cluster.security import api_certificates
+from edgek.cluster.security.trust import Trust
 from edgek.config import Config
 from edgek.errors import EdgekError, TooManyRequests, Unauthorized
-from edgek.security import api_certificates
-from edgek.security.trust import Trust
 from edgek.server import app, audit
 from edgek.server.authentication import authenticate
 from edgek.server.context import Context, Remote

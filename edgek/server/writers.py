@@ -6,9 +6,9 @@ import pwd
 import re
 from functools import lru_cache
 
-from edgek.access.principal import ADMINISTRATOR
+from edgek.cluster.store.authors import CLIENT
+from edgek.controllers.access.principal import ADMINISTRATOR
 from edgek.server.http.messages import Request
-from edgek.store.authors import CLIENT
 
 MANAGER_CHARS_MAX = 128
 _PROGRAM = re.compile(r"[\w.+-]{1,24}( [a-z-]{1,16}\b){0,2}", re.ASCII)

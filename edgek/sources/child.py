@@ -12,13 +12,13 @@ from functools import partial
 from attrs import evolve
 
 from edgek.api.files.documents import Written
-from edgek.api.machinery.limits import text_bytes
 from edgek.api.manifest import Manifest, load_written
-from edgek.api.project_record import ProjectRecord
-from edgek.compose.host import Host
+from edgek.api.stored.project_record import ProjectRecord
 from edgek.errors import FieldError, Invalid
+from edgek.projects.compose.host import Host
 from edgek.sources import find, objects
 from edgek.sources.tree import Tree, refusal
+from edgek.util.limits import text_bytes
 
 # For this process, and again for kustomize. Both share the memory limit of the agent's service.
 MEMORY_BYTES_MAX = 256 << 20

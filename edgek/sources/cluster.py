@@ -8,13 +8,13 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import trio
 
-from edgek.document import Document
+from edgek.api.document import Document
+from edgek.cluster.store.api import Store
 from edgek.errors import EdgekError
-from edgek.store.api import Store
 
 if TYPE_CHECKING:
-    from edgek.compose.host import Host
     from edgek.images.store import ImageStore
+    from edgek.projects.compose.host import Host
 
 PULL_LIMIT_S = 600  # for all images of one source
 Images = Callable[[], Awaitable["ImageStore"]]
@@ -26,7 +26,7 @@ class Cluster(NamedTuple):
 
     async def survey(self) -> dict[str, Host]:
         """Return the state of every namespace, since a project's name is not known beforehand."""
-        from edgek.compose import survey
+        from edgek.projects.compose import survey
 
         def docs(kind: str, namespace: str) -> Sequence[Document]:
             return self.store.list(kind, namespace).docs

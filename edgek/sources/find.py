@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 from edgek.api.files.documents import plain, tolerate_duplicates
-from edgek.compose.names import VARIABLE_PREFIX, files_in, is_compose, is_compose_name
 from edgek.errors import FieldError, Invalid
+from edgek.projects.compose.names import VARIABLE_PREFIX, files_in, is_compose, is_compose_name
 from edgek.sources.tree import Tree, kustomization_in
 
 SUFFIXES = (".yaml", ".yml", ".json")
@@ -63,7 +63,7 @@ def _included(unit: str, tree: Tree, environment: Environment) -> set[str]:
     is_folder = os.path.isdir(unit)
     if kustomization_in(unit) or not (is_folder or is_compose_name(os.path.basename(unit))):
         return set()
-    from edgek.compose.reading import loading, selection
+    from edgek.projects.compose.reading import loading, selection
 
     files = compose_files_in(unit) if is_folder else [unit]
     request = selection.Request(files, environment.env_files, unit if is_folder else "")
@@ -134,7 +134,7 @@ def _names_files(
     is_given = any(name.startswith(VARIABLE_PREFIX) for name in variables)
     if not (is_given or env_files or os.path.isfile(folder / ".env")):
         return False
-    from edgek.compose.reading import selection
+    from edgek.projects.compose.reading import selection
 
     files = selection.files_for(selection.Request((), env_files, str(folder)), tree, variables)
     if not any(map(os.path.isfile, files)):

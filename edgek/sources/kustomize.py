@@ -20,10 +20,10 @@ from edgek.api.files.documents import (
     read_all,
     tolerate_duplicates,
 )
-from edgek.api.files.places import FileSpot, Place, Spot, in_file
+from edgek.api.machinery.places import FileSpot, Place, Spot, in_file
 from edgek.api.machinery.rules import label_problem
 from edgek.errors import FieldError, Invalid
-from edgek.install import packages
+from edgek.host.install import packages
 from edgek.sources.tree import KUSTOMIZATIONS, Tree, kustomization_in, refusal
 from edgek.util.input_files import NotRegular
 

@@ -7,16 +7,16 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
 from edgek.api.files.documents import Written, plain, read_all
-from edgek.api.files.places import in_file
-from edgek.compose import names
+from edgek.api.machinery.places import in_file
 from edgek.errors import FieldError
+from edgek.projects.compose import names
 from edgek.sources import find
 from edgek.sources.tree import KUSTOMIZATIONS, Tree, kustomization_in
 
 if TYPE_CHECKING:
-    from edgek.api.project_record import ProjectRecord
-    from edgek.compose.host import Host, Ungranted
-    from edgek.compose.project import Project
+    from edgek.api.stored.project_record import ProjectRecord
+    from edgek.projects.compose.host import Host, Ungranted
+    from edgek.projects.compose.project import Project
 
 
 class Options(NamedTuple):
@@ -78,8 +78,8 @@ def compose(
 
 def load(files: Sequence[str], tree: Tree, options: Options, folder: str) -> Project:
     """Load a Compose project. If its `folder` was named, `files` are the usual ones in that."""
-    from edgek.compose import own_files
-    from edgek.compose.reading import loading
+    from edgek.projects.compose import own_files
+    from edgek.projects.compose.reading import loading
 
     project = loading.load(
         files,
@@ -111,9 +111,9 @@ def translated(
     ungranted: dict[str, Ungranted] | None = None,
 ) -> list[Written]:
     """Return a loaded project's objects. `ungranted` gets an entry for its namespace."""
-    from edgek.compose.draft import Site, dns_name
-    from edgek.compose.host import Host, Ungranted
-    from edgek.compose.translate import translate
+    from edgek.projects.compose.draft import Site, dns_name
+    from edgek.projects.compose.host import Host, Ungranted
+    from edgek.projects.compose.translate import translate
 
     warnings += project.warnings
     survey = options.survey or (lambda _: Host(as_docker=options.as_docker))

@@ -16,9 +16,9 @@ import trio
 
 from edgek import LOCATION
 from edgek.api.manifest import Manifest
-from edgek.api.project_record import ProjectRecord
-from edgek.compose.host import unknown_volumes_warning
+from edgek.api.stored.project_record import ProjectRecord
 from edgek.errors import FieldError
+from edgek.projects.compose.host import unknown_volumes_warning
 from edgek.sources.cluster import Cluster
 
 TIME_LIMIT_S = 120

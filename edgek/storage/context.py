@@ -13,15 +13,15 @@ from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.storageclass import StorageClass
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import Pod
-from edgek.cache.cache import Cache
-from edgek.cache.snapshot import Snapshot
-from edgek.classes import field, frozen
+from edgek.cluster.cache.cache import Cache
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Store
 from edgek.config import Config
-from edgek.mounts.rootwork import RootWork
-from edgek.node.grants import Grants
-from edgek.node.health import HealthRegistry
-from edgek.runtime.exec.nsexec import Zygote
-from edgek.store.api import Store
+from edgek.host.facts.grants import Grants
+from edgek.host.facts.health import HealthRegistry
+from edgek.host.mounts.rootwork import RootWork
+from edgek.host.runtime.exec.nsexec import Zygote
+from edgek.util.classes import field, frozen
 from edgek.util.gates import Gates
 
 KINDS = (PersistentVolume, PersistentVolumeClaim, StorageClass)

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from edgek.api import holds
 from edgek.api.kinds.persistentvolume import FROM_COPY, HOLD, WITH_PROJECT
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import COMPOSE_SERVICE
+from edgek.api.stored import holds
 from edgek.api.volume import Volume
-from edgek.cache import claims
-from edgek.cache.snapshot import Snapshot
-from edgek.classes import field, frozen
+from edgek.cluster.cache import claims
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.util.classes import field, frozen
 
 
 @frozen(kw_only=True)

@@ -20,8 +20,8 @@ from pathlib import PurePosixPath
 from urllib.parse import quote, unquote
 
 from edgek.storage import file_access
-from edgek.storage.copies.open_files import has_writer
 from edgek.storage.file_access import Owner, Receiver, Record, Records, Refused, located, opened
+from edgek.storage.worker.folders.open_files import has_writer
 
 KEPT_PREFIX = ".edgek-replaced-"  # of the directory at a volume's top that has the replaced files
 JOURNALS = ("-wal", "-journal")  # SQLite would apply them to the older file.

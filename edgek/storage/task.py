@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from edgek.api import digests, point_requests
 from edgek.api.container import Container
 from edgek.api.kinds.node import Node, NodeStorage
 from edgek.api.kinds.persistentvolume import STOPPED, UPDATES_PREFIX, PersistentVolume
@@ -24,25 +23,26 @@ from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.kinds.workloadpolicy import RESTORE, WorkloadPolicy
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import Pod
-from edgek.api.updates import group_of, update_of
+from edgek.api.stored import digests, point_requests
+from edgek.api.stored.update_record import group_of, update_of
 from edgek.api.workload import WORKLOADS
-from edgek.cache import claims
-from edgek.classes import evolve
-from edgek.mounts.model import Mount
-from edgek.mounts.prepare import Source
-from edgek.node.disk import read_room
+from edgek.cluster.cache import claims
+from edgek.host.facts.disk import read_room
+from edgek.host.mounts.model import Mount
+from edgek.host.mounts.prepare import Source
 from edgek.storage import obstacles
 from edgek.storage.context import DIRECTORY, KINDS, REPLICAS_FILE, VOLUMES_FILE, Context
 from edgek.storage.layout import rounding
 from edgek.storage.obstacles import Obstacle
+from edgek.util.classes import evolve
 from edgek.util.on_demand import OnDemand
 
 if TYPE_CHECKING:
-    from edgek.mounts.protected import Protected
+    from edgek.host.mounts.protected import Protected
+    from edgek.storage.attempts.group_work import Groups
+    from edgek.storage.attempts.task import Updates
+    from edgek.storage.local.host_disks import HostDisks
     from edgek.storage.replicas.task import Replicas
-    from edgek.storage.updates.groups import Groups
-    from edgek.storage.updates.task import Updates
-    from edgek.storage.volumes.host_disks import HostDisks
     from edgek.storage.volumes.volumes import NodeVolumes
 
 
@@ -146,11 +146,11 @@ class Storage:
         by_name: dict[str, Source | str] = {}
         owner = self._topmost(pod)
         if first and RESTORED_WITHOUT in owner.metadata.annotations:
-            from edgek.storage.volumes import restored
+            from edgek.storage.local import restored
 
             await restored.check(pod, owner, self.volumes.get(), self._context.snapshot)
         if any(volume.nfs or volume.host_path for volume in pod.spec.volumes):
-            from edgek.storage.volumes import shares
+            from edgek.storage.local import shares
 
             granted = self._context.shares()
             by_name = await shares.sources(
@@ -158,7 +158,7 @@ class Storage:
             )
         if not pod.claim_names():
             return by_name
-        from edgek.storage.volumes import mounting
+        from edgek.storage.local import mounting
 
         volumes = self.volumes.get()
         snapshot = self._context.snapshot
@@ -170,7 +170,7 @@ class Storage:
         self, pod: Pod, container: Container, mounts: Sequence[Mount], *, first: bool
     ) -> str:
         """Return the text of the file that tells a container what its volumes support."""
-        from edgek.storage.volumes import container_features
+        from edgek.storage.local import container_features
 
         volumes, snapshot = self.volumes.get(), self._context.snapshot
         return await container_features.text(pod, container, mounts, volumes, snapshot, first=first)
@@ -215,7 +215,7 @@ class Storage:
         await host_disks.watch()
 
     def _build_host_disks(self) -> HostDisks:
-        from edgek.storage.volumes.host_disks import HostDisks
+        from edgek.storage.local.host_disks import HostDisks
 
         return HostDisks(self._context, lambda: self.volumes.get().disks)
 
@@ -257,13 +257,13 @@ class Storage:
 
     def _build_updates(self) -> Updates:
         """Import and build the task that takes and restores the snapshots of single workloads."""
-        from edgek.storage.updates.task import Updates
+        from edgek.storage.attempts.task import Updates
 
         return Updates(self._context, self.volumes.get())
 
     def _build_groups(self) -> Groups:
         """Import and build the task that takes and restores the snapshots of groups."""
-        from edgek.storage.updates.groups import Groups
+        from edgek.storage.attempts.group_work import Groups
 
         return Groups(self._context, self.volumes.get)
 

@@ -20,8 +20,8 @@ import h11
 import trio
 
 from edgek import __version__
-from edgek.classes import frozen
 from edgek.errors import Unavailable
+from edgek.util.classes import frozen
 
 BODY_BYTES_MAX = 1 << 20
 

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 
-from edgek.classes import define
+from edgek.util.classes import define
 
 # A request with this header gets the latest step in the same header of `102 Processing` answers.
 HEADER = "edgek-progress"

@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 
 import trio
 
-from edgek.api.machinery import limits as extent
+from edgek.util import limits as extent
 
 T = TypeVar("T")
 

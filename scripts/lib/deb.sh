@@ -22,7 +22,7 @@ install -D -m 644 "$source/LICENSE" "$tree/usr/share/doc/edgek/copyright"
 [ ! -e "$file.contents.txt" ] || cp "$file.contents.txt" "$tree/usr/share/doc/edgek/contents.txt"
 # apt unpacks this before it configures the dependencies, so those that are new stay disabled.
 for kind in system user; do
-  install -D -m 644 "$source/edgek/install/packages.preset" \
+  install -D -m 644 "$source/edgek/host/install/packages.preset" \
     "$tree/usr/lib/systemd/$kind-preset/10-edgek.preset"
 done
 

@@ -13,10 +13,10 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 import trio
 
-from edgek.gossip import task
-from edgek.gossip.seal import KeyRing
-from edgek.gossip.settings import LAN
-from edgek.membership import Peer, State, View
+from edgek.cluster.gossip import task
+from edgek.cluster.gossip.seal import KeyRing
+from edgek.cluster.gossip.settings import LAN
+from edgek.cluster.membership import Peer, State, View
 
 WORDS = {State.ALIVE: "alive", State.DEAD: "failed", State.LEFT: "left"}
 

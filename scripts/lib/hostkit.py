@@ -23,10 +23,10 @@ from dataclasses import dataclass
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
-from edgek.install import sample, supervised
-from edgek.install.supervised import ENV_TOOL, agent_pid, ensure_user
-from edgek.install.system import USER, run
-from edgek.install.system import InstallError as HostError
+from edgek.host.install import sample, supervised
+from edgek.host.install.supervised import ENV_TOOL, agent_pid, ensure_user
+from edgek.host.install.system import USER, run
+from edgek.host.install.system import InstallError as HostError
 from tests.support import disks
 
 ROOT = Path(__file__).resolve().parents[2]

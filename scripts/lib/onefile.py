@@ -14,7 +14,7 @@ import tempfile
 from pathlib import Path
 
 from edgek import __version__
-from edgek.install import environment
+from edgek.host.install import environment
 from scripts.lib.runtime import GLIBC_MINOR, MACHINES, NATIVE, ROOT, SITE, compile_all, runtime
 
 HERE = Path(__file__).parent

@@ -16,7 +16,7 @@ import tempfile
 from datetime import UTC, datetime
 from pathlib import Path
 
-from edgek.install.environment import CONTENTS
+from edgek.host.install.environment import CONTENTS
 from scripts.lib.onefile import write
 from scripts.lib.runtime import download
 

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from edgek.compose.draft import SERVICE
+from edgek.projects.compose.draft import SERVICE
 from tests.docker import table
 from tests.docker.table import PROJECTS, SERVICES
 

@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 import trio
 
-from edgek.backup import periodic
 from edgek.config import Config
-from edgek.install.sample import IMAGE, root_tar
+from edgek.host.install.sample import IMAGE, root_tar
+from edgek.storage.backup import periodic
 from tests.e2e.conftest import NAME, Node, cluster, hosts
 from tests.e2e.test_apps import until
 from tests.e2e.test_volume_disks import TAKE_OVER, inside, manifest

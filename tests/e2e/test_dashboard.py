@@ -19,7 +19,7 @@ from urllib.parse import urlsplit
 import pytest
 from playwright.sync_api import Browser, BrowserContext, Locator, Page, expect
 
-from edgek.access.principal import SESSION_PREFIX
+from edgek.controllers.access.principal import SESSION_PREFIX
 from tests.e2e.conftest import Node, cluster, hosts
 from tests.e2e.test_hosts_that_fail import supervisor_of
 from tests.e2e.test_many_hosts import HELLO, Trio, config, members, pods, ready, until

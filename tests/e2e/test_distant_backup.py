@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from edgek.install import sample
+from edgek.host.install import sample
 from tests.e2e.conftest import NAME, Node, hosts
 from tests.site import nights, photos
 from tests.site.nas import Nas, Switch, lacking, running

@@ -17,9 +17,9 @@ from edgek.network.ipam import gateway
 from tests.e2e.conftest import ROOT, Node
 from tests.e2e.test_journey import agent_answers, report, wait_until
 from tests.support import gatewaykit
-from tests.unit.behaviours.delivered.cases_middlewares import ingressroute, middleware, rule
-from tests.unit.compose.test_routes import LOGIN
 from tests.unit.controllers.networking.test_ingress import ingress_yaml, key_pair, secret_yaml
+from tests.unit.projects.compose.test_routes import LOGIN
+from tests.unit.status.behaviours.delivered.cases_middlewares import ingressroute, middleware, rule
 
 SHOP = ROOT / "fixtures" / "apps" / "shop.yaml"
 HOST = "shop.example.com"

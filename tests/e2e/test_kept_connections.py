@@ -11,8 +11,8 @@ import pytest
 from tests.e2e.conftest import cluster, hosts
 from tests.e2e.test_many_hosts import members, until
 from tests.installed import cache
-from tests.unit.behaviours.delivered.cases_routes import policy
 from tests.unit.controllers.networking.test_ingress import ingress_yaml
+from tests.unit.status.behaviours.delivered.cases_routes import policy
 
 NAME = "kept"
 ANSWER = "$server_addr $remote_addr $connection_requests"

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from edgek.install import sample
+from edgek.host.install import sample
 from tests.e2e.conftest import Node, hosts
 from tests.soak.waiting import until
 from tests.support import archives

@@ -18,7 +18,7 @@ from urllib.parse import urlencode
 import pytest
 import yaml
 
-from edgek.security import api_certificates, authority
+from edgek.cluster.security import api_certificates, authority
 from tests.e2e.conftest import ROOT, Node, cluster, hosts
 from tests.support.clients import PROMETHEUS, needs
 from tests.support.laptop import EDGEK, KUBECTL, Laptop, plugged_into

@@ -18,7 +18,7 @@ import pytest
 
 from edgek.api.levels import LEVEL
 from edgek.api.presentation import present
-from edgek.install.sample import root_tar
+from edgek.host.install.sample import root_tar
 from tests.e2e.conftest import NAME as E2E
 from tests.e2e.conftest import ROOT, Node, cluster, hosts
 from tests.e2e.test_fenced_hosts import until

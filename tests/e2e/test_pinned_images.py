@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from edgek.api import digests
 from edgek.api.codec import structure_lenient
+from edgek.api.stored import digests
 from tests.e2e.conftest import Node, hosts
 from tests.e2e.test_many_hosts import until
 from tests.support import archives

@@ -2,7 +2,7 @@
 
 import pytest
 
-from edgek.install import sample
+from edgek.host.install import sample
 from edgek.util import atomic
 from tests.e2e.conftest import NAME, cluster, hosts
 from tests.e2e.test_many_hosts import until

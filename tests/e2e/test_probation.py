@@ -17,7 +17,7 @@ from pathlib import Path
 
 import pytest
 
-from edgek.api.updates import merged
+from edgek.api.stored.update_record import merged
 from tests.e2e.conftest import Node, cluster, hosts
 from tests.e2e.test_image_updates import REGISTRY, push, running
 from tests.e2e.test_many_hosts import until

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from edgek.install import sample
+from edgek.host.install import sample
 from tests.e2e.conftest import hosts
 from tests.e2e.test_lost_host import KEYS, s3_server
 from tests.support import clients

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from edgek.cli.backup import kit as kits
-from edgek.install import sample
+from edgek.host.install import sample
 from tests.e2e.conftest import hosts
 from tests.support import disks, sftp_servers
 

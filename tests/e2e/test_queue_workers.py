@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from edgek.scheduling.ownership import owner_node
+from edgek.cluster.ownership import owner_node
 from tests.e2e.conftest import ROOT, Node, cluster, hosts
 from tests.e2e.test_many_hosts import Trio, members, until
 from tests.e2e.test_postgres import import_image, pods, ready_on

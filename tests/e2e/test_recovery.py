@@ -25,7 +25,7 @@ from pathlib import Path
 
 import pytest
 
-from edgek.node.disk import SHORT_SHARE
+from edgek.host.facts.disk import SHORT_SHARE
 from tests.e2e import conftest, test_many_hosts
 from tests.e2e.conftest import ROOT, Node, cluster
 from tests.e2e.test_lost_host import CLAIM, SLOW_S, backup_arguments, copy_of, copy_time, explained

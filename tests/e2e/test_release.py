@@ -21,7 +21,7 @@ from pathlib import Path
 import pytest
 
 from edgek.api.levels import ANNOTATION, LEVEL
-from edgek.install.sample import root_tar
+from edgek.host.install.sample import root_tar
 from tests.e2e.conftest import NAME as E2E
 from tests.e2e.conftest import ROOT, Node, cluster, hosts
 from tests.e2e.test_many_hosts import until

@@ -8,8 +8,8 @@ import pytest
 from tests.e2e.conftest import hosts
 from tests.e2e.test_journey import report
 from tests.e2e.test_many_hosts import HELLO, until
-from tests.unit.behaviours.delivered.cases_routes import CHART, policy
 from tests.unit.controllers.networking.test_ingress import ingress_yaml, key_pair, secret_yaml
+from tests.unit.status.behaviours.delivered.cases_routes import CHART, policy
 
 pytestmark = [
     pytest.mark.timeout(300),

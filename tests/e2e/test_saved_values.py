@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from edgek.api.saved_config import NAME_PREFIX, POINT, RECORD
+from edgek.api.stored.saved_config import NAME_PREFIX, POINT, RECORD
 from tests.e2e.conftest import cluster, hosts
 from tests.e2e.test_many_hosts import until
 

@@ -19,8 +19,8 @@ from tests.e2e.conftest import cluster, hosts
 from tests.e2e.test_many_hosts import until
 from tests.e2e.test_notifier import RECEIVER
 from tests.support.webhook import PATH, notifier, secret
-from tests.unit.behaviours.delivered.cases_routes import CHART, policy
 from tests.unit.controllers.networking.test_ingress import ingress_yaml, key_pair, secret_yaml
+from tests.unit.status.behaviours.delivered.cases_routes import CHART, policy
 
 NAME = "faults"
 WAIT_S = 120

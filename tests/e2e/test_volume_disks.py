@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from edgek.install.sample import IMAGE, root_tar
+from edgek.host.install.sample import IMAGE, root_tar
 from tests.e2e.conftest import Node
 from tests.e2e.test_apps import until
 from tests.support import archives

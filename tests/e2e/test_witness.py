@@ -12,19 +12,10 @@ from pathlib import Path
 import pytest
 
 from edgek.api.grant import Grant
+from edgek.host.facts import grant_file
 from edgek.network.links.host import host_end
-from edgek.node import grant_file
 from tests.e2e.conftest import Node, cluster, hosts
-from tests.e2e.test_fenced_hosts import (
-    POD,
-    POLICY,
-    TOKEN,
-    alive,
-    once,
-    running,
-    token,
-    until,
-)
+from tests.e2e.test_fenced_hosts import POD, POLICY, TOKEN, alive, once, running, token, until
 from tests.e2e.test_hosts_that_fail import supervisor_of
 
 NAME = "witn"

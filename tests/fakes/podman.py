@@ -22,9 +22,9 @@ import trio
 from attrs import evolve
 
 from edgek.errors import RuntimeFailed, RuntimeUnavailable
-from edgek.runtime import image_names
-from edgek.runtime.credentials import Credentials
-from edgek.runtime.interface import (
+from edgek.host.runtime import image_names
+from edgek.host.runtime.credentials import Credentials
+from edgek.host.runtime.interface import (
     CHUNK_BYTES,
     TEMPORARY,
     Blob,
@@ -36,8 +36,8 @@ from edgek.runtime.interface import (
     RuntimeHealth,
     Send,
 )
-from edgek.runtime.model import Image, Phase, StoredImage
-from edgek.runtime.podman import payload as payloads
+from edgek.host.runtime.model import Image, Phase, StoredImage
+from edgek.host.runtime.podman import payload as payloads
 
 KILL, TERM = 9, 15
 

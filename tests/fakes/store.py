@@ -14,16 +14,16 @@ from collections.abc import Callable, Iterator, Sequence
 import trio
 from attrs import define
 
+from edgek.cluster.replication.hlc import Hlc
+from edgek.cluster.store import layout
+from edgek.cluster.store.api import AnyWrite, Written
+from edgek.cluster.store.authors import WRITER
+from edgek.cluster.store.core import Core, StoreLimits
+from edgek.cluster.store.group import Group
+from edgek.cluster.store.history import open_meta
+from edgek.cluster.store.reading import ReadSide
 from edgek.config import Config
 from edgek.errors import EdgekError, StoreUnavailable
-from edgek.replication.hlc import Hlc
-from edgek.store import layout
-from edgek.store.api import AnyWrite, Written
-from edgek.store.authors import WRITER
-from edgek.store.core import Core, StoreLimits
-from edgek.store.group import Group
-from edgek.store.history import open_meta
-from edgek.store.reading import ReadSide
 
 
 class MemoryTxn:

@@ -13,8 +13,8 @@ import sys
 import time
 from pathlib import Path
 
-from edgek.install import environment
-from edgek.install.system import VENV
+from edgek.host.install import environment
+from edgek.host.install.system import VENV
 from tests.installed import cache
 from tests.installed.host import Host
 from tests.support import release

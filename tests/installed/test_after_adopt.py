@@ -9,7 +9,7 @@ import json
 
 import pytest
 
-from edgek.install import sample
+from edgek.host.install import sample
 from tests.installed import environments
 from tests.installed.host import AS_EDGEK, Host, eventually
 from tests.support import release

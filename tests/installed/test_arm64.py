@@ -15,7 +15,7 @@ from itertools import product
 
 import pytest
 
-from edgek.install import sample
+from edgek.host.install import sample
 from tests.installed import cache
 from tests.installed.host import Host, eventually
 from tests.installed.rig import SUBNET

@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from edgek.install import sample
+from edgek.host.install import sample
 from tests.installed import environments
 from tests.installed.host import Host
 from tests.site.nas import Nas, Switch, lacking, running

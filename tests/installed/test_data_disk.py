@@ -11,8 +11,8 @@ import tarfile
 
 import pytest
 
-from edgek.install import sample
-from edgek.install.grants import ledger
+from edgek.host.install import sample
+from edgek.host.install.grants import ledger
 from tests.installed import environments
 from tests.installed.host import Host, eventually
 from tests.support import disks

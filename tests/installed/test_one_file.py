@@ -33,7 +33,8 @@ EVERY_MODULE = """
 import pathlib, sys, zoneinfo
 for file in pathlib.Path(sys.prefix, "lib/python3.11/lib-dynload").iterdir():
     __import__(file.name.split(".")[0])
-import edgek.agent.daemon, edgek.certificates.acme.child, hiredis, lmdb, yaml.cyaml, _cffi_backend
+import edgek.agent.daemon, edgek.controllers.certificates.acme.child
+import hiredis, lmdb, yaml.cyaml, _cffi_backend
 zoneinfo.ZoneInfo("Only/Here")
 print(*{line.split()[-1] for line in open("/proc/self/maps") if ".so" in line})
 """

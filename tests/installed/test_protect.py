@@ -8,8 +8,8 @@ import shutil
 
 import pytest
 
-from edgek.install import sample
-from edgek.install.system import VENV
+from edgek.host.install import sample
+from edgek.host.install.system import VENV
 from tests.installed import environments
 from tests.installed.host import Host, eventually
 

@@ -15,9 +15,10 @@ from typing import NamedTuple
 
 import pytest
 
-from edgek.api import levels, updates
+from edgek.api import levels
 from edgek.api.registry import KINDS
-from edgek.install import sample
+from edgek.api.stored import update_record
+from edgek.host.install import sample
 from tests.installed import cache
 from tests.installed.conftest import RUNNING
 from tests.installed.host import Host, eventually
@@ -149,7 +150,9 @@ def write_album(host: Host, name: str, *folders: str) -> None:
 
 
 def update_state(host: Host, project: str) -> str:
-    update = updates.merged(host.get(f"deploy/app -n {project}")["metadata"].get("annotations", {}))
+    update = update_record.merged(
+        host.get(f"deploy/app -n {project}")["metadata"].get("annotations", {})
+    )
     return update.state if update else ""
 
 
@@ -263,7 +266,7 @@ def site(released) -> Site:
 @pytest.mark.timeout(1800)  # It includes building the site, and four installations.
 def test_the_upgrade_writes_nothing_newer_restarts_no_pod_and_uploads_nothing(site, commit):
     before = lasting(site.pi)
-    assert before["updates"] == [updates.PROBATION] * 2
+    assert before["updates"] == [update_record.PROBATION] * 2
     for number, host in enumerate((site.pi, site.attic)):
         host.run(f"{CURRENT} install", timeout_s=600)  # It also applies each grant again.
         replicate(site, f"after-upgrade-{number}")
@@ -293,8 +296,8 @@ def test_the_next_off_site_backup_takes_no_more_than_that_of_the_release(site):
 def test_one_probation_passes_and_the_other_is_rolled_back_with_its_data(site, commit):
     pi = site.pi
     pi.run("touch /srv/{good,bad}/data/go")
-    eventually(lambda: update_state(pi, "good") == updates.PASSED, "the end of the probation")
-    eventually(lambda: update_state(pi, "bad") == updates.ROLLED_BACK, "the rollback")
+    eventually(lambda: update_state(pi, "good") == update_record.PASSED, "the end of the probation")
+    eventually(lambda: update_state(pi, "bad") == update_record.ROLLED_BACK, "the rollback")
     await_rows(pi, "bad", "first\n")
     assert pi.run("cd /srv; cat {good,bad}/data/rows; ls bad/data") == "migrated\nfirst\nrows\n"
     assert_nothing_is_newer_than_the_release(pi, commit)

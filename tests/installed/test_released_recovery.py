@@ -15,7 +15,7 @@ import pytest
 
 from edgek.api import levels
 from edgek.api.registry import KINDS
-from edgek.install import sample
+from edgek.host.install import sample
 from tests.installed import environments
 from tests.installed.host import Host, eventually
 from tests.support import archives, release

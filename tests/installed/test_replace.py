@@ -17,7 +17,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from edgek.install import sample
+from edgek.host.install import sample
 from tests.installed import rig
 from tests.installed.host import eventually
 from tests.soak.hosts.installed import InstalledHosts

@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from edgek.node.pressure import EVICT_S, RELIEVE_S
+from edgek.host.facts.pressure import EVICT_S, RELIEVE_S
 from tests.installed import environments
 from tests.installed.host import Host, eventually
 

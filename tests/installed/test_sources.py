@@ -16,7 +16,7 @@ REGISTER = """
 import trio
 from cryptography.hazmat.primitives import serialization as s
 from cryptography.hazmat.primitives.asymmetric import ec
-from edgek.certificates.acme import model, process
+from edgek.controllers.certificates.acme import model, process
 key = ec.generate_private_key(ec.SECP256R1())
 pem = key.private_bytes(s.Encoding.PEM, s.PrivateFormat.PKCS8, s.NoEncryption()).decode()
 try:

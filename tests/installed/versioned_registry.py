@@ -15,7 +15,7 @@ import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
-from edgek.install import sample
+from edgek.host.install import sample
 
 OCI = "application/vnd.oci.image"
 OPEN, PRIVATE = 5000, 5001

@@ -6,7 +6,7 @@ from __future__ import annotations
 import json
 import sys
 
-from edgek.cli.client.http import Client
+from edgek.client.http import Client
 
 PATH = "/api/v1/namespaces/default/configmaps"
 

@@ -17,8 +17,8 @@ import yaml
 from edgek.api.kinds.gateway import ReferenceGrant
 from edgek.api.kinds.httproute import HTTPRoute
 from edgek.errors import Invalid
-from tests.integration.ingress.test_gateway import on_loopback
-from tests.integration.ingress.test_routes import ask, play  # noqa: F401
+from tests.integration.network.ingress.test_gateway import on_loopback
+from tests.integration.network.ingress.test_routes import ask, play  # noqa: F401
 from tests.support.gatewaykit import certificate
 from tests.support.storagekit import three_nodes
 

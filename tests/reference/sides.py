@@ -14,12 +14,12 @@ from contextlib import suppress
 
 import requests
 
-from edgek.admission import chain
-from edgek.admission.request import Request
-from edgek.api.home import HOME
 from edgek.api.meta import ObjectKey
+from edgek.api.stored.home import HOME
+from edgek.cluster.store.api import Create, PutStatus, Replace
+from edgek.controllers.admission import chain
+from edgek.controllers.admission.request import Request
 from edgek.server.rest.write import DeleteOptions
-from edgek.store.api import Create, PutStatus, Replace
 from tests.support.controllerkit import NODE, Bench
 from tests.support.kubernetes import ControlPlane
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from edgek.api.machinery.limits import VALUES_MAX
+from edgek.util.limits import VALUES_MAX
 from tests.reference import exchanges, test_api
 from tests.support import protobuf
 from tests.support.serverkit import serving

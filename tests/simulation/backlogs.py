@@ -4,8 +4,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from edgek.api.meta import Object, ObjectKey
-from edgek.store import history
-from edgek.store.api import Create, Delete
+from edgek.cluster.store import history
+from edgek.cluster.store.api import Create, Delete
 from tests.simulation.cluster_agent import Agent, Machine
 from tests.simulation.cluster_operators import _admit
 from tests.simulation.cluster_world import ClusterWorld, small_limits

@@ -24,37 +24,37 @@ from typing import TYPE_CHECKING
 import attrs
 from attrs import define, field
 
-from edgek.api import failovers
 from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.meta import Object, ObjectKey
-from edgek.behaviours import registry as behaviours
-from edgek.behaviours.base import Host
-from edgek.cache.cache import Cache
-from edgek.cache.node_liveness import LivenessTracker
+from edgek.api.stored import failovers
+from edgek.cluster.cache.cache import Cache
+from edgek.cluster.cache.node_liveness import LivenessTracker
+from edgek.cluster.gossip.broadcast import QUEUE_MAX
+from edgek.cluster.gossip.events import Changed, Clone, NameClash
+from edgek.cluster.gossip.messages import Alive
+from edgek.cluster.gossip.outbox import Datagram
+from edgek.cluster.gossip.probe import PROBES_MAX
+from edgek.cluster.gossip.settings import LAN
+from edgek.cluster.gossip.swim import Swim
+from edgek.cluster.replication.backlog import Behind
+from edgek.cluster.replication.copies import copies
+from edgek.cluster.replication.exchange import Exchange
+from edgek.cluster.replication.foreign import Progress
+from edgek.cluster.replication.stall import StallDetector
+from edgek.cluster.replication.wire import Awaited
+from edgek.cluster.store.api import Create, Delete, Write, Written
+from edgek.cluster.store.core import StoreLimits
+from edgek.cluster.store.layout import TOMBSTONES
 from edgek.controllers.ipam.delegation import MemberSelf, PendingAllocations, admission, removal
 from edgek.controllers.runtime.loop import Loop
 from edgek.controllers.runtime.sharding import Ownership, eligible_owners, unable
 from edgek.controllers.runtime.task import SETTLE_S
 from edgek.errors import EdgekError
-from edgek.gossip.broadcast import QUEUE_MAX
-from edgek.gossip.events import Changed, Clone, NameClash
-from edgek.gossip.messages import Alive
-from edgek.gossip.outbox import Datagram
-from edgek.gossip.probe import PROBES_MAX
-from edgek.gossip.settings import LAN
-from edgek.gossip.swim import Swim
-from edgek.node.advertised_key import AdvertisedKey
-from edgek.node.health import NETWORK, RUNTIME, STORE, HealthRegistry
-from edgek.replication.backlog import Behind
-from edgek.replication.copies import copies
-from edgek.replication.exchange import Exchange
-from edgek.replication.foreign import Progress
-from edgek.replication.stall import StallDetector
-from edgek.replication.wire import Awaited
-from edgek.store.api import Create, Delete, Write, Written
-from edgek.store.core import StoreLimits
-from edgek.store.layout import TOMBSTONES
+from edgek.host.facts.advertised_key import AdvertisedKey
+from edgek.host.facts.health import NETWORK, RUNTIME, STORE, HealthRegistry
+from edgek.status.behaviours import registry as behaviours
+from edgek.status.behaviours.base import Host
 from tests.fakes.store import MemoryStore, MemoryTxn
 from tests.simulation.cluster_disk import Disk
 from tests.simulation.cluster_links import Links
@@ -108,7 +108,7 @@ class Machine:
 
     @property
     def first(self) -> bool:
-        """As `edgek.security.trust.Trust.founder`."""
+        """As `edgek.cluster.security.trust.Trust.founder`."""
         return self.founder and not self.seeds
 
 
@@ -509,7 +509,7 @@ class Agent:
         self._shun()
 
     def clock_was_set(self) -> None:
-        """As `edgek.cache.liveness_task`, which the kernel tells."""
+        """As `edgek.cluster.cache.liveness_task`, which the kernel tells."""
         self._looked = ()
         self.look()
         self.wake()

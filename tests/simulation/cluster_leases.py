@@ -1,4 +1,4 @@
-"""Fencing leases as pods feel them: what `edgek/fencing` promises, without its packets.
+"""Fencing leases as pods feel them: what `edgek/cluster/fencing` promises, without its packets.
 
 An identity is granted to one pod at a time, by a majority of the machines that the pod's machine
 reaches; a pod that is not renewed is killed at the end of its lease, whatever its agent does.

@@ -24,14 +24,14 @@ from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import Pod
-from edgek.behaviours import registry as behaviours
-from edgek.cache import claims
+from edgek.cluster.cache import claims
+from edgek.cluster.store.api import Bind, Create, Delete, Write
+from edgek.cluster.store.layout import TOMBSTONES
+from edgek.controllers.claims import replicas
 from edgek.controllers.partition.home import holder_of
-from edgek.controllers.storage import replicas
+from edgek.controllers.settled import UNSETTLED
 from edgek.controllers.workloads.statefulset_pods import is_leaving
-from edgek.explain.settled import UNSETTLED
-from edgek.store.api import Bind, Create, Delete, Write
-from edgek.store.layout import TOMBSTONES
+from edgek.status.behaviours import registry as behaviours
 from tests.simulation.host import Broken
 from tests.simulation.storage.data import REQUEST, Mount
 from tests.simulation.storage.keepers import orphans

@@ -1,10 +1,10 @@
 """Replication's streams between simulated agents: ordered and whole while they live, as TCP is.
 
-Owns what the shell `edgek/replication/task.py` does: dials the neighbours that lack a stream, lets
-go of those that are dead or no neighbours, carries bytes, closes what the exchange calls failed.
-A cut link holds its bytes until it heals or somebody gives it up; a machine that lost its power
-loses those that it had not got rid of, says nothing, and is found out by the view or by the
-exchange's own patience.
+Owns what the shell `edgek/cluster/replication/task.py` does: dials the neighbours that lack a
+stream, lets go of those that are dead or no neighbours, carries bytes, closes what the exchange
+calls failed. A cut link holds its bytes until it heals or somebody gives it up; a machine that lost
+its power loses those that it had not got rid of, says nothing, and is found out by the view or by
+the exchange's own patience.
 """
 
 from __future__ import annotations
@@ -15,12 +15,12 @@ from typing import TYPE_CHECKING, Any
 
 from attrs import define, field
 
+from edgek.cluster.membership import View
+from edgek.cluster.replication.foreign import ForeignWrite
+from edgek.cluster.replication.session import BATCH_BYTES, CONTROL_MAX, IN_FLIGHT_BYTES
+from edgek.cluster.replication.topology import dials, neighbours, wanted
+from edgek.cluster.store.api import Adopted
 from edgek.errors import Diverged, EdgekError
-from edgek.membership import View
-from edgek.replication.foreign import ForeignWrite
-from edgek.replication.session import BATCH_BYTES, CONTROL_MAX, IN_FLIGHT_BYTES
-from edgek.replication.topology import dials, neighbours, wanted
-from edgek.store.api import Adopted
 from tests.simulation.host import Broken
 from tests.support.replicas import false_alarms
 

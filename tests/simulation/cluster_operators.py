@@ -11,11 +11,8 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING
 
-from edgek.admission import chain, home
-from edgek.admission.request import Request
 from edgek.api.apps import Deployment
 from edgek.api.cluster import Member
-from edgek.api.home import HOME
 from edgek.api.kinds.cronjob import CronJob
 from edgek.api.kinds.persistentvolume import PLACING, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
@@ -23,11 +20,14 @@ from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.kinds.workloadpolicy import UPDATE_ORDERS
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import Pod
-from edgek.cache import claims
+from edgek.api.stored.home import HOME
+from edgek.cluster.cache import claims
+from edgek.cluster.store.api import Apply, Replace, Scale
+from edgek.controllers.admission import chain, home
+from edgek.controllers.admission.request import Request
 from edgek.controllers.partition.home import home_of
 from edgek.controllers.runtime.writes import delete
 from edgek.errors import EdgekError
-from edgek.store.api import Apply, Replace, Scale
 from tests.simulation import cluster_manifests as manifests
 from tests.simulation.cluster_manifests import Doc
 from tests.simulation.storage.keepers import Keepers, advice

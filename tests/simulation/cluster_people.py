@@ -17,13 +17,13 @@ from attrs import frozen
 
 from edgek.api.apps import Deployment
 from edgek.api.core import ConfigMap, Service
-from edgek.api.machinery.decode import admit
+from edgek.api.decoding.decode import admit
 from edgek.api.meta import ObjectKey
+from edgek.cluster.replication.merge import covers
+from edgek.cluster.replication.registers import WriteStamp, seen
+from edgek.cluster.store.api import Apply, Delete, Scale
+from edgek.cluster.store.layout import node_id
 from edgek.errors import EdgekError
-from edgek.replication.merge import covers
-from edgek.replication.registers import WriteStamp, seen
-from edgek.store.api import Apply, Delete, Scale
-from edgek.store.layout import node_id
 from tests.simulation.host import Broken
 from tests.support.controllerkit import deployment_yaml, service_yaml, spread_yaml
 

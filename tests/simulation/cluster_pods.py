@@ -17,6 +17,7 @@ from attrs import define
 
 from edgek.api.codec import unstructure_part
 from edgek.api.core import Node
+from edgek.api.kinds import pod_state as podstate
 from edgek.api.machinery import times
 from edgek.api.machinery.dualstack import pair
 from edgek.api.meta import Condition, ObjectKey, set_condition
@@ -28,14 +29,13 @@ from edgek.api.pod import (
     ContainerStatus,
     Pod,
 )
-from edgek.api.podspec import state as podstate
 from edgek.api.workload import FETCHED, NEXT_IMAGES
+from edgek.cluster.store.api import Allocate, Delete, PutStatus
 from edgek.controllers.partition import lease_slots
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.workloads import next_images
 from edgek.errors import EdgekError
 from edgek.pods import catching_up
-from edgek.store.api import Allocate, Delete, PutStatus
 
 if TYPE_CHECKING:
     from tests.simulation.cluster_agent import Agent
@@ -247,7 +247,7 @@ class Pods:
         self.agent.commit(write, who="pods")
 
     def _change_seat(self, pod: Pod) -> None:
-        """As `edgek.fencing.coverage`: the old lease is kept until the new one is held."""
+        """As `edgek.cluster.fencing.coverage`: the old lease is kept until the new one is held."""
         box, leases = self.held.get(pod.metadata.uid or ""), self.agent.world.leases
         if box is None or (seat := lease_slots.identity(pod)) == box.identity:
             return

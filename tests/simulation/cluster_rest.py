@@ -5,13 +5,13 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from edgek.api.apps import Deployment, EndpointSlice, ReplicaSet
+from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.daemonset import DaemonSet
 from edgek.api.kinds.job import Job
 from edgek.api.kinds.statefulset import StatefulSet
 from edgek.api.pod import Pod
-from edgek.api.podspec import state as podstate
-from edgek.behaviours import registry as behaviours
-from edgek.explain import settled
+from edgek.controllers import settled
+from edgek.status.behaviours import registry as behaviours
 from tests.support.replicas import dump
 
 if TYPE_CHECKING:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from random import Random
 from typing import TYPE_CHECKING
 
-from edgek.node.health import DISK, MEMORY, PIDS
+from edgek.host.facts.health import DISK, MEMORY, PIDS
 
 if TYPE_CHECKING:
     from tests.simulation.cluster_agent import Agent

@@ -5,16 +5,16 @@ Each raises Broken. Most of the checking is done by `cluster_ledger.py`.
 
 from __future__ import annotations
 
+from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.statefulset import StatefulSet
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
-from edgek.api.podspec import state as podstate
+from edgek.cluster.store.api import Allocate, Scale
+from edgek.controllers.claims.problems import why_lost
 from edgek.controllers.partition.home import home_of
 from edgek.controllers.storage import losses
-from edgek.controllers.storage.problems import why_lost
-from edgek.store.api import Allocate, Scale
 from tests.simulation import cluster_manifests as manifests
 from tests.simulation.cluster_agent import Agent
 from tests.simulation.cluster_operators import AT_MOST_ONCE

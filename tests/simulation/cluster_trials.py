@@ -9,13 +9,13 @@ import yaml
 from attrs import evolve
 
 from edgek.api.apps import Deployment
-from edgek.api.machinery.decode import admit
+from edgek.api.decoding.decode import admit
+from edgek.api.kinds import pod_state as podstate
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
-from edgek.api.podspec import state as podstate
-from edgek.replication.stall import STALL_S
-from edgek.store import history
-from edgek.store.api import Apply, Delete
+from edgek.cluster.replication.stall import STALL_S
+from edgek.cluster.store import history
+from edgek.cluster.store.api import Apply, Delete
 from tests.simulation.cluster_agent import Agent, Machine
 from tests.simulation.cluster_leases import LEASE_S
 from tests.simulation.cluster_people import NAMES, SEATS

@@ -19,7 +19,8 @@ from edgek.api.cluster import Member
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import Pod
-from edgek.cache import claims
+from edgek.cluster.cache import claims
+from edgek.cluster.store.api import Write, Written
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.errors import EdgekError, PeerUnavailable
 from edgek.server import app
@@ -31,7 +32,6 @@ from edgek.storage.context import Context
 from edgek.storage.obstacles import Obstacle
 from edgek.storage.task import Storage
 from edgek.storage.volumes.volumes import NodeVolumes
-from edgek.store.api import Write, Written
 from tests.simulation.cluster_leases import LEASE_S
 from tests.simulation.storage.data import REQUEST, Mount
 from tests.simulation.storage.streams import End

@@ -10,13 +10,13 @@ from math import inf
 
 from edgek.api.codec import unstructure_part
 from edgek.api.pod import Pod
+from edgek.cluster.store.api import PutStatus
+from edgek.host.runtime.model import ContainerKind, ObservedContainer, ObservedPod, Phase
 from edgek.pods.dependency_waits import StartWaits, StopWaits
 from edgek.pods.exec.attach import FirstClient
 from edgek.pods.options import gate
 from edgek.pods.stale_status import not_running
 from edgek.pods.state import PodState
-from edgek.runtime.model import ContainerKind, ObservedContainer, ObservedPod, Phase
-from edgek.store.api import PutStatus
 from tests.simulation.cluster_agent import Agent
 from tests.simulation.cluster_pods import Container, Pods
 from tests.simulation.cluster_world import ClusterWorld

@@ -41,13 +41,13 @@ from attrs import frozen
 from edgek.api.cluster import AddressBlocks, Member
 from edgek.api.core import Node, Service
 from edgek.api.meta import ObjectKey
+from edgek.cluster.store import adopt, history
+from edgek.cluster.store.layout import node_id
 from edgek.controllers.ipam.delegation import own_blocks
 from edgek.controllers.storage import places, retention
 from edgek.errors import Unavailable
 from edgek.network import blocks
-from edgek.storage.volumes import trash
-from edgek.store import adopt, history
-from edgek.store.layout import node_id
+from edgek.storage.local import trash
 from tests.simulation.cluster_agent import PORT, START, Agent, Machine
 from tests.simulation.cluster_leases import Leases
 from tests.simulation.cluster_ledger import Ledger

@@ -12,16 +12,16 @@ from random import Random
 
 from attrs import define, field
 
-from edgek.gossip.events import Changed
-from edgek.gossip.messages import SEAL_BYTES, Alive
-from edgek.gossip.outbox import Datagram
-from edgek.gossip.settings import LAN
-from edgek.gossip.swim import Swim
-from edgek.membership import State, View
-from edgek.replication.exchange import Exchange
-from edgek.replication.foreign import Progress
-from edgek.store.api import Apply
-from edgek.store.layout import node_id
+from edgek.cluster.gossip.events import Changed
+from edgek.cluster.gossip.messages import SEAL_BYTES, Alive
+from edgek.cluster.gossip.outbox import Datagram
+from edgek.cluster.gossip.settings import LAN
+from edgek.cluster.gossip.swim import Swim
+from edgek.cluster.membership import State, View
+from edgek.cluster.replication.exchange import Exchange
+from edgek.cluster.replication.foreign import Progress
+from edgek.cluster.store.api import Apply
+from edgek.cluster.store.layout import node_id
 from tests.fakes.store import MemoryStore
 from tests.simulation.cluster_agent import LIMITS, PORT, START, Alarm, Machine
 from tests.simulation.cluster_disk import Disk

@@ -11,13 +11,13 @@ from __future__ import annotations
 
 from random import Random
 
-from edgek.fencing import messages as m
-from edgek.fencing import wire
-from edgek.fencing.epochs import Epoch, first
-from edgek.fencing.holder import Held, Holder, Renewed
-from edgek.fencing.proposer import Proposer
-from edgek.fencing.record import Record
-from edgek.fencing.voter import Voter, restarted
+from edgek.cluster.fencing import messages as m
+from edgek.cluster.fencing import wire
+from edgek.cluster.fencing.epochs import Epoch, first
+from edgek.cluster.fencing.holder import Held, Holder, Renewed
+from edgek.cluster.fencing.proposer import Proposer
+from edgek.cluster.fencing.record import Record
+from edgek.cluster.fencing.voter import Voter, restarted
 from tests.simulation.fencing_world import Broken
 
 NODES = [f"{n:016x}" for n in range(1, 5)]

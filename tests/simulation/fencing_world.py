@@ -22,14 +22,14 @@ import heapq
 from collections.abc import Callable
 from random import Random
 
-from edgek.fencing import messages as m
-from edgek.fencing import wire
-from edgek.fencing.epochs import NONE, Epoch, first
-from edgek.fencing.holder import Held, Holder, Lost, Renewed, Stopping
-from edgek.fencing.proposer import Proposer
-from edgek.fencing.record import Record
-from edgek.fencing.times import DRIFT
-from edgek.fencing.voter import Voter, restarted
+from edgek.cluster.fencing import messages as m
+from edgek.cluster.fencing import wire
+from edgek.cluster.fencing.epochs import NONE, Epoch, first
+from edgek.cluster.fencing.holder import Held, Holder, Lost, Renewed, Stopping
+from edgek.cluster.fencing.proposer import Proposer
+from edgek.cluster.fencing.record import Record
+from edgek.cluster.fencing.times import DRIFT
+from edgek.cluster.fencing.voter import Voter, restarted
 
 CLUSTER = "00000000-0000-4000-8000-00000000fe2c"
 STORM_S = 90.0

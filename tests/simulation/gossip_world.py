@@ -13,15 +13,15 @@ from random import Random
 
 from attrs import define, field
 
-from edgek.gossip.broadcast import QUEUE_MAX
-from edgek.gossip.events import Changed, Clone, Event, NameClash
-from edgek.gossip.extension import with_moved
-from edgek.gossip.messages import SEAL_BYTES, Alive
-from edgek.gossip.outbox import EVERYBODY, Call, Datagram
-from edgek.gossip.probe import PROBES_MAX
-from edgek.gossip.settings import LAN, Settings
-from edgek.gossip.swim import Swim
-from edgek.membership import State
+from edgek.cluster.gossip.broadcast import QUEUE_MAX
+from edgek.cluster.gossip.events import Changed, Clone, Event, NameClash
+from edgek.cluster.gossip.extension import with_moved
+from edgek.cluster.gossip.messages import SEAL_BYTES, Alive
+from edgek.cluster.gossip.outbox import EVERYBODY, Call, Datagram
+from edgek.cluster.gossip.probe import PROBES_MAX
+from edgek.cluster.gossip.settings import LAN, Settings
+from edgek.cluster.gossip.swim import Swim
+from edgek.cluster.membership import State
 from tests.simulation.net import SimNetwork, Weather
 
 PORT = 7946

@@ -24,19 +24,19 @@ from random import Random
 
 from edgek.api.apps import Deployment, EndpointSlice, ReplicaSet
 from edgek.api.core import Service
+from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.service import ip_families
 from edgek.api.machinery.dualstack import ipv4_of
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
-from edgek.api.podspec import state as podstate
-from edgek.behaviours import registry as behaviours
+from edgek.cluster.store.api import Delete
+from edgek.controllers import settled
 from edgek.controllers.networking.endpoints import address_of
 from edgek.controllers.networking.service import ranges
 from edgek.controllers.runtime.loop import Loop
 from edgek.controllers.workloads import rollout
 from edgek.controllers.workloads.replicaset import slot_of
-from edgek.explain import settled
-from edgek.store.api import Delete
+from edgek.status.behaviours import registry as behaviours
 from tests.support.controllerkit import Bench, config, deployment_yaml, service_yaml
 
 NAMES = ("web", "api", "db")

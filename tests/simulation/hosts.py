@@ -38,24 +38,24 @@ from random import Random
 import attrs
 
 from edgek.api.apps import Deployment, EndpointSlice, ReplicaSet
+from edgek.api.kinds import pod_state as podstate
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
-from edgek.api.podspec import state as podstate
-from edgek.behaviours import registry as behaviours
-from edgek.cache.cache import Cache
-from edgek.cache.node_liveness import LivenessTracker
+from edgek.cluster.cache.cache import Cache
+from edgek.cluster.cache.node_liveness import LivenessTracker
+from edgek.cluster.membership import Peer, State, View
+from edgek.cluster.ownership import shard_of
+from edgek.cluster.store.api import Create, Delete, Write
+from edgek.controllers import settled
+from edgek.controllers.runtime.creator_grace import MADE_BY
 from edgek.controllers.runtime.loop import Loop
 from edgek.controllers.runtime.sharding import Ownership, eligible_owners, root_of
 from edgek.controllers.runtime.task import SETTLE_S
 from edgek.controllers.workloads import rollout
-from edgek.controllers.workloads.creator_grace import MADE_BY
 from edgek.controllers.workloads.replicaset import slot_of
 from edgek.errors import EdgekError
-from edgek.explain import settled
-from edgek.membership import Peer, State, View
-from edgek.node.health import NETWORK, RUNTIME, STORE, HealthRegistry
-from edgek.scheduling.ownership import shard_of
-from edgek.store.api import Create, Delete, Write
+from edgek.host.facts.health import NETWORK, RUNTIME, STORE, HealthRegistry
+from edgek.status.behaviours import registry as behaviours
 from tests.simulation.host import Broken
 from tests.support.controllerkit import (
     Bench,

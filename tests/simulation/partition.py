@@ -1,8 +1,8 @@
 """Two sides of a partition, each with a store of its own, that meet again.
 
 A cable is cut: the store is copied, and from then on each side writes its own copy. At the heal
-the two are merged record by record with the real merge (`edgek/replication/merge.py`), as an ideal
-replication would leave every node; the hosts keep their agents and see the differences.
+the two are merged record by record with the real merge (`edgek/cluster/replication/merge.py`), as
+an ideal replication would leave every node; the hosts keep their agents and see the differences.
 """
 
 from __future__ import annotations
@@ -14,10 +14,10 @@ import orjson
 
 from edgek.api.apps import Deployment
 from edgek.api.meta import ObjectKey
-from edgek.replication.merge import merge
-from edgek.replication.registers import Record, State, decode, encode
-from edgek.store import layout
-from edgek.store.history import Meta
+from edgek.cluster.replication.merge import merge
+from edgek.cluster.replication.registers import Record, State, decode, encode
+from edgek.cluster.store import layout
+from edgek.cluster.store.history import Meta
 from tests.fakes.store import MemoryStore, MemoryTxn
 from tests.simulation.host import Broken
 from tests.simulation.hosts import REST_S, Host, Hosts

@@ -14,13 +14,13 @@ from typing import Any
 
 from attrs import define, field
 
+from edgek.cluster.replication.exchange import Exchange
+from edgek.cluster.replication.foreign import ForeignWrite, Progress
+from edgek.cluster.replication.session import BATCH_BYTES, CONTROL_MAX, IN_FLIGHT_BYTES
+from edgek.cluster.replication.topology import neighbours
+from edgek.cluster.store.api import Adopted
+from edgek.cluster.store.core import StoreLimits
 from edgek.errors import Diverged, EdgekError, PeerError
-from edgek.replication.exchange import Exchange
-from edgek.replication.foreign import ForeignWrite, Progress
-from edgek.replication.session import BATCH_BYTES, CONTROL_MAX, IN_FLIGHT_BYTES
-from edgek.replication.topology import neighbours
-from edgek.store.api import Adopted
-from edgek.store.core import StoreLimits
 from tests.fakes.store import MemoryStore, MemoryTxn
 
 NOW = 1_790_000_000.0

@@ -11,16 +11,16 @@ from types import SimpleNamespace
 import pytest
 
 from edgek.api.core import Service
+from edgek.api.decoding.decode import admit
 from edgek.api.kinds.service import SHARING_KEYS, held_addresses, requested_addresses
 from edgek.api.levels import ANNOTATION, LEVEL
-from edgek.api.machinery.decode import admit
 from edgek.api.meta import ObjectKey
-from edgek.cache.node_liveness import START_GRACE_S
+from edgek.cluster.cache.node_liveness import START_GRACE_S
+from edgek.cluster.gossip.extension import level_field
+from edgek.cluster.gossip.messages import Alive
+from edgek.cluster.store.api import Apply, Replace
 from edgek.controllers.runtime.sharding import CATCH_UP_S
-from edgek.gossip.extension import level_field
-from edgek.gossip.messages import Alive
 from edgek.network.links.route_reconciler import RouteReconciler
-from edgek.store.api import Apply, Replace
 from tests.simulation import cluster_agent
 from tests.simulation.cluster_trials import _apply, _fair
 from tests.simulation.cluster_world import small_limits

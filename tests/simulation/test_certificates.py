@@ -7,12 +7,12 @@ import pytest
 from edgek.api.core import Secret
 from edgek.api.kinds.certificate import Certificate
 from edgek.api.meta import ObjectKey
-from edgek.behaviours.registry import settled
-from edgek.certificates.attempts import Failure
+from edgek.cluster.store.api import Apply
+from edgek.controllers.certificates.attempts import Failure
 from edgek.controllers.partition.home import home_of
-from edgek.routes.certificates import validity
-from edgek.routes.merge import routes
-from edgek.store.api import Apply
+from edgek.network.routes.certificates import validity
+from edgek.network.routes.merge import routes
+from edgek.status.behaviours.registry import settled
 from tests.simulation.cluster_agent import START
 from tests.simulation.cluster_operators import _admit
 from tests.simulation.cluster_stateful_trials import isolate

@@ -8,9 +8,9 @@ from edgek.api.cluster import Member
 from edgek.api.codec import unstructure_part
 from edgek.api.kinds.node import ImagePlatforms, NodeImages
 from edgek.api.pod import ContainerState, ContainerStateWaiting, ContainerStatus, Pod
+from edgek.cluster.store.api import PutStatus
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.scheduler.architectures import answer, cannot_pull, questions
-from edgek.store.api import PutStatus
 from tests.simulation import cluster_agent
 from tests.simulation.cluster_pods import Pods
 from tests.simulation.cluster_trials import _apply, _fair

@@ -10,17 +10,17 @@ from collections.abc import Iterator
 
 import pytest
 
-from edgek.api.home import HOME
 from edgek.api.meta import ObjectKey
-from edgek.api.updates import group_of, update_of
-from edgek.cache.cache import Cache
+from edgek.api.stored.home import HOME
+from edgek.api.stored.update_record import group_of, update_of
+from edgek.cluster.cache.cache import Cache
+from edgek.cluster.replication import backlog
+from edgek.cluster.replication.backlog import Behind
+from edgek.cluster.replication.session import IN_FLIGHT_BYTES
+from edgek.cluster.store.api import Delete, Replace
 from edgek.errors import Conflict
-from edgek.replication import backlog
-from edgek.replication.backlog import Behind
-from edgek.replication.session import IN_FLIGHT_BYTES
+from edgek.projects.updates.attempts import groups, leader_choice
 from edgek.server.partial_history import check_removal
-from edgek.store.api import Delete, Replace
-from edgek.updates import groups, leader_choice
 from tests.simulation.backlogs import (
     BYTES_PER_S,
     create,

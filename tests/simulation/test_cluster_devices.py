@@ -11,7 +11,7 @@ from edgek.api.kinds.pod import DEVICES_ATTACHED
 from edgek.api.machinery import times
 from edgek.api.meta import Condition, set_condition
 from edgek.api.pod import ContainerStatus
-from edgek.store.api import PutStatus
+from edgek.cluster.store.api import PutStatus
 from tests.simulation import cluster_agent
 from tests.simulation.cluster_trials import _apply, _fair
 from tests.simulation.cluster_world import small_limits

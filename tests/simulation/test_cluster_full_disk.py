@@ -4,14 +4,14 @@ part again when there is room."""
 import pytest
 
 from edgek.api.apps import Deployment
+from edgek.api.kinds import pod_state as podstate
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
-from edgek.api.podspec import state as podstate
+from edgek.cluster.replication.foreign import ShowStatus
+from edgek.cluster.store.api import PutEvent, PutStatus, Scale
 from edgek.controllers.runtime.sharding import unable
 from edgek.errors import StoreUnavailable
-from edgek.node.health import DISK, STORE
-from edgek.replication.foreign import ShowStatus
-from edgek.store.api import PutEvent, PutStatus, Scale
+from edgek.host.facts.health import DISK, STORE
 from tests.simulation.cluster_rest import at_rest
 from tests.simulation.cluster_world import ClusterWorld
 

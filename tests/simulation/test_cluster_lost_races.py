@@ -2,8 +2,8 @@
 
 import pytest
 
+from edgek.cluster.store.api import Create
 from edgek.controllers.runtime.writes import edit, with_annotations
-from edgek.store.api import Create
 from tests.simulation import cluster_manifests, cluster_volumes
 from tests.simulation.cluster_stateful_trials import SEEN_S, expect
 from tests.simulation.storage import restores, terminal

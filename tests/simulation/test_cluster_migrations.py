@@ -9,12 +9,12 @@ from random import Random
 
 import pytest
 
-from edgek.api import digests
 from edgek.api.podspec.options import DEPENDS_ON
-from edgek.api.updates import as_run
+from edgek.api.stored import digests
+from edgek.api.stored.update_record import as_run
+from edgek.controllers.findings import top_workload
 from edgek.controllers.runtime.writes import with_annotations
-from edgek.explain.findings import top_workload
-from edgek.updates import migrations
+from edgek.projects.updates.attempts import migrations
 from tests.simulation import cluster_manifests as manifests
 from tests.simulation import cluster_pods
 from tests.simulation.host import Broken

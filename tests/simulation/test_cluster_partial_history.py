@@ -9,10 +9,10 @@ from collections.abc import Iterator
 import pytest
 
 from edgek.api.meta import ObjectKey
+from edgek.cluster.replication.backlog import Behind
+from edgek.cluster.store.api import Delete
 from edgek.errors import Conflict
-from edgek.replication.backlog import Behind
 from edgek.server.partial_history import check_removal
-from edgek.store.api import Delete
 from tests.simulation.backlogs import (
     BYTES_PER_S,
     create,

@@ -14,10 +14,10 @@ from edgek.api import levels
 from edgek.api.cluster import Member
 from edgek.api.pod import Pod
 from edgek.api.workload import MOVED_FROM
+from edgek.cluster.store.api import Create, Delete
+from edgek.controllers.disruption import EvictionVerdict
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.workloads import rebalancing, replicaset, surplus
-from edgek.controllers.workloads.disruption import EvictionVerdict
-from edgek.store.api import Create, Delete
 from tests.simulation.cluster_agent import Agent
 from tests.simulation.cluster_trials import _apply, _fair
 from tests.simulation.cluster_world import small_limits

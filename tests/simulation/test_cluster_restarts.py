@@ -6,12 +6,12 @@ from edgek.api import levels
 from edgek.api.apps import Deployment
 from edgek.api.cluster import Member
 from edgek.api.core import ConfigMap, Secret
-from edgek.api.restarts import restarts_of
+from edgek.api.stored.restarts import restarts_of
 from edgek.controllers.runtime.writes import edit, with_annotations
 from tests.simulation.cluster_trials import _apply, _fair
 from tests.simulation.cluster_world import small_limits
 from tests.simulation.seeds import seeds
-from tests.unit.updates.test_restarts import policy, secret, settings, web
+from tests.unit.projects.updates.test_restarts import policy, secret, settings, web
 
 ROUNDS = 3
 

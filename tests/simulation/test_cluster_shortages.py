@@ -4,12 +4,12 @@ import pytest
 import yaml
 from attrs import evolve
 
+from edgek.api.kinds import pod_state as podstate
 from edgek.api.pod import Pod
-from edgek.api.podspec import state as podstate
+from edgek.cluster.store.api import Delete
 from edgek.controllers.nodes.disk_pressure import can_move
 from edgek.controllers.scheduler import placement
-from edgek.node.health import DISK
-from edgek.store.api import Delete
+from edgek.host.facts.health import DISK
 from tests.simulation.cluster_rest import at_rest
 from tests.simulation.cluster_shortages import PARTS, report
 from tests.simulation.cluster_world import ClusterWorld

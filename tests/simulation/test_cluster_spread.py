@@ -4,8 +4,8 @@ from itertools import permutations
 
 import pytest
 
+from edgek.cluster.store.api import Delete
 from edgek.controllers.workloads import surplus
-from edgek.store.api import Delete
 from tests.simulation import cluster_pods
 from tests.simulation.cluster_trials import _apply, _fair
 from tests.simulation.cluster_world import small_limits

@@ -4,14 +4,15 @@ import json
 
 import pytest
 
-from edgek.api import digests, levels, offers
+from edgek.api import levels
 from edgek.api.apps import Deployment
 from edgek.api.cluster import Member
-from edgek.api.offers import Offer
+from edgek.api.stored import digests, offers
+from edgek.api.stored.offers import Offer
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.errors import Conflict
-from edgek.updates import followed_tags, start_update
-from edgek.updates.rounds import Rounds
+from edgek.projects.updates.triggers import followed_tags, start_update
+from edgek.projects.updates.triggers.rounds import Rounds
 from tests.simulation.cluster_stateful_trials import isolate
 from tests.simulation.cluster_trials import _apply, _fair
 from tests.simulation.seeds import seeds

@@ -1,8 +1,9 @@
-"""An undone image stays undone across a partition. `updates/undone.py` has the trial."""
+"""An undone image stays undone across a partition. `projects/updates/records/undone.py` has the
+trial."""
 
 import pytest
 
-from edgek.updates import services
+from edgek.projects.updates.records import services
 from tests.simulation.seeds import seeds
 from tests.simulation.updates import undone
 

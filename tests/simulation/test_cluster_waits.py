@@ -7,12 +7,12 @@ import yaml
 from edgek.api.apps import Deployment
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import DEPENDS_ON, ONE_OFF
+from edgek.cluster.store.api import Delete
 from edgek.pods import dependency_waits
 from edgek.pods.dependency_waits import RESUME_WAIT_S
 from edgek.pods.options import gate, stop_order
 from edgek.pods.state import PodState
 from edgek.pods.termination import STOP_MARGIN_S
-from edgek.store.api import Delete
 from tests.simulation.cluster_trials import _apply
 from tests.simulation.cluster_waits import WaitsWorld
 from tests.simulation.seeds import seeds

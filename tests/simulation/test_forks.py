@@ -7,9 +7,9 @@ import copy
 
 import pytest
 
-from edgek.replication.snapshots import REPEAT_KEYS
-from edgek.store import core, history
-from edgek.store.api import Create, Delete, Scale
+from edgek.cluster.replication.snapshots import REPEAT_KEYS
+from edgek.cluster.store import core, history
+from edgek.cluster.store.api import Create, Delete, Scale
 from tests.fakes.store import MemoryTxn
 from tests.simulation.replicas import Host, World
 from tests.simulation.seeds import seeds

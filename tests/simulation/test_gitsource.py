@@ -7,10 +7,10 @@ import pytest
 from edgek.api.core import ConfigMap
 from edgek.api.kinds.gitsource import GitSource
 from edgek.api.meta import ObjectKey
-from edgek.behaviours.registry import settled
+from edgek.cluster.store.api import Apply, Delete
 from edgek.controllers.partition.home import home_of
-from edgek.gitsource.task import Sources
-from edgek.store.api import Apply, Delete
+from edgek.sources.gitsource.task import Sources
+from edgek.status.behaviours.registry import settled
 from tests.simulation.cluster_agent import Alarm
 from tests.simulation.cluster_operators import _admit
 from tests.simulation.cluster_stateful_trials import isolate

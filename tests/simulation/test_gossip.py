@@ -12,10 +12,10 @@ from random import Random
 import pytest
 from attrs import evolve
 
-from edgek.gossip.events import Clone, NameClash
-from edgek.gossip.messages import Dead, Suspect
-from edgek.gossip.settings import LAN, WAN, Settings
-from edgek.membership import State
+from edgek.cluster.gossip.events import Clone, NameClash
+from edgek.cluster.gossip.messages import Dead, Suspect
+from edgek.cluster.gossip.settings import LAN, WAN, Settings
+from edgek.cluster.membership import State
 from tests.simulation.gossip_world import GossipWorld, Host
 from tests.simulation.net import SimNetwork, Weather
 from tests.simulation.seeds import seeds

@@ -5,8 +5,8 @@ from random import Random
 
 import pytest
 
-from edgek.gossip.roster import Roster
-from edgek.membership import State
+from edgek.cluster.gossip.roster import Roster
+from edgek.cluster.membership import State
 from tests.simulation.gossip_world import GossipWorld, Host
 from tests.simulation.net import Weather
 

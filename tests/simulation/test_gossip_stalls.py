@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from attrs import evolve
 
-from edgek.gossip.settings import LAN, WAN
+from edgek.cluster.gossip.settings import LAN, WAN
 from tests.simulation.gossip_world import GossipWorld, Host
 from tests.simulation.seeds import seeds
 

@@ -6,6 +6,11 @@ from collections import Counter
 import pytest
 from attrs import evolve
 
+from edgek.agent.autoscaling import status
+from edgek.agent.autoscaling.demand import Demand
+from edgek.agent.autoscaling.environment import ClusterEnvironment
+from edgek.agent.autoscaling.policy import policy_of
+from edgek.agent.autoscaling.sensors.interface import SensorError
 from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.kinds.autoscaler import Autoscaler
@@ -13,17 +18,12 @@ from edgek.api.kinds.job import Job
 from edgek.api.kinds.statefulset import StatefulSet
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
-from edgek.autoscaling import status
-from edgek.autoscaling.demand import Demand
-from edgek.autoscaling.environment import ClusterEnvironment
-from edgek.autoscaling.policy import policy_of
-from edgek.autoscaling.sensors.interface import SensorError
-from edgek.cache import claims
-from edgek.cache.node_liveness import Back, NodeLiveness
+from edgek.cluster.cache import claims
+from edgek.cluster.cache.node_liveness import Back, NodeLiveness
+from edgek.cluster.store.api import Create
 from edgek.controllers.runtime.writes import put_status
+from edgek.controllers.settled import SETTLED, UNSETTLED
 from edgek.controllers.storage import move, superseded
-from edgek.explain.settled import SETTLED, UNSETTLED
-from edgek.store.api import Create
 from tests.support import jobkit
 from tests.support.controllerkit import deployment_yaml, service_yaml
 from tests.support.historykit import HistoryBench, written_by

@@ -8,12 +8,12 @@ import pytest
 from edgek.api import levels
 from edgek.api.cluster import Member
 from edgek.api.meta import ObjectKey
-from edgek.backup import schedules
-from edgek.behaviours.registry import settled
+from edgek.cluster.store.api import Apply
 from edgek.controllers.partition.home import home_of
 from edgek.controllers.runtime.writes import edit, with_annotations
+from edgek.status.behaviours.registry import settled
+from edgek.storage.backup import schedules
 from edgek.storage.offsite import layout
-from edgek.store.api import Apply
 from tests.simulation.cluster_agent import Alarm
 from tests.simulation.cluster_operators import _admit
 from tests.simulation.cluster_stateful_trials import isolate

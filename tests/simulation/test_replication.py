@@ -9,12 +9,12 @@ from typing import Any
 import pytest
 
 from edgek.api.meta import ObjectKey
+from edgek.cluster.replication.creations import CREATED
+from edgek.cluster.replication.merge import covers, join
+from edgek.cluster.replication.registers import Tombstone, WriteStamp, decode, seen
+from edgek.cluster.store.api import Apply, Create, Delete, PutStatus, Replace, Scale
+from edgek.cluster.store.layout import decode_key
 from edgek.errors import EdgekError
-from edgek.replication.creations import CREATED
-from edgek.replication.merge import covers, join
-from edgek.replication.registers import Tombstone, WriteStamp, decode, seen
-from edgek.store.api import Apply, Create, Delete, PutStatus, Replace, Scale
-from edgek.store.layout import decode_key
 from tests.simulation.replicas import Host, World
 from tests.simulation.seeds import seeds
 from tests.support.replicas import dump
@@ -306,7 +306,7 @@ def test_a_restored_disk_opens_a_new_epoch_by_itself():
 @pytest.mark.parametrize("alone", [1, 500])  # further than the copy that others have, too
 def test_a_disk_from_before_all_that_others_keep_of_its_log_revives_nothing(monkeypatch, alone):
     """Their hashes do not reach back to where the two part."""
-    from edgek.store import core, history
+    from edgek.cluster.store import core, history
 
     monkeypatch.setattr(core, "COMPACT_EVERY", 64)
     monkeypatch.setattr(history, "REPLICATION_LOG_KEPT", 16)
@@ -352,7 +352,7 @@ def test_two_clusters_never_merge():
 
 
 def test_a_newcomer_of_a_compacted_cluster_gets_a_snapshot(monkeypatch):
-    from edgek.store import history
+    from edgek.cluster.store import history
 
     monkeypatch.setattr(history, "REPLICATION_LOG_KEPT", 16)
     monkeypatch.setattr(history, "FOREIGN_LOG_KEPT_MIN", 16)
@@ -378,7 +378,7 @@ def test_a_newcomer_of_a_compacted_cluster_gets_a_snapshot(monkeypatch):
 
 def forget_soon(monkeypatch: pytest.MonkeyPatch) -> None:
     """Stores keep few old entries and tombstones, and look for them often."""
-    from edgek.store import core, history
+    from edgek.cluster.store import core, history
 
     monkeypatch.setattr(core, "COMPACT_EVERY", 64)
     monkeypatch.setattr(history, "REPLICATION_LOG_KEPT", 16)
@@ -416,7 +416,7 @@ def test_who_was_away_longer_than_tombstones_are_kept_reseeds(monkeypatch):
 
 
 def test_a_reseed_that_breaks_off_is_one_with_the_next_peer_as_well(monkeypatch):
-    from edgek.store import history
+    from edgek.cluster.store import history
 
     forget_soon(monkeypatch)
     monkeypatch.setattr(history, "TOMBSTONES_KEPT_MAX", 10)

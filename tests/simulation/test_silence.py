@@ -6,8 +6,8 @@ import statistics
 
 import pytest
 
-from edgek.cache.node_liveness import START_GRACE_S, LivenessTracker
-from edgek.gossip.settings import LAN
+from edgek.cluster.cache.node_liveness import START_GRACE_S, LivenessTracker
+from edgek.cluster.gossip.settings import LAN
 from tests.simulation.gossip_world import GossipWorld, Host
 from tests.simulation.net import Weather
 from tests.simulation.seeds import seeds

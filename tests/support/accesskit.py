@@ -8,9 +8,9 @@ from contextlib import asynccontextmanager
 import trio
 from attrs import define, field
 
-from edgek.node.health import HealthRegistry
-from edgek.security import api_certificates, identity
-from edgek.security.trust import Trust
+from edgek.cluster.security import api_certificates, identity
+from edgek.cluster.security.trust import Trust
+from edgek.host.facts.health import HealthRegistry
 from edgek.server.port import Port
 from edgek.util.keypair import load_key_pair
 from tests.support.serverkit import Answer, Client, World, serving

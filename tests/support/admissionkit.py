@@ -1,7 +1,7 @@
 """Runs one admission step on a document."""
 
-from edgek.admission import service_addresses
-from edgek.admission.request import Request
+from edgek.controllers.admission import service_addresses
+from edgek.controllers.admission.request import Request
 from edgek.errors import Invalid
 
 

@@ -14,9 +14,9 @@ import attrs
 import pytest
 from hypothesis import strategies as st
 
+from edgek.api.decoding.decode import admit
 from edgek.api.duration import Duration
 from edgek.api.machinery import fields
-from edgek.api.machinery.decode import admit
 from edgek.api.meta import Object
 from edgek.api.quantity import Quantity
 from edgek.api.registry import KINDS

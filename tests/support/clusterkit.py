@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from edgek.api.podspec import state as podstate
-from edgek.cache.node_liveness import Away, Back, NodeLiveness
-from edgek.store.api import Delete
+from edgek.api.kinds import pod_state as podstate
+from edgek.cluster.cache.node_liveness import Away, Back, NodeLiveness
+from edgek.cluster.store.api import Delete
 from tests.support.controllerkit import Bench
 from tests.support.memberkit import member, node
 

@@ -18,29 +18,18 @@ from edgek.api.apps import Deployment, EndpointSlice, ReplicaSet
 from edgek.api.codec import unstructure_part
 from edgek.api.core import Event as CoreEvent
 from edgek.api.core import Node, NodeSystemInfo, Service
+from edgek.api.decoding.decode import admit
 from edgek.api.kinds.node import NodeStorage
+from edgek.api.kinds.pod_state import LEASED
 from edgek.api.kinds.storageclass import BUILT_IN
 from edgek.api.machinery import times
-from edgek.api.machinery.decode import admit
 from edgek.api.machinery.dualstack import pair
 from edgek.api.meta import Condition, ObjectKey, set_condition
 from edgek.api.pod import ContainerState, ContainerStateRunning, ContainerStatus, Pod
-from edgek.api.podspec.state import LEASED
 from edgek.api.quantity import Quantity
 from edgek.api.registry import KINDS
-from edgek.behaviours import registry as behaviours
-from edgek.behaviours.base import Host
-from edgek.cache.cache import Cache
-from edgek.config import Config
-from edgek.controllers.policies import needs_lease
-from edgek.controllers.runtime.events import Recorder
-from edgek.controllers.runtime.loop import Loop
-from edgek.controllers.runtime.writes import put_status
-from edgek.controllers.workloads import deployment
-from edgek.errors import EdgekError
-from edgek.node.facts import NodeFacts
-from edgek.node.health import NETWORK, RUNTIME, STORE, HealthRegistry
-from edgek.store.api import (
+from edgek.cluster.cache.cache import Cache
+from edgek.cluster.store.api import (
     Allocate,
     Apply,
     Bind,
@@ -52,6 +41,17 @@ from edgek.store.api import (
     Scale,
     Write,
 )
+from edgek.config import Config
+from edgek.controllers.policies import needs_lease
+from edgek.controllers.runtime.events import Recorder
+from edgek.controllers.runtime.loop import Loop
+from edgek.controllers.runtime.writes import put_status
+from edgek.controllers.workloads import deployment
+from edgek.errors import EdgekError
+from edgek.host.facts.facts import NodeFacts
+from edgek.host.facts.health import NETWORK, RUNTIME, STORE, HealthRegistry
+from edgek.status.behaviours import registry as behaviours
+from edgek.status.behaviours.base import Host
 from tests.fakes.store import MemoryStore
 from tests.support.fake_ca import FakeCa
 

@@ -6,9 +6,9 @@ import threading
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from edgek.storage.copies import wire
 from edgek.storage.copies.node import worker_command
 from edgek.storage.layout import on_disk
+from edgek.storage.worker import wire
 
 NAME = "replica-r"
 

@@ -6,8 +6,14 @@ from attrs import evolve
 
 from edgek.api.duration import Duration
 from edgek.api.kinds.certificate import CertificatePrivateKey, CertificateSpec
-from edgek.certificates import signing
-from edgek.certificates.acme.model import AskRenewal, Order, Register, Registered, Renewal
+from edgek.controllers.certificates import signing
+from edgek.controllers.certificates.acme.model import (
+    AskRenewal,
+    Order,
+    Register,
+    Registered,
+    Renewal,
+)
 
 FAST_KEY = CertificatePrivateKey(algorithm="ECDSA")
 

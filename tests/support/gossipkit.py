@@ -1,6 +1,6 @@
 """Whole gossip packets for tests. The agent fills its own, message by message."""
 
-from edgek.gossip.messages import Packet, encode, encode_header
+from edgek.cluster.gossip.messages import Packet, encode, encode_header
 
 
 def encode_packet(packet: Packet) -> bytes:

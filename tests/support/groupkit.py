@@ -4,11 +4,12 @@ from attrs import evolve
 
 from edgek.api.apps import Deployment
 from edgek.api.podspec.options import DEPENDS_ON
+from edgek.controllers.findings import top_workload
 from edgek.controllers.runtime.writes import edit
-from edgek.explain.findings import top_workload
 from edgek.pods.options import gate
-from edgek.storage.updates import groups as storage
-from edgek.updates import group_pods, group_state, groups
+from edgek.projects.updates.attempts import group_state, groups
+from edgek.projects.updates.leaders import group_pods
+from edgek.storage.attempts import group_work as storage
 from tests.support.controllerkit import NODE
 from tests.support.historykit import HistoryBench
 from tests.support.rollbackkit import DEADLINE_S, PROBATION_S

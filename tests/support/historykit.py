@@ -12,10 +12,10 @@ from edgek.api.pod import (
     ContainerStateWaiting,
     ContainerStatus,
 )
-from edgek.behaviours import registry
-from edgek.cache.node_liveness import Away, NodeLiveness
-from edgek.settledness.recorder import Recorder
-from edgek.store.authors import CONTROLLER, WRITER
+from edgek.cluster.cache.node_liveness import Away, NodeLiveness
+from edgek.cluster.store.authors import CONTROLLER, WRITER
+from edgek.status.behaviours import registry
+from edgek.status.settledness.recorder import Recorder
 from tests.support.controllerkit import NODE, Bench
 
 

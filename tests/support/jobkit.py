@@ -2,10 +2,10 @@
 
 import json
 
+from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.job import Job
 from edgek.api.machinery import times
 from edgek.api.pod import ContainerState, ContainerStateTerminated, ContainerStatus
-from edgek.api.podspec import state as podstate
 
 
 def job_spec(restart="Never", **spec):

@@ -13,9 +13,9 @@ from edgek.api.cluster import Member
 from edgek.api.core import Node, NodeStatus
 from edgek.api.meta import Condition, ObjectMeta
 from edgek.api.quantity import Quantity
+from edgek.cluster.membership import Listener, Peer, State, View
+from edgek.cluster.store.api import Create
 from edgek.controllers.runtime.writes import create
-from edgek.membership import Listener, Peer, State, View
-from edgek.store.api import Create
 
 
 def member(name: str) -> Create:

@@ -23,15 +23,15 @@ import trio.testing
 from edgek.api.codec import structure_lenient, unstructure_part
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import Pod
+from edgek.cluster.membership import Peer, State, View
+from edgek.cluster.security import nodekey, wirekey
 from edgek.config import Config, Encryption
-from edgek.membership import Peer, State, View
+from edgek.host.facts.advertised_key import AdvertisedKey
+from edgek.host.runtime.exec.nsexec import open_zygote
 from edgek.network.links.pods import PodNetwork
 from edgek.network.links.wireguard import WireGuardConfig
 from edgek.network.links.wireguard_netlink import WireGuardKernel, WireGuardNetlink
 from edgek.network.task import run_dataplane
-from edgek.node.advertised_key import AdvertisedKey
-from edgek.runtime.exec.nsexec import open_zygote
-from edgek.security import nodekey, wirekey
 from tests.support.netns import enter
 from tests.support.wirefake import FakeWire
 

@@ -8,8 +8,8 @@ import trio
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds import persistentvolumeclaim as pvc
 from edgek.api.machinery import times
-from edgek.backup import projects
 from edgek.errors import PeerUnavailable, RepositoryMissing, Unavailable
+from edgek.storage.backup import projects
 from edgek.storage.offsite import layout, restic
 
 STALL_S = 180  # after which the worker gives up on restic
@@ -110,7 +110,7 @@ class Repository:
 
 
 class FakeHosts:
-    """Implements `edgek.backup.schedules.Hosts` for one node."""
+    """Implements `edgek.storage.backup.schedules.Hosts` for one node."""
 
     def __init__(self, repository, wall, reaches=lambda node: True):
         self.repository, self.wall, self.reaches = repository, wall, reaches

@@ -13,16 +13,16 @@ import attrs
 import trio
 from attrs import define, field
 
+from edgek.agent.peers.admin import ClusterAdmin
+from edgek.agent.peers.task import Peers
 from edgek.api import codec
 from edgek.api.cluster import AddressBlocks, Member, MemberSpec
 from edgek.api.meta import ObjectKey, ObjectMeta
+from edgek.cluster.membership import Peer, State, View
+from edgek.cluster.security import identity
+from edgek.cluster.security.trust import Trust, chosen_address
+from edgek.cluster.store.api import Allocate, Create, Delete
 from edgek.config import Config
-from edgek.membership import Peer, State, View
-from edgek.peers.admin import ClusterAdmin
-from edgek.peers.task import Peers
-from edgek.security import identity
-from edgek.security.trust import Trust, chosen_address
-from edgek.store.api import Allocate, Create, Delete
 from tests.fakes.store import MemoryStore
 
 

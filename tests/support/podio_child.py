@@ -23,14 +23,14 @@ from edgek.api.meta import ObjectMeta
 from edgek.api.pod import Pod, PodSpec
 from edgek.config import Config
 from edgek.errors import BadRequest, NotFound, RuntimeFailed, TooManyRequests
-from edgek.mounts.cleanup import cleanup, pause_pid
-from edgek.mounts.prepare import pod_dir
+from edgek.host.mounts.cleanup import cleanup, pause_pid
+from edgek.host.mounts.prepare import pod_dir
+from edgek.host.runtime.exec import nsexec
+from edgek.host.runtime.exec.nsexec import open_zygote
+from edgek.host.runtime.exec.oci import conmon_of
 from edgek.pods.exec.io import NodePodIO
 from edgek.pods.hooks import HookRunner
 from edgek.pods.probes.runner import Prober
-from edgek.runtime.exec import nsexec
-from edgek.runtime.exec.nsexec import open_zygote
-from edgek.runtime.exec.oci import conmon_of
 
 WORLD = json.loads(sys.argv[2])
 PID = WORLD.get("pid", 0)

@@ -34,21 +34,21 @@ from attrs import asdict
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
-from edgek.cache.cache import Cache
+from edgek.cluster.cache.cache import Cache
+from edgek.cluster.store.api import Allocate, Apply, Bind, Create, Delete, Replace, Store
+from edgek.cluster.store.disk.lmdb import open_store
 from edgek.config import Config
 from edgek.errors import NotFound
-from edgek.node import pressure
-from edgek.node.devices import Devices
-from edgek.node.grants import Grants
-from edgek.node.health import RUNTIME, HealthRegistry
+from edgek.host.facts import pressure
+from edgek.host.facts.devices import Devices
+from edgek.host.facts.grants import Grants
+from edgek.host.facts.health import RUNTIME, HealthRegistry
+from edgek.host.runtime.exec.nsexec import Zygote, open_zygote
 from edgek.pods import manager as worker
 from edgek.pods.hooks import HookRunner
 from edgek.pods.interface import Pods
 from edgek.pods.probes.runner import Prober
 from edgek.pods.usage import Gauge
-from edgek.runtime.exec.nsexec import Zygote, open_zygote
-from edgek.store.api import Allocate, Apply, Bind, Create, Delete, Replace, Store
-from edgek.store.disk.lmdb import open_store
 
 NODE = "attic"
 

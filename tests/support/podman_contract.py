@@ -20,9 +20,9 @@ import pytest
 import trio
 
 from edgek.errors import RuntimeFailed, RuntimeUnavailable
-from edgek.runtime.interface import TEMPORARY, Blob, Runtime
-from edgek.runtime.model import Phase
-from edgek.runtime.podman import payload as words
+from edgek.host.runtime.interface import TEMPORARY, Blob, Runtime
+from edgek.host.runtime.model import Phase
+from edgek.host.runtime.podman import payload as words
 from tests.support import archives
 
 SLEEPER = ["/bin/sleep", "1000"]

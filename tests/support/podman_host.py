@@ -16,11 +16,11 @@ from pathlib import Path
 
 import pytest
 
-from edgek.install import storage_driver
+from edgek.host.install import storage_driver
 from tests.support import privileges
 
 ROOT = Path(__file__).resolve().parents[2]
-LAUNCHER = ROOT / "edgek" / "install" / "rootless-env"
+LAUNCHER = ROOT / "edgek/host/install/rootless-env"
 USER = "edgek"
 IMAGE = "localhost/edgek-test:1"
 OTHER_IMAGE = "localhost/edgek-test-other:1"  # runs as user 1000 and is stopped by SIGQUIT

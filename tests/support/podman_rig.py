@@ -17,19 +17,19 @@ from edgek.api.container import Container, LifecycleHandler
 from edgek.api.machinery.dualstack import pair
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod, PodStatus
-from edgek.cache.cache import Cache
+from edgek.cluster.cache.cache import Cache
+from edgek.cluster.store.api import Allocate, Bind, Create, Delete
 from edgek.config import Config
-from edgek.node.devices import Devices
-from edgek.node.grants import Grants
-from edgek.node.health import HealthRegistry
-from edgek.node.pressure import Left
+from edgek.host.facts.devices import Devices
+from edgek.host.facts.grants import Grants
+from edgek.host.facts.health import HealthRegistry
+from edgek.host.facts.pressure import Left
+from edgek.host.runtime.exec.overrides import NONE, Overrides
+from edgek.host.runtime.model import Image
 from edgek.pods import manager as worker
 from edgek.pods.dependencies import LeaseRequest, Probing
 from edgek.pods.interface import Pods
 from edgek.pods.stale_status import correct_stale_statuses
-from edgek.runtime.exec.overrides import NONE, Overrides
-from edgek.runtime.model import Image
-from edgek.store.api import Allocate, Bind, Create, Delete
 from tests.fakes.podman import FakeRuntime
 from tests.fakes.store import MemoryStore
 
@@ -139,7 +139,7 @@ class FakeLeases:
 
 @frozen
 class Done:
-    """As `edgek.runtime.exec.nsexec.Completed`."""
+    """As `edgek.host.runtime.exec.nsexec.Completed`."""
 
     output: bytes
     exit_code: int = 0

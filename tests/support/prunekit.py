@@ -2,7 +2,7 @@
 
 import json
 
-from edgek.api import updates
+from edgek.api.stored import update_record
 
 SHOP = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "shop"}}
 
@@ -50,7 +50,7 @@ def gateway(certificate, namespace="default"):
 def record(number, state, config, node="a"):
     """The annotation of an update whose last good template uses that ConfigMap."""
     stated = {"number": number, "state": state, "since": 0, "undone": [], "good": template(config)}
-    return {updates.PREFIX + node: updates._read(json.dumps(stated)).text()}
+    return {update_record.PREFIX + node: update_record._read(json.dumps(stated)).text()}
 
 
 def text(*docs):

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from edgek.api.meta import ObjectKey
-from edgek.replication.registers import Tombstone, decode
-from edgek.store.layout import decode_key
-from edgek.store.reading import ReadSide
+from edgek.cluster.replication.registers import Tombstone, decode
+from edgek.cluster.store.layout import decode_key
+from edgek.cluster.store.reading import ReadSide
 
 
 def dump(store: ReadSide) -> list[tuple[bytes, bool, str]]:

@@ -2,7 +2,7 @@
 
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import ContainerState, ContainerStateWaiting, ContainerStatus
-from edgek.api.updates import update_of
+from edgek.api.stored.update_record import update_of
 from tests.support.controllerkit import controllers, facts
 from tests.support.historykit import HistoryBench
 from tests.support.storagekit import manifest, pod_spec

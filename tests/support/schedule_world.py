@@ -5,22 +5,18 @@ from contextlib import asynccontextmanager
 
 import trio
 
-from edgek.admission.batch import Batch
 from edgek.api.kinds.backupschedule import RUN
 from edgek.api.manifest import load
 from edgek.api.meta import ObjectKey
-from edgek.backup import schedules
-from edgek.behaviours.registry import settled
-from edgek.cache.cache import Cache
+from edgek.cluster.cache.cache import Cache
+from edgek.cluster.store.api import Apply
 from edgek.config import Config
+from edgek.controllers.admission.batch import Batch
+from edgek.status.behaviours.registry import settled
+from edgek.storage.backup import schedules
 from edgek.storage.offsite import layout
-from edgek.store.api import Apply
 from tests.fakes.store import MemoryStore
-from tests.support.offsitekit import (
-    FakeHosts,
-    Repository,
-    backup_schedule,
-)
+from tests.support.offsitekit import FakeHosts, Repository, backup_schedule
 
 KEY, DAY = ObjectKey("BackupSchedule", "", "nightly"), 86400
 

@@ -17,14 +17,14 @@ import trio.testing
 from attrs import define, field
 
 from edgek.api.meta import ObjectKey
-from edgek.cache.cache import Cache
+from edgek.cluster.cache.cache import Cache
+from edgek.cluster.store.api import Bind, Create, PutStatus
 from edgek.config import Config
 from edgek.errors import BadRequest, NotFound, UnknownRoute
-from edgek.node.usage import Measured, Sample, Use
+from edgek.host.facts.usage import Measured, Sample, Use
 from edgek.server import task
 from edgek.server.context import Context
 from edgek.server.listener import Server
-from edgek.store.api import Bind, Create, PutStatus
 from tests.fakes.store import MemoryStore
 
 

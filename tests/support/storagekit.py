@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import yaml
 
-from edgek.admission import chain
-from edgek.admission.request import Request
 from edgek.api import levels
 from edgek.api.cluster import Member
 from edgek.api.core import Node
@@ -14,8 +12,10 @@ from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.meta import ObjectKey, get_condition
 from edgek.api.pod import Pod
 from edgek.api.registry import KINDS
-from edgek.behaviours import registry
-from edgek.store.api import Apply, Create, PutStatus, Replace
+from edgek.cluster.store.api import Apply, Create, PutStatus, Replace
+from edgek.controllers.admission import chain
+from edgek.controllers.admission.request import Request
+from edgek.status.behaviours import registry
 from tests.support.clusterkit import Cluster
 
 GI = 2**30

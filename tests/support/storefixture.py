@@ -13,9 +13,9 @@ from typing import Any
 
 from edgek.api import levels, registry
 from edgek.api.meta import ObjectKey
-from edgek.replication.registers import WriteStamp, decode_record, encode, overwrite
-from edgek.store import layout
-from edgek.store.api import (
+from edgek.cluster.replication.registers import WriteStamp, decode_record, encode, overwrite
+from edgek.cluster.store import layout
+from edgek.cluster.store.api import (
     Allocate,
     Apply,
     Bind,

@@ -15,9 +15,9 @@ import trio
 from edgek.api.codec import structure_lenient
 from edgek.api.kinds.persistentvolume import EPOCH, NODE, PROVISIONED_BY
 from edgek.api.meta import ObjectKey
+from edgek.cluster.store.api import Allocate, Apply, Create, Delete
 from edgek.storage.layout import on_disk
-from edgek.storage.volumes import disks
-from edgek.store.api import Allocate, Apply, Create, Delete
+from edgek.storage.local import disks
 from tests.support import podman_rig
 from tests.support.podman_rig import Done, FakeRoot, Rig, pod_document
 

@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from edgek.api.meta import ObjectKey
-from edgek.explain.causes import Cause
+from edgek.status.explain.causes import Cause
 
 PATH = "/hooks/s3cret-path?key=s3cret-key"
 

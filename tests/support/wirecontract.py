@@ -6,12 +6,12 @@ from __future__ import annotations
 import socket
 from collections.abc import Callable
 
+from edgek.cluster.security import wirekey
 from edgek.errors import NetworkUnavailable
 from edgek.network.links.host import Links
-from edgek.network.links.route_plan import WireGuardPeer
 from edgek.network.links.wireguard import WG_DEVICE, WireGuardLink
 from edgek.network.links.wireguard_netlink import Held, PeerChange, WireGuardKernel
-from edgek.security import wirekey
+from edgek.network.route_plan import WireGuardPeer
 
 PORT = 51871
 ONE, TWO, MINE = (wirekey.make() for _ in range(3))

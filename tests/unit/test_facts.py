@@ -3,8 +3,7 @@
 import pytest
 from attrs import evolve
 
-from edgek import released_texts
-from edgek.api import codec, groups, offers
+from edgek.api import codec, released_texts
 from edgek.api.kinds.backupschedule import BackupScheduleStatus
 from edgek.api.kinds.node import NodeVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
@@ -12,14 +11,15 @@ from edgek.api.meta import Condition, ObjectKey, ObjectMeta
 from edgek.api.pod import DEVICES_ACCESSIBLE, Pod, PodStatus
 from edgek.api.podspec.devices import ClosedDevices, closed_facts, closed_in
 from edgek.api.presentation import present
-from edgek.controllers.networking.backends import Sockets, sockets_of
+from edgek.api.stored import group_record, offers
 from edgek.controllers.storage import losses
 from edgek.errors import EdgekError, UnknownRoute
-from edgek.explain import remedies
+from edgek.host.mounts import staleness
 from edgek.images import advice
-from edgek.mounts import staleness
+from edgek.network.backends import Sockets, sockets_of
 from edgek.network.external import Unannounced, unannounced_facts
 from edgek.server import statuses
+from edgek.status.explain import remedies
 from edgek.storage.offsite import layout
 from tests.support import apikit
 
@@ -68,9 +68,9 @@ def test_a_loss_by_a_rollback_is_known(cause, reason, is_rollback):
 
 
 def test_a_reason_overrules_the_text():
-    group = groups.Group(policy="a", fault=groups.UNDONE)
+    group = group_record.Group(policy="a", fault=group_record.UNDONE)
     assert group.is_undone_by_hand
-    assert not evolve(group, reason=groups.FAILED).is_undone_by_hand
+    assert not evolve(group, reason=group_record.FAILED).is_undone_by_hand
     volume = NodeVolume(name="a", problem=f"/a {released_texts.FOLDER_MISSING}")
     assert volume.reason() == "FolderMissing"
     assert evolve(volume, problem_reason="Other").reason() == "Other"

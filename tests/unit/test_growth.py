@@ -8,9 +8,9 @@ import attrs
 
 from edgek.api.core import Node, Service
 from edgek.api.kinds.node import NodeAddress, NodeVolume, is_storage_news
-from edgek.behaviours.registry import summary
 from edgek.controllers.runtime.writes import put_status
-from edgek.settledness.reads import Reads, marks_of
+from edgek.status.behaviours.registry import summary
+from edgek.status.settledness.reads import Reads, marks_of
 from edgek.util import timeslice
 from tests.support.certificatekit import acme, ingress
 from tests.support.controllerkit import Bench, deployment_yaml, service_yaml

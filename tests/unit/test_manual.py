@@ -8,13 +8,13 @@ from pathlib import Path
 import attrs
 import pytest
 
-from edgek import updates
 from edgek.api import manifest
 from edgek.api.registry import KINDS
 from edgek.cli.help import ALIASES, TOPICS
 from edgek.cli.root import run
 from edgek.cli.verbs import FOR_OWNERS, SECTIONS, VERBS
 from edgek.config import Config
+from edgek.projects import updates
 
 ROOT = Path(__file__).parents[2]
 MANUAL = sorted((ROOT / "edgek" / "docs").glob("*.md"))

@@ -188,10 +188,13 @@ def test_a_starved_process_gives_evidence_and_a_stopped_one_does_not(tmp_path, m
     ("touched", "chosen"),
     [
         ("", ""),
-        ("edgek/dns/deep/old.py", "tests/shell/dns tests/unit/dns"),
-        ("edgek/gossip/new.py", "tests/unit/gossip"),
+        ("edgek/dns/deep/old.py", "tests/shell/network/dns tests/unit/network/dns"),
+        ("edgek/gossip/new.py", "tests/unit/cluster/gossip"),
         ("edgek/config.py", "tests/unit/test_config.py"),
-        ("edgek/dns/new.py tests/unit/dns/test_a.py", "tests/shell/dns tests/unit/dns"),
+        (
+            "edgek/dns/new.py tests/unit/dns/test_a.py",
+            "tests/shell/network/dns tests/unit/network/dns",
+        ),
         ("tests/unit/dns/test_a.py tests/e2e/test_a.py", "tests/unit/dns/test_a.py"),
         ("tests/support/kit.py", "tests/unit/gossip/test_a.py"),
     ],

@@ -14,8 +14,8 @@ from typing import Any, NamedTuple
 import attrs
 
 from edgek.api.files import jsontext
-from edgek.api.files.places import ERRORS_MAX as ERRORS_MAX
-from edgek.api.files.places import Place, TextError
+from edgek.api.machinery.places import ERRORS_MAX as ERRORS_MAX
+from edgek.api.machinery.places import Place, TextError
 from edgek.errors import BadRequest, FieldError, Invalid
 
 FILE_BYTES_MAX = 8 << 20  # the default of Config.body_bytes_max

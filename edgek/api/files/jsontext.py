@@ -17,7 +17,7 @@ from typing import Any
 
 from attrs import define, field
 
-from edgek.api.files.places import (
+from edgek.api.machinery.places import (
     DOCUMENTS_MAX,
     NODES_MAX,
     OBJECT_NODES_MAX,
@@ -27,8 +27,8 @@ from edgek.api.files.places import (
     note_duplicate,
     object_too_large,
 )
-from edgek.api.machinery.limits import DEPTH_MAX
 from edgek.errors import FieldError
+from edgek.util.limits import DEPTH_MAX
 
 _BLANK = re.compile(r"[ \t\r\n]*")
 _NUMBER = re.compile(r"-?(?:0|[1-9][0-9]{0,4000})(\.[0-9]+)?([eE][-+]?[0-9]{1,3})?")

@@ -27,12 +27,12 @@ import attrs
 
 from edgek.api import codec
 from edgek.api.files.documents import Written, read_one
-from edgek.api.files.places import Place, Spot, in_file
 from edgek.api.machinery import booleans, fields
+from edgek.api.machinery.places import Place, Spot, in_file
 from edgek.api.registry import KINDS, Kind
 from edgek.api.schema.facts import held
-from edgek.classes import frozen
 from edgek.errors import FieldError, Invalid
+from edgek.util.classes import frozen
 
 FILE = "overlay.yaml"
 _STEP = re.compile(r"\.?([A-Za-z][\w-]*)|\[([^\[\]]+)\]")

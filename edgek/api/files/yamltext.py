@@ -32,8 +32,8 @@ from yaml.events import (
     SequenceEndEvent,
 )
 
-from edgek.api.files.invisible import misplaced_hint
-from edgek.api.files.places import (
+from edgek.api.machinery.invisible import misplaced_hint
+from edgek.api.machinery.places import (
     BOOLEAN_WORDS,
     DOCUMENTS_MAX,
     NODES_MAX,
@@ -45,8 +45,8 @@ from edgek.api.files.places import (
     note_duplicate,
     object_too_large,
 )
-from edgek.api.machinery.limits import DEPTH_MAX, TEXT_BYTES_MAX, utf8_bytes
 from edgek.errors import FieldError
+from edgek.util.limits import DEPTH_MAX, TEXT_BYTES_MAX, utf8_bytes
 
 ALIASED_NODES_MAX = 20_000  # nodes that aliases repeat, in one file; each is checked as if typed
 

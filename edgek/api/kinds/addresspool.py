@@ -9,11 +9,11 @@ from collections.abc import Iterable, Iterator, Mapping
 from ipaddress import ip_address, ip_network
 from typing import Any
 
+from edgek.api.kind import Kind, fill
 from edgek.api.machinery import rules
-from edgek.api.machinery.kind import Kind, fill
 from edgek.api.meta import LabelSelector, Object, wire
-from edgek.classes import evolve, field, frozen
 from edgek.errors import Invalid
+from edgek.util.classes import evolve, field, frozen
 
 RANGES_MAX = 256  # in one pool
 _UNUSABLE = "0.0.0.0/8 127.0.0.0/8 169.254.0.0/16 224.0.0.0/4 fe80::/10 ff00::/8"

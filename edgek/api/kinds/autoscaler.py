@@ -6,15 +6,15 @@ from collections.abc import Iterator, Mapping
 from datetime import datetime
 from typing import Any
 
+from edgek.api.document import Document
 from edgek.api.duration import Duration
-from edgek.api.machinery.kind import Kind
+from edgek.api.kind import Kind
 from edgek.api.machinery.rules import Findings, subdomain_problem
 from edgek.api.meta import Condition, Object, ObjectKey, always
 from edgek.api.podspec.replicated import REPLICAS_MAX
 from edgek.api.sensors import Sensor
 from edgek.api.workload import scalable
-from edgek.classes import field, frozen
-from edgek.document import Document
+from edgek.util.classes import field, frozen
 
 SENSORS_MAX = 16
 STABILIZATION_MS_MAX = 24 * 3_600_000

@@ -6,18 +6,18 @@ import re
 from contextlib import suppress
 from datetime import datetime
 
-from edgek import released_texts
+from edgek.api import released_texts
 from edgek.api import schedule as cron
 from edgek.api.advice import command
 from edgek.api.duration import Duration
+from edgek.api.kind import Kind, fill
 from edgek.api.kinds.cronjob import validate_schedule
 from edgek.api.kinds.gitsource import SECRETS_NAMESPACE
 from edgek.api.machinery import rules, times
-from edgek.api.machinery.kind import Kind, fill
 from edgek.api.meta import LabelSelector, Object, ObjectKey, StrMap
 from edgek.api.podspec.spec import LocalObjectReference
 from edgek.api.quantity import Quantity
-from edgek.classes import evolve, field, frozen
+from edgek.util.classes import evolve, field, frozen
 
 RUN = "edgek.dev/run"  # A new value starts a run.
 FOLDERS = "edgek.dev/folders"  # If "true", it saves folders and static volumes like other claims.

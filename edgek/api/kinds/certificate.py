@@ -6,11 +6,11 @@ from datetime import datetime
 from ipaddress import ip_address
 
 from edgek.api.duration import Duration
+from edgek.api.kind import Kind
 from edgek.api.kinds.issuer import GROUP, ClusterIssuer, Issuer
-from edgek.api.machinery.kind import Kind
 from edgek.api.machinery.rules import Findings, annotation_map, labels, subdomain_problem
 from edgek.api.meta import Condition, Object, ObjectKey, StrMap, wire
-from edgek.classes import field, frozen
+from edgek.util.classes import field, frozen
 
 # Annotations of an Ingress or a Gateway.
 ISSUER, CLUSTER_ISSUER, ISSUER_KIND = (

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+from edgek.api.kind import Kind
 from edgek.api.machinery import fields
 from edgek.api.machinery.data import check_immutable, check_keys, check_size, decoded_size
-from edgek.api.machinery.kind import Kind
 from edgek.api.machinery.rules import Findings
 from edgek.api.meta import Object, StrMap
-from edgek.classes import field, frozen
+from edgek.util.classes import field, frozen
 
 
 @frozen(kw_only=True)

@@ -6,11 +6,11 @@ uses it.
 
 from __future__ import annotations
 
-from edgek.api.machinery.kind import Kind
+from edgek.api.kind import Kind
 from edgek.api.machinery.rules import IMMUTABLE, Findings
 from edgek.api.meta import Object, ObjectMeta, always, wire
 from edgek.api.podspec.spec import PodSpec
-from edgek.classes import field, frozen
+from edgek.util.classes import field, frozen
 
 REVISION_HASH = "controller-revision-hash"  # the label that names a pod's revision
 

@@ -8,13 +8,13 @@ from __future__ import annotations
 from datetime import datetime
 
 from edgek.api import schedule
+from edgek.api.kind import Kind, fill
 from edgek.api.kinds import job
 from edgek.api.kinds.job import JobSpec
-from edgek.api.machinery.kind import Kind, fill
 from edgek.api.machinery.rules import Findings, annotation_map, labels, subdomain_problem
 from edgek.api.meta import Object, ObjectMeta, ObjectReference
 from edgek.api.podspec import defaults
-from edgek.classes import evolve, field, frozen
+from edgek.util.classes import evolve, field, frozen
 
 NAME_CHARS_MAX = 52  # The names of its Jobs are up to 11 characters longer.
 

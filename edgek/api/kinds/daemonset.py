@@ -5,16 +5,16 @@ Source: k8s.io/kubernetes/pkg/apis/apps.
 
 from __future__ import annotations
 
+from edgek.api.kind import Kind, fill
 from edgek.api.kinds.controllerrevision import REVISION_HASH
 from edgek.api.machinery.indexes import selector_pair, template_labels
-from edgek.api.machinery.kind import Kind, fill
 from edgek.api.machinery.rules import Findings
 from edgek.api.meta import Condition, IntOrString, LabelSelector, always
 from edgek.api.podspec import defaults, replicated
 from edgek.api.podspec.spec import PodTemplateSpec
 from edgek.api.podspec.validation import pod_template
 from edgek.api.workload import OnNodeLost, Workload
-from edgek.classes import evolve, field, frozen
+from edgek.util.classes import evolve, field, frozen
 
 ROLLING_UPDATE = "RollingUpdate"
 

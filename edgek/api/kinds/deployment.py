@@ -7,15 +7,15 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from edgek.api.document import Document
+from edgek.api.kind import Kind, fill
 from edgek.api.machinery.indexes import selector_pair, template_labels
-from edgek.api.machinery.kind import Kind, fill
 from edgek.api.machinery.rules import Findings
 from edgek.api.meta import Condition, IntOrString, LabelSelector, always
 from edgek.api.podspec import defaults, replicated
 from edgek.api.podspec.spec import PodTemplateSpec
 from edgek.api.workload import OnNodeLost, Workload
-from edgek.classes import evolve, field, frozen
-from edgek.document import Document
+from edgek.util.classes import evolve, field, frozen
 
 
 @frozen(kw_only=True)

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from ipaddress import IPv4Address, IPv6Address, ip_address
 
+from edgek.api.kind import Kind, fill
 from edgek.api.kinds.endpointslice import ENDPOINTS_MAX, EndpointPort
-from edgek.api.machinery.kind import Kind, fill
 from edgek.api.machinery.rules import Findings, label_problem, show
 from edgek.api.meta import Object, ObjectReference
 from edgek.api.podspec.validation import PROTOCOLS_REFUSED
-from edgek.classes import evolve, frozen
+from edgek.util.classes import evolve, frozen
 
 SUBSETS_MAX = 100  # Each becomes an EndpointSlice.
 

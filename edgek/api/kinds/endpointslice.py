@@ -5,14 +5,14 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Iterator
 
+from edgek.api.kind import Kind, fill
 from edgek.api.kinds.service import Service
 from edgek.api.machinery.dualstack import IPV4, IPV6
 from edgek.api.machinery.indexes import label_pair
-from edgek.api.machinery.kind import Kind, fill
 from edgek.api.machinery.rules import IMMUTABLE, Findings, label_problem, show
 from edgek.api.meta import Object, ObjectReference, always
 from edgek.api.podspec.validation import PROTOCOLS_REFUSED
-from edgek.classes import evolve, field, frozen
+from edgek.util.classes import evolve, field, frozen
 
 SERVICE_NAME_LABEL = "kubernetes.io/service-name"
 ENDPOINTS_MAX = 1000  # of one EndpointSlice, as Kubernetes

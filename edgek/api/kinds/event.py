@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from datetime import datetime
 
-from edgek.api.machinery.kind import Kind
+from edgek.api.kind import Kind
 from edgek.api.machinery.rules import Findings
 from edgek.api.meta import Object, ObjectReference
-from edgek.classes import field, frozen
+from edgek.util.classes import field, frozen
 
 
 @frozen(kw_only=True)

@@ -11,13 +11,13 @@ from collections.abc import Iterator, Mapping
 from functools import partial
 from typing import Any
 
+from edgek.api.document import Document
+from edgek.api.kind import Kind
 from edgek.api.kinds.ingress import DEFAULT_CERTIFICATE, host_problem
 from edgek.api.machinery import rules
-from edgek.api.machinery.kind import Kind
 from edgek.api.machinery.rules import IMMUTABLE, Findings, label_problem, subdomain_problem
 from edgek.api.meta import Condition, LabelSelector, Object, ObjectKey, always, wire
-from edgek.classes import field, frozen
-from edgek.document import Document
+from edgek.util.classes import field, frozen
 
 GROUP = "gateway.networking.k8s.io"
 CONTROLLER = "edgek.dev/gateway"  # spec.controllerName of a GatewayClass that edgek serves

@@ -5,11 +5,11 @@ from __future__ import annotations
 import re
 
 from edgek.api.duration import Duration
+from edgek.api.kind import Kind, fill
 from edgek.api.machinery import rules
-from edgek.api.machinery.kind import Kind, fill
 from edgek.api.meta import Condition, Object, ObjectKey
 from edgek.api.podspec.spec import LocalObjectReference
-from edgek.classes import evolve, field, frozen
+from edgek.util.classes import evolve, field, frozen
 
 SECRETS_NAMESPACE = "kube-system"
 SYNC = "edgek.dev/sync-requested-at"  # A new value fetches and applies at once.

@@ -8,6 +8,7 @@ from __future__ import annotations
 from datetime import datetime
 from typing import Any
 
+from edgek.api.kind import Kind, fill
 from edgek.api.kinds.autoscaler import (
     SENSORS_MAX,
     scaled_target,
@@ -15,11 +16,10 @@ from edgek.api.kinds.autoscaler import (
     validate_target,
     warnings,
 )
-from edgek.api.machinery.kind import Kind, fill
 from edgek.api.machinery.rules import Findings
 from edgek.api.meta import Condition, Object, ObjectKey, always
 from edgek.api.quantity import Quantity
-from edgek.classes import evolve, field, frozen
+from edgek.util.classes import evolve, field, frozen
 
 V1, V1_TARGET = "autoscaling/v1", "targetCPUUtilizationPercentage"
 _USE_AUTOSCALER = "use an Autoscaler (edgek.dev/v1), which reads queues, requests and pods' metrics"

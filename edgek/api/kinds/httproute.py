@@ -14,7 +14,7 @@ from edgek.api.kinds.gateway import GROUP, Listener, check_list, check_reference
 from edgek.api.kinds.ingress import ANY_HOST, host_problem, path_problem
 from edgek.api.machinery.rules import Findings, subdomain_problem
 from edgek.api.meta import Condition, Object, ObjectKey, always, wire
-from edgek.classes import field, frozen
+from edgek.util.classes import field, frozen
 
 _METHODS = ("GET", "HEAD", "POST", "PUT", "DELETE", "CONNECT", "OPTIONS", "TRACE", "PATCH")
 _TOKEN = re.compile(r"[A-Za-z0-9!#$%&'*+.^_`|~-]{1,256}")

@@ -10,10 +10,10 @@ import hashlib
 import re
 from collections.abc import Iterator
 
-from edgek.api.machinery.kind import Kind
+from edgek.api.kind import Kind
 from edgek.api.machinery.rules import Findings
 from edgek.api.meta import Object
-from edgek.classes import field, frozen
+from edgek.util.classes import field, frozen
 
 
 @frozen(kw_only=True)

@@ -11,9 +11,9 @@ import ipaddress
 import re
 from collections.abc import Iterator
 
+from edgek.api.kind import Kind
 from edgek.api.kinds import ingress_annotations
 from edgek.api.kinds.ingress_annotations import RESTRICTING
-from edgek.api.machinery.kind import Kind
 from edgek.api.machinery.rules import (
     Findings,
     label_1035_problem,
@@ -21,7 +21,7 @@ from edgek.api.machinery.rules import (
     subdomain_problem,
 )
 from edgek.api.meta import Object
-from edgek.classes import field, frozen
+from edgek.util.classes import field, frozen
 
 PATH_TYPES = ("Exact", "Prefix", "ImplementationSpecific")
 # What stands for the host name of a rule, and of a certificate, that has none.

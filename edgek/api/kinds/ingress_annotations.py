@@ -19,7 +19,7 @@ from typing import Any
 
 from edgek.api.kinds.certificate import ROUTE_ANNOTATIONS
 from edgek.api.machinery.rules import show
-from edgek.classes import evolve, field, frozen
+from edgek.util.classes import evolve, field, frozen
 
 Networks = tuple[IPv4Network | IPv6Network, ...]
 

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from edgek.api.machinery.kind import Kind
+from edgek.api.kind import Kind
 from edgek.api.machinery.rules import IMMUTABLE, Findings, qualified_problem, show
 from edgek.api.meta import Object
-from edgek.classes import field, frozen
+from edgek.util.classes import field, frozen
 
 CONTROLLER = "edgek.dev/ingress"  # spec.controller of an IngressClass that edgek serves
 CLASS = "edgek"  # the built-in class, which needs no IngressClass object

@@ -8,14 +8,14 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
+from edgek.api.kind import Kind
 from edgek.api.kinds.certificate import implied_secret
 from edgek.api.kinds.ingress import ANY_HOST
 from edgek.api.kinds.ingress_annotations import CLASS_ANNOTATION, PRIVATE_REMEDY, public_ports
 from edgek.api.kinds.middleware import MiddlewareRef, from_older_group
-from edgek.api.machinery.kind import Kind
 from edgek.api.machinery.rules import Findings, label_problem, subdomain_problem
 from edgek.api.meta import IntOrString, Object, ObjectKey
-from edgek.classes import field, frozen
+from edgek.util.classes import field, frozen
 
 if TYPE_CHECKING:
     from edgek.api.kinds.traefik_rules import Match

@@ -5,11 +5,11 @@ from __future__ import annotations
 import re
 from typing import Any
 
-from edgek.api.machinery.kind import Kind
+from edgek.api.kind import Kind
 from edgek.api.machinery.rules import Findings, subdomain_problem
 from edgek.api.meta import Condition, Object, StrMap, wire
 from edgek.api.podspec.spec import LocalObjectReference
-from edgek.classes import field, frozen
+from edgek.util.classes import field, frozen
 
 GROUP = "cert-manager.io"
 CLUSTER_NAMESPACE = "cert-manager"  # holds the Secrets of every ClusterIssuer

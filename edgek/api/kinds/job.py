@@ -11,9 +11,9 @@ from __future__ import annotations
 from datetime import datetime
 
 from edgek.api import indexset
+from edgek.api.kind import Kind, fill
 from edgek.api.machinery import fields
 from edgek.api.machinery.indexes import selector_pair
-from edgek.api.machinery.kind import Kind, fill
 from edgek.api.machinery.rules import (
     IMMUTABLE,
     LABEL_CHARS_MAX,
@@ -28,7 +28,7 @@ from edgek.api.podspec.replicated import REPLICAS_MAX, template_selector
 from edgek.api.podspec.spec import PodTemplateSpec
 from edgek.api.podspec.validation import pod_template
 from edgek.api.workload import OnNodeLost, Workload
-from edgek.classes import evolve, field, frozen
+from edgek.util.classes import evolve, field, frozen
 
 NAME_LABELS = ("batch.kubernetes.io/job-name", "job-name")
 UID_LABELS = ("batch.kubernetes.io/controller-uid", "controller-uid")

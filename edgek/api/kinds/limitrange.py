@@ -7,12 +7,12 @@ from __future__ import annotations
 
 from itertools import combinations
 
+from edgek.api.kind import Kind
 from edgek.api.kinds.resourcequota import CONTAINER_RESOURCES, check_resources
-from edgek.api.machinery.kind import Kind
 from edgek.api.machinery.rules import Findings
 from edgek.api.meta import Object
 from edgek.api.quantity import Resources
-from edgek.classes import evolve, field, frozen
+from edgek.util.classes import evolve, field, frozen
 
 DEFAULTED = "kubernetes.io/limit-ranger"  # an annotation that lists the defaults which a pod got
 

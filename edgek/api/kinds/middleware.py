@@ -9,13 +9,13 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Any
 
+from edgek.api.document import Document
+from edgek.api.kind import Kind
 from edgek.api.kinds.ingress import path_problem
 from edgek.api.kinds.ingress_annotations import networks
-from edgek.api.machinery.kind import Kind
 from edgek.api.machinery.rules import Findings, label_problem, subdomain_problem
 from edgek.api.meta import IntOrString, Object, StrMap, wire
-from edgek.classes import field, frozen
-from edgek.document import Document
+from edgek.util.classes import field, frozen
 
 GROUPS = ("traefik.io", "traefik.containo.us")  # Traefik 2 used the second.
 PROVIDER = "@kubernetescrd"  # follows a Middleware's NAMESPACE-NAME

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from edgek.api.machinery.kind import Kind
+from edgek.api.kind import Kind
 from edgek.api.machinery.rules import label_problem
 from edgek.api.meta import Condition, Object
-from edgek.classes import evolve, field, frozen
+from edgek.util.classes import evolve, field, frozen
 
 NAMESPACE_LABEL = "kubernetes.io/metadata.name"
 

@@ -9,10 +9,10 @@ from collections.abc import Iterator, Mapping
 from ipaddress import IPv4Network, IPv6Network, ip_network
 from typing import Any
 
-from edgek.api.machinery.kind import Kind, fill
+from edgek.api.kind import Kind, fill
 from edgek.api.machinery.rules import Findings, port_name_problem, selector, show
 from edgek.api.meta import IntOrString, LabelSelector, Object, wire
-from edgek.classes import evolve, field, frozen
+from edgek.util.classes import evolve, field, frozen
 
 POLICY_TYPES = ("Ingress", "Egress")
 PROTOCOLS = ("TCP", "UDP", "SCTP")

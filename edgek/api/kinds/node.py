@@ -7,14 +7,14 @@ from collections.abc import Mapping
 from datetime import datetime
 from typing import Any, ClassVar
 
-from edgek import released_texts
+from edgek.api import released_texts
 from edgek.api.grant import Grant
-from edgek.api.machinery.kind import Kind
+from edgek.api.kind import Kind
 from edgek.api.machinery.rules import Findings, qualified_problem
 from edgek.api.meta import PRIMITIVE, Condition, Object, merged, wire
 from edgek.api.podspec.validation import EFFECTS
 from edgek.api.quantity import Resources
-from edgek.classes import evolve, field, frozen
+from edgek.util.classes import evolve, field, frozen
 
 ANNOUNCING = "Announcing"  # only while the host carries LoadBalancer addresses, which it lists
 BACKED_UP = "BackedUp"  # A Node has this condition, as False, after a scheduled backup has failed.

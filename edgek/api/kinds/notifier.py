@@ -9,10 +9,10 @@ from ipaddress import ip_address
 
 from edgek.api.container import SecretKeySelector
 from edgek.api.duration import Duration
-from edgek.api.machinery.kind import Kind
+from edgek.api.kind import Kind
 from edgek.api.machinery.rules import Findings, data_key_problem, label_problem, subdomain_problem
 from edgek.api.meta import Condition, Object, wire
-from edgek.classes import field, frozen
+from edgek.util.classes import field, frozen
 
 CLUSTER_NAME_CHARS_MAX = 63
 RECEIVERS = ("webhook", "ntfy", "slack", "email")

@@ -7,16 +7,16 @@ from collections.abc import Iterator
 from datetime import datetime
 
 from edgek.api.affinity import NodeSelector
+from edgek.api.document import Document
+from edgek.api.kind import Kind, fill
 from edgek.api.kinds.storageclass import StorageClass, directory, reclaim_policy
-from edgek.api.machinery.kind import Kind, fill
 from edgek.api.machinery.rules import Findings, subdomain_problem
 from edgek.api.meta import Object, ObjectKey, ObjectReference, StrMap
 from edgek.api.podspec import validation_volumes as rules
 from edgek.api.podspec.validation_affinity import node_selector
 from edgek.api.quantity import Resources
 from edgek.api.volume import NO_DRIVERS, HostPathVolumeSource, NFSVolumeSource
-from edgek.classes import evolve, field, frozen
-from edgek.document import Document
+from edgek.util.classes import evolve, field, frozen
 
 PROTECTION = "kubernetes.io/pv-protection"  # the finalizer that keeps a volume while it is bound
 # This finalizer keeps a volume that has become Retain until its node has recorded that on its disk.

@@ -5,14 +5,14 @@ from __future__ import annotations
 import posixpath
 
 from edgek.api.claimspec import PersistentVolumeClaimSpec
+from edgek.api.kind import Kind, fill
 from edgek.api.kinds.persistentvolume import ONLY, file_name
 from edgek.api.kinds.storageclass import directory
-from edgek.api.machinery.kind import Kind, fill
 from edgek.api.machinery.rules import Findings
 from edgek.api.meta import Condition, Object, ObjectReference
 from edgek.api.podspec.validation_volumes import claim_spec
 from edgek.api.quantity import Resources
-from edgek.classes import evolve, field, frozen
+from edgek.util.classes import evolve, field, frozen
 
 PROTECTION = "kubernetes.io/pvc-protection"  # the finalizer that keeps a claim while pods use it
 

@@ -5,18 +5,18 @@ from __future__ import annotations
 from collections.abc import Iterator
 from datetime import datetime
 
-from edgek import released_texts
+from edgek.api import released_texts
 from edgek.api.container import Container, ResourceRequirements
+from edgek.api.kind import Kind
 from edgek.api.machinery import fields
 from edgek.api.machinery.indexes import all_labels
-from edgek.api.machinery.kind import Kind
 from edgek.api.machinery.rules import Findings
 from edgek.api.meta import Condition, Object, StrMap, always, merged, wire
 from edgek.api.podspec import defaults, options
 from edgek.api.podspec.spec import PodSpec
 from edgek.api.podspec.validation import pod_spec
 from edgek.api.volume import Volume
-from edgek.classes import evolve, field, frozen
+from edgek.util.classes import evolve, field, frozen
 
 CONFIG_CURRENT = "edgek.dev/ConfigCurrent"  # Only False: a container runs on older values.
 DEVICES_ACCESSIBLE = "edgek.dev/DevicesAccessible"  # A pod has it only while it is False.

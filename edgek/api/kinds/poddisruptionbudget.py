@@ -9,10 +9,10 @@ import re
 from collections.abc import Mapping
 from datetime import datetime
 
-from edgek.api.machinery.kind import Kind
+from edgek.api.kind import Kind
 from edgek.api.machinery.rules import Findings, selector, show
 from edgek.api.meta import Condition, IntOrString, LabelSelector, Object, always
-from edgek.classes import field, frozen
+from edgek.util.classes import field, frozen
 
 
 @frozen(kw_only=True)

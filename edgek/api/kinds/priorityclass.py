@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from edgek.api.machinery.kind import Kind
+from edgek.api.kind import Kind
 from edgek.api.machinery.rules import Findings
 from edgek.api.meta import Object, always
 from edgek.api.podspec.validation import PREEMPTION
-from edgek.classes import frozen
+from edgek.util.classes import frozen
 
 PRIORITY_MAX = 1_000_000_000  # Kubernetes reserves higher values
 

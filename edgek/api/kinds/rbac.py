@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Any
 
-from edgek.api.machinery.kind import Kind, fill
+from edgek.api.kind import Kind, fill
 from edgek.api.machinery.rules import IMMUTABLE, Findings, selector, subdomain_problem
 from edgek.api.meta import LabelSelector, Object, wire
-from edgek.classes import evolve, field, frozen
+from edgek.util.classes import evolve, field, frozen
 
 GROUP = "rbac.authorization.k8s.io"
 

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from edgek.api.duration import Duration
+from edgek.api.kind import Kind, fill
 from edgek.api.kinds.volumereplica import INTERVAL
 from edgek.api.machinery import rules
-from edgek.api.machinery.kind import Kind, fill
 from edgek.api.meta import Object
-from edgek.classes import evolve, field, frozen
+from edgek.util.classes import evolve, field, frozen
 
 LEVEL = 5
 

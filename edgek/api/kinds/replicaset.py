@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
+from edgek.api.kind import Kind
 from edgek.api.machinery.indexes import all_labels, hard_spread, selector_pair, template_labels
-from edgek.api.machinery.kind import Kind
 from edgek.api.meta import Condition, LabelSelector, always
 from edgek.api.podspec import replicated
 from edgek.api.podspec.spec import PodTemplateSpec
 from edgek.api.workload import OnNodeLost, Workload
-from edgek.classes import field, frozen
+from edgek.util.classes import field, frozen
 
 TEMPLATE_HASH = "pod-template-hash"  # distinguishes the ReplicaSets of a Deployment
 

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from edgek.api.document import Document
+from edgek.api.kind import Kind
 from edgek.api.kinds.replicaset import ReplicaSetStatus
 from edgek.api.machinery.indexes import hard_spread, selector_pair, template_labels
-from edgek.api.machinery.kind import Kind
 from edgek.api.meta import LabelSelector, StrMap
 from edgek.api.podspec import replicated
 from edgek.api.podspec.spec import PodTemplateSpec
 from edgek.api.workload import OnNodeLost, Workload
-from edgek.classes import evolve, field, frozen
-from edgek.document import Document
+from edgek.util.classes import evolve, field, frozen
 
 
 @frozen(kw_only=True)

@@ -7,12 +7,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from edgek.api.kind import Kind
 from edgek.api.machinery.fields import did_you_mean
-from edgek.api.machinery.kind import Kind
 from edgek.api.machinery.rules import Findings, qualified_problem
 from edgek.api.meta import Object
 from edgek.api.quantity import Resources
-from edgek.classes import field, frozen
+from edgek.util.classes import field, frozen
 
 CONTAINER_RESOURCES = ("cpu", "memory", "ephemeral-storage")
 _PREFIXES = ("", "requests.", "limits.")

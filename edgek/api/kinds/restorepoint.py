@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from datetime import datetime
 
-from edgek.api.machinery.kind import Kind
+from edgek.api.kind import Kind
 from edgek.api.meta import Object, ObjectKey, StrMap
 from edgek.api.podspec.spec import PodTemplateSpec
-from edgek.classes import field, frozen
+from edgek.util.classes import field, frozen
 
 LEVEL = 5
 HISTORY = "history"  # the name of each project's ProjectHistory

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Any, ClassVar
 
-from edgek.api.machinery.kind import Kind
+from edgek.api.kind import Kind
 from edgek.api.machinery.rules import Findings, label_problem
 from edgek.api.meta import Object
-from edgek.classes import frozen
+from edgek.util.classes import frozen
 
 NVIDIA = "nvidia"  # a handler that CDI specs serve, and a class that needs no object, as on k3s
 NVIDIA_GPU = "nvidia.com/gpu"

@@ -5,13 +5,13 @@ from __future__ import annotations
 import base64
 from collections.abc import Iterator
 
+from edgek.api.document import Document
+from edgek.api.kind import Kind, fill
 from edgek.api.machinery import fields
 from edgek.api.machinery.data import check_immutable, check_keys, check_size, decoded_size
-from edgek.api.machinery.kind import Kind, fill
 from edgek.api.machinery.rules import IMMUTABLE, Findings
 from edgek.api.meta import Object, StrMap
-from edgek.classes import evolve, field, frozen
-from edgek.document import Document
+from edgek.util.classes import evolve, field, frozen
 
 _KEYS_OF_TYPE = {
     "kubernetes.io/tls": ("tls.crt", "tls.key"),

@@ -13,9 +13,9 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Any
 
+from edgek.api.kind import Kind, fill
 from edgek.api.machinery.dualstack import FAMILIES, POLICIES, family, ipv4_of
 from edgek.api.machinery.indexes import selector_pair
-from edgek.api.machinery.kind import Kind, fill
 from edgek.api.machinery.rules import (
     IMMUTABLE,
     Findings,
@@ -30,7 +30,7 @@ from edgek.api.machinery.rules import (
 from edgek.api.meta import Condition, IntOrString, Object, StrMap, merged, wire
 from edgek.api.podspec.options import DNS_NAME, listed
 from edgek.api.podspec.validation import PROTOCOLS_REFUSED
-from edgek.classes import evolve, field, frozen
+from edgek.util.classes import evolve, field, frozen
 
 HEADLESS = "None"
 AFFINITY_S = 10_800  # a client that is idle for longer may get another endpoint

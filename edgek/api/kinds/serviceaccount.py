@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from edgek.api.machinery.kind import Kind
+from edgek.api.document import Document
+from edgek.api.kind import Kind
 from edgek.api.machinery.rules import Findings, subdomain_problem
 from edgek.api.meta import Object, ObjectReference, merged
 from edgek.api.podspec.spec import LocalObjectReference
-from edgek.classes import frozen
-from edgek.document import Document
+from edgek.util.classes import frozen
 
 
 @frozen(kw_only=True)

@@ -5,10 +5,10 @@ Source: k8s.io/kubernetes/pkg/apis/apps.
 
 from __future__ import annotations
 
+from edgek.api.kind import Kind, fill
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim, PersistentVolumeClaimStatus
 from edgek.api.machinery import fields, rules
 from edgek.api.machinery.indexes import selector_pair, template_labels
-from edgek.api.machinery.kind import Kind, fill
 from edgek.api.machinery.rules import IMMUTABLE, Findings, label_problem
 from edgek.api.meta import Condition, IntOrString, LabelSelector, always
 from edgek.api.podspec import defaults, replicated
@@ -16,7 +16,7 @@ from edgek.api.podspec.spec import PodTemplateSpec
 from edgek.api.podspec.validation_volumes import claim_spec
 from edgek.api.volume import PersistentVolumeClaimVolumeSource, Volume
 from edgek.api.workload import OnNodeLost, Workload
-from edgek.classes import evolve, field, frozen
+from edgek.util.classes import evolve, field, frozen
 
 POD_NAME = "statefulset.kubernetes.io/pod-name"
 POD_INDEX = "apps.kubernetes.io/pod-index"

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from edgek.api.document import Document
+from edgek.api.kind import Kind, fill
 from edgek.api.machinery.fields import did_you_mean
-from edgek.api.machinery.kind import Kind, fill
 from edgek.api.machinery.rules import Findings, absolute_path_problem, qualified_problem, show
 from edgek.api.meta import Object, ObjectMeta, StrMap
-from edgek.classes import field, frozen
-from edgek.document import Document
+from edgek.util.classes import field, frozen
 
 PROVISIONER = "edgek.dev/local"
 PROVISIONERS = (PROVISIONER, "rancher.io/local-path")  # k3s manifests name the second

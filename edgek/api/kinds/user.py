@@ -5,10 +5,10 @@ from __future__ import annotations
 import re
 from datetime import datetime
 
-from edgek.api.machinery.kind import Kind
+from edgek.api.kind import Kind
 from edgek.api.machinery.rules import Findings, subdomain_problem
 from edgek.api.meta import Object
-from edgek.classes import field, frozen
+from edgek.util.classes import field, frozen
 
 NAME_CHARS_MAX = 63  # The name is the common name of a certificate.
 RESERVED = "system:"

@@ -5,10 +5,10 @@ from __future__ import annotations
 from datetime import datetime
 
 from edgek.api.duration import Duration
-from edgek.api.machinery.kind import Kind, fill
+from edgek.api.kind import Kind, fill
 from edgek.api.machinery.rules import Findings, subdomain_problem
 from edgek.api.meta import Object
-from edgek.classes import evolve, field, frozen
+from edgek.util.classes import evolve, field, frozen
 
 INTERVAL, FREEZE_LIMIT = Duration.parse("5m"), Duration.parse("10s")
 RESTORED = "edgek.dev/restored"  # the epoch that its volume got in the restore that created it

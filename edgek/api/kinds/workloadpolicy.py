@@ -10,13 +10,13 @@ from hashlib import blake2b
 from ipaddress import IPv4Address, IPv4Interface
 
 from edgek.api.duration import Duration
+from edgek.api.kind import Kind
 from edgek.api.kinds.cronjob import validate_schedule
-from edgek.api.machinery.kind import Kind
 from edgek.api.machinery.rules import Findings, selector, show, subdomain_problem
 from edgek.api.meta import LabelSelector, Object, StrMap
 from edgek.api.selectors import matches
 from edgek.api.workload import WORKLOADS, OnNodeLost
-from edgek.classes import field, frozen
+from edgek.util.classes import field, frozen
 
 ON_PARTITION = ("run", "stop", "witness")
 NEWEST_FIRST, OLDEST_FIRST = "NewestFirst", "OldestFirst"

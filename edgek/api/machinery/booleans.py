@@ -12,8 +12,8 @@ from typing import Any, get_args, get_origin
 
 import attrs
 
-from edgek.api.files.places import BOOLEAN_WORDS, Place, WordPlace
 from edgek.api.machinery import fields, unsupported
+from edgek.api.machinery.places import BOOLEAN_WORDS, Place, WordPlace
 from edgek.api.registry import KINDS
 
 

@@ -14,7 +14,7 @@ from typing import Any, Union, get_args, get_origin, get_type_hints
 import attrs
 
 from edgek.api.meta import Condition, Object
-from edgek.classes import frozen
+from edgek.util.classes import frozen
 
 _CONDITIONS = tuple[Condition, ...]
 

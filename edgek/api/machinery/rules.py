@@ -11,8 +11,8 @@ import re
 from collections.abc import Hashable, Iterable, Mapping
 from functools import lru_cache
 
-from edgek.api.files.invisible import invisible_hint
 from edgek.api.machinery import fields
+from edgek.api.machinery.invisible import invisible_hint
 from edgek.api.meta import LabelSelector, StrMap
 from edgek.errors import FieldError
 

@@ -15,9 +15,9 @@ from typing import Any, get_args
 import attrs
 
 from edgek.api.duration import Duration
-from edgek.api.files.invisible import invisible_hint
-from edgek.api.files.places import BOOLEAN_WORDS, KEY_CHARS_MAX
 from edgek.api.machinery import fields, times, unsupported
+from edgek.api.machinery.invisible import invisible_hint
+from edgek.api.machinery.places import BOOLEAN_WORDS, KEY_CHARS_MAX
 from edgek.api.meta import Object
 from edgek.api.quantity import Quantity
 from edgek.errors import FieldError

@@ -7,14 +7,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from edgek import released_texts
+from edgek.api import released_texts
+from edgek.api.decoding.decode import admit
+from edgek.api.document import Doc
 from edgek.api.files.documents import read_one
-from edgek.api.files.places import Place
-from edgek.api.machinery.decode import admit
-from edgek.api.machinery.limits import VALUES_MAX
+from edgek.api.machinery.places import Place
 from edgek.api.patch.diff import Patch, difference
-from edgek.document import Doc
 from edgek.errors import Invalid
+from edgek.util.limits import VALUES_MAX
 
 _OF_THE_SYSTEM = ("uid", "resourceVersion", "generation", "creationTimestamp", "managedFields")
 

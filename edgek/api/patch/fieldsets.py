@@ -19,10 +19,10 @@ from typing import Any, NamedTuple, get_args, get_origin
 import attrs
 import orjson
 
+from edgek.api.document import Document
 from edgek.api.machinery import fields
 from edgek.api.meta import PRIMITIVE
 from edgek.api.registry import KINDS
-from edgek.document import Document
 
 Path = tuple[str, ...]
 PARENT = "\0parent"  # the value of a field whose parts are fields themselves

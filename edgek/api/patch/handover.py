@@ -7,13 +7,13 @@ from typing import Any
 import orjson
 
 from edgek.api import codec
-from edgek.api.home import HOME_KEYS
-from edgek.api.machinery import limits
-from edgek.api.machinery.decode import examine, tidy
+from edgek.api.decoding.decode import examine, tidy
+from edgek.api.document import Document
 from edgek.api.patch import fieldsets, managers
 from edgek.api.patch.fieldsets import Path
 from edgek.api.patch.managers import Manager, Owned, Owners
-from edgek.document import Document
+from edgek.api.stored.home import HOME_KEYS
+from edgek.util import limits
 
 KUBECTL, CLIENT_SIDE = "kubectl", "kubectl-client-side-apply"  # kubectl's managers
 LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"

@@ -10,10 +10,10 @@ from typing import Any
 
 import orjson
 
-from edgek.api.files.places import NODES_MAX
-from edgek.api.machinery import limits
-from edgek.api.machinery.limits import DEPTH_MAX
+from edgek.api.machinery.places import NODES_MAX
 from edgek.errors import BadRequest, FieldError, Invalid
+from edgek.util import limits
+from edgek.util.limits import DEPTH_MAX
 
 OPERATIONS_MAX = 10_000  # of one patch, as Kubernetes
 COPIED_BYTES_MAX = 8 << 20  # by all `copy` operations of one patch; each could double the document

@@ -12,10 +12,10 @@ from typing import Any, NamedTuple
 
 import orjson
 
+from edgek.api.document import Document
 from edgek.api.patch import fieldsets
 from edgek.api.patch.fieldsets import PARENT, Path
 from edgek.api.registry import KINDS
-from edgek.document import Document
 
 APPLY, UPDATE = "Apply", "Update"
 UPDATERS_MAX = 10  # for one object, as in Kubernetes. The oldest ones are merged into ANCIENT.

@@ -11,10 +11,10 @@ from typing import Any
 
 import orjson
 
-from edgek.api.machinery import limits
+from edgek.api.document import Document
 from edgek.api.patch import fieldsets, handover, managers
 from edgek.api.patch.fieldsets import Path
-from edgek.document import Document
+from edgek.util import limits
 
 
 def repair(old: Document, patched: dict[str, Any]) -> dict[str, Any]:

@@ -21,7 +21,7 @@ from edgek.api.container import (
     SecurityContext,
     VolumeMount,
 )
-from edgek.api.machinery.kind import fill
+from edgek.api.kind import fill
 from edgek.api.podspec.spec import DEFAULT_ACCOUNT, PodDNSConfig, PodSpec, PodTemplateSpec
 from edgek.api.podspec.validation_security import capability
 from edgek.api.volume import DownwardAPIVolumeFile, EmptyDirVolumeSource, Volume, VolumeProjection

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 import orjson
 
-from edgek import released_texts
+from edgek.api import released_texts
 from edgek.api.container import Container
 from edgek.api.meta import Condition
 from edgek.api.podspec.spec import PodSpec

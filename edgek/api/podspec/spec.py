@@ -8,7 +8,7 @@ from edgek.api.affinity import Affinity, TopologySpreadConstraint
 from edgek.api.container import Container, EphemeralContainer, PodSecurityContext
 from edgek.api.meta import ObjectMeta, StrMap, merged, wire
 from edgek.api.volume import ServiceAccountTokenProjection, Volume
-from edgek.classes import field, frozen
+from edgek.util.classes import field, frozen
 
 DEFAULT_ACCOUNT = "default"  # This ServiceAccount exists in every namespace.
 

@@ -15,16 +15,16 @@ from typing import Any, get_args, get_origin
 
 import attrs
 
+from edgek.api.decoding.defaults import default
+from edgek.api.decoding.validation import validate
 from edgek.api.duration import Duration
 from edgek.api.machinery import fields
-from edgek.api.machinery.defaults import default
 from edgek.api.machinery.fields import WireField
 from edgek.api.machinery.rules import Findings
-from edgek.api.machinery.validation import validate
 from edgek.api.meta import Object
 from edgek.api.quantity import Quantity
 from edgek.api.registry import KINDS
-from edgek.classes import evolve, frozen
+from edgek.util.classes import evolve, frozen
 
 Steps = tuple[WireField, ...]  # from a kind down to a field
 _PLAIN: Mapping[Any, Any] = {

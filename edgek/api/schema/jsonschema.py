@@ -12,9 +12,9 @@ from datetime import datetime
 from typing import Any, get_args, get_origin
 
 from edgek.api import quantity
+from edgek.api.decoding.decode import BOOKKEEPING
 from edgek.api.duration import Duration
 from edgek.api.machinery import fields, unsupported
-from edgek.api.machinery.decode import BOOKKEEPING
 from edgek.api.machinery.fields import WireField
 from edgek.api.meta import Object, ObjectMeta
 from edgek.api.quantity import Quantity

@@ -14,6 +14,7 @@ from functools import partial
 
 from attrs import Factory, define
 
+from edgek.api.document import Doc
 from edgek.cli.adopt import (
     cluster,
     console,
@@ -34,12 +35,11 @@ from edgek.cli.adopt.docker import Container
 from edgek.cli.adopt.plan import Plan
 from edgek.cli.adopt.record import ADOPTED, ADOPTING, IN_DOCKER, Record
 from edgek.cli.adopt.traefik import replacement
-from edgek.cli.failure import Failure
-from edgek.compose.draft import dns_name
-from edgek.document import Doc
+from edgek.client.failure import Failure
 from edgek.errors import EdgekError
-from edgek.install import packages
-from edgek.install.system import STATE
+from edgek.host.install import packages
+from edgek.host.install.system import STATE
+from edgek.projects.compose.draft import dns_name
 from edgek.util.humanize import binary_size
 
 

@@ -6,20 +6,20 @@ import json
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
 
-from edgek.api import project_record
-from edgek.api.project_record import ProjectRecord
+from edgek.api.document import Doc
+from edgek.api.stored import project_record
+from edgek.api.stored.project_record import ProjectRecord
 from edgek.cli.adopt import console
 from edgek.cli.adopt.record import ADOPTING, TOKEN, Record
-from edgek.cli.client import kinds
-from edgek.cli.client.http import Client
-from edgek.cli.client.watching import Deadline
-from edgek.cli.failure import Failure
 from edgek.cli.host.image import PATH as IMAGES
 from edgek.cli.manifests import survey
 from edgek.cli.manifests.compose import local_node
 from edgek.cli.objects.apply_request import PATH as APPLY
-from edgek.compose.host import Host
-from edgek.document import Doc
+from edgek.client import kinds
+from edgek.client.failure import Failure
+from edgek.client.http import Client
+from edgek.client.watching import Deadline
+from edgek.projects.compose.host import Host
 from edgek.projects.membership import compose_project
 
 WATCH_S = 2  # What is awaited may also depend on the time, or on objects of other kinds.

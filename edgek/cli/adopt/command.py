@@ -14,9 +14,9 @@ from edgek.cli.adopt.adopting import Adoption
 from edgek.cli.adopt.docker import Container
 from edgek.cli.adopt.record import IN_DOCKER, Record
 from edgek.cli.adopt.returning import Return
-from edgek.cli.client.http import Client
-from edgek.cli.failure import Failure
-from edgek.install import units
+from edgek.client.failure import Failure
+from edgek.client.http import Client
+from edgek.host.install import units
 
 
 @click.command(

@@ -6,10 +6,10 @@ import os
 import re
 from collections.abc import Iterator
 
+from edgek.api.document import Doc
 from edgek.cli.adopt.docker import Container
-from edgek.compose.project import Project
-from edgek.document import Doc
-from edgek.runtime import image_names
+from edgek.host.runtime import image_names
+from edgek.projects.compose.project import Project
 
 
 def differences(project: Project, container: Container, image: Doc) -> Iterator[str]:

@@ -9,7 +9,7 @@ from contextlib import contextmanager, suppress
 
 import click
 
-from edgek.cli.failure import Failure, from_os_error, printable
+from edgek.client.failure import Failure, from_os_error, printable
 from edgek.errors import EdgekError
 
 Say = Callable[[str], None]

@@ -15,9 +15,9 @@ from functools import cache
 from graphlib import TopologicalSorter
 from pathlib import Path
 
-from edgek.classes import frozen
-from edgek.cli.failure import Failure
-from edgek.document import Doc
+from edgek.api.document import Doc
+from edgek.client.failure import Failure
+from edgek.util.classes import frozen
 
 LABEL = "com.docker.compose."
 RENAMED = "-before-edgek"  # It ends the names of an adopted project's containers.

@@ -17,15 +17,15 @@ from edgek.cli.adopt import cluster
 from edgek.cli.adopt.docker import Container
 from edgek.cli.adopt.plan import Plan
 from edgek.cli.adopt.traefik import replacement
-from edgek.cli.failure import Failure
 from edgek.cli.grants import docker as docker_grant
 from edgek.cli.grants import lock
 from edgek.cli.grants import ufw as ufw_grant
 from edgek.cli.manifests.compose import local_node
+from edgek.client.failure import Failure
 from edgek.config import Config
 from edgek.errors import NetworkUnavailable
-from edgek.install.grants import ledger, ufw
-from edgek.install.system import InstallError, run
+from edgek.host.install.grants import ledger, ufw
+from edgek.host.install.system import InstallError, run
 from edgek.network import firewall
 from edgek.network.firewall import Block, Flow
 from edgek.network.foreign import filter_chains

@@ -18,32 +18,32 @@ from functools import partial
 from pathlib import Path
 from typing import cast
 
-from edgek.api import digests, point_requests
 from edgek.api.codec import structure_lenient
+from edgek.api.document import Doc
 from edgek.api.kinds.gitsource import CREATOR
 from edgek.api.kinds.persistentvolume import NODE
 from edgek.api.kinds.persistentvolumeclaim import FOLDER, FOLDER_CLASS
 from edgek.api.kinds.restorepoint import BEFORE_UPDATE, ProjectHistory, RestorePoint
-from edgek.api.updates import as_run
+from edgek.api.stored import digests, point_requests
+from edgek.api.stored.update_record import as_run
 from edgek.api.workload import Workload
 from edgek.cli.adopt import cluster, console, docker, links
 from edgek.cli.adopt.console import Say
 from edgek.cli.adopt.docker import Container
 from edgek.cli.adopt.record import ADOPTING, GOING_BACK, IN_DOCKER, STARTING_DOCKER, Record
-from edgek.cli.client import kinds
-from edgek.cli.client.http import Client
-from edgek.cli.client.watching import Deadline, condition_is
-from edgek.cli.failure import Failure
 from edgek.cli.manifests import projects
 from edgek.cli.manifests.compose import local_node
 from edgek.cli.output.bar import progress_bar
 from edgek.cli.volumes import archives, move
 from edgek.cli.volumes.places import BASE, Place
-from edgek.compose.draft import SERVICE, dns_name
-from edgek.compose.host import Held
-from edgek.document import Doc
-from edgek.install.record import remove
-from edgek.runtime import image_names
+from edgek.client import kinds
+from edgek.client.failure import Failure
+from edgek.client.http import Client
+from edgek.client.watching import Deadline, condition_is
+from edgek.host.install.record import remove
+from edgek.host.runtime import image_names
+from edgek.projects.compose.draft import SERVICE, dns_name
+from edgek.projects.compose.host import Held
 from edgek.storage import archive, programs
 from edgek.util import atomic
 from edgek.util.humanize import binary_size
@@ -113,10 +113,10 @@ def _refuse_pods(namespace: str) -> None:
 def _refuse_missing_disks(containers: Sequence[Container]) -> None:
     """Raise Failure if Docker would start a container on the empty mount point of a disk."""
     from edgek.cli.grants.docker import read_settings  # These load only on Linux.
-    from edgek.install.grants import ledger
-    from edgek.mounts.folders import Folders
-    from edgek.mounts.seen_disks import SeenDisks
-    from edgek.storage.volumes.host_disks import missing_disk
+    from edgek.host.install.grants import ledger
+    from edgek.host.mounts.folders import Folders
+    from edgek.host.mounts.seen_disks import SeenDisks
+    from edgek.storage.local.host_disks import missing_disk
 
     granted = Folders(entry.grant for entry in ledger.recorded())
     seen = SeenDisks(read_settings().state_dir)

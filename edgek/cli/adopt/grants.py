@@ -13,20 +13,20 @@ from pathlib import Path
 
 from attrs import evolve
 
+from edgek.api.document import Doc
 from edgek.api.grant import host_command
 from edgek.api.podspec.options import ON_EVERY_HOST
 from edgek.cli.adopt import cluster, console, volumes
 from edgek.cli.adopt.console import Say
 from edgek.cli.adopt.docker import Container
 from edgek.cli.adopt.plan import Plan
-from edgek.cli.failure import Failure
 from edgek.cli.manifests.survey import folder_arguments
-from edgek.compose.draft import dns_name
-from edgek.compose.host import FILE, SPECIAL, Host, Ungranted
-from edgek.document import Doc
+from edgek.client.failure import Failure
 from edgek.errors import FieldError
-from edgek.install.system import USER, InstallError
-from edgek.mounts import folders
+from edgek.host.install.system import USER, InstallError
+from edgek.host.mounts import folders
+from edgek.projects.compose.draft import dns_name
+from edgek.projects.compose.host import FILE, SPECIAL, Host, Ungranted
 
 MEASURE_S = 10.0  # for one folder, which may be a media library
 GRANT_S = 30.0  # for the agent to publish a grant
@@ -36,9 +36,9 @@ def find(plan: Plan) -> list[Doc]:
     """Add the grants that the project needs to the plan.
 
     Return the objects as they will be once the grants are given."""
+    from edgek.agent.doctor import platform
     from edgek.cli.adopt import firewall  # These load only on Linux.
-    from edgek.doctor import platform
-    from edgek.install.grants import ledger
+    from edgek.host.install.grants import ledger
 
     host = cluster.host(plan.record.namespace)
     warnings = [it for it in plan.source.project.warnings if not _is_about_build(it)]
@@ -128,7 +128,7 @@ def _add_folder_grant(plan: Plan, path: Path, *, is_needed: bool) -> None:
 
     A folder outside the project's is shared with the host, so it must keep its hard links. That
     takes --trust-edgek, which leaves it as it is under Docker."""
-    from edgek.install.grants import bindfs, folder, ledger
+    from edgek.host.install.grants import bindfs, folder, ledger
 
     granted = [entry.grant for entry in ledger.recorded() if not entry.pending]
     command = folders.command(path, keep_owners=True)

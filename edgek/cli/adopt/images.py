@@ -19,21 +19,21 @@ from functools import cache
 from typing import IO, NamedTuple
 from urllib.parse import urlencode
 
+from edgek.api.document import Doc
 from edgek.cli.adopt import cluster, docker
 from edgek.cli.adopt.console import Say
 from edgek.cli.adopt.docker import Container
-from edgek.cli.client.http import Client
 from edgek.cli.compose.images.pull import PATH as UPDATES
-from edgek.cli.failure import Failure
 from edgek.cli.host.image import CHUNK_BYTES, PATH
 from edgek.cli.manifests.compose import local_node
 from edgek.cli.output.bar import progress_bar
-from edgek.compose.project import Project
-from edgek.document import Doc
+from edgek.client.failure import Failure
+from edgek.client.http import Client
+from edgek.controllers.scheduling.images import runs
+from edgek.host.runtime import image_names
+from edgek.host.runtime.image_names import BY_DIGEST, repository, storable
 from edgek.images.architectures import OWN, normalised
-from edgek.runtime import image_names
-from edgek.runtime.image_names import BY_DIGEST, repository, storable
-from edgek.scheduling.images import runs
+from edgek.projects.compose.project import Project
 
 _SOURCE = "containerd.io/distribution.source."  # followed by a registry's host, without its port
 

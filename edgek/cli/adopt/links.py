@@ -17,8 +17,8 @@ from typing import NamedTuple
 from edgek.cli.adopt import docker
 from edgek.cli.adopt.docker import Container
 from edgek.cli.adopt.record import Record
-from edgek.cli.failure import Failure
-from edgek.install.grants.refusals import why_not_granted
+from edgek.client.failure import Failure
+from edgek.host.install.grants.refusals import why_not_granted
 from edgek.util.safe_text import shown
 
 LINKS_MAX = 255  # Docker follows no more than these in one path.

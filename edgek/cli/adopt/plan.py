@@ -9,25 +9,20 @@ from typing import NamedTuple
 
 from attrs import Factory, define, evolve
 
-from edgek.api.digests import FIRST
-from edgek.cli.adopt import (
-    cluster,
-    console,
-    images,
-    source,
-)
+from edgek.api.document import Doc
+from edgek.api.stored.digests import FIRST
+from edgek.cli.adopt import cluster, console, images, source
 from edgek.cli.adopt.docker import Container
 from edgek.cli.adopt.images import Image
 from edgek.cli.adopt.record import Record
-from edgek.cli.failure import Failure
 from edgek.cli.manifests.compose import local_node
 from edgek.cli.output import formats as output
-from edgek.compose.draft import Site, dns_name
-from edgek.compose.host import Host, Ungranted
-from edgek.compose.translate import translate
-from edgek.document import Doc
+from edgek.client.failure import Failure
 from edgek.errors import FieldError, Invalid
-from edgek.runtime.image_names import BY_DIGEST
+from edgek.host.runtime.image_names import BY_DIGEST
+from edgek.projects.compose.draft import Site, dns_name
+from edgek.projects.compose.host import Host, Ungranted
+from edgek.projects.compose.translate import translate
 from edgek.sources.tree import Tree
 from edgek.util.humanize import binary_size
 

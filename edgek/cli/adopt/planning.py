@@ -20,10 +20,10 @@ from edgek.cli.adopt.docker import Container
 from edgek.cli.adopt.plan import Plan, as_failure
 from edgek.cli.adopt.record import IN_DOCKER, Record
 from edgek.cli.adopt.traefik import replacement
-from edgek.cli.failure import Failure
 from edgek.cli.manifests.compose import local_node
-from edgek.compose.draft import dns_name
+from edgek.client.failure import Failure
 from edgek.errors import Invalid
+from edgek.projects.compose.draft import dns_name
 
 
 def make(

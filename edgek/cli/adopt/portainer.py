@@ -22,11 +22,11 @@ from attrs import define, field
 
 from edgek.cli.adopt import docker, variables
 from edgek.cli.adopt.docker import LABEL, Container
-from edgek.cli.failure import Failure
-from edgek.compose.names import Purpose, files_in
-from edgek.compose.reading import loading
-from edgek.compose.reading.values import Report
-from edgek.compose.reading.variables import read_env
+from edgek.client.failure import Failure
+from edgek.projects.compose.names import Purpose, files_in
+from edgek.projects.compose.reading import loading
+from edgek.projects.compose.reading.values import Report
+from edgek.projects.compose.reading.variables import read_env
 from edgek.sources.tree import Tree
 from edgek.util import atomic
 

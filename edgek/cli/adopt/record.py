@@ -12,10 +12,10 @@ from urllib.parse import quote
 
 from attrs import Factory, asdict, define
 
-from edgek.api.project_record import ADOPTION
+from edgek.api.stored.project_record import ADOPTION
 from edgek.cli.adopt.docker import Container
-from edgek.cli.failure import Failure
-from edgek.install import record
+from edgek.client.failure import Failure
+from edgek.host.install import record
 from edgek.util import atomic
 
 FOLDER = record.FILE.with_name("adopted")

@@ -21,19 +21,18 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from edgek import registries
-from edgek.classes import field, frozen
+from edgek.api.document import Doc
 from edgek.cli.adopt import cluster, console, docker
 from edgek.cli.adopt.console import Say
 from edgek.cli.adopt.images import Image
-from edgek.cli.failure import Failure
 from edgek.cli.objects.data.registry_login import DOCKER_HUB, KEY
-from edgek.compose.names import dns_name
-from edgek.document import Doc
-from edgek.install import system
-from edgek.runtime import image_names
-from edgek.runtime.credentials import CONFIG_JSON
+from edgek.client.failure import Failure
+from edgek.host.install import system
+from edgek.host.runtime import image_names, registries
+from edgek.host.runtime.credentials import CONFIG_JSON
+from edgek.projects.compose.names import dns_name
 from edgek.util import atomic
+from edgek.util.classes import field, frozen
 
 SETTINGS = system.MANIFESTS / "agent.toml"
 HELPER_S = 60.0  # for a credential helper, which may ask for a passphrase

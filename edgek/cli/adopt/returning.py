@@ -13,7 +13,7 @@ from edgek.cli.adopt.checks.visitor import Visitor
 from edgek.cli.adopt.docker import Container
 from edgek.cli.adopt.record import ADOPTED, IN_DOCKER, Record
 from edgek.cli.adopt.traefik import replacement
-from edgek.cli.failure import Failure
+from edgek.client.failure import Failure
 
 
 @define

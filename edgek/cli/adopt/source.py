@@ -9,15 +9,15 @@ from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 
-from edgek.classes import frozen
 from edgek.cli.adopt import compare, images
 from edgek.cli.adopt.docker import Container
 from edgek.cli.adopt.portainer import Stack
-from edgek.cli.failure import Failure
-from edgek.compose.names import files_in
-from edgek.compose.project import Project
-from edgek.compose.reading import loading, selection
+from edgek.client.failure import Failure
+from edgek.projects.compose.names import files_in
+from edgek.projects.compose.project import Project
+from edgek.projects.compose.reading import loading, selection
 from edgek.sources.tree import Tree
+from edgek.util.classes import frozen
 
 _OF_LOGIN = ("HOME", "USER", "LOGNAME", "PWD")
 

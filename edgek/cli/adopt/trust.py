@@ -5,12 +5,12 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator, Sequence
 
+from edgek.api.document import Doc
 from edgek.cli.adopt.docker import Container
-from edgek.compose import needs
-from edgek.compose.needs import Mount, Need
-from edgek.compose.project import Project
-from edgek.compose.trust import Guard, resolve_trusted
-from edgek.document import Doc
+from edgek.projects.compose import needs
+from edgek.projects.compose.needs import Mount, Need
+from edgek.projects.compose.project import Project
+from edgek.projects.compose.trust import Guard, resolve_trusted
 
 
 def doubts(

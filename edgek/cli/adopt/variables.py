@@ -11,11 +11,11 @@ import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from edgek.api.files.places import FileSpot
+from edgek.api.document import Doc
+from edgek.api.machinery.places import FileSpot
 from edgek.cli.adopt.docker import Container
-from edgek.compose.reading.values import Report, Value
-from edgek.compose.reading.variables import substitute
-from edgek.document import Doc
+from edgek.projects.compose.reading.values import Report, Value
+from edgek.projects.compose.reading.variables import substitute
 
 # A dollar sign, or a variable with at most a default or a message that has no other variable.
 _USE = re.compile(r"\$\$|\$([A-Za-z_]\w*)|\$\{([A-Za-z_]\w*)(?::?[-?][^${}]*)?\}", re.ASCII)

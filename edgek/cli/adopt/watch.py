@@ -14,10 +14,10 @@ import time
 from pathlib import Path
 
 from edgek.cli.adopt import docker, record
-from edgek.cli.failure import Failure
-from edgek.install.grants import refusals
-from edgek.install.system import RUN
-from edgek.node import old_containers
+from edgek.client.failure import Failure
+from edgek.host.facts import old_containers
+from edgek.host.install.grants import refusals
+from edgek.host.install.system import RUN
 
 _EVENTS = ("start", "die", "stop", "destroy", "rename")
 

@@ -15,8 +15,8 @@ from contextlib import contextmanager, suppress
 from io import BufferedReader
 from typing import IO
 
-from edgek.cli.failure import Failure
-from edgek.install import packages
+from edgek.client.failure import Failure
+from edgek.host.install import packages
 
 PASSPHRASE_BYTES_MAX = 1024  # A terminal takes lines of up to 4,095 bytes.
 WEAK_LENGTH, WEAK_VARIETY = 15, 6  # Fewer characters, or different ones, draw a warning.

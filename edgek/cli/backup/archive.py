@@ -23,9 +23,9 @@ from dataclasses import dataclass, field
 from itertools import groupby
 from typing import IO, Any
 
+from edgek.api.document import Doc
 from edgek.cli.backup import age
-from edgek.cli.failure import Failure
-from edgek.document import Doc
+from edgek.client.failure import Failure
 from edgek.storage import archive as volume_archive
 
 FORMAT = 1

@@ -17,15 +17,15 @@ from urllib.parse import urlencode
 
 import click
 
+from edgek.api.document import Doc
 from edgek.cli import local_files, options
 from edgek.cli.backup import age, archive, common, repository
 from edgek.cli.backup.archive import Backup
-from edgek.cli.client import kinds
-from edgek.cli.client.http import Client
 from edgek.cli.cluster import common as cluster
-from edgek.cli.failure import Failure, printable
 from edgek.cli.output import formats as output
-from edgek.document import Doc
+from edgek.client import kinds
+from edgek.client.failure import Failure, printable
+from edgek.client.http import Client
 from edgek.storage.offsite import layout
 from edgek.util.humanize import binary_size, counted
 

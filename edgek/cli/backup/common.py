@@ -10,20 +10,20 @@ from typing import IO
 
 import click
 
-from edgek import released_texts
+from edgek.api import released_texts
+from edgek.api.document import Doc
 from edgek.cli.backup import age, archive
 from edgek.cli.cluster.common import BASE
-from edgek.cli.failure import Failure
 from edgek.cli.output.bar import progress_bar
-from edgek.document import Doc
-from edgek.runtime import image_names
+from edgek.client.failure import Failure
+from edgek.host.runtime import image_names
 
 PATH = f"{BASE}/backup"
 PARTIAL = 3  # the exit code after a backup or a restore that lacks something
 
 
 def _bandwidth(_context: click.Context, _parameter: click.Parameter, text: str) -> int:
-    from edgek.util.bandwidth import bandwidth
+    from edgek.network.bandwidth import bandwidth
 
     try:
         return bandwidth(text)

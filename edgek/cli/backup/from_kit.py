@@ -16,8 +16,8 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
+from edgek.api.document import Doc
 from edgek.api.kinds.backupschedule import FOLDERS
-from edgek.backup import new_host
 from edgek.cli.backup import (
     common,
     homes,
@@ -33,13 +33,13 @@ from edgek.cli.backup import kit as kits
 from edgek.cli.backup.archive import Backup
 from edgek.cli.backup.kit import Kit
 from edgek.cli.backup.repository import Repository
-from edgek.cli.client.http import Client
-from edgek.cli.client.watching import Deadline
-from edgek.cli.failure import Failure
 from edgek.cli.output.live import Live
 from edgek.cli.projects import home
 from edgek.cli.projects.common import confirm, say
-from edgek.document import Doc
+from edgek.client.failure import Failure
+from edgek.client.http import Client
+from edgek.client.watching import Deadline
+from edgek.storage.backup import new_host
 
 POLL_S = 0.5
 FAILING_S = 120.0  # A service may fail for a while, until the database beside it has started.

@@ -9,18 +9,18 @@ from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
-from edgek.api import project_record
+from edgek.api.document import Doc
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds import persistentvolumeclaim as pvc
-from edgek.api.project_record import ProjectRecord
-from edgek.backup import new_host
-from edgek.backup.new_host import Data
+from edgek.api.stored import project_record
+from edgek.api.stored.project_record import ProjectRecord
 from edgek.cli.backup.archive import Backup
-from edgek.cli.client.http import Client
-from edgek.cli.failure import INTERRUPTED, Failure, printable
 from edgek.cli.projects import common, home
-from edgek.compose import needs
-from edgek.document import Doc
+from edgek.client.failure import INTERRUPTED, Failure, printable
+from edgek.client.http import Client
+from edgek.projects.compose import needs
+from edgek.storage.backup import new_host
+from edgek.storage.backup.new_host import Data
 
 _WORKLOADS = ("Deployment", "StatefulSet", "DaemonSet", "Job", "CronJob")
 

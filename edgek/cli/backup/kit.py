@@ -19,7 +19,7 @@ import yaml
 
 from edgek.cli import local_files, person
 from edgek.cli.backup.repository import SECRET_KEYS
-from edgek.cli.failure import Failure
+from edgek.client.failure import Failure
 from edgek.util import bounded_yaml
 
 FORMAT = "1"

@@ -12,18 +12,18 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import NamedTuple
 
-from edgek.backup import new_host
-from edgek.backup.new_host import Data
+from edgek.api.document import Doc
 from edgek.cli.backup import common, homes, sending, survivors
 from edgek.cli.backup.archive import Backup
 from edgek.cli.backup.kit_point import Choice
 from edgek.cli.backup.survivors import Survivor
-from edgek.cli.failure import Failure
 from edgek.cli.inspect.dismiss import lost_spans
 from edgek.cli.output.live import ago
 from edgek.cli.projects import home, local_time
 from edgek.cli.projects.own_files import read_text
-from edgek.document import Doc
+from edgek.client.failure import Failure
+from edgek.storage.backup import new_host
+from edgek.storage.backup.new_host import Data
 from edgek.storage.layout.on_disk import SPARE_BYTES
 from edgek.storage.offsite import sizes
 from edgek.util.humanize import binary_size

@@ -6,15 +6,15 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import cache
 from typing import NamedTuple
 
+from edgek.api.document import Doc
 from edgek.cli.backup import kit_projects, probing
 from edgek.cli.backup.archive import Backup
 from edgek.cli.backup.kit import Kit
 from edgek.cli.backup.repository import Repository
-from edgek.cli.failure import Failure
 from edgek.cli.projects import local_time
 from edgek.cli.projects.common import say
-from edgek.document import Doc
-from edgek.security.authority import fingerprint
+from edgek.client.failure import Failure
+from edgek.cluster.security.authority import fingerprint
 from edgek.storage.offsite import layout, states
 
 _MOVED = "if the repository is elsewhere now, name it with --repository"

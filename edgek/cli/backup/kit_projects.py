@@ -8,12 +8,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
-from edgek import released_texts
-from edgek.api import project_record
-from edgek.backup.plan import CLAIM, NAMED_BY, VOLUME, key_of, strings
+from edgek.api import released_texts
+from edgek.api.document import Doc
+from edgek.api.stored import project_record
 from edgek.cli.backup.archive import Backup
-from edgek.document import Doc
-from edgek.runtime import image_names
+from edgek.host.runtime import image_names
+from edgek.storage.backup.plan import CLAIM, NAMED_BY, VOLUME, key_of, strings
 
 
 def partial(point: Doc, found: Backup) -> list[str]:

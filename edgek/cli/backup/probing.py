@@ -10,10 +10,10 @@ from collections.abc import Mapping, Sequence
 from contextlib import closing
 from urllib.parse import urlencode
 
+from edgek.api.document import Doc
 from edgek.cli.backup import common
-from edgek.cli.client.http import Client
-from edgek.cli.failure import Failure
-from edgek.document import Doc
+from edgek.client.failure import Failure
+from edgek.client.http import Client
 from edgek.storage.offsite import states
 
 _SMB = ("cifs", "smb3")

@@ -13,17 +13,17 @@ from urllib.parse import urlencode
 
 import click
 
+from edgek.api.document import Doc
 from edgek.cli.backup import common
 from edgek.cli.backup.archive import Backup
-from edgek.cli.client.http import Client
 from edgek.cli.cluster import common as cluster
-from edgek.cli.failure import Failure, printable
 from edgek.cli.output import formats as output
 from edgek.cli.output.bar import progress_bar
-from edgek.cli.reading import content
 from edgek.cli.volumes.places import one_line
 from edgek.cli.volumes.snapshots import records
-from edgek.document import Doc
+from edgek.client.failure import Failure, printable
+from edgek.client.http import Client
+from edgek.client.reading import content
 from edgek.storage.offsite import layout
 from edgek.util.humanize import counted
 

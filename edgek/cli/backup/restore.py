@@ -10,13 +10,13 @@ from typing import NamedTuple
 
 import click
 
+from edgek.api.document import Doc
 from edgek.cli import options
 from edgek.cli.backup import age, common, repository, sending
 from edgek.cli.backup.archive import Backup
 from edgek.cli.backup.repository import Repository
-from edgek.cli.client.http import Client
-from edgek.cli.failure import Failure, printable
-from edgek.document import Doc
+from edgek.client.failure import Failure, printable
+from edgek.client.http import Client
 
 CLAIM = "PersistentVolumeClaim"
 

@@ -14,15 +14,15 @@ from contextlib import closing, contextmanager
 from typing import IO
 from urllib.parse import urlencode
 
+from edgek.api.document import Doc
 from edgek.cli.backup import archive, common
 from edgek.cli.backup.archive import Backup
 from edgek.cli.backup.repository import Repository
-from edgek.cli.client.http import Client
 from edgek.cli.cluster import common as cluster
 from edgek.cli.cluster.join import UNREACHABLE, watching_folder_of
-from edgek.cli.failure import Failure, printable
 from edgek.cli.output import formats as output
-from edgek.document import Doc
+from edgek.client.failure import Failure, printable
+from edgek.client.http import Client
 from edgek.storage.offsite import layout
 from edgek.util.humanize import counted
 

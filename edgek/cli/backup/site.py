@@ -11,13 +11,13 @@ from collections.abc import Mapping
 from contextlib import closing
 from typing import NamedTuple
 
+from edgek.api.document import Doc
 from edgek.api.kinds.backupschedule import KIT_REPOSITORY
 from edgek.cli.backup.kit import PASSWORD
-from edgek.cli.client import kinds
-from edgek.cli.client.http import Client
 from edgek.cli.cluster import common as cluster
-from edgek.cli.failure import Failure
-from edgek.document import Doc
+from edgek.client import kinds
+from edgek.client.failure import Failure
+from edgek.client.http import Client
 
 SECRETS = "kube-system"
 POLICY = "all"  # the name of the ReplicaPolicy

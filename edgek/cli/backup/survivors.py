@@ -9,10 +9,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from edgek.backup.new_host import Data
 from edgek.cli import local_files
-from edgek.cli.failure import Failure
-from edgek.install import project_home
+from edgek.client.failure import Failure
+from edgek.host.install import project_home
+from edgek.storage.backup.new_host import Data
 from edgek.util.atomic import sync_directory
 
 SMALL_BYTES = 64 << 10  # A smaller difference in size says nothing.

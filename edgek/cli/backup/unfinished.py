@@ -8,10 +8,10 @@ from __future__ import annotations
 import shlex
 from collections.abc import Sequence
 
-from edgek.api.project_record import NAMESPACE, RESTORING
+from edgek.api.stored.project_record import NAMESPACE, RESTORING
 from edgek.cli.backup import site
-from edgek.cli.client import kinds
-from edgek.cli.failure import printable
+from edgek.client import kinds
+from edgek.client.failure import printable
 
 
 def mark(node: str, arguments: Sequence[str]) -> None:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import click
 
-from edgek.cli.client import kinds
-from edgek.cli.failure import Failure
+from edgek.client import kinds
+from edgek.client.failure import Failure
 
 NAMES_MAX = 200
 
@@ -52,7 +52,7 @@ def namespaces(ctx: click.Context, param: click.Parameter, incomplete: str) -> l
 
 
 def _names(ctx: click.Context, word: str) -> list[str]:
-    from edgek.cli.client.http import Client
+    from edgek.client.http import Client
 
     try:
         kind = kinds.find(word)

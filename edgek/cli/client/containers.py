@@ -10,9 +10,9 @@ import sys
 from collections.abc import Callable
 from typing import TypeVar
 
-from edgek.cli.client import kinds
-from edgek.cli.client.http import Client
-from edgek.cli.failure import Failure
+from edgek.client import kinds
+from edgek.client.failure import Failure
+from edgek.client.http import Client
 
 T = TypeVar("T")
 DEFAULT = "kubectl.kubernetes.io/default-container"  # an annotation

@@ -9,10 +9,10 @@ from __future__ import annotations
 import json
 from collections.abc import Sequence
 
-from edgek.cli.client import kinds
-from edgek.cli.client.http import Client
-from edgek.cli.failure import Failure
-from edgek.document import Doc
+from edgek.api.document import Doc
+from edgek.client import kinds
+from edgek.client.failure import Failure
+from edgek.client.http import Client
 
 POLICY = "restore-points"
 

@@ -10,11 +10,12 @@ import shlex
 import sys
 from urllib.parse import urlencode
 
-from edgek.cli.client import kinds, targets
-from edgek.cli.client.http import Client
+from edgek.api.document import Doc
+from edgek.cli.client import targets
 from edgek.cli.client.targets import Target
-from edgek.cli.failure import Failure
-from edgek.document import Doc
+from edgek.client import kinds
+from edgek.client.failure import Failure
+from edgek.client.http import Client
 from edgek.util.selector_text import selector_text
 
 _BEFORE_OTHER_NAMES = ("-c", "--container", "--target", "-n", "--namespace")

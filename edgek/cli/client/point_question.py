@@ -13,10 +13,10 @@ from urllib.parse import urlencode
 
 import click
 
+from edgek.api.document import Doc
 from edgek.cli.client import left_out
-from edgek.cli.client.http import Client, warn
-from edgek.cli.failure import Failure, printable
-from edgek.document import Doc
+from edgek.client.failure import Failure, printable
+from edgek.client.http import Client, warn
 from edgek.util.humanize import binary_size
 
 PATH = "/apis/edgek.dev/v1/data"

@@ -8,10 +8,10 @@ from __future__ import annotations
 from edgek.api.codec import structure_lenient
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.registry import KINDS
-from edgek.cache.index import Index, Table
-from edgek.cli.client import kinds
-from edgek.cli.client.http import Client
-from edgek.cli.failure import Failure
+from edgek.client import kinds
+from edgek.client.failure import Failure
+from edgek.client.http import Client
+from edgek.cluster.cache.index import Index, Table
 from edgek.projects.project import Project, T
 
 

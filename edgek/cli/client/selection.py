@@ -6,10 +6,11 @@ import sys
 from collections.abc import Sequence
 from urllib.parse import urlencode
 
-from edgek.cli.client import kinds, targets
-from edgek.cli.client.http import Client
+from edgek.cli.client import targets
 from edgek.cli.client.targets import Target
-from edgek.cli.failure import Failure
+from edgek.client import kinds
+from edgek.client.failure import Failure
+from edgek.client.http import Client
 
 Chosen = tuple[Target, str]  # an object and its namespace, "" for what has none
 

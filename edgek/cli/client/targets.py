@@ -5,9 +5,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from edgek.cli.client import kinds
-from edgek.cli.client.kinds import Kind
-from edgek.cli.failure import Failure
+from edgek.client import kinds
+from edgek.client.failure import Failure
+from edgek.client.kinds import Kind
 
 
 class Target:

@@ -8,11 +8,11 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Sequence
 
-from edgek.cli.client.http import Client
+from edgek.api.document import Doc
 from edgek.cli.client.selection import Chosen
-from edgek.cli.failure import Failure
 from edgek.cli.output import formats as output
-from edgek.document import Doc
+from edgek.client.failure import Failure
+from edgek.client.http import Client
 
 ATTEMPTS_MAX = 8  # a pod that starts changes several times a second
 PatchOf = Callable[[Doc], Doc]  # An empty patch is not sent.

@@ -9,10 +9,10 @@ from typing import Any
 import click
 
 from edgek.cli import options
-from edgek.cli.client import kinds
-from edgek.cli.client.http import Client, failure_of
-from edgek.cli.failure import Failure
 from edgek.cli.output import formats as output
+from edgek.client import kinds
+from edgek.client.failure import Failure
+from edgek.client.http import Client, failure_of
 
 _RULE_HEADS = ("Resources", "Non-Resource URLs", "Resource Names", "Verbs")
 

@@ -12,10 +12,10 @@ from pathlib import Path
 
 from edgek import __version__
 from edgek.cli.cluster.hosts import Host, step
-from edgek.cli.failure import Failure
-from edgek.install import record
-from edgek.install.system import VENV
-from edgek.node import grant_file
+from edgek.client.failure import Failure
+from edgek.host.facts import grant_file
+from edgek.host.install import record
+from edgek.host.install.system import VENV
 
 # One line, because not every login shell can quote a line break.
 _INSTALL = (

@@ -8,8 +8,8 @@ from typing import Any
 import click
 
 from edgek.cli import options
-from edgek.cli.client.http import Client
 from edgek.cli.output import formats as output
+from edgek.client.http import Client
 
 BASE = "/apis/edgek.dev/v1"
 

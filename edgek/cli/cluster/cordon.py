@@ -8,10 +8,11 @@ from urllib.parse import urlencode
 import click
 
 from edgek.cli import options
-from edgek.cli.client import complete, kinds
-from edgek.cli.client.http import Client
-from edgek.cli.failure import Failure
+from edgek.cli.client import complete
 from edgek.cli.output import formats as output
+from edgek.client import kinds
+from edgek.client.failure import Failure
+from edgek.client.http import Client
 
 nodes_argument = click.argument("nodes", metavar="NODE...", nargs=-1, shell_complete=complete.nodes)
 nodes_selector = click.option(

@@ -7,10 +7,10 @@ from typing import Any
 import click
 
 from edgek.cli import options
-from edgek.cli.client.http import Client
 from edgek.cli.cluster import common as cluster
-from edgek.cli.failure import Failure
 from edgek.cli.output import formats as output
+from edgek.client.failure import Failure
+from edgek.client.http import Client
 
 PORT_DEFAULT = 7947  # gossip_port + 1
 
@@ -37,8 +37,8 @@ def discover(port: int, timeout_s: float, form: str) -> None:
     Only agents with the setting discovery = true answer. The answers are not verified, because any
     machine on the network can send one. When you join, the token verifies the host.
     """
-    from edgek.discovery import ask
-    from edgek.node import broadcast
+    from edgek.cluster.discovery import ask
+    from edgek.host.facts import broadcast
 
     networks = broadcast.networks()
     if not networks:
@@ -62,7 +62,7 @@ def discover(port: int, timeout_s: float, form: str) -> None:
 
 def _ours() -> dict[str, str]:
     """The local agent's node and cluster, if it runs, to omit it and to mark its cluster."""
-    from edgek.discovery.wire import cluster_hash
+    from edgek.cluster.discovery.wire import cluster_hash
 
     client = Client()
     try:

@@ -14,16 +14,16 @@ from typing import Any, NamedTuple, TypeVar
 
 import click
 
+from edgek.api.document import Doc
 from edgek.cli import options
-from edgek.cli.client import kinds
-from edgek.cli.client.http import Client
-from edgek.cli.client.watching import Deadline, until
 from edgek.cli.cluster.cordon import node_names, nodes_argument, nodes_selector, set_cordoned
-from edgek.cli.failure import Failure
 from edgek.cli.output import formats as output
 from edgek.cli.volumes import move
-from edgek.document import Doc
-from edgek.util import draining
+from edgek.client import kinds
+from edgek.client.failure import Failure
+from edgek.client.http import Client
+from edgek.client.watching import Deadline, until
+from edgek.controllers.nodes import draining
 
 T = TypeVar("T")
 PROVISIONED = {"edgek.dev/epoch", "pv.kubernetes.io/provisioned-by"}  # annotations of a volume

@@ -14,14 +14,14 @@ from itertools import product
 from pathlib import PurePosixPath
 from typing import TYPE_CHECKING, NamedTuple
 
-from edgek.cli.client.http import Client
-from edgek.cli.client.watching import Deadline
-from edgek.cli.failure import INTERRUPTED, Failure
+from edgek.api.document import Doc
 from edgek.cli.projects import home, move
-from edgek.document import Doc
+from edgek.client.failure import INTERRUPTED, Failure
+from edgek.client.http import Client
+from edgek.client.watching import Deadline
 
 if TYPE_CHECKING:
-    from edgek.api.project_record import ProjectRecord
+    from edgek.api.stored.project_record import ProjectRecord
 
 
 # Up to this size, a copy into the folder takes less time than a second stop and start would.

@@ -16,12 +16,12 @@ from typing import Any
 
 import click
 
-from edgek.cli.client.http import Client
 from edgek.cli.cluster import common
-from edgek.cli.failure import Failure, printable
 from edgek.cli.output.live import Live
-from edgek.install import packages
-from edgek.install.system import VENV
+from edgek.client.failure import Failure, printable
+from edgek.client.http import Client
+from edgek.host.install import packages
+from edgek.host.install.system import VENV
 
 EDGEK = str(VENV / "bin" / "edgek")
 SSH_FAILED = 255

@@ -5,9 +5,9 @@ from __future__ import annotations
 import click
 
 from edgek.cli import options
-from edgek.cli.client.http import Client
 from edgek.cli.cluster import common as cluster
 from edgek.cli.output import formats as output
+from edgek.client.http import Client
 
 
 @click.command(

@@ -12,13 +12,13 @@ from typing import Any
 import click
 
 from edgek.cli import options
-from edgek.cli.client.http import Client
-from edgek.cli.client.watching import Deadline
 from edgek.cli.cluster import common as cluster
 from edgek.cli.cluster import stranded
-from edgek.cli.failure import Failure
 from edgek.cli.output import formats as output
 from edgek.cli.output.live import Live
+from edgek.client.failure import Failure
+from edgek.client.http import Client
+from edgek.client.watching import Deadline
 from edgek.util.humanize import counted
 from edgek.util.inotify import IN_CREATE, IN_MOVED_TO, BlockingInotify
 

@@ -7,11 +7,11 @@ from typing import Any
 import click
 
 from edgek.cli import options
-from edgek.cli.client import kinds
-from edgek.cli.client.http import Client
 from edgek.cli.cluster import common as cluster
 from edgek.cli.output import formats as output
 from edgek.cli.output.live import ago
+from edgek.client import kinds
+from edgek.client.http import Client
 
 
 @click.command(

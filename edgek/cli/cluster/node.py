@@ -11,11 +11,11 @@ import click
 
 from edgek.cli import options
 from edgek.cli.client import complete
-from edgek.cli.client.http import Client
 from edgek.cli.cluster import common as cluster
 from edgek.cli.cluster import stranded
-from edgek.cli.failure import Failure, printable
 from edgek.cli.output import formats as output
+from edgek.client.failure import Failure, printable
+from edgek.client.http import Client
 from edgek.util.humanize import counted
 
 

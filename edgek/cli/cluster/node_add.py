@@ -6,10 +6,10 @@ import re
 from contextlib import ExitStack
 from typing import Any
 
-from edgek import released_texts
+from edgek.api import released_texts
 from edgek.cli.cluster.builds import Builds, number
 from edgek.cli.cluster.hosts import EDGEK, Cluster, Host, step
-from edgek.cli.failure import Failure
+from edgek.client.failure import Failure
 
 _PORTS = (
     "TCP 7373, and TCP and UDP 7946, must be open between the hosts; `sudo edgek doctor` on each "

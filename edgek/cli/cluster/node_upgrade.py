@@ -11,8 +11,8 @@ import click
 
 from edgek.cli.cluster.builds import Builds, number
 from edgek.cli.cluster.hosts import Cluster, Host, reach, step
-from edgek.cli.failure import Failure
 from edgek.cli.output.causes import Entry, cause_lines, named
+from edgek.client.failure import Failure
 
 POLL_S, BEGIN_S = 2.0, 15.0
 Accepted = set[tuple[str, str]]  # state and object

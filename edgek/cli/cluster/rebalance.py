@@ -8,10 +8,10 @@ from urllib.parse import urlencode
 import click
 
 from edgek.cli import options
-from edgek.cli.client.http import Client
-from edgek.cli.client.watching import Deadline, timed_out
-from edgek.cli.failure import Failure
 from edgek.cli.output import formats as output
+from edgek.client.failure import Failure
+from edgek.client.http import Client
+from edgek.client.watching import Deadline, timed_out
 
 PATH = "/apis/edgek.dev/v1/rebalance"
 POLL_S = 1.0

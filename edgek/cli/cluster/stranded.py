@@ -6,10 +6,10 @@ from collections.abc import Iterator
 from contextlib import closing, suppress
 from urllib.parse import quote
 
-from edgek.cli.client.http import Client
+from edgek.api.document import Doc
 from edgek.cli.cluster import common as cluster
-from edgek.cli.failure import Failure
-from edgek.document import Doc
+from edgek.client.failure import Failure
+from edgek.client.http import Client
 
 _KINDS = {"bound": "volume", "released": "released volume"}
 

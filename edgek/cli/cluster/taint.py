@@ -7,13 +7,13 @@ from typing import Any
 
 import click
 
+from edgek.api.document import Doc
 from edgek.cli import options
 from edgek.cli.client import complete
-from edgek.cli.client.http import Client
 from edgek.cli.client.selection import chosen
 from edgek.cli.client.updating import update_all
-from edgek.cli.failure import Failure
-from edgek.document import Doc
+from edgek.client.failure import Failure
+from edgek.client.http import Client
 
 _EFFECTS = ("NoSchedule", "PreferNoSchedule", "NoExecute")
 _TAINT = re.compile(

@@ -7,11 +7,11 @@ import sys
 import click
 
 from edgek.cli import options
-from edgek.cli.client.http import Client
 from edgek.cli.cluster import common as cluster
-from edgek.cli.failure import one_line
 from edgek.cli.output import formats as output
 from edgek.cli.output.live import ago
+from edgek.client.failure import one_line
+from edgek.client.http import Client
 
 
 @click.group(

@@ -14,9 +14,9 @@ from urllib.parse import quote
 import click
 
 from edgek.cli import options
-from edgek.cli.client.http import Client
 from edgek.cli.cluster import common as cluster
 from edgek.cli.output import formats as output
+from edgek.client.http import Client
 
 
 @click.group(
@@ -72,7 +72,7 @@ def user() -> None:
 )
 def create(name: str, role: str, namespace: str | None, **how: Any) -> None:
     """Create a user and print its kubeconfig. The key in it cannot be shown again."""
-    from edgek.security.api_certificates import make_key
+    from edgek.cluster.security.api_certificates import make_key
 
     if namespace == "":  # An unset shell variable must not give a role in the whole cluster.
         raise click.BadParameter("the name is empty", param_hint="--namespace")

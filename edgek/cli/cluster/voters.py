@@ -7,9 +7,9 @@ from typing import Any
 import click
 
 from edgek.cli import options
-from edgek.cli.client.http import Client
 from edgek.cli.cluster import common as cluster
 from edgek.cli.output import formats as output
+from edgek.client.http import Client
 
 
 @click.group(

@@ -8,14 +8,14 @@ from collections.abc import Mapping, Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
-from edgek.cli.client.http import Client
 from edgek.cli.compose import locating, origin
-from edgek.cli.failure import Failure
-from edgek.compose.names import dns_name, project_name
+from edgek.client.failure import Failure
+from edgek.client.http import Client
+from edgek.projects.compose.names import dns_name, project_name
 
 if TYPE_CHECKING:
     from edgek.cli.manifests.one_project import Choice
-    from edgek.compose.project import Project
+    from edgek.projects.compose.project import Project
 
 
 class Context:

@@ -6,8 +6,8 @@ from collections.abc import Callable
 
 import click
 
-from edgek.cli.failure import Failure
 from edgek.cli.options import F
+from edgek.client.failure import Failure
 
 
 def harmless(*names: str, takes_value: bool = False) -> Callable[[F], F]:

@@ -12,8 +12,8 @@ import click
 from edgek.cli import options
 from edgek.cli.compose import flags
 from edgek.cli.compose.context import Context
-from edgek.cli.failure import Failure
 from edgek.cli.root import with_plain_flags
+from edgek.client.failure import Failure
 
 
 class Verb(NamedTuple):

@@ -9,8 +9,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from edgek.cli.failure import Failure
-from edgek.compose.names import VARIABLE_PREFIX, files_in, project_name
+from edgek.client.failure import Failure
+from edgek.projects.compose.names import VARIABLE_PREFIX, files_in, project_name
 
 NAME_IT = "name the project with -p; `edgek compose ls -a` lists them"
 _FILE_BYTES_MAX = 4 << 20
@@ -49,8 +49,8 @@ def nearest_folder(start: str) -> str:
 
 def variables(env_files: Sequence[str]) -> Mapping[str, str]:
     """Return the variables of the environment and, below them, those of the env files."""
-    from edgek.compose.reading.values import Report
-    from edgek.compose.reading.variables import read_env
+    from edgek.projects.compose.reading.values import Report
+    from edgek.projects.compose.reading.variables import read_env
 
     known = ChainMap(dict(os.environ), {})
     for file in env_files:
@@ -101,9 +101,9 @@ def substituted(name: str, env_files: Sequence[str]) -> str:
     """Return a name with its variables replaced. Raises Failure."""
     if "$" not in name:
         return name
-    from edgek.api.files.places import FileSpot
-    from edgek.compose.reading.values import Report, Value
-    from edgek.compose.reading.variables import substitute
+    from edgek.api.machinery.places import FileSpot
+    from edgek.projects.compose.reading.values import Report, Value
+    from edgek.projects.compose.reading.variables import substitute
 
     report = Report()
     name = substitute(name, variables(env_files), Value(None, FileSpot((1, 1), "")), report)
@@ -114,8 +114,8 @@ def substituted(name: str, env_files: Sequence[str]) -> str:
 
 def defined_services(files: Sequence[str], env_files: Sequence[str]) -> list[str]:
     """Return the services of all profiles by parsing the files, or none if those are broken."""
-    from edgek.compose.reading import loading
     from edgek.errors import Invalid
+    from edgek.projects.compose.reading import loading
     from edgek.sources.tree import Tree
 
     if files:

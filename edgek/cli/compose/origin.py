@@ -13,11 +13,11 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from edgek.cli.client.http import Client, warn
+from edgek.api.document import Doc
 from edgek.cli.compose import locating
-from edgek.cli.failure import Failure
-from edgek.compose.names import dns_name, project_name
-from edgek.document import Doc
+from edgek.client.failure import Failure
+from edgek.client.http import Client, warn
+from edgek.projects.compose.names import dns_name, project_name
 from edgek.projects.membership import compose_project
 
 _RECORDS = "/api/v1/namespaces/kube-system/secrets/edgek-project-files-"
@@ -25,7 +25,7 @@ _SOURCE = "edgek.dev/compose-source"  # as in `compose/host.py`
 
 
 class Origin(NamedTuple):
-    """What the record of a project's last apply says (see `api/project_record.py`)."""
+    """What the record of a project's last apply says (see `api/stored/project_record.py`)."""
 
     name: str
     folder: str  # "" if it is unknown

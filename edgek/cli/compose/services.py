@@ -11,14 +11,14 @@ from typing import NamedTuple
 
 import click
 
+from edgek.api.document import Doc
 from edgek.api.pruning import PROJECT
 from edgek.cli.compose import locating
 from edgek.cli.compose.context import Context
-from edgek.cli.failure import Failure
 from edgek.cli.options import F
-from edgek.compose.names import dns_name
-from edgek.document import Doc
+from edgek.client.failure import Failure
 from edgek.projects import stopping
+from edgek.projects.compose.names import dns_name
 from edgek.projects.membership import ONE_OFF, SERVICE
 
 ALIASES = "edgek.dev/aliases"  # as in `api/kinds/service.py`

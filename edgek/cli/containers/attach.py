@@ -7,12 +7,13 @@ from functools import partial
 
 import click
 
-from edgek import released_texts
+from edgek.api import released_texts
 from edgek.cli import options
-from edgek.cli.client import complete, kinds, pods
-from edgek.cli.client.http import Client
+from edgek.cli.client import complete, pods
 from edgek.cli.containers.exec import Printer, has_terminal, open_in, pump, raw_terminal, resizes
-from edgek.cli.failure import Failure
+from edgek.client import kinds
+from edgek.client.failure import Failure
+from edgek.client.http import Client
 
 
 @click.command(

@@ -9,9 +9,9 @@ from pathlib import Path
 from typing import Protocol
 
 from edgek.cli import local_files
-from edgek.cli.failure import Failure
 from edgek.cli.volumes.places import Place
 from edgek.cli.volumes.session import session
+from edgek.client.failure import Failure
 from edgek.storage import file_access
 from edgek.storage.file_access import Owner, Receiver, Record, Records, Refused
 

@@ -10,12 +10,13 @@ from typing import Any
 import click
 
 from edgek.cli import options
-from edgek.cli.client import complete, kinds, pods, targets
-from edgek.cli.client.http import Client
-from edgek.cli.client.watching import Deadline, timed_out, until
+from edgek.cli.client import complete, pods, targets
 from edgek.cli.containers.attach import attach_from_start
-from edgek.cli.failure import Failure
 from edgek.cli.output import formats as output
+from edgek.client import kinds
+from edgek.client.failure import Failure
+from edgek.client.http import Client
+from edgek.client.watching import Deadline, timed_out, until
 
 START_TIMEOUT_S = 300.0  # The image may have to be pulled over a slow link.
 

@@ -20,15 +20,16 @@ from urllib.parse import urlencode
 
 import click
 
-from edgek import released_texts
+from edgek.api import released_texts
 from edgek.cli import options
-from edgek.cli.client import complete, kinds, pods
+from edgek.cli.client import complete, pods
 from edgek.cli.client.containers import or_first
-from edgek.cli.client.http import Client, failure_of
-from edgek.cli.failure import Failure
+from edgek.client import kinds
+from edgek.client.failure import Failure
+from edgek.client.http import Client, failure_of
 
 if TYPE_CHECKING:
-    from edgek.cli.client.websocket import WebSocket
+    from edgek.client.websocket import WebSocket
 
 STDIN, STDOUT, STDERR, ERROR, RESIZE, CLOSE = 0, 1, 2, 3, 4, 255
 VARIABLES = 254  # a channel that Kubernetes does not have
@@ -211,7 +212,7 @@ def open_in(
 
 def open_socket(client: Client, path: str) -> WebSocket:
     """Upgrade a request to a WebSocket. Raises Failure if the agent refuses."""
-    from edgek.cli.client.websocket import WebSocket  # wsproto is slow to import.
+    from edgek.client.websocket import WebSocket  # wsproto is slow to import.
 
     headers = {
         "connection": "Upgrade",

@@ -11,11 +11,12 @@ from urllib.parse import urlencode
 import click
 
 from edgek.cli import options
-from edgek.cli.client import complete, kinds, pods
+from edgek.cli.client import complete, pods
 from edgek.cli.client.containers import or_first
-from edgek.cli.client.fan_in import merged
-from edgek.cli.client.http import Answer, Client
-from edgek.cli.failure import Failure
+from edgek.client import kinds
+from edgek.client.failure import Failure
+from edgek.client.fan_in import merged
+from edgek.client.http import Answer, Client
 
 FOLLOWED_MAX = 20  # streams at once; each is a connection of the agent's
 

@@ -11,8 +11,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import IO, cast
 
-from edgek import released_texts
-from edgek.cli.client.http import Client
+from edgek.api import released_texts
 from edgek.cli.containers.exec import (
     CLOSE,
     ERROR,
@@ -24,9 +23,10 @@ from edgek.cli.containers.exec import (
     open_in,
 )
 from edgek.cli.containers.tar_records import FromTar, ToTar
-from edgek.cli.failure import Failure
 from edgek.cli.volumes.places import Place, one_line
 from edgek.cli.volumes.session import report_skipped
+from edgek.client.failure import Failure
+from edgek.client.http import Client
 from edgek.storage.file_access import Records, Refused
 
 CHUNK_BYTES = 32_768

@@ -12,15 +12,15 @@ from typing import Any
 
 import click
 
+from edgek.api.document import Doc
 from edgek.cli import options
 from edgek.cli.client import complete, pods, targets
-from edgek.cli.client.http import Client
 from edgek.cli.client.selection import chosen
 from edgek.cli.client.updating import update_all
-from edgek.cli.failure import Failure
 from edgek.cli.objects.label import split
 from edgek.cli.output import formats as output
-from edgek.document import Doc
+from edgek.client.failure import Failure
+from edgek.client.http import Client
 
 _GROUPS = ("initContainers", "containers")
 

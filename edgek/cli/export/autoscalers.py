@@ -5,11 +5,11 @@ from __future__ import annotations
 import math
 import re
 
+from edgek.api.document import Doc
 from edgek.api.duration import Duration
 from edgek.api.kinds.autoscaler import pauses
 from edgek.api.quantity import Quantity
 from edgek.cli.export.manifests import metadata_of
-from edgek.document import Doc
 
 KEDA = "keda.sh/v1alpha1"
 WINDOW_MAX_S = 3600  # of a HorizontalPodAutoscaler

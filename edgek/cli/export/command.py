@@ -6,14 +6,15 @@ from collections.abc import Iterator
 
 import click
 
+from edgek.api.document import Doc
 from edgek.cli import options
-from edgek.cli.client import complete, destination, kinds
-from edgek.cli.client.http import Client
+from edgek.cli.client import complete
 from edgek.cli.export import convert
-from edgek.cli.failure import Failure, printable
 from edgek.cli.host.image import PATH as IMAGES
 from edgek.cli.output import formats as output
-from edgek.document import Doc
+from edgek.client import destination, kinds
+from edgek.client.failure import Failure, printable
+from edgek.client.http import Client
 
 
 @click.command(

@@ -6,13 +6,13 @@ import re
 from collections.abc import Collection, Iterator, Sequence
 from typing import Any
 
-from edgek.admission.reserved import ENSURED, RECORDS_NAMESPACE, RECORDS_PREFIX
-from edgek.api import project_record
+from edgek.api.document import Doc
 from edgek.api.kinds import gateway, ingressclass, persistentvolume, storageclass
 from edgek.api.podspec.options import FEATURES_FILE, VOLUME_FEATURES
+from edgek.api.stored import project_record
 from edgek.cli.export import autoscalers
 from edgek.cli.export.manifests import annotations_of, containers, labels_of, manifest_of, pod_of
-from edgek.document import Doc
+from edgek.controllers.admission.reserved import ENSURED, RECORDS_NAMESPACE, RECORDS_PREFIX
 
 NEVER_APPLIED = ("Event", "Node", "Member", "ControllerRevision", "RestorePoint", "ProjectHistory")
 # Each kind comes after those that it needs, and kinds that are not listed take the place of "".

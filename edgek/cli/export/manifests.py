@@ -7,12 +7,12 @@ import json
 from collections.abc import Iterator
 from contextlib import suppress
 
+from edgek.api.document import Doc
 from edgek.api.kinds import persistentvolumeclaim as pvc
 from edgek.api.kinds.job import NAME_LABELS, UID_LABELS
 from edgek.api.kinds.limitrange import DEFAULTED
 from edgek.api.kinds.service import STATED_NODE_PORTS
-from edgek.cli.client.kinds import LAST_APPLIED
-from edgek.document import Doc
+from edgek.client.kinds import LAST_APPLIED
 
 _ADDED_ANNOTATIONS = (
     LAST_APPLIED,

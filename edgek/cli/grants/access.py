@@ -7,7 +7,7 @@ import click
 from edgek.api.grant import HOST_NETWORK, LOWEST_PORT, PRIVILEGED, Grant
 from edgek.cli import options
 from edgek.cli.grants import common
-from edgek.install.grants import access, ledger
+from edgek.host.install.grants import access, ledger
 
 
 @click.command(

@@ -9,7 +9,7 @@ import click
 
 from edgek.api.grant import Grant
 from edgek.cli.host.install import as_failure as as_failure
-from edgek.install.grants import ledger
+from edgek.host.install.grants import ledger
 
 
 def give(grant: Grant, secrets: Mapping[Path, str] = {}) -> None:

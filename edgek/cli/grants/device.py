@@ -11,9 +11,9 @@ import click
 from edgek.api.grant import DEVICE, Grant
 from edgek.api.machinery.rules import qualified_problem
 from edgek.cli import options
-from edgek.cli.failure import Failure
 from edgek.cli.grants import common
-from edgek.node import device_nodes as nodes
+from edgek.client.failure import Failure
+from edgek.host.facts import device_nodes as nodes
 
 
 @click.command(

@@ -9,13 +9,13 @@ from pathlib import Path
 import click
 
 from edgek.cli import options
-from edgek.cli.failure import Failure
 from edgek.cli.grants import common
-from edgek.install.grants import ledger
-from edgek.install.grants.refusals import settings
-from edgek.install.system import STATE, USER, VENV, exclusive, run
-from edgek.mounts import seen_disks, table
-from edgek.mounts.folders import Folders
+from edgek.client.failure import Failure
+from edgek.host.install.grants import ledger
+from edgek.host.install.grants.refusals import settings
+from edgek.host.install.system import STATE, USER, VENV, exclusive, run
+from edgek.host.mounts import seen_disks, table
+from edgek.host.mounts.folders import Folders
 
 
 @click.command("forget-disk", epilog=options.examples("sudo edgek host forget-disk /mnt/usb"))
@@ -29,7 +29,7 @@ def forget_disk(mount_point: Path) -> None:
     For a disk that is still mounted, it confirms that you have taken it out of a mergerfs pool.
     """
     from edgek.storage.layout.mounts import UNIT
-    from edgek.storage.volumes.disks import named_mounts
+    from edgek.storage.local.disks import named_mounts
 
     point = Path(os.path.realpath(mount_point))
     with common.as_failure(), exclusive():

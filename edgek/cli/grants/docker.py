@@ -7,17 +7,17 @@ import click
 from edgek.api.grant import DOCKER, Grant
 from edgek.api.machinery.dualstack import ipv6_block_of
 from edgek.cli import options
-from edgek.cli.failure import Failure
 from edgek.cli.grants import common
+from edgek.client.failure import Failure
 from edgek.config import Config
 from edgek.errors import Invalid
-from edgek.install.grants.docker import RANGES
-from edgek.node.ipv6 import ipv6_missing
+from edgek.host.facts.ipv6 import ipv6_missing
+from edgek.host.install.grants.docker import RANGES
 
 
 def read_settings() -> Config:
     """Return the settings of this host's agent. Raises Failure."""
-    from edgek import configload
+    from edgek.agent import configload
 
     try:
         return configload.load({}, {})

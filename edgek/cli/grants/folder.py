@@ -12,13 +12,13 @@ from attrs import evolve
 
 from edgek.api.grant import Grant
 from edgek.cli import options
-from edgek.cli.failure import Failure
 from edgek.cli.grants import common
-from edgek.install import manager
-from edgek.install.grants import bindfs, ledger
-from edgek.install.grants import folder as grants
-from edgek.install.system import InstallError, exclusive
-from edgek.mounts.folders import Folder, Folders, command
+from edgek.client.failure import Failure
+from edgek.host.install import manager
+from edgek.host.install.grants import bindfs, ledger
+from edgek.host.install.grants import folder as grants
+from edgek.host.install.system import InstallError, exclusive
+from edgek.host.mounts.folders import Folder, Folders, command
 
 
 @click.command(

@@ -10,7 +10,6 @@ from attrs import asdict
 
 from edgek.api.grant import DEVICE, Grant
 from edgek.cli import options
-from edgek.cli.failure import Failure
 from edgek.cli.grants import (
     access,
     common,
@@ -27,7 +26,8 @@ from edgek.cli.grants import (
 )
 from edgek.cli.output import formats
 from edgek.cli.output.documents import json_text
-from edgek.install.grants import ledger
+from edgek.client.failure import Failure
+from edgek.host.install.grants import ledger
 
 SETTING = "agent.toml"
 
@@ -86,9 +86,9 @@ def revoke(type_: str, name: str) -> None:
 
 
 def _of_settings() -> list[Grant]:
-    from edgek import configload
+    from edgek.agent import configload
     from edgek.errors import Invalid
-    from edgek.node.grants import of_settings
+    from edgek.host.facts.grants import of_settings
 
     try:
         return list(of_settings(configload.load({}, {})))

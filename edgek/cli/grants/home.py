@@ -8,12 +8,12 @@ from base64 import b64decode, b64encode
 
 import click
 
+from edgek.api.document import Doc
 from edgek.cli.grants import common
 from edgek.cli.output import formats
 from edgek.cli.output.documents import json_text
-from edgek.document import Doc
-from edgek.install import project_home
-from edgek.install.project_home import Request
+from edgek.host.install import project_home
+from edgek.host.install.project_home import Request
 
 
 @click.command(hidden=True)

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import click
 
-from edgek.cli.failure import Failure
+from edgek.client.failure import Failure
 
 FILE = Path("/run/lock/edgek-grants.lock")
 WAIT_S = 120.0

@@ -9,9 +9,9 @@ import click
 from edgek.api.share import TYPE, point
 from edgek.cli import options
 from edgek.cli.grants import common
-from edgek.install.grants import ledger
-from edgek.install.grants import share as shares
-from edgek.install.system import exclusive
+from edgek.host.install.grants import ledger
+from edgek.host.install.grants import share as shares
+from edgek.host.install.system import exclusive
 
 
 @click.command(

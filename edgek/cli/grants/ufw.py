@@ -11,7 +11,7 @@ from edgek.api.grant import UFW, Grant
 from edgek.cli import options
 from edgek.cli.grants import common, docker
 from edgek.config import Config
-from edgek.install.grants.ufw import IPV6_PORTS, RANGES, SERVICES
+from edgek.host.install.grants.ufw import IPV6_PORTS, RANGES, SERVICES
 
 
 def wanted(config: Config, project: str, ipv6_ports: Iterable[str]) -> Grant:

@@ -10,8 +10,8 @@ from typing import Any
 import attrs
 import click
 
+from edgek.agent.configload import FIELDS, FILE_DEFAULT, load
 from edgek.config import Config
-from edgek.configload import FIELDS, FILE_DEFAULT, load
 from edgek.errors import Cloned, EdgekError, Invalid
 
 _SWITCH: dict[str, Any] = {"is_flag": False, "flag_value": "true"}  # --witness alone means true.
@@ -79,7 +79,7 @@ def agent(file: Path | None, log_level: str, **flags: Any) -> None:
     Each setting can be a flag, an environment variable (EDGEK_POD_CIDR=...), or a line in the file
     (pod_cidr = "...").
     """
-    from edgek.doctor import start
+    from edgek.agent.doctor import start
     from edgek.util import memory
 
     memory.prepare()

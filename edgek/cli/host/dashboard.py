@@ -8,10 +8,10 @@ from collections.abc import Iterator
 
 import click
 
+from edgek.api.document import Doc
 from edgek.cli import options
-from edgek.cli.client.http import Client
-from edgek.cli.failure import Failure, one_line
-from edgek.document import Doc
+from edgek.client.failure import Failure, one_line
+from edgek.client.http import Client
 
 LINK_PATH = "/apis/edgek.dev/v1/dashboard/link"
 

@@ -24,11 +24,11 @@ import h11
 import orjson
 import trio
 
-from edgek.access.principal import Principal
-from edgek.cli.client.http import Client
-from edgek.cli.failure import Failure
-from edgek.dashboard.sessions import CODE_S, LOGIN_BYTES_MAX, LOGIN_PATH, Sessions, token_of
+from edgek.client.failure import Failure
+from edgek.client.http import Client
+from edgek.controllers.access.principal import Principal
 from edgek.errors import BadRequest, EdgekError, Forbidden, Unavailable
+from edgek.server.dashboard.sessions import CODE_S, LOGIN_BYTES_MAX, LOGIN_PATH, Sessions, token_of
 
 HEAD_TIMEOUT_S = 10.0
 READ_BYTES = 65_536

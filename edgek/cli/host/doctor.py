@@ -16,14 +16,14 @@ from typing import NamedTuple
 
 import click
 
+from edgek.api.document import Doc
 from edgek.cli import options
-from edgek.cli.client.http import Client
 from edgek.cli.cluster import common as cluster
-from edgek.cli.failure import Failure, printable
 from edgek.cli.output import formats as output
-from edgek.document import Doc
-from edgek.install import packages
-from edgek.node.findings import CHECKS, ERROR, WARNING, Finding
+from edgek.client.failure import Failure, printable
+from edgek.client.http import Client
+from edgek.host.facts.findings import CHECKS, ERROR, WARNING, Finding
+from edgek.host.install import packages
 from edgek.util.humanize import counted
 
 WIDTH_MAX = 100
@@ -76,9 +76,9 @@ def doctor(file: Path | None, form: str) -> None:
 
 def _examine(file: Path | None) -> _Report:
     try:
-        from edgek.doctor import checks, facts, fencer, platform
+        from edgek.agent.doctor import checks, facts, fencer, platform
     except ImportError:
-        from edgek.doctor import programs
+        from edgek.agent.doctor import programs
 
         python, _, error = programs.read_python()
         if not error:

@@ -12,12 +12,12 @@ from urllib.parse import quote
 import click
 
 from edgek.cli import options
-from edgek.cli.client.http import Client
 from edgek.cli.cluster import common as cluster
-from edgek.cli.failure import Failure, printable
 from edgek.cli.output import formats as output
 from edgek.cli.output.bar import Bar, progress_bar
-from edgek.runtime.image_names import BY_DIGEST
+from edgek.client.failure import Failure, printable
+from edgek.client.http import Client
+from edgek.host.runtime.image_names import BY_DIGEST
 from edgek.util.humanize import binary_size
 
 PATH = f"{cluster.BASE}/images"
@@ -76,7 +76,7 @@ def convert() -> None:
     from contextlib import suppress
 
     from edgek.cli.host.install import as_failure
-    from edgek.install import storage_conversion
+    from edgek.host.install import storage_conversion
 
     def report(message: str) -> None:
         with suppress(OSError):

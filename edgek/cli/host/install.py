@@ -12,12 +12,14 @@ from pathlib import Path
 
 import click
 
-from edgek import __version__, released_texts
+from edgek import __version__
+from edgek.api import released_texts
 from edgek.cli import options
-from edgek.cli.failure import Failure
-from edgek.install import host, manager, packages, record, sample, storage_driver
-from edgek.install.grants import ledger, refusals
-from edgek.install.system import (
+from edgek.client.failure import Failure
+from edgek.host.facts.findings import ERROR
+from edgek.host.install import host, manager, packages, record, sample, storage_driver
+from edgek.host.install.grants import ledger, refusals
+from edgek.host.install.system import (
     MANIFESTS,
     STATE,
     USER,
@@ -27,7 +29,6 @@ from edgek.install.system import (
     has_systemd,
     run,
 )
-from edgek.node.findings import ERROR
 
 _DOCKER_BLOCKS = (
     "Docker is on this host, and its firewall rules can block the traffic of edgek's pods"
@@ -153,7 +154,7 @@ def uninstall(purge: bool, yes: bool) -> None:
 
 def _check_platform() -> None:
     """Print this host's limits. Raise InstallError if no pod can run on a new installation."""
-    from edgek.doctor import platform, programs
+    from edgek.agent.doctor import platform, programs
 
     with contextlib.suppress(PermissionError):  # The next step asks for root.
         if refusals.settings().get("witness"):
@@ -190,8 +191,8 @@ def _offer_packages(extra: tuple[packages.Package, ...], agreed: bool) -> None:
 
 
 def _join(token: str) -> None:
+    from edgek.cluster.security import tokens
     from edgek.errors import EdgekError
-    from edgek.security import tokens
 
     cluster = json.loads(run(_EDGEK, "init", "-o", "json").stdout)
     with contextlib.suppress(EdgekError):  # `edgek join` says what is wrong with a token.

@@ -4,11 +4,11 @@ import os
 import sys
 from pathlib import Path
 
+from edgek.agent.configload import load
 from edgek.cli.host.agent import agent
+from edgek.cluster.security import identity, joining, pending, tokens
 from edgek.config import Config
-from edgek.configload import load
 from edgek.errors import EdgekError
-from edgek.security import identity, joining, pending, tokens
 
 
 def check(config: Config, root: Path = Path("/")) -> None:
@@ -32,7 +32,7 @@ def check(config: Config, root: Path = Path("/")) -> None:
 def join(config: Config, token: str) -> None:
     import trio
 
-    from edgek.peers.newcomer import Newcomer, ask
+    from edgek.agent.peers.newcomer import Newcomer, ask
 
     if not token:
         raise EdgekError("a new witness needs EDGEK_TOKEN", hint="run `edgek token create`")

@@ -5,8 +5,8 @@ from __future__ import annotations
 import click
 
 from edgek.cli import options
-from edgek.cli.client import kinds
 from edgek.cli.output import formats as output
+from edgek.client import kinds
 
 
 @click.command("api-resources", epilog=options.examples("edgek api-resources --api-group apps"))

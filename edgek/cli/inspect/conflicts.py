@@ -9,10 +9,11 @@ from typing import Any
 import click
 
 from edgek.cli import options
-from edgek.cli.client import kinds, targets
-from edgek.cli.client.http import Client
-from edgek.cli.failure import Failure
+from edgek.cli.client import targets
 from edgek.cli.output import formats as output
+from edgek.client import kinds
+from edgek.client.failure import Failure
+from edgek.client.http import Client
 
 PATH = "/apis/edgek.dev/v1/conflicts"
 VALUE_CHARS = 100  # of one value in the list; `-o json` shows it whole

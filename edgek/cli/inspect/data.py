@@ -9,13 +9,14 @@ from urllib.parse import urlencode
 
 import click
 
+from edgek.api.document import Doc
 from edgek.cli import options
-from edgek.cli.client import kinds, left_out, point_question
-from edgek.cli.client.http import Client
+from edgek.cli.client import left_out, point_question
 from edgek.cli.cluster import common as cluster
-from edgek.cli.failure import Failure, printable
 from edgek.cli.output import formats as output
-from edgek.document import Doc
+from edgek.client import kinds
+from edgek.client.failure import Failure, printable
+from edgek.client.http import Client
 
 POLICY = "unprotected"  # the WorkloadPolicy that --waive writes
 

@@ -9,9 +9,9 @@ from urllib.parse import quote
 import click
 
 from edgek.cli import options
-from edgek.cli.client.http import Client
 from edgek.cli.output import formats as output
 from edgek.cli.output.live import ago
+from edgek.client.http import Client
 
 PATH = "/apis/edgek.dev/v1/loops"
 _HEAD = ("NAMESPACE", "LOOP", "STATE", "DESIRED", "READING", "CONTROLS", "LAST ACTION")

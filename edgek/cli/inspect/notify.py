@@ -7,8 +7,8 @@ from urllib.parse import quote
 import click
 
 from edgek.cli import options
-from edgek.cli.client.http import Client
 from edgek.cli.output import formats as output
+from edgek.client.http import Client
 
 
 @click.command(epilog=options.examples("edgek notify phone"))

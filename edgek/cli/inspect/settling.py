@@ -13,11 +13,11 @@ import time
 from collections.abc import Callable
 
 from edgek.cli import options
-from edgek.cli.client.http import Client
-from edgek.cli.client.watching import Deadline
-from edgek.cli.failure import Failure
 from edgek.cli.output.causes import Entry, cause_lines, named
 from edgek.cli.output.live import Live, ago
+from edgek.client.failure import Failure
+from edgek.client.http import Client
+from edgek.client.watching import Deadline
 
 PATH = "/apis/edgek.dev/v1/status?watch=true&level=true"
 UNSETTLED_EXIT = 3

@@ -9,11 +9,11 @@ import sys
 import click
 
 from edgek.cli import options
-from edgek.cli.client.http import Client
 from edgek.cli.cluster import common as cluster
-from edgek.cli.failure import printable
 from edgek.cli.output import formats as output
 from edgek.cli.output.status_page import lines
+from edgek.client.failure import printable
+from edgek.client.http import Client
 
 PATH = "/apis/edgek.dev/v1/status"
 

@@ -9,10 +9,11 @@ from urllib.parse import quote, urlencode
 import click
 
 from edgek.cli import options
-from edgek.cli.client import complete, kinds
-from edgek.cli.client.http import Client, warn
-from edgek.cli.failure import Failure
+from edgek.cli.client import complete
 from edgek.cli.output import formats as output
+from edgek.client import kinds
+from edgek.client.failure import Failure
+from edgek.client.http import Client, warn
 
 ROOT = "/apis/metrics.k8s.io/v1beta1"
 SUMMED = "edgek.dev/memory"  # Marks memory that was summed from processes.

@@ -24,7 +24,7 @@ def version(client_only: bool) -> None:
     """Show the versions of this command, of its Python and OpenSSL, and of the agent."""
     import ssl
 
-    from edgek.cli.client.http import Client
+    from edgek.client.http import Client
 
     python = sys.version.split()[0]
     if (contents := Path(sys.prefix, "share/contents.txt")).is_file():  # The one file has this.

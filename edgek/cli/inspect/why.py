@@ -10,11 +10,11 @@ import click
 
 from edgek.cli import options
 from edgek.cli.client import complete, pods
-from edgek.cli.client.http import Client
 from edgek.cli.client.targets import Target
-from edgek.cli.failure import one_line
 from edgek.cli.output import formats as output
 from edgek.cli.output.causes import age, named
+from edgek.client.failure import one_line
+from edgek.client.http import Client
 
 
 @click.command(

@@ -10,11 +10,11 @@ from typing import Any, NamedTuple
 import attrs
 
 from edgek.api.files.documents import Written
-from edgek.api.files.places import FileSpot, Place
-from edgek.applications import process
-from edgek.cli.failure import Failure, printable
+from edgek.api.machinery.places import FileSpot, Place
 from edgek.cli.manifests import trust
+from edgek.client.failure import Failure, printable
 from edgek.errors import FieldError
+from edgek.sources.applications import process
 from edgek.util import input_files
 
 Values = Sequence[tuple[str, bytes]]  # the name and content of each values file

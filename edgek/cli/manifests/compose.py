@@ -12,20 +12,20 @@ from typing import TYPE_CHECKING, Any, BinaryIO
 import click
 
 from edgek.api.files.documents import FILE_BYTES_MAX, Written
-from edgek.cli.client import destination
-from edgek.cli.client.http import Client
-from edgek.cli.failure import Failure
 from edgek.cli.manifests import trust
-from edgek.cli.reading import open_if_fed
-from edgek.compose.names import files_in
+from edgek.client import destination
+from edgek.client.failure import Failure
+from edgek.client.http import Client
+from edgek.client.reading import open_if_fed
 from edgek.errors import FieldError, Invalid
+from edgek.projects.compose.names import files_in
 from edgek.sources import find, objects
 from edgek.sources.tree import Tree
 
 if TYPE_CHECKING:
-    from edgek.api.project_record import ProjectRecord
-    from edgek.compose.host import Host, Ungranted
-    from edgek.compose.project import Project
+    from edgek.api.stored.project_record import ProjectRecord
+    from edgek.projects.compose.host import Host, Ungranted
+    from edgek.projects.compose.project import Project
 
 # The node that these verbs assume. What `validate` makes is not shown, so any name will do.
 _WITHOUT_AGENT = {"validate": "this-host", "render": "", "convert": ""}
@@ -239,7 +239,7 @@ def records() -> dict[str, dict[str, str]]:
 
 
 def _note_record(record: ProjectRecord) -> None:
-    from edgek.api import project_record
+    from edgek.api.stored import project_record
 
     records()[record.project] = project_record.encode(record)
 

@@ -9,16 +9,16 @@ from collections.abc import Callable, Iterable, Sequence
 
 import click
 
-from edgek.cli.failure import Failure, printable
+from edgek.api.document import Doc
 from edgek.cli.manifests import exposure
 from edgek.cli.manifests.exposure import Cluster, Record
-from edgek.compose import needs
-from edgek.compose.draft import dns_name
-from edgek.compose.needs import Need
-from edgek.compose.project import Project
-from edgek.compose.reading.variables import SECRET_NAME
-from edgek.compose.trust import Guard, is_within, resolve_trusted
-from edgek.document import Doc
+from edgek.client.failure import Failure, printable
+from edgek.projects.compose import needs
+from edgek.projects.compose.draft import dns_name
+from edgek.projects.compose.needs import Need
+from edgek.projects.compose.project import Project
+from edgek.projects.compose.reading.variables import SECRET_NAME
+from edgek.projects.compose.trust import Guard, is_within, resolve_trusted
 from edgek.projects.membership import compose_project
 
 _READS = (needs.READ, needs.VARIABLE)

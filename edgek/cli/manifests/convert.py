@@ -34,9 +34,9 @@ def convert(files: tuple[str, ...], to: str) -> None:
     Comments are lost. So are status, the metadata that the server sets, and fields that edgek
     accepts but ignores.
     """
-    from edgek.cli.failure import printable
     from edgek.cli.manifests import files as manifests
     from edgek.cli.manifests.python_source import application
+    from edgek.client.failure import printable
     from edgek.util.safe_text import yaml_text
 
     found = manifests.load(files, _NO_NAMESPACE)
@@ -62,8 +62,8 @@ def convert(files: tuple[str, ...], to: str) -> None:
 def _detach(doc: dict[str, Any]) -> None:
     """Remove what only an apply of the Compose file could keep up to date."""
     from edgek.api.podspec.options import COMPOSE_UNGRANTED
-    from edgek.api.restarts import CONFIG_HASH
-    from edgek.compose.draft import PROJECT, SERVICE
+    from edgek.api.stored.restarts import CONFIG_HASH
+    from edgek.projects.compose.draft import PROJECT, SERVICE
 
     meta, pod = doc["metadata"], doc.get("spec", {}).get("template", {}).get("metadata", {})
     if doc["kind"] == "Job":  # Its name ends in a hash.
@@ -81,7 +81,7 @@ def _detach(doc: dict[str, Any]) -> None:
 
 def _refuse_duplicates(found: list[Loaded]) -> None:
     """Two files may define the same object, but one application may not."""
-    from edgek.cli.failure import Failure
+    from edgek.client.failure import Failure
 
     first: dict[tuple[str, str, str], Loaded] = {}
     errors = []

@@ -7,8 +7,9 @@ import sys
 import click
 
 from edgek.cli import options
-from edgek.cli.client import complete, kinds
+from edgek.cli.client import complete
 from edgek.cli.output import formats as output
+from edgek.client import kinds
 
 
 @click.command(
@@ -42,7 +43,7 @@ def explain(path: str | None, recursive: bool, application: str | None) -> None:
         sys.stdout.write(output.table([kinds.HEADS, *(k.columns for k in kinds.compiled_in())]))
         return
     from edgek.api.schema.explain import explain as explained
-    from edgek.cli.failure import Failure
+    from edgek.client.failure import Failure
     from edgek.errors import NotFound
 
     try:

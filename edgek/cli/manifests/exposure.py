@@ -10,14 +10,14 @@ from collections.abc import Sequence
 from contextlib import closing
 from typing import NamedTuple
 
+from edgek.api.document import Doc
 from edgek.api.kinds.persistentvolume import ONLY, PROVISIONED_BY
 from edgek.api.kinds.persistentvolumeclaim import FOLDER
-from edgek.cli.client import kinds
-from edgek.cli.client.http import Client
-from edgek.cli.failure import Failure
-from edgek.compose import needs
-from edgek.compose.needs import Need
-from edgek.document import Doc
+from edgek.client import kinds
+from edgek.client.failure import Failure
+from edgek.client.http import Client
+from edgek.projects.compose import needs
+from edgek.projects.compose.needs import Need
 from edgek.projects.membership import compose_project
 
 _APPLY = "/apis/edgek.dev/v1/apply"

@@ -20,16 +20,16 @@ from typing import TYPE_CHECKING, Any, BinaryIO, NamedTuple
 
 import click
 
-from edgek import released_texts
-from edgek.cli.client import kinds
-from edgek.cli.failure import Failure, printable
+from edgek.api import released_texts
 from edgek.cli.manifests import trust
+from edgek.client import kinds
+from edgek.client.failure import Failure, printable
 from edgek.util import input_files
 
 if TYPE_CHECKING:
     from edgek.api.files.documents import Written
     from edgek.api.files.overlay import Overlay
-    from edgek.api.files.places import Place
+    from edgek.api.machinery.places import Place
     from edgek.cli.manifests.applications import Rendered
     from edgek.errors import FieldError
 
@@ -209,7 +209,7 @@ def _warn_once(message: str) -> None:
 
 def _check_total(loaded: Sequence[Loaded]) -> None:
     """Raises Failure when the objects are too large to be sent together."""
-    from edgek.api.machinery.limits import text_bytes
+    from edgek.util.limits import text_bytes
 
     size = 0
     for it in loaded:
@@ -457,7 +457,7 @@ def _base(
 
 def _read_placed(file: str, warnings: list[FieldError] | None) -> list[Written]:
     from edgek.api.files.documents import Written, read_all
-    from edgek.api.files.places import in_file
+    from edgek.api.machinery.places import in_file
 
     if form := _form(file):
         return _built(file, form, warnings)

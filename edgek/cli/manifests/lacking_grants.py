@@ -9,10 +9,10 @@ from collections.abc import Sequence
 from contextlib import redirect_stderr
 
 from edgek.api import share
-from edgek.cli.client.http import Client
+from edgek.api.document import Doc
 from edgek.cli.manifests import compose, survey
-from edgek.compose import needs
-from edgek.document import Doc
+from edgek.client.http import Client
+from edgek.projects.compose import needs
 
 _APPLY = "/apis/edgek.dev/v1/apply"
 _SETTINGS = {"host-network": "hostNetwork", "host-pid": "hostPID", "privileged": "privileged: true"}

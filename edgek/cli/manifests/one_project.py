@@ -10,13 +10,13 @@ from contextlib import contextmanager
 from typing import NamedTuple
 
 from edgek.api.files.documents import Written
-from edgek.cli.failure import Failure
 from edgek.cli.manifests import compose, files, trust
 from edgek.cli.manifests.files import Loaded
-from edgek.compose.names import Purpose
-from edgek.compose.project import Project
-from edgek.compose.reading import keys, selection
+from edgek.client.failure import Failure
 from edgek.errors import FieldError, Invalid
+from edgek.projects.compose.names import Purpose
+from edgek.projects.compose.project import Project
+from edgek.projects.compose.reading import keys, selection
 from edgek.sources import objects
 
 

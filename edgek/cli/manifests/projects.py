@@ -7,18 +7,19 @@ from collections.abc import Iterator, Sequence
 
 import click
 
-from edgek.admission.reserved import RECORDS_NAMESPACE
-from edgek.cli.client import kinds, pods
-from edgek.cli.client.http import Client
+from edgek.api.document import Doc
+from edgek.cli.client import pods
 from edgek.cli.client.targets import Target
-from edgek.cli.failure import Failure, printable
 from edgek.cli.manifests.compose import local_node
 from edgek.cli.manifests.files import Loaded
 from edgek.cli.objects.pruning import Leftover, key_of, listed
-from edgek.compose import changes
-from edgek.compose.draft import PROJECT, SERVICE
-from edgek.document import Doc
+from edgek.client import kinds
+from edgek.client.failure import Failure, printable
+from edgek.client.http import Client
+from edgek.controllers.admission.reserved import RECORDS_NAMESPACE
 from edgek.projects import stopping
+from edgek.projects.compose import changes
+from edgek.projects.compose.draft import PROJECT, SERVICE
 from edgek.projects.membership import ONE_OFF, USED_BY_PODS
 
 # In the order of deletion: nothing is left reachable without its login or its policy.
@@ -94,7 +95,7 @@ def warn_of_other_sources(client: Client, project: str, previews: Sequence[Doc])
     """Warn if a manifests folder delivers the project, because an apply does not end that."""
     if not any(it["before"] for it in previews if it["namespace"] == project):
         return
-    from edgek.filedrop import records
+    from edgek.sources.filedrop import records
 
     try:
         docs = client.get(kinds.find("ConfigMap").path(RECORDS_NAMESPACE))["items"]

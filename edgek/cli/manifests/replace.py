@@ -7,10 +7,10 @@ import json
 import click
 
 from edgek.cli import options
-from edgek.cli.client.http import Client
 from edgek.cli.client.selection import described
 from edgek.cli.manifests import files as manifests
 from edgek.cli.output import formats as output
+from edgek.client.http import Client
 
 
 @click.command(epilog=options.examples("edgek get cm a -o yaml | sed s/x/y/ | edgek replace -f -"))

@@ -37,7 +37,7 @@ def schema(kind: str, file: str, application: str | None) -> None:
     comment on the first line of a manifest. --save prints that comment.
     """
     from edgek.cli import local_files
-    from edgek.cli.failure import Failure
+    from edgek.client.failure import Failure
 
     if application is None:
         text = json_text(_of_manifests(kind))
@@ -61,7 +61,7 @@ def schema(kind: str, file: str, application: str | None) -> None:
 def _of_manifests(kind: str) -> dict[str, Any]:
     from edgek.api.registry import KINDS
     from edgek.api.schema.jsonschema import manifest_schema
-    from edgek.cli.client import kinds
+    from edgek.client import kinds
 
     found = KINDS.find(kind)
     if kind and found is None:

@@ -11,13 +11,13 @@ from urllib.parse import urlencode
 
 from attrs import evolve
 
-from edgek.cli.client import kinds
-from edgek.cli.client.http import Client
-from edgek.cli.failure import Failure, printable
-from edgek.compose import survey
-from edgek.compose.host import Host, Ungranted, unknown_volumes_warning
-from edgek.document import Doc
-from edgek.mounts import folders
+from edgek.api.document import Doc
+from edgek.client import kinds
+from edgek.client.failure import Failure, printable
+from edgek.client.http import Client
+from edgek.host.mounts import folders
+from edgek.projects.compose import survey
+from edgek.projects.compose.host import Host, Ungranted, unknown_volumes_warning
 
 
 def host(
@@ -57,7 +57,7 @@ def host(
 
 def _gives_grants() -> bool:
     """Return whether edgek is installed on this host with systemd, which folder grants need."""
-    from edgek.install import record, system  # They load only on Linux.
+    from edgek.host.install import record, system  # They load only on Linux.
 
     return system.has_systemd() and record.FILE.parent.is_dir()
 

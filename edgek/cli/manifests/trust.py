@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, BinaryIO
 
 import click
 
-from edgek.cli.client import destination
-from edgek.cli.failure import Failure, printable
-from edgek.compose.names import files_in
+from edgek.client import destination
+from edgek.client.failure import Failure, printable
+from edgek.projects.compose.names import files_in
 
 if TYPE_CHECKING:
     from edgek.cli.manifests.consent import Consent
@@ -44,7 +44,7 @@ def granted_folders() -> list[str]:
     file = os.environ.get("EDGEK_GRANTS_FILE", GRANTS_FILE)
     if not os.path.exists(file):
         return []
-    from edgek.node import grant_file
+    from edgek.host.facts import grant_file
 
     try:
         return [e.grant.name for e in grant_file.read(Path(file)) if e.grant.type == "folder"]

@@ -42,8 +42,8 @@ def validate(files: tuple[str, ...], named: tuple[str, ...], quiet: bool, strict
     Every error of every file is shown as file:line:column, with the path of the field, what was
     expected and the nearest valid name. Exit code 1 if there is one.
     """
-    from edgek.cli.failure import printable
     from edgek.cli.manifests import files as manifests
+    from edgek.client.failure import printable
     from edgek.errors import FieldError, Invalid
     from edgek.util.humanize import counted
 

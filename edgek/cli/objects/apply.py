@@ -7,8 +7,8 @@ import sys
 import click
 
 from edgek.cli import options
-from edgek.cli.client import kinds
 from edgek.cli.output import formats as output
+from edgek.client import kinds
 
 
 @click.command(
@@ -46,9 +46,9 @@ def apply(
     All files are checked first. If there are errors, each is shown with its file and line, and
     nothing is applied. Otherwise all objects are stored in one step.
     """
-    from edgek.cli.client.http import Client
     from edgek.cli.objects import apply_request
     from edgek.cli.output.prerequisites import lack_lines
+    from edgek.client.http import Client
 
     client = Client()
     printer = output.printer(form) if form else None

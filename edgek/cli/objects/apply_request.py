@@ -14,11 +14,11 @@ from contextlib import redirect_stderr
 from functools import partial
 from typing import Any
 
-from edgek.cli.client.http import Client, failure_of
-from edgek.cli.failure import Failure
 from edgek.cli.manifests import files as manifests
 from edgek.cli.manifests import trust
 from edgek.cli.output.prerequisites import lack_lines
+from edgek.client.failure import Failure
+from edgek.client.http import Client, failure_of
 
 PATH = "/apis/edgek.dev/v1/apply"
 

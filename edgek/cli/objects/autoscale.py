@@ -10,9 +10,9 @@ import click
 
 from edgek.cli import options
 from edgek.cli.client import complete, pods
-from edgek.cli.client.http import Client
-from edgek.cli.failure import Failure
 from edgek.cli.output import formats as output
+from edgek.client.failure import Failure
+from edgek.client.http import Client
 
 
 @click.command(

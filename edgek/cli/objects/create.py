@@ -9,12 +9,12 @@ from typing import Any
 
 import click
 
+from edgek.api.document import Doc
 from edgek.cli import options
-from edgek.cli.client import kinds
-from edgek.cli.client.http import Client
-from edgek.cli.failure import Failure
 from edgek.cli.output import formats as output
-from edgek.document import Doc
+from edgek.client import kinds
+from edgek.client.failure import Failure
+from edgek.client.http import Client
 
 
 def creation_options(command: Any) -> Any:

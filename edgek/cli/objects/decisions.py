@@ -5,13 +5,13 @@ from __future__ import annotations
 import json
 import math
 
-from edgek.api.decisions import ACCEPT, EXTEND
-from edgek.cli.client.http import Client
+from edgek.api.document import Doc
+from edgek.api.stored.decisions import ACCEPT, EXTEND
 from edgek.cli.client.targets import Target
-from edgek.cli.failure import Failure
 from edgek.cli.objects.rollout_progress import update_of
 from edgek.cli.output.live import ago
-from edgek.document import Doc
+from edgek.client.failure import Failure
+from edgek.client.http import Client
 
 
 def accept(client: Client, target: Target, doc: Doc, title: str = "") -> str:

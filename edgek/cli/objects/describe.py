@@ -8,9 +8,9 @@ import click
 
 from edgek.cli import options
 from edgek.cli.client import complete
-from edgek.cli.client.http import Client
 from edgek.cli.client.selection import chosen
 from edgek.cli.output import formats as output
+from edgek.client.http import Client
 
 
 @click.command(

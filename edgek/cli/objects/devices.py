@@ -6,9 +6,9 @@ import sys
 from collections.abc import Sequence
 from urllib.parse import urlencode
 
-from edgek.cli.client.http import Client, warn
-from edgek.cli.failure import Failure
 from edgek.cli.output import formats
+from edgek.client.failure import Failure
+from edgek.client.http import Client, warn
 
 _HEAD = ("NODE", "PATH", "CLASSES", "VENDOR", "PRODUCT", "SERIAL", "GRANT", "USB", "LINKS")
 

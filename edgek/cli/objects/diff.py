@@ -11,11 +11,11 @@ from typing import Any
 import click
 
 from edgek.cli import options
-from edgek.cli.client import kinds
-from edgek.cli.client.kinds import LAST_APPLIED
-from edgek.cli.failure import Failure, from_os_error
 from edgek.cli.output import formats as output
 from edgek.cli.terminal import Verbatim, escape
+from edgek.client import kinds
+from edgek.client.failure import Failure, from_os_error
+from edgek.client.kinds import LAST_APPLIED
 
 EXIT_ERROR = 2
 _SYSTEM = ("uid", "resourceVersion", "generation", "creationTimestamp", "managedFields")
@@ -38,8 +38,8 @@ def diff(files: tuple[str, ...], namespace: str, prune: bool) -> None:
 
     Exit code 0: nothing would change; 1: something would; 2: an error.
     """
-    from edgek.cli.client.http import Client
     from edgek.cli.objects import apply_request
+    from edgek.client.http import Client
 
     with errors_apart():
         response = apply_request.ask(Client(), files, namespace, prune=prune, dryRun=True)

@@ -19,13 +19,13 @@ from pathlib import Path
 
 import click
 
+from edgek.api.document import Doc
 from edgek.cli import options
 from edgek.cli.client import complete, targets
-from edgek.cli.client.http import Client, failure_of
 from edgek.cli.client.targets import Target
-from edgek.cli.failure import INTERRUPTED, Failure
 from edgek.cli.output import formats as output
-from edgek.document import Doc
+from edgek.client.failure import INTERRUPTED, Failure
+from edgek.client.http import Client, failure_of
 
 MARK = "#:"  # Starts our header lines, to tell them apart from the user's comments.
 HEADER = (

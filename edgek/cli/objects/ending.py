@@ -6,12 +6,13 @@ import math
 import time
 from collections.abc import Callable
 
-from edgek.cli.client import kinds, pods
-from edgek.cli.client.http import Client, warn
-from edgek.cli.client.watching import Deadline, timed_out, until
-from edgek.cli.failure import Failure
+from edgek.api.document import Doc
+from edgek.cli.client import pods
 from edgek.cli.output.live import Live
-from edgek.document import Doc
+from edgek.client import kinds
+from edgek.client.failure import Failure
+from edgek.client.http import Client, warn
+from edgek.client.watching import Deadline, timed_out, until
 from edgek.projects.membership import service_of
 from edgek.projects.stopping import has_ended
 

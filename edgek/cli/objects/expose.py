@@ -7,12 +7,13 @@ from typing import Any
 
 import click
 
+from edgek.api.document import Doc
 from edgek.cli import options
-from edgek.cli.client import complete, kinds, pods, targets
-from edgek.cli.client.http import Client
-from edgek.cli.failure import Failure
+from edgek.cli.client import complete, pods, targets
 from edgek.cli.objects.create import creation_options, make, new_object
-from edgek.document import Doc
+from edgek.client import kinds
+from edgek.client.failure import Failure
+from edgek.client.http import Client
 
 _NGINX = "nginx.ingress.kubernetes.io/"
 

@@ -11,11 +11,11 @@ import click
 
 from edgek.cli import options
 from edgek.cli.client import complete, targets
-from edgek.cli.client.http import Answer, Client
 from edgek.cli.client.targets import Target
-from edgek.cli.failure import Failure
 from edgek.cli.output import formats as output
 from edgek.cli.output.documents import Printer
+from edgek.client.failure import Failure
+from edgek.client.http import Answer, Client
 
 TABLE = "text/plain;as=Table"
 STREAMS_MAX = 20  # The agent accepts 256 connections from all clients together.
@@ -201,7 +201,7 @@ def query_of(
 
 def _follow(wanted: list[Target], query: Query, printer: Printer | None) -> None:
     """Watch until interrupted, with one stream for each target. Without `printer`, print tables."""
-    from edgek.cli.client.fan_in import merged
+    from edgek.client.fan_in import merged
 
     if query.order:
         sys.stderr.write("Warning: --watch does not sort: --sort-by is ignored\n")

@@ -8,21 +8,21 @@ from collections.abc import Iterator
 
 import click
 
-from edgek.api.digests import RESTARTED
-from edgek.api.groups import FETCHING, PASSED, STOPPING, UNDO, UPDATE, WAITING, Group
+from edgek.api.document import Doc
 from edgek.api.podspec.options import COMPOSE_PROJECT
-from edgek.api.updates import ROLLED_BACK
+from edgek.api.revisions import RESTORE_DATA
+from edgek.api.stored.digests import RESTARTED
+from edgek.api.stored.group_record import FETCHING, PASSED, STOPPING, UNDO, UPDATE, WAITING, Group
+from edgek.api.stored.update_record import ROLLED_BACK
 from edgek.cli import options
-from edgek.cli.client import kinds
-from edgek.cli.client.http import Client
 from edgek.cli.client.targets import Target
-from edgek.cli.client.watching import Deadline, until
-from edgek.cli.failure import Failure
 from edgek.cli.objects.rollout_progress import READERS, update_of
 from edgek.cli.output import formats as output
 from edgek.cli.projects import agent, common, missing_images
-from edgek.document import Doc
-from edgek.util.revisions import RESTORE_DATA
+from edgek.client import kinds
+from edgek.client.failure import Failure
+from edgek.client.http import Client
+from edgek.client.watching import Deadline, until
 
 WAIT_S = 600.0
 

@@ -10,11 +10,11 @@ import click
 
 from edgek.cli import options
 from edgek.cli.client import complete
-from edgek.cli.client.http import Client
 from edgek.cli.client.selection import chosen
 from edgek.cli.client.targets import Target
-from edgek.cli.failure import Failure
 from edgek.cli.output import formats as output
+from edgek.client.failure import Failure
+from edgek.client.http import Client
 
 TYPES = {
     "strategic": "application/strategic-merge-patch+json",

@@ -10,10 +10,10 @@ from typing import Any
 import click
 
 from edgek.cli import options
-from edgek.cli.client import kinds
 from edgek.cli.objects import diff
 from edgek.cli.output import formats as output
 from edgek.cli.output.prerequisites import lack_lines
+from edgek.client import kinds
 from edgek.util.humanize import counted
 
 EVICTED_MAX = 5  # pods named one by one
@@ -39,8 +39,8 @@ def plan(files: tuple[str, ...], namespace: str, prune: bool) -> None:
 
     Exit code 0: nothing would change; 1: something would; 2: an error.
     """
-    from edgek.cli.client.http import Client
     from edgek.cli.objects import apply_request
+    from edgek.client.http import Client
 
     with diff.errors_apart():
         response = apply_request.ask(

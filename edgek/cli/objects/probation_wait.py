@@ -17,16 +17,17 @@ from urllib.parse import urlencode
 
 import click
 
-from edgek.api.groups import PROBATION
+from edgek.api.document import Doc
+from edgek.api.stored.group_record import PROBATION
 from edgek.cli import options
-from edgek.cli.client import kinds, pods
-from edgek.cli.client.http import Client
+from edgek.cli.client import pods
 from edgek.cli.client.targets import Target
-from edgek.cli.client.watching import Deadline
-from edgek.cli.failure import Failure, printable
 from edgek.cli.objects import decisions
 from edgek.cli.objects.rollout_progress import is_on_probation, update_of
-from edgek.document import Doc
+from edgek.client import kinds
+from edgek.client.failure import Failure, printable
+from edgek.client.http import Client
+from edgek.client.watching import Deadline
 
 POLL_S = 1.0
 EXTENSION_S = 600.0

@@ -19,12 +19,12 @@ from hashlib import sha256
 from typing import Any, NamedTuple
 from urllib.parse import urlencode
 
+from edgek.api.document import Doc
 from edgek.api.pruning import CLAIM, Cluster, why_kept
-from edgek.cli.client import kinds
-from edgek.cli.client.http import Client
-from edgek.cli.failure import Failure
 from edgek.cli.manifests.files import Loaded
-from edgek.document import Doc
+from edgek.client import kinds
+from edgek.client.failure import Failure
+from edgek.client.http import Client
 
 PREFIX = "app.edgek.dev/"
 Key = tuple[str, str, str]  # kind, namespace and name

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from edgek import released_texts
-from edgek.cli.client.http import Client
-from edgek.cli.failure import Failure
+from edgek.api import released_texts
+from edgek.api.document import Doc
 from edgek.cli.output.causes import cause_lines
-from edgek.document import Doc
+from edgek.client.failure import Failure
+from edgek.client.http import Client
 
 
 def after(client: Client, outcomes: Sequence[Doc]) -> list[str]:

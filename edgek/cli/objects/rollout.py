@@ -13,13 +13,12 @@ from typing import Any
 
 import click
 
+from edgek.api import revisions
+from edgek.api.document import Doc
 from edgek.cli import options
-from edgek.cli.client import complete, kinds, targets
-from edgek.cli.client.http import Client
+from edgek.cli.client import complete, targets
 from edgek.cli.client.selection import chosen
 from edgek.cli.client.targets import Target
-from edgek.cli.client.watching import Deadline, timed_out, until
-from edgek.cli.failure import Failure
 from edgek.cli.objects.rollout_progress import (
     READERS,
     ROLLED_BACK,
@@ -28,8 +27,10 @@ from edgek.cli.objects.rollout_progress import (
     update_of,
 )
 from edgek.cli.output import formats as output
-from edgek.document import Doc
-from edgek.util import revisions
+from edgek.client import kinds
+from edgek.client.failure import Failure
+from edgek.client.http import Client
+from edgek.client.watching import Deadline, timed_out, until
 
 RESTARTED = "kubectl.kubernetes.io/restartedAt"  # the same key, so that either tool's restart shows
 # As in `api/kinds/autoscaler.py`, whose import would slow the command down.

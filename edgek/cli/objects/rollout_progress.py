@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from edgek.api.decisions import extension_s
+from edgek.api.document import Doc
+from edgek.api.stored.decisions import extension_s
 from edgek.cli.client.targets import namespace_flag
-from edgek.cli.failure import Failure
-from edgek.document import Doc
+from edgek.client.failure import Failure
 from edgek.util.humanize import counted
 
 if TYPE_CHECKING:
-    from edgek.api.updates import Update
+    from edgek.api.stored.update_record import Update
 
-# As in `api/updates.py`, whose import would slow the command down.
+# As in `api/stored/update_record.py`, whose import would slow the command down.
 RECORD, RETRY, ROLLED_BACK = "record.edgek.dev/update-", "edgek.dev/retry", "RolledBack"
 
 
@@ -22,7 +22,7 @@ def update_of(doc: Doc) -> Update | None:
     annotations = doc["metadata"].get("annotations") or {}
     if not any(key.startswith(RECORD) for key in annotations):
         return None
-    from edgek.api.updates import merged
+    from edgek.api.stored.update_record import merged
 
     return merged(annotations)
 

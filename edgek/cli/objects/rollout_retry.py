@@ -5,16 +5,24 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from edgek.api import codec, digests, offers
-from edgek.api.groups import FETCHING, WAITING
-from edgek.api.updates import RETRY, RETRY_UNDONE, ROLLED_BACK, as_run, update_of, wanted
+from edgek.api import codec
+from edgek.api.document import Doc
+from edgek.api.stored import digests, offers
+from edgek.api.stored.group_record import FETCHING, WAITING
+from edgek.api.stored.update_record import (
+    RETRY,
+    RETRY_UNDONE,
+    ROLLED_BACK,
+    as_run,
+    update_of,
+    wanted,
+)
 from edgek.api.workload import Workload
-from edgek.cli.client.http import Client
 from edgek.cli.client.targets import Target
-from edgek.cli.client.watching import Deadline, until
-from edgek.cli.failure import Failure
-from edgek.document import Doc
-from edgek.updates import history
+from edgek.client.failure import Failure
+from edgek.client.http import Client
+from edgek.client.watching import Deadline, until
+from edgek.projects.updates import history
 
 BEGIN_S = 8.0  # An update that waits for nothing has begun by then.
 

@@ -8,15 +8,15 @@ from typing import Any
 
 import click
 
+from edgek.api.document import Doc
 from edgek.cli import options
-from edgek.cli.client import kinds
-from edgek.cli.client.http import Client
-from edgek.cli.client.watching import Deadline, timed_out, until
 from edgek.cli.containers.attach import attach_from_start
-from edgek.cli.failure import Failure
 from edgek.cli.objects.create import creation_options, make, new_object
 from edgek.cli.output import formats as output
-from edgek.document import Doc
+from edgek.client import kinds
+from edgek.client.failure import Failure
+from edgek.client.http import Client
+from edgek.client.watching import Deadline, timed_out, until
 
 START_TIMEOUT_S = 300.0  # The image may have to be pulled over a slow link.
 END_TIMEOUT_S = 30.0  # How long the exit code may take to appear after the output ends.

@@ -9,13 +9,13 @@ from functools import cache
 
 import click
 
+from edgek.api.document import Doc
 from edgek.cli import options
-from edgek.cli.client import kinds
-from edgek.cli.client.http import Client
-from edgek.cli.client.watching import Deadline, timed_out, until
-from edgek.cli.failure import Failure
 from edgek.cli.output import formats as output
-from edgek.document import Doc
+from edgek.client import kinds
+from edgek.client.failure import Failure
+from edgek.client.http import Client
+from edgek.client.watching import Deadline, timed_out, until
 
 SYNC = "edgek.dev/sync-requested-at"  # as in edgek.api.kinds.gitsource
 

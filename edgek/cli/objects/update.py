@@ -8,16 +8,16 @@ from urllib.parse import urlencode
 import click
 from click.core import ParameterSource
 
+from edgek.api.document import Doc
 from edgek.cli import options
 from edgek.cli.client import complete, point_question, targets
-from edgek.cli.client.http import Client
-from edgek.cli.client.watching import Deadline, timed_out
 from edgek.cli.cluster import common as cluster
-from edgek.cli.failure import Failure, printable
 from edgek.cli.objects.probation_wait import ProbationWait
 from edgek.cli.objects.rollout import undo_open
 from edgek.cli.output import formats as output
-from edgek.document import Doc
+from edgek.client.failure import Failure, printable
+from edgek.client.http import Client
+from edgek.client.watching import Deadline, timed_out
 
 _HEAD = ("NAMESPACE", "WORKLOAD", "IMAGE", "RUNNING", "OFFERED", "AGE", "SIZE", "STATE")
 _COLUMNS = ("image", "running", "offered", "age", "size")

@@ -7,9 +7,10 @@ from collections.abc import Iterator, Sequence
 from itertools import groupby
 from typing import Any
 
-from edgek.cli.client import kinds, targets
-from edgek.cli.failure import one_line
+from edgek.cli.client import targets
 from edgek.cli.output.live import ago
+from edgek.client import kinds
+from edgek.client.failure import one_line
 
 Entry = dict[str, Any]
 SHOWN_MAX = 25  # causes of one state

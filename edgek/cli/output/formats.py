@@ -7,11 +7,11 @@ import sys
 from collections.abc import Sequence
 from typing import Any
 
-from edgek.cli.client import kinds
-from edgek.cli.failure import Failure
 from edgek.cli.options import colours
 from edgek.cli.output.documents import Printer, json_text, whole
 from edgek.cli.terminal import Verbatim, escape
+from edgek.client import kinds
+from edgek.client.failure import Failure
 from edgek.util.safe_text import yaml_text as yaml_text
 
 FORMS = "wide, yaml, json, name, jsonpath=TEMPLATE or custom-columns=NAME:PATH,..."

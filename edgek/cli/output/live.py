@@ -7,9 +7,9 @@ import sys
 from collections.abc import Sequence
 
 from edgek.cli import options
-from edgek.cli.failure import printable
 from edgek.cli.output.formats import paint
 from edgek.cli.terminal import Verbatim
+from edgek.client.failure import printable
 
 
 class Live:

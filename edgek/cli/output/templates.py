@@ -6,11 +6,11 @@ import re
 from collections.abc import Callable
 from typing import Any
 
-from edgek.cli.failure import Failure
 from edgek.cli.options import on_terminal
 from edgek.cli.output.documents import Printer, json_text, whole
-from edgek.cli.reading import content
 from edgek.cli.terminal import Verbatim
+from edgek.client.failure import Failure
+from edgek.client.reading import content
 from edgek.util import jsonpath
 from edgek.util.safe_text import decoded
 

@@ -9,12 +9,12 @@ from urllib.parse import quote, urlencode
 
 import click
 
-from edgek.cli.client.http import Client
-from edgek.cli.client.watching import Deadline
+from edgek.api.document import Doc
 from edgek.cli.cluster.common import BASE
-from edgek.cli.failure import INTERRUPTED, Failure, one_line
 from edgek.cli.output.live import Live
-from edgek.document import Doc
+from edgek.client.failure import INTERRUPTED, Failure, one_line
+from edgek.client.http import Client
+from edgek.client.watching import Deadline
 from edgek.util.humanize import binary_size
 
 POLL_S = 0.3

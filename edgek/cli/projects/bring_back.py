@@ -12,17 +12,17 @@ from contextlib import ExitStack, redirect_stdout
 
 import click
 
-from edgek.api import project_record
+from edgek.api.document import Doc
+from edgek.api.stored import project_record
 from edgek.cli import options
 from edgek.cli.backup import restore as from_backup
 from edgek.cli.backup.repository import Repository
-from edgek.cli.client.http import Client
-from edgek.cli.client.watching import Deadline
 from edgek.cli.cluster import common as cluster
-from edgek.cli.failure import Failure, printable
 from edgek.cli.projects import agent, common, home, local_time, move
 from edgek.cli.projects.choice import Wishes
-from edgek.document import Doc
+from edgek.client.failure import Failure, printable
+from edgek.client.http import Client
+from edgek.client.watching import Deadline
 
 STALLED_S = 15.0  # The agent may not have taken up the switch or a grant yet.
 _MOUNTING = ("Deployment", "StatefulSet", "DaemonSet", "Job", "CronJob", "PersistentVolumeClaim")

@@ -6,10 +6,10 @@ from collections.abc import Iterator
 from datetime import UTC, datetime
 from typing import NamedTuple
 
-from edgek.cli.client.http import Client
-from edgek.cli.failure import Failure
+from edgek.api.document import Doc
 from edgek.cli.projects import agent, common, local_time
-from edgek.document import Doc
+from edgek.client.failure import Failure
+from edgek.client.http import Client
 
 _DEAREST_FIRST = ("backup", "replica", "local")
 PASSED_OVER_MAX = 3  # that are named

@@ -7,10 +7,10 @@ from collections.abc import Iterable
 
 import click
 
+from edgek.api.document import Doc
 from edgek.cli import options
-from edgek.cli.failure import Failure, one_line
 from edgek.cli.projects import local_time
-from edgek.document import Doc
+from edgek.client.failure import Failure, one_line
 
 _REASONS = {
     "BeforeUpdate": "before an update",

@@ -18,17 +18,17 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import click
 
-from edgek.cli.client import kinds
-from edgek.cli.client.http import Client
+from edgek.api.document import Doc
 from edgek.cli.cluster import common as cluster
-from edgek.cli.failure import Failure
-from edgek.document import Doc
+from edgek.client import kinds
+from edgek.client.failure import Failure
+from edgek.client.http import Client
 from edgek.util.humanize import binary_size
 
 if TYPE_CHECKING:
-    from edgek.api.project_record import ProjectRecord
+    from edgek.api.stored.project_record import ProjectRecord
     from edgek.cli.cluster.hosts import Host
-    from edgek.install.project_home import Request
+    from edgek.host.install.project_home import Request
 
 GRANT_S = 30.0  # for the agent to publish a grant
 POLL_S = 0.2
@@ -86,7 +86,7 @@ class Plan(NamedTuple):
 def this_host(stack: ExitStack, node: str = "this host") -> Target:
     """Return this host as a target, without asking any agent. Raises Failure."""
     from edgek.cli.cluster.hosts import Host
-    from edgek.install import project_home
+    from edgek.host.install import project_home
 
     return Target(node, Host(stack, None) if project_home.gives_grants() else None)
 
@@ -112,7 +112,7 @@ def reach(stack: ExitStack, client: Client, node: str, login: str = "") -> Targe
 
 def _is_here(client: Client, node: str) -> bool:
     """Return whether another node's agent runs on this machine, where edgek is not installed."""
-    from edgek.install import project_home
+    from edgek.host.install import project_home
 
     info = client.get(kinds.find("Node").path("", node)).get("status", {}).get("nodeInfo", {})
     is_same = _BOOT_ID.exists() and info.get("bootID") == _BOOT_ID.read_text().strip()
@@ -169,8 +169,8 @@ def plan(
     `former_disk` is the mount point that held that folder, if it is known. `writes` chooses among
     the files, by their names and whether they are "new", the "same" or one that "differs"."""
     from edgek.cli.compose import locating
-    from edgek.compose import home_files
-    from edgek.install.project_home import Request
+    from edgek.host.install.project_home import Request
+    from edgek.projects.compose import home_files
 
     path = path or record.folder
     if not path:
@@ -202,14 +202,14 @@ def plan(
 
 def examine(target: Target, paths: Sequence[str]) -> Doc:
     """Return what the target has at these paths: see `project_home.examine`. Raises Failure."""
-    from edgek.install.project_home import Request
+    from edgek.host.install.project_home import Request
 
     return _ask(target, "examine", Request("", {}, paths)) if paths else {}
 
 
 def set_aside(target: Target, paths: Sequence[str]) -> list[str]:
     """Rename data folders on the target, and return a line for each. Raises Failure."""
-    from edgek.install.project_home import Request
+    from edgek.host.install.project_home import Request
 
     renamed = _ask(target, "set-aside", Request("", {}, paths)) if paths else {}
     return [f"The former {path} on {target.node} is kept as {to}." for path, to in renamed.items()]
@@ -219,7 +219,7 @@ def _host_paths(docs: Sequence[Doc], home: str) -> tuple[list[str], list[str]]:
     """Return the data folders of the claims, and the other host paths that containers mount."""
     from edgek.api.kinds.persistentvolume import ONLY
     from edgek.api.kinds.persistentvolumeclaim import FOLDER
-    from edgek.compose import needs
+    from edgek.projects.compose import needs
 
     marks = (doc["metadata"].get("annotations") or {} for doc in docs)
     data = {_joined(each[FOLDER], each.get(ONLY, "")) for each in marks if FOLDER in each}
@@ -241,7 +241,7 @@ def _root_commands(found: Doc, docs: Sequence[Doc], used: Sequence[str]) -> Iter
     from edgek.api.grant import HOST_NETWORK, LOWEST_PORT
     from edgek.api.podspec.devices import ALWAYS_REFUSED, is_device
     from edgek.cli.manifests import lacking_grants
-    from edgek.compose import needs
+    from edgek.projects.compose import needs
 
     for grant in found["folderGrants"]:
         if grant["close"]:

@@ -8,14 +8,14 @@ from datetime import datetime
 
 import click
 
+from edgek.api.document import Doc
 from edgek.cli import options
-from edgek.cli.client.http import Client
 from edgek.cli.cluster import common as cluster
 from edgek.cli.output import formats as output
 from edgek.cli.projects import agent, common, local_time, naming
 from edgek.cli.volumes.places import warn_of_silent
-from edgek.document import Doc
-from edgek.printers.ages import human
+from edgek.client.http import Client
+from edgek.status.printers.ages import human
 from edgek.util.humanize import binary_size
 
 _COPIES = ("lastSnapshot", "lastReplica", "lastBackup")

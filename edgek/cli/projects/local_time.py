@@ -7,7 +7,7 @@ from contextlib import suppress
 from datetime import date, datetime, time, timedelta
 
 from edgek.cli import options
-from edgek.cli.failure import Failure
+from edgek.client.failure import Failure
 
 _EXAMPLES = '"yesterday 18:00", "monday 9am", "3 hours ago" or "2027-01-31 18:00"'
 _WEEKDAYS = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")

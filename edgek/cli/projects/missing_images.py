@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from edgek.cli.failure import Failure
-from edgek.document import Doc
+from edgek.api.document import Doc
+from edgek.client.failure import Failure
 
 FLAG = "--ignore-missing-images"
 

@@ -12,18 +12,18 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import click
 
-from edgek.classes import evolve
+from edgek.api.document import Doc
 from edgek.cli import options
-from edgek.cli.client.http import Client
-from edgek.cli.client.watching import Deadline
 from edgek.cli.cluster import common as cluster
-from edgek.cli.failure import INTERRUPTED, Failure, one_line
 from edgek.cli.output.live import Live
 from edgek.cli.projects import agent, common, home, move_report, naming
-from edgek.document import Doc
+from edgek.client.failure import INTERRUPTED, Failure, one_line
+from edgek.client.http import Client
+from edgek.client.watching import Deadline
+from edgek.util.classes import evolve
 
 if TYPE_CHECKING:
-    from edgek.api.project_record import ProjectRecord
+    from edgek.api.stored.project_record import ProjectRecord
 
 FAILING_S = 120.0  # A service may fail for a while, until the database beside it has started.
 ARRIVAL_S = 15.0  # for this agent to hear all of a switch
@@ -187,7 +187,7 @@ def _plan_home(client: Client, answer: Doc, target: home.Target, docs: list[Doc]
 
 def recorded_files(client: Client, project: str) -> ProjectRecord:
     """Return the record of the project's last apply, or else one without a folder and files."""
-    from edgek.api import project_record
+    from edgek.api.stored import project_record
 
     key = project_record.key_of(project)
     try:
@@ -222,7 +222,7 @@ def _link_notes(answer: Doc, docs: list[Doc]) -> Iterator[str]:
     """Name the links through which the Compose file reaches its data, since they stay behind."""
     from edgek.api.kinds.persistentvolume import ONLY
     from edgek.api.kinds.persistentvolumeclaim import FOLDER
-    from edgek.compose.host import SOURCE
+    from edgek.projects.compose.host import SOURCE
 
     former = answer["formerPath"]
     for marks in (doc["metadata"].get("annotations") or {} for doc in docs):

@@ -5,9 +5,9 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterator
 
+from edgek.api.document import Doc
 from edgek.api.grant import host_command
-from edgek.cli.failure import one_line
-from edgek.document import Doc
+from edgek.client.failure import one_line
 from edgek.util.humanize import binary_size
 
 

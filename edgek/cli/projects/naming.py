@@ -11,13 +11,13 @@ from typing import Any, NamedTuple, TypeVar
 
 import click
 
-from edgek.cli.client import destination
-from edgek.cli.client.http import Client
-from edgek.cli.failure import Failure
+from edgek.api.document import Doc
 from edgek.cli.projects import agent
 from edgek.cli.projects.own_files import read_text
-from edgek.compose.names import dns_name, files_in, project_name
-from edgek.document import Doc
+from edgek.client import destination
+from edgek.client.failure import Failure
+from edgek.client.http import Client
+from edgek.projects.compose.names import dns_name, files_in, project_name
 
 F = TypeVar("F", bound=Callable[..., Any])
 _NAME_IT = "name the project; `edgek project list` lists them"

@@ -15,10 +15,10 @@ from itertools import zip_longest
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from edgek.cli.client import destination
-from edgek.cli.client.http import Client
-from edgek.cli.failure import Failure
-from edgek.document import Doc
+from edgek.api.document import Doc
+from edgek.client import destination
+from edgek.client.failure import Failure
+from edgek.client.http import Client
 
 if TYPE_CHECKING:
     from edgek.projects.project import Project
@@ -42,7 +42,7 @@ def differences(client: Client, project: str, point: Doc) -> list[str]:
 
     Only images are compared if the point has no files, or the client is no administrator."""
     from edgek.cli.client import projects
-    from edgek.updates import saved_files
+    from edgek.projects.updates.records import saved_files
 
     present = projects.named(client, project)
     saved = None
@@ -71,7 +71,7 @@ def differences(client: Client, project: str, point: Doc) -> list[str]:
 def missing(client: Client, project: str, point: Doc) -> list[str]:
     """Return the paths of the point's files that the project uses, and that this machine lacks."""
     from edgek.cli.client import projects
-    from edgek.updates import saved_files
+    from edgek.projects.updates.records import saved_files
 
     present = projects.named(client, project)
     try:
@@ -146,9 +146,9 @@ def compare(name: str, saved: str, present: str) -> list[str]:
 
 def _changed_variables(name: str, saved: str, present: str) -> list[str] | None:
     """Name the variables that differ, or return None if either text is no valid env file."""
-    from edgek.compose.reading.values import Report
-    from edgek.compose.reading.variables import read_env
     from edgek.errors import Invalid
+    from edgek.projects.compose.reading.values import Report
+    from edgek.projects.compose.reading.variables import read_env
 
     report = Report()
     try:

@@ -6,15 +6,16 @@ import json
 
 import click
 
+from edgek.api.document import Doc
 from edgek.cli import options
-from edgek.cli.client import kinds, point_question
-from edgek.cli.client.http import Client
-from edgek.cli.client.watching import Deadline
+from edgek.cli.client import point_question
 from edgek.cli.cluster import common as cluster
-from edgek.cli.failure import Failure
 from edgek.cli.inspect.dismiss import accept_losses, lost_spans
 from edgek.cli.projects import agent, common, naming
-from edgek.document import Doc
+from edgek.client import kinds
+from edgek.client.failure import Failure
+from edgek.client.http import Client
+from edgek.client.watching import Deadline
 from edgek.util.humanize import binary_size
 
 INBOX = "edgek.dev/inbox"

@@ -8,14 +8,14 @@ from pathlib import Path
 
 import click
 
+from edgek.api.document import Doc
 from edgek.cli import options
-from edgek.cli.client.http import Client
-from edgek.cli.client.watching import Deadline
 from edgek.cli.cluster import common as cluster
-from edgek.cli.failure import Failure
 from edgek.cli.projects import agent, choice, common, local_time, missing_images, naming, own_files
 from edgek.cli.projects.choice import Wishes
-from edgek.document import Doc
+from edgek.client.failure import Failure
+from edgek.client.http import Client
+from edgek.client.watching import Deadline
 from edgek.util.humanize import binary_size
 
 DIFFERENCES_MAX = 12  # lines in the text

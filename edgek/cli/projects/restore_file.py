@@ -12,16 +12,16 @@ from contextlib import contextmanager, suppress
 from pathlib import PurePosixPath
 from typing import NamedTuple
 
-from edgek.api import project_record
-from edgek.cli.client.http import Client
+from edgek.api.document import Doc
+from edgek.api.stored import project_record
 from edgek.cli.cluster import common as cluster
-from edgek.cli.failure import INTERRUPTED, Failure
 from edgek.cli.output.bar import progress_bar
 from edgek.cli.projects import agent, common, local_time
 from edgek.cli.volumes import places
 from edgek.cli.volumes.session import session_at
-from edgek.compose.names import dns_name
-from edgek.document import Doc
+from edgek.client.failure import INTERRUPTED, Failure
+from edgek.client.http import Client
+from edgek.projects.compose.names import dns_name
 from edgek.storage import file_access
 from edgek.storage.file_access import Records, Refused
 from edgek.storage.point_files import quoted, unquoted

@@ -14,12 +14,12 @@ from collections.abc import Callable, Iterable
 
 import click
 
+from edgek.api.document import Doc
 from edgek.cli import options, person
 from edgek.cli.backup import probing, repository, site
 from edgek.cli.backup.kit import PASSWORD, Kit
-from edgek.cli.failure import Failure
 from edgek.cli.protect import kit_file, sftp
-from edgek.document import Doc
+from edgek.client.failure import Failure
 from edgek.storage.offsite import states
 from edgek.util.humanize import binary_size
 

@@ -8,17 +8,17 @@ from typing import NamedTuple
 
 import click
 
+from edgek.api.document import Doc
 from edgek.cli import options
 from edgek.cli.backup import kit as kits
 from edgek.cli.backup import site
 from edgek.cli.backup.kit import PASSWORD, Kit
-from edgek.cli.client.watching import Deadline
 from edgek.cli.cluster import common as cluster
-from edgek.cli.failure import Failure, printable
 from edgek.cli.output import formats as output
 from edgek.cli.projects import common
 from edgek.cli.protect import kit_file, progress, report
-from edgek.document import Doc
+from edgek.client.failure import Failure, printable
+from edgek.client.watching import Deadline
 
 _DRY_RUN = "Nothing was changed (dry run)."
 

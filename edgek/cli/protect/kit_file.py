@@ -15,12 +15,12 @@ from pathlib import Path
 
 import click
 
-from edgek.api import project_record
+from edgek.api.stored import project_record
 from edgek.cli import person
 from edgek.cli.backup import kit as kits
 from edgek.cli.backup import site
 from edgek.cli.backup.kit import PASSWORD, Kit
-from edgek.cli.failure import Failure, printable
+from edgek.client.failure import Failure, printable
 
 _PREFIX = "edgek-kit-"
 _PENDING = ".pending"

@@ -6,12 +6,12 @@ import time
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
+from edgek.api.document import Doc
 from edgek.cli.backup import site
-from edgek.cli.client.watching import Deadline
-from edgek.cli.failure import INTERRUPTED, Failure
 from edgek.cli.output.live import Live
 from edgek.cli.protect import report
-from edgek.document import Doc
+from edgek.client.failure import INTERRUPTED, Failure
+from edgek.client.watching import Deadline
 from edgek.util.humanize import binary_size
 
 POLL_S = 1.0  # Each look has the agent judge every replica that lacks its copy.

@@ -5,7 +5,7 @@ from __future__ import annotations
 from edgek.cli.backup import kit_point, probing, site
 from edgek.cli.backup.kit import Kit
 from edgek.cli.backup.repository import Repository
-from edgek.cli.failure import Failure
+from edgek.client.failure import Failure
 from edgek.storage.offsite import states
 
 

@@ -9,16 +9,16 @@ from edgek.api import levels
 from edgek.api.cluster import Member
 from edgek.api.codec import structure_lenient
 from edgek.api.core import Node
+from edgek.api.document import Doc
 from edgek.api.kinds import replicapolicy
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
-from edgek.cache import claims
-from edgek.cache.index import Index
 from edgek.cli.backup import site
-from edgek.cli.client import kinds
-from edgek.cli.failure import Failure
-from edgek.controllers.storage import replicas
-from edgek.controllers.storage.space import storage_on
-from edgek.document import Doc
+from edgek.client import kinds
+from edgek.client.failure import Failure
+from edgek.cluster.cache import claims
+from edgek.cluster.cache.index import Index
+from edgek.controllers.claims import replicas
+from edgek.controllers.claims.space import storage_on
 from edgek.storage.layout.on_disk import SPARE_BYTES
 from edgek.util.humanize import binary_size, counted
 

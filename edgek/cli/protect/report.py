@@ -8,13 +8,13 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from datetime import datetime
 
-from edgek.api import project_record
+from edgek.api.document import Doc
 from edgek.api.podspec.options import COMPOSE_PROJECT
+from edgek.api.stored import project_record
 from edgek.cli.backup import common, site
-from edgek.cli.failure import Failure
 from edgek.cli.output import formats as output
 from edgek.cli.output.live import ago
-from edgek.document import Doc
+from edgek.client.failure import Failure
 from edgek.util.humanize import binary_size
 
 _HEAD = ("PROJECT", "DATA", "BACKUP", "REPLICA")

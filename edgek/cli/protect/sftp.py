@@ -17,8 +17,8 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ed25519
 
 from edgek.cli import options, person
-from edgek.cli.failure import Failure
-from edgek.install import packages
+from edgek.client.failure import Failure
+from edgek.host.install import packages
 
 _ADDRESS = re.compile(r"sftp:(?://([\w.-]+)@(\[.*?\]|[\w.-]+)(?::(\d+))?/|([\w.-]+)@([\w.-]+):)")
 _KEY_TYPES = ("ssh-ed25519", "ecdsa-sha2-nistp256", "ssh-rsa")  # the best first

@@ -14,16 +14,16 @@ from typing import IO, Any
 import click
 
 from edgek.cli import local_files, options
-from edgek.cli.client.http import Client
-from edgek.cli.failure import Failure
 from edgek.cli.output import formats as output
 from edgek.cli.output.bar import progress_bar
 from edgek.cli.volumes import places, session, snapshots
 from edgek.cli.volumes.files import parse_owner
 from edgek.cli.volumes.places import Place
 from edgek.cli.volumes.snapshots import Show
+from edgek.client.failure import Failure
+from edgek.client.http import Client
+from edgek.network.bandwidth import bandwidth
 from edgek.storage.file_access import CHUNK_BYTES, Owner, Record
-from edgek.util.bandwidth import bandwidth
 
 RESUME_S = 120.0  # for which an interrupted export is tried again
 _PASSING = ("Disconnected", "ServiceUnavailable", "Timeout")

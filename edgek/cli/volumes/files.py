@@ -15,14 +15,14 @@ from click.shell_completion import CompletionItem
 
 from edgek.cli import local_files, options
 from edgek.cli.client.containers import default_of_several
-from edgek.cli.client.http import Client
 from edgek.cli.cluster import common as cluster
-from edgek.cli.failure import Failure
 from edgek.cli.output import formats as output
 from edgek.cli.output.bar import progress_bar
 from edgek.cli.volumes import places, status
 from edgek.cli.volumes.places import Place, one_line
 from edgek.cli.volumes.session import session
+from edgek.client.failure import Failure
+from edgek.client.http import Client
 from edgek.storage import file_access
 from edgek.storage.file_access import Owner, Record, Refused
 

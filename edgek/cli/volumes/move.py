@@ -12,12 +12,12 @@ from urllib.parse import urlencode
 import click
 
 from edgek.cli import options
-from edgek.cli.client.http import Client
-from edgek.cli.client.watching import Deadline
-from edgek.cli.failure import Failure
 from edgek.cli.output import formats as output
 from edgek.cli.output.live import Live
 from edgek.cli.volumes import places
+from edgek.client.failure import Failure
+from edgek.client.http import Client
+from edgek.client.watching import Deadline
 
 State = dict[str, Any]
 POLL_S = 0.25

@@ -6,9 +6,9 @@ from typing import NamedTuple
 
 import click
 
+from edgek.api.document import Doc
 from edgek.cli.client import complete
-from edgek.cli.failure import Failure
-from edgek.document import Doc
+from edgek.client.failure import Failure
 from edgek.util.humanize import binary_size
 
 BASE = "/apis/edgek.dev/v1/volumes"

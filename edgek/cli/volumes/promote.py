@@ -9,10 +9,10 @@ from urllib.parse import urlencode
 import click
 
 from edgek.cli import options
-from edgek.cli.client.http import Client
-from edgek.cli.failure import Failure
 from edgek.cli.output import formats as output
 from edgek.cli.volumes import places
+from edgek.client.failure import Failure
+from edgek.client.http import Client
 
 
 @click.command(

@@ -9,13 +9,13 @@ from typing import Any
 import click
 
 from edgek.cli import options
-from edgek.cli.client.http import Client
 from edgek.cli.cluster import common as cluster
-from edgek.cli.failure import Failure
 from edgek.cli.output import formats as output
 from edgek.cli.output.bar import progress_bar
 from edgek.cli.volumes import snapshots
 from edgek.cli.volumes.places import Place, one_line, warn_of_silent
+from edgek.client.failure import Failure
+from edgek.client.http import Client
 
 Item = dict[str, Any]
 EMPTY, BACKUP = "empty", "backup"

@@ -11,11 +11,11 @@ from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from typing import Any
 from urllib.parse import quote, urlencode
 
-from edgek.cli.client import progress
-from edgek.cli.client.http import Client
 from edgek.cli.containers.exec import ERROR, STDERR, STDIN, STDOUT, exit_code, open_socket
-from edgek.cli.failure import Failure
+from edgek.cli.output import progress
 from edgek.cli.volumes.places import BASE, Place, one_line
+from edgek.client.failure import Failure
+from edgek.client.http import Client
 from edgek.storage.file_access import CHUNK_BYTES, Record, Records, Refused
 
 STDERR_BYTES_MAX = 2048

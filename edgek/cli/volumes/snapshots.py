@@ -12,13 +12,13 @@ from urllib.parse import urlencode
 import click
 
 from edgek.cli import options
-from edgek.cli.client.http import Client
 from edgek.cli.cluster import common as cluster
-from edgek.cli.failure import Failure
 from edgek.cli.output import formats as output
 from edgek.cli.output.bar import progress_bar
 from edgek.cli.volumes import places
 from edgek.cli.volumes.places import Place
+from edgek.client.failure import Failure
+from edgek.client.http import Client
 from edgek.storage.file_access import Record
 
 Show = Callable[[str, int, int], None]  # the phase, and the bytes that are done and in all

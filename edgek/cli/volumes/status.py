@@ -8,12 +8,12 @@ import click
 
 from edgek.api.volume_features import FIELDS, as_word, in_words
 from edgek.cli import options
-from edgek.cli.client.http import Client
 from edgek.cli.cluster import common as cluster
 from edgek.cli.output import formats as output
 from edgek.cli.volumes import places
 from edgek.cli.volumes.places import size
-from edgek.printers.ages import human
+from edgek.client.http import Client
+from edgek.status.printers.ages import human
 
 
 @click.command(

@@ -10,12 +10,12 @@ from urllib.parse import urlencode
 import click
 
 from edgek.cli import options
-from edgek.cli.client.http import Client
 from edgek.cli.cluster import common as cluster
-from edgek.cli.failure import Failure
 from edgek.cli.output import formats as output
 from edgek.cli.output.live import ago
 from edgek.cli.volumes import places, snapshots
+from edgek.client.failure import Failure
+from edgek.client.http import Client
 
 Entry = dict[str, Any]
 

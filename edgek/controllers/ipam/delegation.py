@@ -36,15 +36,15 @@ from edgek.api.kinds.persistentvolume import CREATED, PersistentVolume
 from edgek.api.machinery.dualstack import ipv4_of
 from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.api.registry import KINDS
-from edgek.cache.snapshot import Snapshot
-from edgek.classes import define, evolve, field, frozen
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Allocate, Delete, Replace, Write
 from edgek.config import Config
 from edgek.controllers.partition import home
 from edgek.controllers.runtime.disruptions import disrupt
 from edgek.controllers.runtime.writes import create, edit, revision, with_annotations
 from edgek.errors import AlreadyExists, Conflict, NotFound, Unavailable
 from edgek.network import blocks
-from edgek.store.api import Allocate, Delete, Replace, Write
+from edgek.util.classes import define, evolve, field, frozen
 
 BLOCKS_FINALIZER = "edgek.dev/blocks"  # holds a Member until its successor takes its blocks
 LINEAGE_MAX = 64  # admitters recorded per member; earlier ones cannot become its successor

@@ -10,12 +10,12 @@ from __future__ import annotations
 import trio
 
 from edgek.api.cluster import AddressBlocks
-from edgek.cache.cache import Cache
+from edgek.cluster.cache.cache import Cache
+from edgek.cluster.store.api import Document, Store, Write
 from edgek.config import Config
 from edgek.controllers.ipam.delegation import MemberSelf, PendingAllocations, admission, removal
 from edgek.controllers.runtime.task import seen_revision
 from edgek.errors import Conflict, EdgekError, StoreUnavailable, Unavailable
-from edgek.store.api import Document, Store, Write
 
 COMMIT_S = 30.0  # limit for a commit, which continues even if the joining host disconnects
 ATTEMPTS_MAX = 5  # an attempt fails if our own Member changes meanwhile, which is rare

@@ -18,7 +18,8 @@ import attrs
 from edgek.api.cluster import AddressBlocks, Member, WireGuard
 from edgek.api.codec import unstructure_part
 from edgek.api.meta import ObjectKey
-from edgek.cache.snapshot import Snapshot
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Allocate
 from edgek.config import Config
 from edgek.controllers.ipam.delegation import (
     BLOCKS_FINALIZER,
@@ -37,9 +38,8 @@ from edgek.controllers.ipam.delegation import (
 from edgek.controllers.ipam.rebalance import shared
 from edgek.controllers.runtime.types import DONE, Controller, Notice, Result, Wake
 from edgek.controllers.runtime.writes import create, edit
+from edgek.host.facts.advertised_key import AdvertisedKey
 from edgek.network import blocks
-from edgek.node.advertised_key import AdvertisedKey
-from edgek.store.api import Allocate
 
 
 def make(

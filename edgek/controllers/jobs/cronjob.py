@@ -17,19 +17,19 @@ from collections.abc import Iterator
 
 from attrs import evolve
 
-from edgek.admission import chain
 from edgek.api.kinds.cronjob import CronJob, CronJobStatus
 from edgek.api.kinds.job import Job, with_defaults
 from edgek.api.kinds.resourcequota import ResourceQuota
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey, ObjectMeta, ObjectReference
 from edgek.api.records import records_in
-from edgek.cache.snapshot import Snapshot
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Write
+from edgek.controllers.admission import chain
 from edgek.controllers.jobs.records import RECHECK_S, CronRecord, JobRecord, Outcome
 from edgek.controllers.partition import home
 from edgek.controllers.runtime.types import DONE, Controller, Notice, Result
 from edgek.controllers.runtime.writes import controller_of, create, delete, put_status
-from edgek.store.api import Write
 
 SCHEDULED_AT = "batch.kubernetes.io/cronjob-scheduled-timestamp"  # an annotation of each Job
 CLOCK_RESET_S = 3 * 3600.0  # A larger step back counts as a correction, as in Debian's cron.

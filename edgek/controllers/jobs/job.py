@@ -22,9 +22,9 @@ from itertools import islice
 
 from attrs import evolve
 
-from edgek.admission import chain
 from edgek.api import indexset
 from edgek.api.core import Namespace
+from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.cronjob import CronJob
 from edgek.api.kinds.job import UID_LABELS, Job, JobSpec, JobStatus
 from edgek.api.kinds.limitrange import LimitRange
@@ -32,11 +32,13 @@ from edgek.api.kinds.resourcequota import ResourceQuota
 from edgek.api.machinery import times
 from edgek.api.meta import Condition, ObjectKey, ObjectMeta, get_condition, set_condition
 from edgek.api.pod import Pod
-from edgek.api.podspec import state as podstate
 from edgek.api.podspec.replicated import REPLICAS_MAX
 from edgek.api.policies import WorkloadPolicy
-from edgek.cache.node_liveness import BACK_S, away_since, is_unsure
-from edgek.cache.snapshot import Snapshot, workload_of
+from edgek.cluster.cache.node_liveness import BACK_S, away_since, is_unsure
+from edgek.cluster.cache.snapshot import Snapshot, workload_of
+from edgek.cluster.ownership import root
+from edgek.cluster.store.api import Write
+from edgek.controllers.admission import chain
 from edgek.controllers.jobs import pods as jobpods
 from edgek.controllers.jobs.pods import slot_of
 from edgek.controllers.jobs.records import (
@@ -62,8 +64,6 @@ from edgek.controllers.runtime.writes import (
     put_status,
     with_annotations,
 )
-from edgek.scheduling.ownership import root
-from edgek.store.api import Write
 from edgek.util.backoff import backoff_s
 
 BACKOFF_S, BACKOFF_MAX_S = 10.0, 600.0  # The delay doubles with each failure, as in Kubernetes.

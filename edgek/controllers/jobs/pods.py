@@ -6,19 +6,19 @@ from attrs import evolve
 
 from edgek.api.container import Container, EnvVar
 from edgek.api.indexset import INDEXES_MAX
+from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.job import COMPLETION_INDEX, UID_LABELS, Job, PodFailurePolicyRule
 from edgek.api.meta import ObjectMeta
 from edgek.api.pod import ContainerStateTerminated, Pod, PodStatus
-from edgek.api.podspec import state as podstate
 from edgek.api.podspec.pinning import pinned
-from edgek.cache.snapshot import Snapshot
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Write
 from edgek.controllers.partition import lease_slots
 from edgek.controllers.policies import needs_lease
+from edgek.controllers.runtime.creator_grace import MADE_BY
 from edgek.controllers.runtime.disruptions import DISRUPTED, TRACKING
 from edgek.controllers.runtime.naming import NAME_CHARS_MAX, child_name
 from edgek.controllers.runtime.writes import controller_of, edit, with_annotations
-from edgek.controllers.workloads.creator_grace import MADE_BY
-from edgek.store.api import Write
 
 SLOT = "edgek.dev/completion"  # annotation: which completion the pod works on
 FAILURES = "batch.kubernetes.io/job-index-failure-count"  # earlier failures in its slot

@@ -17,10 +17,10 @@ from edgek.api.kinds.job import Job
 from edgek.api.machinery import times
 from edgek.api.meta import Object
 from edgek.api.records import PREFIX, records_in
-from edgek.classes import asdict, evolve, field, frozen
+from edgek.cluster.store.api import Write
 from edgek.controllers.runtime.naming import short_hash
 from edgek.controllers.runtime.writes import edit, with_annotations
-from edgek.store.api import Write
+from edgek.util.classes import asdict, evolve, field, frozen
 
 # Delays use the monotonic clock. A longer wait is split, so that a change of the wall clock or a
 # suspended host is noticed within this time.

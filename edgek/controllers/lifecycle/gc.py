@@ -26,15 +26,15 @@ from edgek.api.core import Event, Namespace
 from edgek.api.kinds import persistentvolume, persistentvolumeclaim
 from edgek.api.meta import Object, ObjectKey, OwnerReference
 from edgek.api.registry import KINDS
-from edgek.cache.claims import users_of
-from edgek.cache.node_liveness import BACK_S
-from edgek.cache.snapshot import Snapshot
+from edgek.cluster.cache.claims import users_of
+from edgek.cluster.cache.node_liveness import BACK_S
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Write
 from edgek.controllers.lifecycle.namespace import FINALIZER as NAMESPACE_FINALIZER
 from edgek.controllers.lifecycle.namespace import awaits_pods
 from edgek.controllers.partition.home import may_be_stale
 from edgek.controllers.runtime.types import DONE, Controller, Result
 from edgek.controllers.runtime.writes import delete, edit
-from edgek.store.api import Write
 
 FOREGROUND, ORPHAN = "foregroundDeletion", "orphan"
 KUBERNETES_DOMAINS = (".kubernetes.io", ".k8s.io")  # reserved for its own components

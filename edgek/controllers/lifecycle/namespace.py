@@ -14,15 +14,15 @@ from collections.abc import Iterator
 
 import attrs
 
-from edgek.admission.reserved import ENSURED
-from edgek.api import project_record
 from edgek.api.core import Event, Namespace, NamespaceStatus
 from edgek.api.machinery import times
 from edgek.api.meta import Condition, Object, ObjectKey, ObjectMeta, set_condition
 from edgek.api.pod import Pod
 from edgek.api.registry import KINDS
+from edgek.api.stored import project_record
 from edgek.api.workload import Workload
-from edgek.cache.snapshot import Snapshot
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.controllers.admission.reserved import ENSURED
 from edgek.controllers.runtime.types import DONE, Controller, Result, Wake
 from edgek.controllers.runtime.writes import create, delete, edit, put_status
 

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from edgek.admission.reserved import ENSURED
 from edgek.api.core import Namespace
 from edgek.api.meta import ObjectKey
-from edgek.cache.snapshot import Snapshot
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.controllers.admission.reserved import ENSURED
 from edgek.controllers.lifecycle.namespace import content_kinds
 
 

@@ -13,16 +13,16 @@ from collections.abc import Iterator
 
 from edgek.api.cluster import Member
 from edgek.api.core import Node
+from edgek.api.kinds import pod_state as podstate
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
-from edgek.api.podspec import state as podstate
 from edgek.api.podspec.options import ONE_OFF
-from edgek.cache.snapshot import Snapshot
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Delete, Write
 from edgek.controllers.nodes.node import PODS_FINALIZER, without_finalizer
 from edgek.controllers.runtime.disruptions import disrupt
 from edgek.controllers.runtime.types import DONE, Controller, Notice, Result
 from edgek.controllers.runtime.writes import edit, revision
-from edgek.store.api import Delete, Write
 
 DELETES_MAX = 500  # per transaction; the next event brings the rest
 

@@ -27,19 +27,19 @@ import attrs
 
 from edgek.api.apps import Endpoint, EndpointConditions, EndpointPort, EndpointSlice
 from edgek.api.core import Node, Service
+from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.service import ip_families
 from edgek.api.machinery import dualstack
 from edgek.api.meta import LabelSelector, ObjectKey, ObjectMeta, ObjectReference, StrMap
 from edgek.api.pod import Pod
-from edgek.api.podspec import state as podstate
-from edgek.cache.index import SERVICE_NAME_LABEL
-from edgek.cache.node_liveness import NodeLiveness, away_since, concerns, is_back
-from edgek.cache.snapshot import Snapshot
-from edgek.controllers.networking.backends import selected_pods, target_port
+from edgek.cluster.cache.index import SERVICE_NAME_LABEL
+from edgek.cluster.cache.node_liveness import NodeLiveness, away_since, concerns, is_back
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Write
 from edgek.controllers.runtime.naming import child_name
 from edgek.controllers.runtime.types import DONE, Controller, Result
 from edgek.controllers.runtime.writes import controller_of, create, delete, edit
-from edgek.store.api import Write
+from edgek.network.backends import selected_pods, target_port
 
 MANAGED_BY_LABEL = "endpointslice.kubernetes.io/managed-by"
 MANAGED_BY = "endpointslice-controller.edgek.dev"

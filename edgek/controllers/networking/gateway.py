@@ -1,6 +1,6 @@
 """Writes the status of Gateway API's objects, as far as they are ours. The functions are pure.
 
-A condition is False with the reason of the first problem that `edgek.routes` finds.
+A condition is False with the reason of the first problem that `edgek.network.routes` finds.
 """
 
 from __future__ import annotations
@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 
-from edgek import released_texts
+from edgek.api import released_texts
 from edgek.api.core import ConfigMap, Namespace, Node, Secret, Service
 from edgek.api.kinds.gateway import (
     CONTROLLER,
@@ -34,12 +34,12 @@ from edgek.api.kinds.httproute import (
 from edgek.api.kinds.middleware import Middleware
 from edgek.api.machinery.times import from_epoch
 from edgek.api.meta import Condition, Object, ObjectKey, get_condition, set_condition
-from edgek.cache.snapshot import Snapshot
+from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.networking.ingress import addresses
 from edgek.controllers.runtime.types import DONE, Controller, MapToKeys, Result
 from edgek.controllers.runtime.writes import put_status
-from edgek.routes import gateway_backends, gateway_rules, gateways
-from edgek.routes.model import Problem
+from edgek.network.routes import gateway_backends, gateway_rules, gateways
+from edgek.network.routes.model import Problem
 
 ANCESTORS_MAX = 16  # as Gateway API
 Conditions = tuple[Condition, ...]

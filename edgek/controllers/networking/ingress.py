@@ -1,7 +1,7 @@
 """Writes the status and Events of Ingresses of our class. The functions are pure.
 
-The proxy on each node (`edgek/ingress`) does the routing. Every node serves every Ingress, so the
-status lists the addresses of all reachable nodes. Errors appear in
+The proxy on each node (`edgek/network/ingress`) does the routing. Every node serves every Ingress,
+so the status lists the addresses of all reachable nodes. Errors appear in
 `status.loadBalancer.ingress[].ports[].error`, as one reason each for ports 80 and 443. An Event
 with the same reason gives the details.
 """
@@ -24,16 +24,11 @@ from edgek.api.kinds.ingress_annotations import ignored_message
 from edgek.api.kinds.middleware import Middleware
 from edgek.api.kinds.node import is_storage_news
 from edgek.api.meta import Object, ObjectKey
-from edgek.cache.snapshot import Snapshot
+from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.runtime.types import DONE, Controller, Notice, Result
 from edgek.controllers.runtime.writes import put_status
-from edgek.routes.ingress import (
-    annotations_of,
-    is_ours,
-    problems,
-    rivals,
-)
-from edgek.routes.model import HTTP, HTTPS, Problem
+from edgek.network.routes.ingress import annotations_of, is_ours, problems, rivals
+from edgek.network.routes.model import HTTP, HTTPS, Problem
 
 ADDRESSES_MAX = 8  # listed in the status; clients need one or two, and each change is a write
 

@@ -19,12 +19,12 @@ from edgek.api.kinds.endpointslice import (
 )
 from edgek.api.kinds.service import Service
 from edgek.api.meta import LabelSelector, ObjectKey, ObjectMeta
-from edgek.cache.snapshot import Snapshot
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Write
 from edgek.controllers.networking.endpoints import MANAGED_BY_LABEL
 from edgek.controllers.runtime.naming import child_name
 from edgek.controllers.runtime.types import DONE, Controller, Notice, Result
 from edgek.controllers.runtime.writes import controller_of, create, delete, edit
-from edgek.store.api import Write
 
 MANAGED_BY = "endpointslicemirroring-controller.edgek.dev"
 SKIP_LABEL = "endpointslice.kubernetes.io/skip-mirror"

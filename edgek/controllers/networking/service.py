@@ -29,16 +29,16 @@ from collections.abc import Iterator
 from ipaddress import IPv4Address
 from typing import cast
 
-from edgek.admission.service_addresses import HEADLESS, NODE_PORT_TYPES, service_range
 from edgek.api.cluster import AddressBlocks, Member
 from edgek.api.core import Service, ServicePort
 from edgek.api.kinds.addresspool import IPAddressPool
 from edgek.api.kinds.service import MOVE_ADDRESS, held_addresses, ip_families, requested_addresses
 from edgek.api.machinery.dualstack import DUAL, FAMILIES, IPV4, family, ipv4_of, ipv6_of, origin
 from edgek.api.meta import Object, ObjectKey
-from edgek.cache.snapshot import Snapshot
-from edgek.classes import evolve, field, frozen
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Allocate, Write
 from edgek.config import Config
+from edgek.controllers.admission.service_addresses import HEADLESS, NODE_PORT_TYPES, service_range
 from edgek.controllers.ipam.delegation import (
     RECOVERY_RETRY_S,
     InFlight,
@@ -58,7 +58,7 @@ from edgek.controllers.runtime.naming import short_hash
 from edgek.controllers.runtime.types import DONE, Controller, MapToKeys, Notice, Result
 from edgek.network.blocks import Spans, address_spans, clip, port_spans, service_spans
 from edgek.network.pools import Pool, named_pool, pools_for
-from edgek.store.api import Allocate, Write
+from edgek.util.classes import evolve, field, frozen
 
 EXHAUSTED_RETRY_S = 30.0  # polled, because a freed address does not requeue waiting Services
 

@@ -19,7 +19,7 @@ from edgek.api.kinds.service import (
     sharing_key,
 )
 from edgek.api.machinery.dualstack import family
-from edgek.cache.snapshot import Snapshot
+from edgek.cluster.cache.snapshot import Snapshot
 
 LEVEL = 3  # An agent below this feature level would take a shared address from all but one Service.
 

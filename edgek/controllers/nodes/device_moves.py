@@ -8,19 +8,19 @@ from __future__ import annotations
 from edgek.api.advice import command
 from edgek.api.core import Node
 from edgek.api.grant import DEVICE, host_command
+from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.pod import DEVICES_ACCESSIBLE
 from edgek.api.machinery import times
 from edgek.api.meta import Condition
 from edgek.api.pod import Pod
-from edgek.api.podspec import state as podstate
 from edgek.api.podspec.devices import closed_in, host_paths
 from edgek.api.workload import OnNodeLost, on_node_lost
-from edgek.cache.claims import keeps_data_on_node
-from edgek.cache.snapshot import Snapshot
+from edgek.cluster.cache.claims import keeps_data_on_node
+from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.runtime.disruptions import disrupt
 from edgek.controllers.runtime.types import DONE, Notice, Result
 from edgek.controllers.scheduler.placement import place
-from edgek.scheduling.devices import has
+from edgek.controllers.scheduling.devices import has
 
 PATIENCE_S = 10.0  # A device that only resets, or is slow after a boot, is back by then.
 _NO_DATA = ("/dev/", "/etc/", "/run/", "/sys/", "/var/run/")

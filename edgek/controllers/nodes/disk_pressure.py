@@ -26,19 +26,19 @@ import attrs
 from attrs import define
 
 from edgek.api.core import Node, Taint
+from edgek.api.kinds import pod_state as podstate
+from edgek.api.kinds.pod_state import EVICTED
 from edgek.api.machinery import times
 from edgek.api.meta import Condition, ObjectKey, set_condition
 from edgek.api.pod import Pod, PodStatus
-from edgek.api.podspec import state as podstate
-from edgek.api.podspec.state import EVICTED
 from edgek.api.workload import OnNodeLost, on_node_lost
-from edgek.cache.snapshot import Snapshot
+from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.runtime.types import DONE, Controller, Notice, Result
 from edgek.controllers.runtime.writes import put_status
 from edgek.controllers.scheduler.placement import place, room_of
 from edgek.controllers.scheduler.priority import priorities
-from edgek.scheduling.demand import NodeUsage
-from edgek.scheduling.filters import DISK_PRESSURE, tolerated
+from edgek.controllers.scheduling.demand import NodeUsage
+from edgek.controllers.scheduling.filters import DISK_PRESSURE, tolerated
 
 # Brief pressure (an image is unpacked, a log is rotated) should evict nothing. A longer value
 # delays the move of pods that cannot write.

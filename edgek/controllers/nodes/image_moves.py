@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from edgek.api.core import Node
+from edgek.api.kinds import pod_state as podstate
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import Pod
-from edgek.api.podspec import state as podstate
-from edgek.cache.snapshot import Snapshot
+from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.runtime.disruptions import disrupt
 from edgek.controllers.runtime.types import DONE, Controller, Notice, Result
 from edgek.controllers.scheduler.architectures import built_for, cannot_pull, mixed
 from edgek.controllers.scheduler.placement import place
-from edgek.scheduling.images import architecture, suits
+from edgek.controllers.scheduling.images import architecture, suits
 
 
 def make(node: str) -> Controller:

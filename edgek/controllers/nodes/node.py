@@ -1,9 +1,9 @@
 """Creates this host's Node and maintains its podCIDR and status.
 
 It writes only changes and no heartbeats, so an idle host causes no writes. Host facts are read once
-at startup (`edgek/node/facts.py`). Changes in the health registry (`edgek/node/health.py`) wake the
-controller. A condition is left unchanged until its component has reported, so an agent restart does
-not make it flap.
+at startup (`edgek/host/facts/facts.py`). Changes in the health registry
+(`edgek/host/facts/health.py`) wake the controller. A condition is left unchanged until its
+component has reported, so an agent restart does not make it flap.
 
 The podCIDR is the first of this member's blocks (`ipam/delegation.py`) that no Node holds. It
 changes only if it turns out to belong to another member.
@@ -22,6 +22,7 @@ import attrs
 from edgek.api.cluster import AddressBlocks, Member
 from edgek.api.core import ContainerImage, Node, NodeAddress, NodeStatus, NodeSystemInfo
 from edgek.api.grant import HOST_NETWORK, Grant
+from edgek.api.kinds import hostports
 from edgek.api.kinds.node import (
     ANNOUNCING,
     API_PORT_OPEN,
@@ -43,9 +44,9 @@ from edgek.api.kinds.node import (
 from edgek.api.machinery import times
 from edgek.api.machinery.dualstack import ipv6_block_of
 from edgek.api.meta import Condition, ObjectKey, ObjectMeta, set_condition
-from edgek.api.podspec import hostports
 from edgek.api.quantity import Resources
-from edgek.cache.snapshot import Snapshot
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Allocate, Write
 from edgek.config import Config
 from edgek.controllers.ipam.delegation import (
     RECOVERY_RETRY_S,
@@ -55,9 +56,8 @@ from edgek.controllers.ipam.delegation import (
 )
 from edgek.controllers.runtime.types import DONE, Controller, Notice, Result, Wake
 from edgek.controllers.runtime.writes import create, edit, put_status
-from edgek.network import blocks
-from edgek.node.facts import NodeFacts
-from edgek.node.health import (
+from edgek.host.facts.facts import NodeFacts
+from edgek.host.facts.health import (
     BACKENDS,
     COMPARISON,
     DISK,
@@ -73,7 +73,7 @@ from edgek.node.health import (
     HealthRegistry,
     PartHealth,
 )
-from edgek.store.api import Allocate, Write
+from edgek.network import blocks
 
 PODS_FINALIZER = "edgek.dev/pods"
 

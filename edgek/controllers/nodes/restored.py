@@ -14,13 +14,13 @@ from attrs import evolve
 
 from edgek.api.codec import structure_lenient, unstructure
 from edgek.api.core import Node
+from edgek.api.decoding.validation import validate
+from edgek.api.kinds import hostports
 from edgek.api.kinds.node import RESTORED_PREFIX, NodeSpec, restored_mark
-from edgek.api.machinery.validation import validate
 from edgek.api.meta import ObjectMeta
-from edgek.api.podspec import hostports
+from edgek.cluster.store.api import Write
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.errors import EdgekError
-from edgek.store.api import Write
 
 _SET_BY_HOST = (*(f"kubernetes.io/{n}" for n in ("hostname", "arch", "os")), hostports.ALLOWED)
 

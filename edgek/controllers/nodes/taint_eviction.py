@@ -16,16 +16,16 @@ import math
 from collections.abc import Iterator
 
 from edgek.api.core import Node, Taint
+from edgek.api.kinds import pod_state as podstate
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
-from edgek.api.podspec import state as podstate
-from edgek.cache.claims import keeps_data_on_node
-from edgek.cache.snapshot import Snapshot
+from edgek.cluster.cache.claims import keeps_data_on_node
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Write
 from edgek.controllers.runtime.disruptions import disrupt
 from edgek.controllers.runtime.types import DONE, Controller, Notice, Result
-from edgek.scheduling.filters import tolerates
-from edgek.store.api import Write
+from edgek.controllers.scheduling.filters import tolerates
 
 EVICTIONS_MAX = 100  # per transaction; the next ones follow at once
 SEEN_MAX = 1024  # taints whose first-seen time is kept; the oldest is dropped first

@@ -8,10 +8,10 @@ the old pod may still be running.
 
 Admission treats this as an update, so rules for new pods do not refuse it.
 
-The new pod waits for its lease (`edgek/fencing`), and the old one is stopped by the end of its own,
-so only one runs even if the failover was a mistake. If two nodes fail over the same pod, they
-create the same object, because the uid is derived from the name and a counter. The second deletion
-finds the first one's tombstone.
+The new pod waits for its lease (`edgek/cluster/fencing`), and the old one is stopped by the end of
+its own, so only one runs even if the failover was a mistake. If two nodes fail over the same pod,
+they create the same object, because the uid is derived from the name and a counter. The second
+deletion finds the first one's tombstone.
 
 Pods that have a local volume or finalizers, are being deleted or have terminated are left alone. A
 node name set by the user looks the same as the scheduler's choice and is not kept. Use a
@@ -26,20 +26,20 @@ from typing import Protocol
 import attrs
 
 from edgek.api.core import Node
+from edgek.api.kinds import pod_state as podstate
 from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.api.pod import Pod
-from edgek.api.podspec import state as podstate
 from edgek.api.policies import WorkloadPolicy
 from edgek.api.workload import OnNodeLost, on_node_lost
-from edgek.cache import node_liveness
-from edgek.cache.claims import keeps_data_on_node
-from edgek.cache.node_liveness import away_since, concerns
-from edgek.cache.snapshot import Snapshot
+from edgek.cluster.cache import node_liveness
+from edgek.cluster.cache.claims import keeps_data_on_node
+from edgek.cluster.cache.node_liveness import away_since, concerns
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Delete
 from edgek.controllers.policies import ends_by_itself, lost_after_s
+from edgek.controllers.runtime.creator_grace import MADE_BY
 from edgek.controllers.runtime.types import DONE, Controller, Notice, Result, Wake
 from edgek.controllers.runtime.writes import create
-from edgek.controllers.workloads.creator_grace import MADE_BY
-from edgek.store.api import Delete
 
 WAITING_MAX = 4096  # The most pods that are remembered while they wait for a majority of voters.
 

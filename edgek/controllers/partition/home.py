@@ -27,18 +27,18 @@ from collections.abc import Iterator, Mapping
 
 from edgek.api.cluster import Member
 from edgek.api.core import Node
-from edgek.api.home import HOME, HOME_PINNED, HOME_REPLACES, oldest
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.registry import KINDS
-from edgek.cache.claims import pinned_node
-from edgek.cache.snapshot import Snapshot
-from edgek.classes import frozen
+from edgek.api.stored.home import HOME, HOME_PINNED, HOME_REPLACES, oldest
+from edgek.cluster.cache.claims import pinned_node
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.ownership import root
+from edgek.cluster.store.api import Write
 from edgek.controllers.runtime.sharding import unable
 from edgek.controllers.runtime.types import DONE, Controller, MapToKeys, Notice, Result
 from edgek.controllers.runtime.writes import edit, with_annotations
-from edgek.scheduling.ownership import root
-from edgek.store.api import Write
+from edgek.util.classes import frozen
 
 ACKNOWLEDGE_S = 0.05  # A write reaches the other members within about 15 ms on a LAN.
 RETRY_S = 1.0  # for waits that end without a change of any object

@@ -1,6 +1,6 @@
 """Assigns lease slots to the fenced pods of a ReplicaSet. The functions are pure.
 
-A fencing lease (`edgek/fencing`) covers one identity. The identity of a bare pod or of a
+A fencing lease (`edgek/cluster/fencing`) covers one identity. The identity of a bare pod or of a
 StatefulSet's pod is its name. A ReplicaSet's replacement pods have new names, so their identity is
 a slot: 0, 1 or 2 for three replicas. Each pod gets the lowest slot that no active pod holds. A
 replacement thus takes the lost pod's slot and starts when that lease expires, and no more pods run
@@ -22,14 +22,14 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import count
 
+from edgek.api.kinds import pod_state as podstate
 from edgek.api.pod import Pod
-from edgek.api.podspec import state as podstate
 from edgek.api.workload import Workload
-from edgek.cache.node_liveness import is_unsure
-from edgek.cache.snapshot import Snapshot, workload_of
+from edgek.cluster.cache.node_liveness import is_unsure
+from edgek.cluster.cache.snapshot import Snapshot, workload_of
+from edgek.cluster.store.api import Write
 from edgek.controllers.policies import needs_lease
 from edgek.controllers.runtime.writes import create, edit, with_annotations
-from edgek.store.api import Write
 
 SLOT = "edgek.dev/seat"  # annotation: a pod's lease slot, such as "Deployment/shop/db/0"
 FENCED = "edgek.dev/fenced"  # annotation: its workload created it as a fenced pod

@@ -1,4 +1,5 @@
-"""Ends a person's word that a host is off (`api/failovers.py`), once that host has caught up.
+"""Ends a person's word that a host is off (`api/stored/failovers.py`), once that host has caught
+up.
 
 Another member ends it, and not the host itself. So a survivor that boots alone skips the wait for
 that host only if it has never seen it return.
@@ -8,14 +9,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from edgek.api import failovers
 from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.meta import Object, ObjectKey
-from edgek.cache.snapshot import Snapshot
+from edgek.api.stored import failovers
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Write
 from edgek.controllers.runtime.types import DONE, Controller, Notice, Result
 from edgek.controllers.runtime.writes import edit, with_annotations
-from edgek.store.api import Write
 
 RECHECK_S = 0.5  # Nothing signals that a peer has caught up.
 

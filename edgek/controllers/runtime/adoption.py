@@ -15,9 +15,9 @@ import attrs
 
 from edgek.api.meta import LabelSelector, Object, ObjectKey
 from edgek.api.selectors import matches
-from edgek.cache.snapshot import Snapshot
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Write
 from edgek.controllers.runtime.writes import controller_of, edit
-from edgek.store.api import Write
 
 T = TypeVar("T", bound=Object)
 

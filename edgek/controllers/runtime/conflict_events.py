@@ -11,10 +11,10 @@ from typing import Any, Protocol
 
 from edgek.api.codec import structure_lenient
 from edgek.api.meta import ObjectKey
+from edgek.cluster.replication.registers import Conflict
+from edgek.cluster.store.api import Document
 from edgek.controllers.runtime.events import Recorder
 from edgek.controllers.runtime.types import Notice
-from edgek.replication.registers import Conflict
-from edgek.store.api import Document
 
 COMPONENT = "edgek-replication"
 

@@ -7,8 +7,8 @@ status, so the reason goes into an annotation, which a podFailurePolicy matches 
 from __future__ import annotations
 
 from edgek.api.pod import Pod
+from edgek.cluster.store.api import Write
 from edgek.controllers.runtime.writes import delete, edit, with_annotations
-from edgek.store.api import Write
 
 TRACKING = "edgek.dev/job-tracking"  # a finalizer that keeps a pod until its Job has counted it
 DISRUPTED = "edgek.dev/disruption-target"

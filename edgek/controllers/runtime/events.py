@@ -14,8 +14,8 @@ from hashlib import blake2b
 
 from edgek.api.machinery import times
 from edgek.api.meta import Object, ObjectKey
+from edgek.cluster.store.api import Document, PutEvent
 from edgek.controllers.runtime.types import Notice
-from edgek.store.api import Document, PutEvent
 
 EVENT_BURST = 25  # as Kubernetes' spam filter, per object
 EVENT_REFILL_S = 60.0  # one more a minute (Kubernetes: five minutes, for far larger clusters)

@@ -22,19 +22,19 @@ from collections.abc import Sequence
 from hashlib import blake2b
 from typing import Any
 
-from edgek.admission import chain
-from edgek.admission.request import OverLimit
 from edgek.api.meta import Object, ObjectKey
-from edgek.cache.snapshot import Snapshot
-from edgek.classes import evolve, frozen
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.replication.backlog import Behind
+from edgek.cluster.store.api import Create, Write
+from edgek.controllers.admission import chain
+from edgek.controllers.admission.request import OverLimit
 from edgek.controllers.runtime.events import TokenBucket
 from edgek.controllers.runtime.sharding import Ownership
 from edgek.controllers.runtime.types import Controller, Notice, Result
 from edgek.controllers.runtime.workqueue import QUEUE_KEYS_MAX, Queued, WorkQueue
 from edgek.errors import AlreadyExists, Conflict, EdgekError, NotFound
-from edgek.replication.backlog import Behind
-from edgek.store.api import Create, Write
 from edgek.util.backoff import next_backoff_s
+from edgek.util.classes import evolve, frozen
 
 log = logging.getLogger(__name__)
 

@@ -1,6 +1,6 @@
 """Selects the keys that this node reconciles: those whose root owner hashes to it.
 
-Every node computes the same result from the same live members (`scheduling/ownership.py`), so no
+Every node computes the same result from the same live members (`cluster/ownership.py`), so no
 leader or lock is needed. Views differ briefly when membership changes. A node therefore releases
 keys at once, but takes new ones only after membership has been stable for `settle_s`. A brief
 overlap only wastes work: two pods are created and the surplus one is removed.
@@ -21,10 +21,10 @@ from collections.abc import Iterable
 
 from edgek.api.core import Node
 from edgek.api.meta import Object, ObjectKey, get_condition
-from edgek.cache.node_liveness import START_GRACE_S
-from edgek.cache.snapshot import Snapshot
-from edgek.membership import View
-from edgek.scheduling.ownership import owner_node, shard_of
+from edgek.cluster.cache.node_liveness import START_GRACE_S
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.membership import View
+from edgek.cluster.ownership import owner_node, shard_of
 
 NOBODY: frozenset[str] = frozenset()
 CATCH_UP_S = 60.0  # This exceeds every timeout of opening a stream.

@@ -19,21 +19,21 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 
 import trio
 
-from edgek.admission import gate
 from edgek.api.autoscalers import AUTOSCALERS
 from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.meta import Object, ObjectKey
-from edgek.cache.cache import Cache
-from edgek.classes import frozen
+from edgek.cluster.cache.cache import Cache
+from edgek.cluster.membership import Membership
+from edgek.cluster.store.api import Create, PutEvent, Store, Write, Written
+from edgek.cluster.store.authors import CONTROLLER, WRITER
+from edgek.controllers.admission import gate
 from edgek.controllers.runtime.events import Recorder
 from edgek.controllers.runtime.loop import Loop, LoopStatistics
 from edgek.controllers.runtime.sharding import Ownership, eligible_owners, unable
 from edgek.controllers.runtime.types import Controller, Result
 from edgek.errors import EdgekError
-from edgek.membership import Membership
-from edgek.store.api import Create, PutEvent, Store, Write, Written
-from edgek.store.authors import CONTROLLER, WRITER
+from edgek.util.classes import frozen
 
 log = logging.getLogger(__name__)
 

@@ -11,9 +11,9 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
 from edgek.api.meta import Object, ObjectKey
-from edgek.cache.snapshot import Snapshot
-from edgek.classes import frozen
-from edgek.store.api import Write
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Write
+from edgek.util.classes import frozen
 
 
 @frozen

@@ -22,8 +22,8 @@ from collections.abc import Hashable
 from itertools import takewhile
 from typing import Generic, TypeVar
 
-from edgek.classes import frozen
 from edgek.util.backoff import backoff_s
+from edgek.util.classes import frozen
 
 K = TypeVar("K", bound=Hashable)
 

@@ -11,10 +11,10 @@ from typing import Any
 import attrs
 
 from edgek.api.codec import unstructure, unstructure_part
+from edgek.api.kinds.pod_state import is_terminal, least_grace_s
 from edgek.api.meta import Object, OwnerReference
 from edgek.api.pod import Pod
-from edgek.api.podspec.state import is_terminal, least_grace_s
-from edgek.store.api import Create, Delete, PutStatus, Replace, Revision, Write
+from edgek.cluster.store.api import Create, Delete, PutStatus, Replace, Revision, Write
 
 POD_GRACE_S = 30  # Kubernetes' default
 

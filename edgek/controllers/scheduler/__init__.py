@@ -1,1 +1,1 @@
-"""The controller that binds pods to nodes, using the rules in `edgek.scheduling`."""
+"""The controller that binds pods to nodes, using the rules in `edgek.controllers.scheduling`."""

@@ -13,15 +13,15 @@ from collections.abc import Iterator
 from edgek.api import levels
 from edgek.api.cluster import Member
 from edgek.api.core import Node
+from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.image import Image
 from edgek.api.kinds.node import ImagePlatforms
 from edgek.api.machinery import times
 from edgek.api.meta import get_condition
 from edgek.api.pod import Pod
-from edgek.api.podspec import state as podstate
 from edgek.api.workload import REPLACES
-from edgek.cache.snapshot import Snapshot
-from edgek.scheduling.images import architecture, has_pulled, suits
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.controllers.scheduling.images import architecture, has_pulled, suits
 
 WAIT_S = 20.0
 

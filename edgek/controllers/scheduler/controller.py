@@ -1,8 +1,8 @@
 """The scheduler: binds each pod to a node, once and permanently.
 
-It filters and scores the nodes (`edgek/scheduling`) and writes the binding. The chosen node can
-still reject the pod. A pod that fits nowhere gets each node's reason in its PodScheduled condition.
-It is retried when a node changes or a pod ends or is deleted, without polling.
+It filters and scores the nodes (`edgek/controllers/scheduling`) and writes the binding. The chosen
+node can still reject the pod. A pod that fits nowhere gets each node's reason in its PodScheduled
+condition. It is retried when a node changes or a pod ends or is deleted, without polling.
 
 Pending pods of higher priority are accounted for first, so that no other pod takes the room being
 freed for them. A pod may preempt pods of lower priority (`placement.py`). A pod that another live
@@ -23,6 +23,7 @@ import attrs
 
 from edgek.api.cluster import Member
 from edgek.api.core import Node
+from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.image import Image
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
@@ -31,22 +32,21 @@ from edgek.api.kinds.storageclass import StorageClass
 from edgek.api.machinery import times
 from edgek.api.meta import Condition, Object, ObjectKey, get_condition, set_condition
 from edgek.api.pod import Pod
-from edgek.api.podspec import state as podstate
 from edgek.api.policies import WorkloadPolicy
 from edgek.api.priority import PriorityClass
-from edgek.cache import claims
-from edgek.cache.node_liveness import BACK_S
-from edgek.cache.snapshot import Snapshot
+from edgek.cluster.cache import claims
+from edgek.cluster.cache.node_liveness import BACK_S
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.ownership import claim_shard
+from edgek.cluster.store.api import Bind, Write
 from edgek.controllers.partition import home
 from edgek.controllers.policies import is_spare
+from edgek.controllers.runtime.creator_grace import MADE_BY, creator_grace_s
 from edgek.controllers.runtime.disruptions import disrupt
 from edgek.controllers.runtime.types import DONE, Controller, Notice, Result
 from edgek.controllers.runtime.writes import put_status
 from edgek.controllers.scheduler import architectures
 from edgek.controllers.scheduler.placement import Placement, Placer
-from edgek.controllers.workloads.creator_grace import MADE_BY, creator_grace_s
-from edgek.scheduling.ownership import claim_shard
-from edgek.store.api import Bind, Write
 
 SCHEDULED = "PodScheduled"
 BINDS_MAX = 64  # pods bound in one transaction; a conflict on one delays all of them

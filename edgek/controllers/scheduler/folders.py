@@ -12,9 +12,10 @@ from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.pod import Pod
 from edgek.api.volume import Volume
-from edgek.cache.snapshot import Snapshot, workload_of
-from edgek.controllers.storage import matching
-from edgek.mounts.folders import (
+from edgek.cluster.cache.snapshot import Snapshot, workload_of
+from edgek.controllers.claims import matching
+from edgek.controllers.scheduling.need import Need
+from edgek.host.mounts.folders import (
     APPLY_AGAIN,
     FOLDER,
     is_personal,
@@ -23,7 +24,6 @@ from edgek.mounts.folders import (
     to_grant,
     uid_of,
 )
-from edgek.scheduling.need import Need
 
 _DIRECTORIES = (None, "", "Directory", "DirectoryOrCreate")
 

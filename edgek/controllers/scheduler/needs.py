@@ -8,18 +8,18 @@ from edgek.api import levels
 from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.grant import HOST_NETWORK, LOWEST_PORT, PRIVILEGED, host_command
+from edgek.api.kinds.hostports import ALLOWED
 from edgek.api.kinds.runtimeclass import RuntimeClass
 from edgek.api.kinds.workloadpolicy import LAN_COMMAND
 from edgek.api.pod import Pod
 from edgek.api.podspec.devices import classes, host_paths
-from edgek.api.podspec.hostports import ALLOWED
-from edgek.cache.claims import pinned_node
-from edgek.cache.snapshot import Snapshot
-from edgek.classes import evolve, frozen
+from edgek.cluster.cache.claims import pinned_node
+from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.policies import lan_policy
-from edgek.scheduling.affinity import admits
-from edgek.scheduling.filters import tolerated
-from edgek.scheduling.need import Need, granted
+from edgek.controllers.scheduling.affinity import admits
+from edgek.controllers.scheduling.filters import tolerated
+from edgek.controllers.scheduling.need import Need, granted
+from edgek.util.classes import evolve, frozen
 
 GRANTS_LEVEL = 3  # Agents of a lower feature level do not publish their grants.
 FIRST_HIGH_PORT = 1024
@@ -29,19 +29,19 @@ NODES_NAMED_MAX = 3
 def needs(pod: Pod, snapshot: Snapshot) -> Iterator[Need]:
     containers = (*pod.spec.init_containers, *pod.spec.containers)
     if pod.spec.sees_host:
-        from edgek.scheduling import monitoring
+        from edgek.controllers.scheduling import monitoring
 
         yield from monitoring.needs(pod)
     if pod.spec.host_network:
         yield from _of_host_network(port.container_port for c in containers for port in c.ports)
     if any(classes(c) or host_paths(pod.spec, c) for c in containers):
-        from edgek.scheduling import devices
+        from edgek.controllers.scheduling import devices
 
         yield from devices.needs(pod, snapshot.list(Node))
     if lan_policy(pod, snapshot):
         yield evolve(granted("lan", "a grant for a LAN address"), command=LAN_COMMAND)
     if name := pod.spec.runtime_class_name:
-        from edgek.scheduling.devices import of_runtime_class
+        from edgek.controllers.scheduling.devices import of_runtime_class
 
         yield from of_runtime_class(name, snapshot.get(RuntimeClass, "", name), snapshot.list(Node))
     if any(c.security_context and c.security_context.privileged for c in containers):

@@ -13,14 +13,14 @@ from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.meta import Object, ObjectKey, get_condition
 from edgek.api.pod import Pod
-from edgek.cache.claims import pinned_node
-from edgek.cache.snapshot import Snapshot
+from edgek.cluster.cache.claims import pinned_node
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.ownership import claim_shard
 from edgek.controllers.partition import home
 from edgek.controllers.runtime.types import DONE, Controller, Result
 from edgek.controllers.scheduler.controller import SCHEDULED, result_of
 from edgek.controllers.scheduler.placement import place
-from edgek.scheduling.filters import pressure
-from edgek.scheduling.ownership import claim_shard
+from edgek.controllers.scheduling.filters import pressure
 
 LEVEL = 5
 

@@ -18,28 +18,28 @@ import attrs
 
 from edgek.api.codec import unstructure_part
 from edgek.api.core import Namespace, Node
+from edgek.api.kinds import pod_state as podstate
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
-from edgek.api.podspec import state as podstate
 from edgek.api.podspec.options import COMPOSE_SERVICE
 from edgek.api.policies import PodDisruptionBudget
-from edgek.cache.snapshot import Snapshot
-from edgek.classes import frozen
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import PutStatus, Write
+from edgek.controllers.claims.planner import NO_CLAIMS, Choice, VolumeFit, VolumePlanner
+from edgek.controllers.disruption import may_evict
 from edgek.controllers.runtime.writes import revision
 from edgek.controllers.scheduler.architectures import built_for
 from edgek.controllers.scheduler.needs import needs, refusal
 from edgek.controllers.scheduler.priority import may_preempt, priorities
-from edgek.controllers.storage.planner import NO_CLAIMS, Choice, VolumeFit, VolumePlanner
-from edgek.controllers.workloads.disruption import may_evict
-from edgek.scheduling.demand import NodeUsage, room
-from edgek.scheduling.filters import despite_pressure, pressure, refusals, summary
-from edgek.scheduling.images import wrong_architecture
-from edgek.scheduling.need import Need
-from edgek.scheduling.preemption import EvictionFilter, Preemption, preempt
-from edgek.scheduling.refusal import codes_of
-from edgek.scheduling.scores import Score, scores
-from edgek.scheduling.topology import Namespaces, Topology
-from edgek.store.api import PutStatus, Write
+from edgek.controllers.scheduling.demand import NodeUsage, room
+from edgek.controllers.scheduling.filters import despite_pressure, pressure, refusals, summary
+from edgek.controllers.scheduling.images import wrong_architecture
+from edgek.controllers.scheduling.need import Need
+from edgek.controllers.scheduling.preemption import EvictionFilter, Preemption, preempt
+from edgek.controllers.scheduling.refusal import codes_of
+from edgek.controllers.scheduling.scores import Score, scores
+from edgek.controllers.scheduling.topology import Namespaces, Topology
+from edgek.util.classes import frozen
 
 Budgets = Mapping[ObjectKey, PodDisruptionBudget]
 

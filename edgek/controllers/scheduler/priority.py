@@ -10,7 +10,7 @@ from collections.abc import Callable
 
 from edgek.api.pod import Pod
 from edgek.api.priority import PriorityClass
-from edgek.cache.snapshot import Snapshot
+from edgek.cluster.cache.snapshot import Snapshot
 
 NEVER = "Never"
 # Kubernetes' built-in classes, which need no PriorityClass object.

@@ -9,9 +9,9 @@ from edgek.api.core import Node
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.pod import Pod
 from edgek.api.volume import NFSVolumeSource
-from edgek.cache import claims
-from edgek.cache.snapshot import Snapshot
-from edgek.scheduling.need import Need
+from edgek.cluster.cache import claims
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.controllers.scheduling.need import Need
 
 
 def needs(pod: Pod, snapshot: Snapshot) -> Iterator[Need]:

@@ -28,17 +28,18 @@ from edgek.api.kinds.storageclass import StorageClass
 from edgek.api.machinery import times
 from edgek.api.meta import Condition, Object, ObjectKey, set_condition
 from edgek.api.pod import Pod
-from edgek.cache import claims
-from edgek.cache.snapshot import Snapshot
+from edgek.cluster.cache import claims
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.ownership import AT_HOME, shard_of
+from edgek.cluster.store.api import Allocate
+from edgek.controllers.claims import matching
+from edgek.controllers.claims.planner import Choice, VolumePlanner, pinned
+from edgek.controllers.claims.problems import why_lost, why_not_expanded
+from edgek.controllers.claims.protection import consumers, holders
 from edgek.controllers.partition import home
 from edgek.controllers.runtime.types import DONE, Controller, Notice, Result
 from edgek.controllers.runtime.writes import edit, put_status, with_annotations, with_finalizer
-from edgek.controllers.storage import matching, switch
-from edgek.controllers.storage.planner import Choice, VolumePlanner, pinned
-from edgek.controllers.storage.problems import why_lost, why_not_expanded
-from edgek.controllers.storage.protection import consumers, holders
-from edgek.scheduling.ownership import AT_HOME, shard_of
-from edgek.store.api import Allocate
+from edgek.controllers.storage import switch
 
 SINGLE_NODE, RESIZING = "SingleNode", "Resizing"  # condition types
 

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from edgek.api.kinds.persistentvolumeclaim import INBOX, PersistentVolumeClaim
 from edgek.api.machinery import times
+from edgek.cluster.store.api import Write
 from edgek.controllers.storage import losses
-from edgek.store.api import Write
 
 
 def is_inbox(claim: PersistentVolumeClaim | None) -> bool:

@@ -11,14 +11,15 @@ from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectMeta
 from edgek.api.volume import HostPathVolumeSource
-from edgek.cache import claims
-from edgek.cache.snapshot import Snapshot
-from edgek.cache.update_marks import marks_of
-from edgek.classes import frozen
+from edgek.cluster.cache import claims
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.cache.update_marks import marks_of
+from edgek.cluster.store.api import Allocate, Write
+from edgek.controllers.claims import folders
+from edgek.controllers.claims.planner import NAME_CHARS_MAX
 from edgek.controllers.runtime.writes import create, delete, edit, with_annotations
-from edgek.controllers.storage import folders, losses, switch
-from edgek.controllers.storage.planner import NAME_CHARS_MAX
-from edgek.store.api import Allocate, Write
+from edgek.controllers.storage import losses, switch
+from edgek.util.classes import frozen
 
 
 @frozen(kw_only=True)

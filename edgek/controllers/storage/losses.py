@@ -11,17 +11,17 @@ import zlib
 from collections.abc import Iterator
 from contextlib import suppress
 
-from edgek import released_texts
+from edgek.api import released_texts
 from edgek.api.kinds.persistentvolume import NODE, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import LOSS_PREFIX, PersistentVolumeClaim
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
-from edgek.cache import claims
-from edgek.cache.snapshot import Snapshot
-from edgek.classes import asdict, evolve, field, frozen
+from edgek.cluster.cache import claims
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Write
+from edgek.controllers.claims.known_copies import problem_of, recover_command
 from edgek.controllers.runtime.writes import edit, with_annotations
-from edgek.controllers.storage.known_copies import problem_of, recover_command
-from edgek.store.api import Write
+from edgek.util.classes import asdict, evolve, field, frozen
 
 ROLLBACK = "Rollback"  # the reason of a gap that the rollback of an update leaves
 FAILOVER = "Failover"  # that of a gap which a whole project has, after its volumes were lost

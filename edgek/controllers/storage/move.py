@@ -12,8 +12,8 @@
 Only the source chooses between `finish` and `give_up`, in one commit to its own store. It therefore
 never runs the pods after a switch, whatever it has heard from other nodes.
 
-The move of a whole project (`updates/move_plan.py`) takes the same steps, and names the folder
-into which each claim's data goes.
+The move of a whole project (`projects/recovery/move_plan.py`) takes the same steps, and names the
+folder into which each claim's data goes.
 """
 
 from __future__ import annotations
@@ -22,18 +22,19 @@ import json
 from collections.abc import Sequence
 from pathlib import Path
 
-from edgek.api import holds
 from edgek.api.core import Node
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.stored import holds
 from edgek.api.volume import HostPathVolumeSource
-from edgek.cache import claims
-from edgek.cache.snapshot import Snapshot
-from edgek.classes import asdict, evolve, frozen
+from edgek.cluster.cache import claims
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Write
+from edgek.controllers.claims import folders
+from edgek.controllers.claims.known_copies import advice
 from edgek.controllers.runtime.writes import edit, with_annotations
-from edgek.controllers.storage import folders, switch
-from edgek.controllers.storage.known_copies import advice
-from edgek.store.api import Write
+from edgek.controllers.storage import switch
+from edgek.util.classes import asdict, evolve, frozen
 
 CANCELLED = "it was cancelled"
 INCOMPLETE = "one of the volumes that move together was deleted or given another move"
@@ -127,7 +128,7 @@ def hold(move: Move, snapshot: Snapshot) -> tuple[Write, ...]:
 
 def staging(directory: str, node: str, snapshot: Snapshot) -> str:
     """Return where data arrives on the disk of a node's folder, or "" if there is no such place."""
-    from edgek.mounts.folders import Folders  # An idle agent does not need its memory.
+    from edgek.host.mounts.folders import Folders  # An idle agent does not need its memory.
 
     found = snapshot.get(Node, "", node)
     granted = Folders(found.status.grants if found else ()).holding(Path(directory))

@@ -4,24 +4,25 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from edgek.api import holds, point_requests
 from edgek.api.core import Node
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.restorepoint import ProjectHistory
 from edgek.api.pod import Pod
-from edgek.api.updates import group_of
+from edgek.api.stored import holds, point_requests
+from edgek.api.stored.update_record import group_of
 from edgek.api.workload import WORKLOADS
-from edgek.cache import claims
-from edgek.cache.snapshot import Snapshot
+from edgek.cluster.cache import claims
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.controllers.claims import folders, matching
+from edgek.controllers.claims.protection import consumers
+from edgek.controllers.claims.space import data_bytes, storage_on
 from edgek.controllers.scheduler.needs import needs, refusal
 from edgek.controllers.scheduler.placement import namespaces_of
-from edgek.controllers.storage import folders, matching, move
-from edgek.controllers.storage.protection import consumers
-from edgek.controllers.storage.space import data_bytes, storage_on
-from edgek.scheduling.demand import room
-from edgek.scheduling.filters import despite_pressure, refusals
-from edgek.scheduling.topology import Topology
+from edgek.controllers.scheduling.demand import room
+from edgek.controllers.scheduling.filters import despite_pressure, refusals
+from edgek.controllers.scheduling.topology import Topology
+from edgek.controllers.storage import move
 from edgek.util.humanize import binary_size
 
 Volumes = Sequence[PersistentVolume]

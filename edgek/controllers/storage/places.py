@@ -17,6 +17,7 @@ from edgek.api.advice import command
 from edgek.api.cluster import Member
 from edgek.api.codec import structure_lenient
 from edgek.api.core import Node
+from edgek.api.document import Document
 from edgek.api.grant import Grant
 from edgek.api.kinds.backupschedule import FOLDERS_LEVEL, BackupPath, BackupSchedule
 from edgek.api.kinds.cronjob import CronJob
@@ -24,21 +25,20 @@ from edgek.api.kinds.job import Job
 from edgek.api.kinds.persistentvolume import ONLY, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import BACK_UP, PersistentVolumeClaim
 from edgek.api.kinds.pod import Pod, unkept_paths
+from edgek.api.kinds.pod_state import is_one_off
 from edgek.api.kinds.replicaset import ReplicaSet
 from edgek.api.kinds.workloadpolicy import WorkloadPolicy
 from edgek.api.meta import Object, ObjectKey, StrMap
 from edgek.api.podspec.spec import PodSpec, PodTemplateSpec
-from edgek.api.podspec.state import is_one_off
 from edgek.api.share import nfs_path
 from edgek.api.workload import WORKLOADS, Workload
-from edgek.cache import claims
-from edgek.cache.index import Index
-from edgek.cache.snapshot import Snapshot, workload_of
-from edgek.classes import evolve, frozen
-from edgek.controllers.storage import known_copies
-from edgek.controllers.storage.folders import is_abandoned, is_home
-from edgek.controllers.storage.space import report_on
-from edgek.document import Document
+from edgek.cluster.cache import claims
+from edgek.cluster.cache.index import Index
+from edgek.cluster.cache.snapshot import Snapshot, workload_of
+from edgek.controllers.claims import known_copies
+from edgek.controllers.claims.folders import is_abandoned, is_home
+from edgek.controllers.claims.space import report_on
+from edgek.util.classes import evolve, frozen
 
 CLAIM, STATIC, SHARE, FOLDER, IMAGE = "claim", "static volume", "share", "folder", "image volume"
 _NOT_FILES = ("Socket", "CharDevice", "BlockDevice")

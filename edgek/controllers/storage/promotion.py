@@ -10,22 +10,23 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable
 
-from edgek.api.failovers import Order
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.volumereplica import ReplicaCopy, VolumeReplica
 from edgek.api.machinery import times
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import COMPOSE_PROJECT
-from edgek.cache import claims
-from edgek.cache.snapshot import Snapshot
+from edgek.api.stored.failovers import Order
+from edgek.cluster.cache import claims
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.replication.copies import Copies
+from edgek.cluster.store.api import Write
+from edgek.controllers.claims import known_copies, replicas
+from edgek.controllers.claims.protection import consumers
 from edgek.controllers.policies import LOST_AFTER_S, ends_by_itself
-from edgek.controllers.storage import known_copies, replicas, rewinds, stops, switch
+from edgek.controllers.storage import rewinds, stops, switch
 from edgek.controllers.storage.losses import BEGINNING, Gap
-from edgek.controllers.storage.protection import consumers
 from edgek.errors import Conflict
-from edgek.replication.copies import Copies
-from edgek.store.api import Write
 
 SETTLE_S = 1.0
 CLOCK_SLACK_S = 5.0  # A copy from further in the future shows that a clock is wrong.

@@ -11,9 +11,9 @@ from collections.abc import Iterator, Sequence
 
 from attrs import evolve
 
-from edgek.api import holds
 from edgek.api.core import Node
 from edgek.api.kinds import persistentvolume as pv
+from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.persistentvolume import PersistentVolume, PersistentVolumeSpec
 from edgek.api.kinds.persistentvolumeclaim import BIND_COMPLETED, BOUND_CLASS, PersistentVolumeClaim
 from edgek.api.kinds.storageclass import PROVISIONER
@@ -21,14 +21,13 @@ from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectMeta
 from edgek.api.pod import Pod
-from edgek.api.podspec import state as podstate
+from edgek.api.stored import holds
 from edgek.api.volume import HostPathVolumeSource
-from edgek.cache import claims
-from edgek.cache.snapshot import Snapshot
-from edgek.controllers.runtime.types import Result
-from edgek.controllers.runtime.writes import pod_grace_s, with_annotations
-from edgek.controllers.storage import folders, losses, promotion, replicas, rewinds, switch
-from edgek.controllers.storage.known_copies import (
+from edgek.cluster.cache import claims
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Write
+from edgek.controllers.claims import folders, replicas
+from edgek.controllers.claims.known_copies import (
     BACKUP,
     BOUND,
     RELEASED,
@@ -37,10 +36,12 @@ from edgek.controllers.storage.known_copies import (
     is_covered,
     problem_of,
 )
+from edgek.controllers.claims.space import storage_on
+from edgek.controllers.runtime.types import Result
+from edgek.controllers.runtime.writes import pod_grace_s, with_annotations
+from edgek.controllers.storage import losses, promotion, rewinds, switch
 from edgek.controllers.storage.losses import Gap
-from edgek.controllers.storage.space import storage_on
 from edgek.errors import Conflict
-from edgek.store.api import Write
 
 EMPTY = "empty"  # stands for a copy, to start without any data
 STOP_S = 30.0  # for pods to stop, beyond their grace period

@@ -12,9 +12,10 @@ from collections.abc import Iterable
 
 from edgek.api.kinds.volumereplica import ReplicaCopy, VolumeReplica
 from edgek.api.machinery import times
-from edgek.cache.snapshot import Snapshot
-from edgek.classes import frozen
-from edgek.controllers.storage import places, replicas
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.controllers.claims import replicas
+from edgek.controllers.storage import places
+from edgek.util.classes import frozen
 
 
 @frozen

@@ -14,10 +14,11 @@ from edgek.api.kinds.persistentvolume import FROM_COPY, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.volumereplica import ReplicaCopy, VolumeReplica
 from edgek.api.meta import DISMISSED
-from edgek.cache import claims
-from edgek.cache.snapshot import Snapshot
-from edgek.controllers.storage import losses, replicas
-from edgek.controllers.storage.space import report_on
+from edgek.cluster.cache import claims
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.controllers.claims import replicas
+from edgek.controllers.claims.space import report_on
+from edgek.controllers.storage import losses
 
 KEEP_S = 24 * 3600.0  # of uptime, for which an entry stays in the trash
 LEAST_S = 3600.0  # of uptime, for which it stays however full the disk is

@@ -11,11 +11,11 @@ from collections.abc import Sequence
 
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
-from edgek.cache.snapshot import Snapshot
-from edgek.classes import asdict, frozen
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Write
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import switch
-from edgek.store.api import Write
+from edgek.util.classes import asdict, frozen
 
 
 @frozen(kw_only=True)

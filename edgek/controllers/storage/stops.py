@@ -14,13 +14,13 @@ from collections.abc import Collection, Mapping
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
-from edgek.cache.snapshot import Snapshot
-from edgek.classes import asdict, field, frozen
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Write
+from edgek.controllers.claims import replicas
+from edgek.controllers.claims.protection import consumers
 from edgek.controllers.policies import lost_after_s
 from edgek.controllers.runtime.writes import edit, with_annotations
-from edgek.controllers.storage import replicas
-from edgek.controllers.storage.protection import consumers
-from edgek.store.api import Write
+from edgek.util.classes import asdict, field, frozen
 
 # An unset `lostAfter`, for a node that announced its shutdown and for a disk that may yet come up.
 # systemd waits as long for a device.

@@ -7,9 +7,9 @@ from typing import Any
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.machinery import times
-from edgek.cache import claims
-from edgek.cache.snapshot import Snapshot
-from edgek.controllers.storage import known_copies
+from edgek.cluster.cache import claims
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.controllers.claims import known_copies
 
 
 def by_removal(node: str, snapshot: Snapshot) -> dict[str, Any]:

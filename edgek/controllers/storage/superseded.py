@@ -12,12 +12,12 @@ from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.machinery import times
-from edgek.cache import claims
-from edgek.cache.snapshot import Snapshot
+from edgek.cluster.cache import claims
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Write
 from edgek.controllers.runtime.writes import delete, edit, with_annotations
 from edgek.controllers.storage import losses, promotion, switch
 from edgek.controllers.storage.losses import Gap, Loss
-from edgek.store.api import Write
 
 
 def dispose(volume: PersistentVolume, snapshot: Snapshot, now: float) -> tuple[Write, ...]:

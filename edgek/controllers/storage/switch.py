@@ -22,8 +22,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from attrs import evolve
 
 from edgek.api.core import Node
-from edgek.api.home import HOME_KEYS
 from edgek.api.kinds import persistentvolume as pv
+from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.persistentvolume import PersistentVolume, PersistentVolumeStatus
 from edgek.api.kinds.persistentvolumeclaim import (
     BIND_COMPLETED,
@@ -34,18 +34,19 @@ from edgek.api.kinds.persistentvolumeclaim import (
 from edgek.api.kinds.storageclass import PROVISIONER
 from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.api.pod import Pod, PodStatus
-from edgek.api.podspec import state as podstate
+from edgek.api.stored.home import HOME_KEYS
 from edgek.api.volume import HostPathVolumeSource
-from edgek.cache import claims
-from edgek.cache.snapshot import Snapshot, workload_of
+from edgek.cluster.cache import claims
+from edgek.cluster.cache.snapshot import Snapshot, workload_of
+from edgek.cluster.store.api import Allocate, Delete, Write
+from edgek.controllers.claims import folders
+from edgek.controllers.claims.planner import NAME_CHARS_MAX
+from edgek.controllers.claims.space import storage_on
 from edgek.controllers.runtime.disruptions import TRACKING
 from edgek.controllers.runtime.writes import create, delete, edit, with_annotations, with_finalizer
-from edgek.controllers.storage import folders, losses
+from edgek.controllers.storage import losses
 from edgek.controllers.storage.losses import Gap, Loss
-from edgek.controllers.storage.planner import NAME_CHARS_MAX
-from edgek.controllers.storage.space import storage_on
 from edgek.errors import Conflict
-from edgek.store.api import Allocate, Delete, Write
 
 # On a pod without a controller that never restarts: a hold ended it, so it is created again.
 INTERRUPTED = "edgek.dev/interrupted"

@@ -14,12 +14,7 @@ from attrs import evolve
 from edgek.api import volume_features
 from edgek.api.cluster import Member
 from edgek.api.kinds.node import Node
-from edgek.api.kinds.persistentvolume import (
-    HOLD,
-    PROTECTION,
-    RETAINING,
-    PersistentVolume,
-)
+from edgek.api.kinds.persistentvolume import HOLD, PROTECTION, RETAINING, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import (
     BIND_COMPLETED,
     SELECTED_NODE,
@@ -27,8 +22,12 @@ from edgek.api.kinds.persistentvolumeclaim import (
 )
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
-from edgek.cache import claims
-from edgek.cache.snapshot import Snapshot
+from edgek.cluster.cache import claims
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Allocate, Write
+from edgek.controllers.claims.matching import mismatch
+from edgek.controllers.claims.planner import pinned
+from edgek.controllers.claims.protection import consumers
 from edgek.controllers.partition import home
 from edgek.controllers.runtime.types import DONE, Controller, Result
 from edgek.controllers.runtime.writes import (
@@ -39,10 +38,6 @@ from edgek.controllers.runtime.writes import (
     with_finalizer,
 )
 from edgek.controllers.storage import superseded
-from edgek.controllers.storage.matching import mismatch
-from edgek.controllers.storage.planner import pinned
-from edgek.controllers.storage.protection import consumers
-from edgek.store.api import Allocate, Write
 
 
 def make(me: str) -> Controller:

@@ -23,10 +23,10 @@ from edgek.api.kinds.daemonset import DaemonSet
 from edgek.api.meta import get_condition
 from edgek.api.pod import Pod, PodSpec, Toleration
 from edgek.api.podspec.pinning import pinned
-from edgek.cache.snapshot import Snapshot
-from edgek.classes import evolve, frozen
-from edgek.scheduling.affinity import admits
-from edgek.scheduling.filters import condition_taints, tolerated
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.controllers.scheduling.affinity import admits
+from edgek.controllers.scheduling.filters import condition_taints, tolerated
+from edgek.util.classes import evolve, frozen
 
 _RESTARTING = "edgek.dev/agent-restarting"
 _NAME_FIELD = "metadata.name"

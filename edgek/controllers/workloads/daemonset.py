@@ -21,31 +21,26 @@ from collections.abc import Iterator, Sequence
 from functools import partial
 from itertools import count
 
-from edgek.admission import chain
 from edgek.api.core import Namespace, Node
+from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.controllerrevision import REVISION_HASH
 from edgek.api.kinds.daemonset import ROLLING_UPDATE, DaemonSet, DaemonSetStatus
 from edgek.api.kinds.limitrange import LimitRange
 from edgek.api.kinds.resourcequota import ResourceQuota
 from edgek.api.meta import IntOrString, LabelSelector, Object, ObjectKey, ObjectMeta
 from edgek.api.pod import Pod, PodStatus
-from edgek.api.podspec import state as podstate
-from edgek.api.updates import as_run
-from edgek.cache.node_liveness import BACK_S
-from edgek.cache.snapshot import Snapshot
+from edgek.api.stored.update_record import as_run
+from edgek.cluster.cache.node_liveness import BACK_S
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.controllers.admission import chain
 from edgek.controllers.runtime.adoption import claim, owner_keys
+from edgek.controllers.runtime.creator_grace import MADE_BY, creator_grace_s
 from edgek.controllers.runtime.naming import child_name
 from edgek.controllers.runtime.types import DONE, Controller, Notice, Result
 from edgek.controllers.runtime.writes import controller_of, create, delete, put_status
 from edgek.controllers.workloads import history
-from edgek.controllers.workloads.creator_grace import MADE_BY, creator_grace_s
 from edgek.controllers.workloads.daemon_nodes import DaemonNode, nodes_of, spec_for
-from edgek.controllers.workloads.replicaset import (
-    FAILURES,
-    failures,
-    pod_notices,
-    replacement_in_s,
-)
+from edgek.controllers.workloads.replicaset import FAILURES, failures, pod_notices, replacement_in_s
 
 BURST_PODS = 250  # pods created, and pods deleted, in one transaction, as in Kubernetes
 

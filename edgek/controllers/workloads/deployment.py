@@ -26,17 +26,18 @@ import attrs
 from edgek.api import records
 from edgek.api.apps import TEMPLATE_HASH, Deployment, DeploymentStatus, ReplicaSet, ReplicaSetSpec
 from edgek.api.core import Node
+from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.persistentvolume import UPDATES_PREFIX, PersistentVolume
 from edgek.api.machinery import times
 from edgek.api.meta import LabelSelector, ObjectKey, ObjectMeta, StrMap
 from edgek.api.pod import Pod, PodTemplateSpec
 from edgek.api.podspec import defaults
-from edgek.api.podspec import state as podstate
-from edgek.api.updates import as_run, update_of
+from edgek.api.stored.update_record import as_run, update_of
 from edgek.api.workload import NEXT_IMAGES
-from edgek.cache.claims import claim_named_by, users_of
-from edgek.cache.node_liveness import away_since, concerns
-from edgek.cache.snapshot import Snapshot
+from edgek.cluster.cache.claims import claim_named_by, users_of
+from edgek.cluster.cache.node_liveness import away_since, concerns
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Write
 from edgek.controllers.policies import lost_in_s
 from edgek.controllers.runtime.adoption import claim, owner_keys
 from edgek.controllers.runtime.naming import template_hash
@@ -51,7 +52,6 @@ from edgek.controllers.runtime.writes import (
 )
 from edgek.controllers.workloads import progress, rollout
 from edgek.controllers.workloads.rollout import Sized
-from edgek.store.api import Write
 
 HASH_LABEL = TEMPLATE_HASH
 REVISION = "deployment.kubernetes.io/revision"

@@ -26,15 +26,15 @@ from edgek.api.kinds.controllerrevision import (
 from edgek.api.meta import LabelSelector, Object, ObjectMeta
 from edgek.api.pod import PodTemplateSpec
 from edgek.api.podspec import defaults
-from edgek.api.updates import CHANGE_CAUSE
+from edgek.api.stored.update_record import CHANGE_CAUSE
 from edgek.api.workload import Workload
-from edgek.cache.snapshot import Snapshot
-from edgek.classes import evolve, frozen
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Write
 from edgek.controllers.runtime.adoption import claim, owner_keys
 from edgek.controllers.runtime.naming import NAME_CHARS_MAX, template_hash
 from edgek.controllers.runtime.types import MapToKeys
 from edgek.controllers.runtime.writes import controller_of, create, delete, edit
-from edgek.store.api import Write
+from edgek.util.classes import evolve, frozen
 
 HISTORY_LIMIT = 10  # Kubernetes' default of revisionHistoryLimit
 

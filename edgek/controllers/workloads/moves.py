@@ -14,23 +14,23 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Sequence
 
-from edgek.admission import chain
 from edgek.api.advice import namespace_flag
+from edgek.api.kinds import pod_state as podstate
 from edgek.api.meta import ObjectMeta
 from edgek.api.pod import Pod
-from edgek.api.podspec import state as podstate
 from edgek.api.workload import OnNodeLost, Workload
-from edgek.cache import claims
-from edgek.cache.snapshot import Snapshot
-from edgek.classes import frozen
+from edgek.cluster.cache import claims
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.controllers import disruption
+from edgek.controllers.admission import chain
 from edgek.controllers.scheduler.placement import place
-from edgek.controllers.workloads import disruption
 from edgek.controllers.workloads.surplus import (
     failed_moves,
     has_just_moved,
     may_overlap,
     ranked_for_deletion,
 )
+from edgek.util.classes import frozen
 
 # After a power cut, hosts return within seconds of each other and their pods have yet to start.
 STABLE_S = 15.0

@@ -1,30 +1,31 @@
 """Keeps an outdated pod running until its node has the images of the new template. Pure.
 
-The controller writes a request on the pod, and the node answers there (`pods/updates/prefetch.py`).
-A request is the template's hash, followed by entries like `secret=NAME`, `PULL_POLICY=IMAGE`
-and `Recorded=IMAGE@DIGEST`.
+The controller writes a request on the pod, and the node answers there
+(`pods/versions/prefetch.py`). A request is the template's hash, followed by entries like
+`secret=NAME`, `PULL_POLICY=IMAGE` and `Recorded=IMAGE@DIGEST`.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from edgek.access.accounts import pull_secret_names
-from edgek.api import digests, levels
+from edgek.api import levels
 from edgek.api.cluster import Member
 from edgek.api.core import Node
-from edgek.api.groups import FETCHING
+from edgek.api.kinds import pod_state as podstate
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import Pod, PodTemplateSpec
-from edgek.api.podspec import state as podstate
 from edgek.api.podspec.pinning import pinned
-from edgek.api.updates import ROLLED_BACK, group_of, update_of
+from edgek.api.stored import digests
+from edgek.api.stored.group_record import FETCHING
+from edgek.api.stored.update_record import ROLLED_BACK, group_of, update_of
 from edgek.api.workload import FETCHED, NEXT_IMAGES, Workload
-from edgek.cache.snapshot import Snapshot
+from edgek.cluster.accounts import pull_secret_names
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Write
 from edgek.controllers.runtime.naming import template_hash
 from edgek.controllers.runtime.writes import edit, with_annotations
-from edgek.scheduling.affinity import admits
-from edgek.store.api import Write
+from edgek.controllers.scheduling.affinity import admits
 
 LEVEL = 3  # the feature level from which nodes answer
 RECHECK_S = 10.0  # while a pod waits, because its node may become unreachable

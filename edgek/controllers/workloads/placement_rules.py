@@ -15,18 +15,18 @@ from collections.abc import Iterable, Sequence
 
 from edgek.api.apps import ReplicaSet
 from edgek.api.core import Node
+from edgek.api.kinds import pod_state as podstate
 from edgek.api.pod import Pod
-from edgek.api.podspec import state as podstate
 from edgek.api.workload import OnNodeLost, Workload
-from edgek.cache.node_liveness import away_since
-from edgek.cache.snapshot import Snapshot, workload_of
-from edgek.classes import frozen
+from edgek.cluster.cache.node_liveness import away_since
+from edgek.cluster.cache.snapshot import Snapshot, workload_of
 from edgek.controllers.scheduler.placement import namespaces_of
+from edgek.controllers.scheduling import affinity, filters
+from edgek.controllers.scheduling.demand import NodeUsage
+from edgek.controllers.scheduling.topology import AFFINITY, ANTI_AFFINITY, Topology, required
 from edgek.controllers.workloads import moves
 from edgek.controllers.workloads.moves import Move
-from edgek.scheduling import affinity, filters
-from edgek.scheduling.demand import NodeUsage
-from edgek.scheduling.topology import AFFINITY, ANTI_AFFINITY, Topology, required
+from edgek.util.classes import frozen
 from edgek.util.humanize import counted
 
 

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from edgek.admission import quota as quotas
-from edgek.admission.amounts import canonical
 from edgek.api.core import Node
 from edgek.api.kinds.resourcequota import ResourceQuota, ResourceQuotaStatus
 from edgek.api.kinds.storageclass import StorageClass
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.priority import PriorityClass
 from edgek.api.quantity import Resources
-from edgek.cache.snapshot import Snapshot
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.controllers.admission import quota as quotas
+from edgek.controllers.admission.amounts import canonical
 from edgek.controllers.runtime.types import DONE, Controller, Notice, Result
 from edgek.controllers.runtime.writes import put_status
 

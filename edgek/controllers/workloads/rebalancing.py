@@ -19,23 +19,23 @@ from attrs import evolve
 
 from edgek.api.advice import namespace_flag
 from edgek.api.core import Node
+from edgek.api.kinds import pod_state as podstate
 from edgek.api.pod import Pod
-from edgek.api.podspec import state as podstate
 from edgek.api.selectors import matches
-from edgek.api.updates import update_of
+from edgek.api.stored.update_record import update_of
 from edgek.api.workload import MOVED_FROM, OnNodeLost, Workload, on_node_lost, scalable
-from edgek.cache.claims import older_members
-from edgek.cache.snapshot import Snapshot, workload_of
+from edgek.cluster.cache.claims import older_members
+from edgek.cluster.cache.snapshot import Snapshot, workload_of
 from edgek.controllers.policies import policy_for
 from edgek.controllers.runtime.types import DONE, Notice, Result
 from edgek.controllers.runtime.writes import create, delete
 from edgek.controllers.scheduler.needs import needs
 from edgek.controllers.scheduler.placement import namespaces_of, place, room_of
+from edgek.controllers.scheduling import affinity, filters, scores
+from edgek.controllers.scheduling.demand import NodeUsage
+from edgek.controllers.scheduling.topology import Topology, required
 from edgek.controllers.workloads import moves, placement_rules, replicaset, surplus
 from edgek.controllers.workloads.moves import Move
-from edgek.scheduling import affinity, filters, scores
-from edgek.scheduling.demand import NodeUsage
-from edgek.scheduling.topology import Topology, required
 
 Rooms = dict[str, NodeUsage]
 

@@ -30,35 +30,35 @@ from typing import TYPE_CHECKING
 
 import attrs
 
-from edgek.admission import chain
 from edgek.api.apps import ReplicaSet, ReplicaSetStatus
 from edgek.api.core import Namespace, Node
+from edgek.api.decoding.validation import REPLICAS_MAX
+from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.limitrange import LimitRange
 from edgek.api.kinds.resourcequota import ResourceQuota
 from edgek.api.machinery import times
 from edgek.api.machinery.indexes import ANY
-from edgek.api.machinery.validation import REPLICAS_MAX
 from edgek.api.meta import Condition, ObjectKey, ObjectMeta, get_condition, set_condition
 from edgek.api.pod import Pod, PodStatus
-from edgek.api.podspec import state as podstate
 from edgek.api.podspec.pinning import pinned
 from edgek.api.policies import WorkloadPolicy
 from edgek.api.selectors import matches
 from edgek.api.workload import MOVED_FROM, Workload
 from edgek.api.workload import REPLACES as REPLACES
-from edgek.cache.node_liveness import BACK_S, concerns, is_unsure
-from edgek.cache.snapshot import Snapshot
+from edgek.cluster.cache.node_liveness import BACK_S, concerns, is_unsure
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Write
+from edgek.controllers.admission import chain
+from edgek.controllers.disruption import may_evict
 from edgek.controllers.partition.lease_slots import assign_slots
 from edgek.controllers.policies import lost_in_s
 from edgek.controllers.runtime.adoption import claim, owner_keys
+from edgek.controllers.runtime.creator_grace import MADE_BY, creator_grace_s
 from edgek.controllers.runtime.naming import child_name
 from edgek.controllers.runtime.types import DONE, Controller, Notice, Result
 from edgek.controllers.runtime.writes import BURST_REPLICAS, controller_of, delete, put_status
 from edgek.controllers.workloads import surplus
-from edgek.controllers.workloads.creator_grace import MADE_BY, creator_grace_s
-from edgek.controllers.workloads.disruption import may_evict
 from edgek.controllers.workloads.surplus import ranked_for_deletion
-from edgek.store.api import Write
 from edgek.util.backoff import backoff_s
 
 if TYPE_CHECKING:

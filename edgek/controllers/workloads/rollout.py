@@ -17,7 +17,7 @@ from decimal import ROUND_HALF_UP, Decimal
 
 from edgek.api.apps import DeploymentStrategy
 from edgek.api.meta import IntOrString
-from edgek.classes import frozen
+from edgek.util.classes import frozen
 
 PERCENT_DEFAULT = "25%"  # Kubernetes' default for both
 

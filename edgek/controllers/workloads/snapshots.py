@@ -2,7 +2,7 @@
 
 It asks an old pod's node to stop the pod for the snapshot, and deletes the pod only afterwards. So
 the old version goes on if the snapshot fails. The data's safety does not depend on this, because
-the node also takes the snapshot before a new pod that comes unannounced (`storage/updates`).
+the node also takes the snapshot before a new pod that comes unannounced (`storage/attempts`).
 """
 
 from __future__ import annotations
@@ -10,20 +10,20 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from edgek.api.apps import Deployment
+from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.statefulset import ROLLING, StatefulSet
 from edgek.api.kinds.workloadpolicy import RESTORE, PolicyRollback
 from edgek.api.pod import Pod
-from edgek.api.podspec import state as podstate
-from edgek.api.updates import OFF, ROLLED_BACK, Update, as_run, group_of, update_of
+from edgek.api.stored.update_record import OFF, ROLLED_BACK, Update, as_run, group_of, update_of
 from edgek.api.workload import Workload
-from edgek.cache import update_marks
-from edgek.cache.snapshot import Snapshot
-from edgek.cache.update_marks import marks_of, written_by
+from edgek.cluster.cache import update_marks
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.cache.update_marks import marks_of, written_by
+from edgek.cluster.store.api import Write
+from edgek.controllers.claims import folders
 from edgek.controllers.policies import policy_for, rollback_of, takes_points
 from edgek.controllers.runtime.writes import edit, with_annotations
-from edgek.controllers.storage import folders
-from edgek.store.api import Write
 
 STOP_FOR = "edgek.dev/stop-for-snapshot"  # on an old pod: the number of the update that asks
 

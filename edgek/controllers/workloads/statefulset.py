@@ -19,8 +19,8 @@ import math
 from collections.abc import Iterator, Sequence
 from functools import partial
 
-from edgek.admission import chain
 from edgek.api.core import Namespace
+from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.controllerrevision import ControllerRevision
 from edgek.api.kinds.limitrange import LimitRange
 from edgek.api.kinds.persistentvolume import PersistentVolume
@@ -31,12 +31,12 @@ from edgek.api.kinds.workloadpolicy import NEWEST_FIRST, OLDEST_FIRST, WorkloadP
 from edgek.api.machinery import times
 from edgek.api.meta import LabelSelector, ObjectKey
 from edgek.api.pod import Pod
-from edgek.api.podspec import state as podstate
-from edgek.api.updates import as_run, update_of
-from edgek.cache.claims import pinned_node
-from edgek.cache.node_liveness import BACK_S, away_since, is_unsure
-from edgek.cache.snapshot import Snapshot
-from edgek.classes import define, field, frozen
+from edgek.api.stored.update_record import as_run, update_of
+from edgek.cluster.cache.claims import pinned_node
+from edgek.cluster.cache.node_liveness import BACK_S, away_since, is_unsure
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Write
+from edgek.controllers.admission import chain
 from edgek.controllers.partition import home
 from edgek.controllers.partition.lease_slots import marked, unmark
 from edgek.controllers.policies import policies_of
@@ -53,7 +53,7 @@ from edgek.controllers.workloads.statefulset_pods import (
     retention_writes,
     revision_of,
 )
-from edgek.store.api import Write
+from edgek.util.classes import define, field, frozen
 
 BURST = 100  # pods created or deleted in one transaction
 # An outdated pod that shows no error counts as broken when it has not been ready for this long.

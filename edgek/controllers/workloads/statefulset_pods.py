@@ -15,6 +15,7 @@ from collections.abc import Iterator, Mapping
 
 from attrs import evolve
 
+from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.controllerrevision import ControllerRevision
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.statefulset import (
@@ -27,14 +28,13 @@ from edgek.api.kinds.statefulset import (
 )
 from edgek.api.meta import LabelSelector, Object, ObjectMeta, OwnerReference
 from edgek.api.pod import Pod, PodStatus
-from edgek.api.podspec import state as podstate
 from edgek.api.podspec.pinning import pinned
-from edgek.cache.snapshot import Snapshot
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Write
 from edgek.controllers.lifecycle.gc import gone_owners
 from edgek.controllers.partition import home
 from edgek.controllers.runtime.writes import controller_of, edit
 from edgek.controllers.workloads.history import template_of
-from edgek.store.api import Write
 
 
 def pod_name(sts: StatefulSet, ordinal: int) -> str:

@@ -18,16 +18,16 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 
 from edgek.api.apps import Deployment
+from edgek.api.kinds import pod_state as podstate
+from edgek.api.kinds.hostports import host_ports
 from edgek.api.kinds.workloadpolicy import LAN_ADDRESS
 from edgek.api.machinery import times
 from edgek.api.meta import Object, get_condition
 from edgek.api.pod import Pod
-from edgek.api.podspec import state as podstate
-from edgek.api.podspec.hostports import host_ports
 from edgek.api.podspec.options import COMPOSE_SERVICE, ON_EVERY_HOST
 from edgek.api.workload import MOVED_FROM, REPLACES, Workload
-from edgek.cache.node_liveness import NodeLiveness, away_since
-from edgek.cache.snapshot import Snapshot, workload_of
+from edgek.cluster.cache.node_liveness import NodeLiveness, away_since
+from edgek.cluster.cache.snapshot import Snapshot, workload_of
 from edgek.controllers.partition.lease_slots import is_fenced
 from edgek.controllers.policies import lan_policy
 

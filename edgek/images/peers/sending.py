@@ -7,12 +7,12 @@ from contextlib import suppress
 
 import trio
 
+from edgek.cluster.security import joining
 from edgek.errors import BadRequest, EdgekError, NotFound, Unavailable
+from edgek.host.runtime.interface import Contents, Runtime
 from edgek.images.peers import wire
-from edgek.runtime.interface import Contents, Runtime
-from edgek.security import joining
+from edgek.network.pacing import Pacer
 from edgek.util.nursery import tasks
-from edgek.util.pacing import Pacer
 
 IMAGE_ID = re.compile("[0-9a-f]{64}")
 # Podman copies a layer to a temporary file before it sends the first byte, which takes minutes for

@@ -16,7 +16,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from edgek.errors import Unavailable
-from edgek.runtime.interface import Blob
+from edgek.host.runtime.interface import Blob
 
 FREE_BYTES_MIN = 64 << 20  # left for the store, which is on the same disk
 KEPT_S = 86_400.0  # after its last write, an unfinished transfer is given up

@@ -22,10 +22,10 @@ from edgek.errors import (
     Unavailable,
     first_of,
 )
+from edgek.host.runtime import image_names
+from edgek.host.runtime.interface import TEMPORARY, Blob, Runtime
 from edgek.images.peers import sending, spool, wire
-from edgek.runtime import image_names
-from edgek.runtime.interface import TEMPORARY, Blob, Runtime
-from edgek.util import pacing
+from edgek.network import pacing
 
 log = logging.getLogger(__name__)
 

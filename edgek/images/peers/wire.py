@@ -16,8 +16,8 @@ from typing import Any
 
 import trio
 
+from edgek.cluster.security import joining
 from edgek.errors import BadRequest, PeerUnavailable
-from edgek.security import joining
 
 CHUNK_BYTES = 256 << 10
 MESSAGE_BYTES_MAX = 16 << 10

@@ -11,27 +11,29 @@ from collections.abc import Callable, Iterable, Sequence
 import trio
 from attrs import define, evolve
 
-from edgek.access.accounts import pull_secret_names
-from edgek.api import digests, levels, offers
+from edgek.api import levels
 from edgek.api.cluster import Member
 from edgek.api.core import Node, Secret
+from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.image import Image
 from edgek.api.meta import ObjectKey
-from edgek.api.offers import Offer
 from edgek.api.pod import Pod
-from edgek.api.podspec import state as podstate
-from edgek.api.updates import as_run
+from edgek.api.stored import digests, offers
+from edgek.api.stored.offers import Offer
+from edgek.api.stored.update_record import as_run
 from edgek.api.workload import Workload
-from edgek.cache.cache import Cache
-from edgek.cache.snapshot import Snapshot
+from edgek.cluster.accounts import pull_secret_names
+from edgek.cluster.cache.cache import Cache
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Store, Write
+from edgek.controllers.scheduling.images import architecture
 from edgek.errors import EdgekError, Unsupported
+from edgek.host.runtime import image_names
+from edgek.host.runtime.credentials import Credentials, credentials_for
 from edgek.images.architectures import OWN
 from edgek.images.tags.registry import Registries, Tag
-from edgek.runtime import image_names
-from edgek.runtime.credentials import Credentials, credentials_for
-from edgek.scheduling.images import architecture
-from edgek.store.api import Store, Write
-from edgek.updates import followed_tags, probation
+from edgek.projects.updates import probation
+from edgek.projects.updates.triggers import followed_tags
 
 
 @define

@@ -11,8 +11,8 @@ import ssl
 import tomllib
 from pathlib import Path
 
-from edgek.classes import frozen
 from edgek.errors import Forbidden
+from edgek.util.classes import frozen
 from edgek.util.http_client import unverified_tls, verified_tls
 
 ETC = Path("/etc")

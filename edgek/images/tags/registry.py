@@ -23,12 +23,12 @@ import orjson
 import trio
 from attrs import evolve
 
-from edgek.api.offers import LOGIN_NEEDED, NO_LOGIN, Offer
+from edgek.api.stored.offers import LOGIN_NEEDED, NO_LOGIN, Offer
+from edgek.controllers.scheduling.images import runs
 from edgek.errors import EdgekError
+from edgek.host.runtime import image_names
+from edgek.host.runtime.credentials import Credentials
 from edgek.images.tags.mirrors import Place, places
-from edgek.runtime import image_names
-from edgek.runtime.credentials import Credentials
-from edgek.scheduling.images import runs
 from edgek.util.http_client import HTTPError, Response, fetch
 
 TIMEOUT_S = 15.0  # of one request

@@ -7,17 +7,17 @@ from collections.abc import Iterable
 
 import trio
 
-from edgek.api import offers
 from edgek.api.meta import ObjectKey
 from edgek.api.policies import WorkloadPolicy
+from edgek.api.stored import offers
 from edgek.api.workload import WORKLOADS, Workload
 from edgek.controllers.runtime.events import Recorder
 from edgek.controllers.runtime.types import Notice
 from edgek.errors import EdgekError
 from edgek.images.tags.checks import Checker
 from edgek.images.tags.registry import Passing
-from edgek.updates import followed_tags
-from edgek.updates.rounds import RECHECK_S, Rounds
+from edgek.projects.updates.triggers import followed_tags
+from edgek.projects.updates.triggers.rounds import RECHECK_S, Rounds
 
 log = logging.getLogger(__name__)
 

@@ -22,8 +22,8 @@ from edgek.errors import NetworkUnavailable
 from edgek.network.blocks import Spans, clip
 from edgek.network.external import Unannounced
 from edgek.network.links.host import IFF_UP, Links
-from edgek.network.links.route_plan import Interface
 from edgek.network.nftables.headers import surrogate
+from edgek.network.route_plan import Interface
 
 PREFIX = "eklb"
 LOOSE = "2"  # rp_filter: answers leave by the uplink, so what comes in by ours looks misrouted

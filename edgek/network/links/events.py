@@ -11,8 +11,8 @@ import re
 import socket
 import sys
 
-from edgek.classes import frozen
 from edgek.network.links.host import NODE_DEVICE, RTPROT_EDGEK, RTPROT_KERNEL, RTPROT_PEER
+from edgek.util.classes import frozen
 
 RTM_NEWLINK, RTM_DELLINK, RTM_NEWADDR, RTM_DELADDR, RTM_NEWROUTE, RTM_DELROUTE = (
     16,

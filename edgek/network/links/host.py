@@ -22,11 +22,11 @@ from pathlib import Path
 from typing import Any
 
 from edgek.api.machinery.dualstack import ipv6_block_of, ipv6_of
-from edgek.classes import evolve, frozen
 from edgek.errors import NetworkUnavailable
 from edgek.network.ipam import gateway
 from edgek.network.lan import Lan, Overlap, covers
 from edgek.network.links import ipv6
+from edgek.util.classes import evolve, frozen
 
 NODE_DEVICE = "edgek0"
 # What every pod routes through, by family; answered by a permanent neighbour.

@@ -16,7 +16,7 @@ from typing import Any
 
 from edgek.api.machinery import dualstack
 from edgek.errors import NetworkUnavailable
-from edgek.network.links import route_plan
+from edgek.network import route_plan
 from edgek.network.links.host import (
     IFF_LOOPBACK,
     IFF_UP,
@@ -29,16 +29,8 @@ from edgek.network.links.host import (
     Links,
 )
 from edgek.network.links.ipv6 import MTU_MIN
-from edgek.network.links.route_plan import (
-    TUNNEL_BYTES,
-    TUNNEL_PORT,
-    Entry,
-    How,
-    Interface,
-    Plan,
-    Route,
-)
 from edgek.network.links.wireguard import WG_DEVICE, WireGuardLink
+from edgek.network.route_plan import TUNNEL_BYTES, TUNNEL_PORT, Entry, How, Interface, Plan, Route
 
 TUNNEL_DEVICE = "edgek-vx"
 VNI = 7373  # any number that is the same on all nodes and nobody else's

@@ -18,12 +18,12 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Protocol
 
 from edgek.api.machinery.dualstack import pair
-from edgek.classes import frozen
 from edgek.errors import EdgekError, NetworkUnavailable
 from edgek.network.links.host import POD_GATEWAYS, HostEnd, Links, bits, host_end, mac
 from edgek.network.links.ipv6 import MTU_MIN
 from edgek.network.links.peers import PeerLinks
 from edgek.network.links.thread import LinkThread
+from edgek.util.classes import frozen
 
 if TYPE_CHECKING:
     from edgek.network.links.lan_device import LanDevice
@@ -43,7 +43,7 @@ def plugged() -> Callable[[str], bool]:
 
 
 class Done(Protocol):
-    """The part of `edgek.runtime.exec.nsexec.Completed` that is needed."""
+    """The part of `edgek.host.runtime.exec.nsexec.Completed` that is needed."""
 
     @property
     def exit_code(self) -> int: ...
@@ -54,7 +54,7 @@ class Done(Protocol):
 
 
 class NetworkNamespace(Protocol):
-    """The part of `edgek.runtime.exec.nsexec.Zygote` that is needed."""
+    """The part of `edgek.host.runtime.exec.nsexec.Zygote` that is needed."""
 
     async def run_in_netns(
         self, pid: int, argv: list[str], *, stdin: bytes, timeout_s: float

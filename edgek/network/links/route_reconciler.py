@@ -15,10 +15,13 @@ from edgek.api.core import Node
 from edgek.api.kinds.addresspool import IPAddressPool
 from edgek.api.machinery.dualstack import FAMILIES, IPV4, family
 from edgek.api.meta import ObjectKey
-from edgek.cache.snapshot import Snapshot
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.membership import View
+from edgek.cluster.security.trust import chosen_network
+from edgek.cluster.security.wirekey import verified_offer
 from edgek.config import Config, Encryption
 from edgek.errors import NetworkUnavailable
-from edgek.membership import View
+from edgek.host.facts.address import is_held, node_address
 from edgek.network.blocks import address_spans
 from edgek.network.external import (
     Claims,
@@ -33,14 +36,11 @@ from edgek.network.ipam import gateway
 from edgek.network.links.announce import Announcer, lifetime_s, uplink
 from edgek.network.links.host import Links
 from edgek.network.links.peers import PeerLinks
-from edgek.network.links.route_plan import How, Neighbour, Offer, inner, neighbours, plan
 from edgek.network.links.wireguard import WireGuardConfig, WireGuardLink
 from edgek.network.nftables.dataplane import Dataplane
 from edgek.network.nftables.render import packed, raw
 from edgek.network.pools import allowed_nodes, spans_of
-from edgek.node.address import is_held, node_address
-from edgek.security.trust import chosen_network
-from edgek.security.wirekey import verified_offer
+from edgek.network.route_plan import How, Neighbour, Offer, inner, neighbours, plan
 
 
 class Objects(Protocol):

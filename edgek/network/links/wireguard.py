@@ -13,14 +13,14 @@ from typing import Any
 
 from edgek.api.cluster import WireGuard
 from edgek.api.machinery.dualstack import ipv6_block_of, ipv6_of
-from edgek.classes import frozen
+from edgek.cluster.security.wirekey import WireGuardKey
 from edgek.errors import NetworkUnavailable
+from edgek.host.facts.advertised_key import AdvertisedKey
 from edgek.network.links.host import IFF_UP, Links, cause
 from edgek.network.links.ipv6 import MTU_MIN
-from edgek.network.links.route_plan import WG_BYTES, WireGuardPeer
 from edgek.network.links.wireguard_netlink import PeerChange, WireGuardKernel
-from edgek.node.advertised_key import AdvertisedKey
-from edgek.security.wirekey import WireGuardKey
+from edgek.network.route_plan import WG_BYTES, WireGuardPeer
+from edgek.util.classes import frozen
 
 WG_DEVICE = "edgek-wg"
 LOOSE = "2"  # rp_filter: the link itself checks sources, and takes what a returning peer sends

@@ -11,8 +11,8 @@ import socket
 from collections.abc import Iterable, Mapping
 from typing import Any, Protocol
 
-from edgek.classes import frozen
 from edgek.network.links.host import refused
+from edgek.util.classes import frozen
 
 GET_DEVICE, SET_DEVICE = 0, 1
 REQUEST, ACK, DUMP = 1, 4, 0x300

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from ipaddress import IPv4Network
 
-from edgek.classes import field, frozen
+from edgek.util.classes import field, frozen
 
 TABLE = "edgek"
 INET, IPV4, IPV6 = 1, 2, 10  # NFPROTO_*: both families, or one

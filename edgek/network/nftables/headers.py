@@ -10,7 +10,6 @@ from __future__ import annotations
 from hashlib import blake2b
 from ipaddress import IPv4Network, IPv6Network
 
-from edgek.classes import frozen
 from edgek.network.nftables.expressions import (
     IPV4,
     IPV6,
@@ -25,6 +24,7 @@ from edgek.network.nftables.expressions import (
     Snat,
     Step,
 )
+from edgek.util.classes import frozen
 
 SPARE = 12  # the first of four registers that no rule uses for itself
 _NOBODYS, _LOW_BITS = 0xF0000000, 0x0FFFFFFF  # 240.0.0.0/4

@@ -11,7 +11,6 @@ import socket
 import struct
 from collections.abc import Iterable, Iterator, Mapping
 
-from edgek.classes import frozen
 from edgek.errors import NetworkUnavailable
 from edgek.network.nftables import encoder
 from edgek.network.nftables.balancing import chain_id, count_chain
@@ -48,6 +47,7 @@ from edgek.network.nftables.nfnl import (
 from edgek.network.nftables.nfnl import SO_RCVBUFFORCE as RCVBUFFORCE
 from edgek.network.nftables.render import Changes, Element, count_element
 from edgek.network.nftables.table import Installed, Table
+from edgek.util.classes import frozen
 
 READ_RETRIES_MAX = 10  # others' transactions between our dumps make us read again
 NFNLGRP_NFTABLES = 7

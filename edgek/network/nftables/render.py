@@ -25,11 +25,10 @@ from ipaddress import (
 
 from edgek.api.apps import Endpoint, EndpointSlice
 from edgek.api.core import Service, ServicePort, ServiceSpec
+from edgek.api.kinds.hostports import ANY, HostPort
 from edgek.api.kinds.service import AFFINITY_S, ip_families, source_ranges, source_ranges_problem
 from edgek.api.machinery.dualstack import IPV6, origin
 from edgek.api.pod import Pod
-from edgek.api.podspec.hostports import ANY, HostPort
-from edgek.classes import evolve, field, frozen
 from edgek.network.nftables.balancing import Hold, chain_id, chain_of, hold_chain_id
 from edgek.network.nftables.expressions import (
     AFFINE,
@@ -46,6 +45,7 @@ from edgek.network.nftables.expressions import (
     UDP,
 )
 from edgek.network.nftables.headers import surrogate
+from edgek.util.classes import evolve, field, frozen
 
 ENDPOINTS_MAX = 1024  # of one port; each count in use costs a chain. More: the first 1,024 serve
 PROTOCOLS = {"TCP": TCP, "UDP": UDP}

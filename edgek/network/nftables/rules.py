@@ -22,8 +22,8 @@ from ipaddress import IPv4Network
 
 from attrs import evolve
 
-from edgek.network.links.route_plan import TUNNEL_PORT
 from edgek.network.nftables import loopback
+from edgek.network.nftables import policy_chains as isolation
 from edgek.network.nftables.balancing import to_endpoint
 from edgek.network.nftables.expressions import (
     DST_NAT,
@@ -61,7 +61,7 @@ from edgek.network.nftables.expressions import (
     Step,
 )
 from edgek.network.nftables.headers import SPARE, Family, families, prefix_of
-from edgek.network.policy import chains as isolation
+from edgek.network.route_plan import TUNNEL_PORT
 
 FORMAT = 14  # raised when a rule or what an element means changes: the table is replaced whole
 ANNOUNCED = b"eklb"  # how devices begin that carry an external address; pods' are "ek" and hex

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Protocol
 
-from edgek.classes import frozen
 from edgek.network.nftables.balancing import chain_id_of, count_chain
 from edgek.network.nftables.expressions import Program
 from edgek.network.nftables.render import Changes
+from edgek.util.classes import frozen
 
 
 @frozen

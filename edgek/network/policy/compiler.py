@@ -16,12 +16,11 @@ from contextlib import suppress
 from hashlib import blake2b
 
 from edgek.api.core import Namespace
+from edgek.api.kinds.pod_state import is_terminal
 from edgek.api.meta import LabelSelector, ObjectKey, StrMap
 from edgek.api.networkpolicy import IPBlock, NetworkPolicy, NetworkPolicyPeer, NetworkPolicyPort
 from edgek.api.pod import Pod
-from edgek.api.podspec.state import is_terminal
 from edgek.api.selectors import matches, selector_text
-from edgek.classes import define, field, frozen
 from edgek.errors import Invalid
 from edgek.network.ipam import contains, relay
 from edgek.network.nftables.desired_state import DesiredState
@@ -36,8 +35,8 @@ from edgek.network.nftables.expressions import (
     TCP,
     UDP,
 )
+from edgek.network.nftables.policy_chains import ANYBODY, EGRESS, INGRESS
 from edgek.network.nftables.render import DNS_PORT, packed
-from edgek.network.policy.chains import ANYBODY, EGRESS, INGRESS
 from edgek.network.policy.ranges import (
     Class,
     Profile,
@@ -52,6 +51,7 @@ from edgek.network.policy.ranges import (
     resolved,
     with_dns_rules,
 )
+from edgek.util.classes import define, field, frozen
 
 LABEL_SETS_MAX = 10_000  # remembered with the terms that match them; more: it begins anew
 DNS_NAMESPACE, DNS_LABELS = "kube-system", {"k8s-app": "kube-dns"}

@@ -13,9 +13,9 @@ from itertools import pairwise
 
 from edgek.api.networkpolicy import IPBlock, NetworkPolicyPort
 from edgek.api.pod import Pod
-from edgek.classes import frozen
 from edgek.network.nftables.expressions import TCP, UDP
 from edgek.network.nftables.render import DNS_PORT
+from edgek.util.classes import frozen
 
 PROTOCOLS = {"TCP": TCP, "UDP": UDP, "SCTP": 132}
 PORT_MAX, PROTOCOL_MAX = 65535, 255

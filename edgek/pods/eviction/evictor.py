@@ -1,8 +1,8 @@
 """Names the largest users of a node's memory or process IDs, and evicts a pod if that helps.
 
-`node/pressure.py` decides when, and repeats the call while the shortage lasts. `ranking.py` chooses
-the pod. As in Kubernetes, an evicted pod has failed: its controller replaces it, and a pod without
-a controller is not replaced.
+`host/facts/pressure.py` decides when, and repeats the call while the shortage lasts. `ranking.py`
+chooses the pod. As in Kubernetes, an evicted pod has failed: its controller replaces it, and a pod
+without a controller is not replaced.
 
 Disk pressure is handled in `controllers/nodes/disk_pressure.py`.
 """
@@ -18,7 +18,7 @@ from edgek.api.kinds.node import USED_BY, USED_BY_HOST, USED_BY_PODS
 from edgek.api.pod import Pod
 from edgek.controllers.nodes.disk_pressure import can_move
 from edgek.controllers.scheduler.priority import priorities
-from edgek.node.health import MEMORY, PIDS, Shortage
+from edgek.host.facts.health import MEMORY, PIDS, Shortage
 from edgek.pods.dependencies import Dependencies
 from edgek.pods.eviction import ranking
 from edgek.pods.usage import Gauge

@@ -14,12 +14,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 
+from edgek.api.kinds.pod_state import is_active
 from edgek.api.pod import Pod
-from edgek.api.podspec.state import is_active
 from edgek.controllers.scheduler.priority import BUILT_IN
-from edgek.node.health import MEMORY, Shortage
-from edgek.node.usage import Sample
-from edgek.scheduling.demand import demand
+from edgek.controllers.scheduling.demand import demand
+from edgek.host.facts.health import MEMORY, Shortage
+from edgek.host.facts.usage import Sample
 
 CRITICAL = min(BUILT_IN.values())
 Found = Mapping[str, Mapping[str, Sample]]  # pod uid -> container name -> usage

@@ -11,9 +11,9 @@ from math import inf
 
 from attrs import evolve
 
+from edgek.api.kinds.pod_state import EVICTED, is_evicted
 from edgek.api.machinery import times
 from edgek.api.pod import Pod, PodStatus
-from edgek.api.podspec.state import EVICTED, is_evicted
 from edgek.controllers.nodes.disk_pressure import evicted
 from edgek.pods.state import Context, PodState
 

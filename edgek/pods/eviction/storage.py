@@ -15,9 +15,10 @@ import trio
 from edgek.api.meta import ObjectKey
 from edgek.config import Config
 from edgek.errors import EdgekError
-from edgek.mounts.prepare import empty_dir, pod_dir
-from edgek.mounts.rootwork import RootWork
-from edgek.mounts.usage import (
+from edgek.host.facts.disk import read_room
+from edgek.host.mounts.prepare import empty_dir, pod_dir
+from edgek.host.mounts.rootwork import RootWork
+from edgek.host.mounts.usage import (
     LOOK_S,
     DiskScan,
     StorageLimits,
@@ -28,10 +29,9 @@ from edgek.mounts.usage import (
     on_disk,
     parse_du,
 )
-from edgek.node.disk import read_room
+from edgek.host.runtime.interface import Runtime
+from edgek.host.runtime.model import ObservedContainer
 from edgek.pods.state import PodState
-from edgek.runtime.interface import Runtime
-from edgek.runtime.model import ObservedContainer
 
 log = logging.getLogger(__name__)
 SURVEY_S = 30.0  # for measuring all pods of a disk that has become short

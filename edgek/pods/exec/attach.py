@@ -18,7 +18,7 @@ from pathlib import Path
 import trio
 
 from edgek.errors import BadRequest, Unavailable
-from edgek.runtime.exec.oci import conmon_of
+from edgek.host.runtime.exec.oci import conmon_of
 
 PACKET_BYTES_MAX = 8192 + 1  # conmon's buffer and the stream byte.
 STDIN_BYTES_MAX = 8192  # conmon reads no more of one packet.

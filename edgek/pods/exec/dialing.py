@@ -16,7 +16,7 @@ import sys
 import trio
 
 from edgek.errors import BadRequest, Unavailable
-from edgek.runtime.exec.nsexec import Zygote
+from edgek.host.runtime.exec.nsexec import Zygote
 
 CONNECT_TIMEOUT_S = 10.0
 # It runs as `python -I -S -c` and imports only built-in modules, so that it starts quickly.

@@ -10,10 +10,10 @@ from edgek.api.container import Container, PodSecurityContext, SecurityContext
 from edgek.api.pod import Pod
 from edgek.config import Config
 from edgek.errors import BadRequest, NotFound, RuntimeFailed
-from edgek.mounts.prepare import empty_dir, memory_dir
-from edgek.mounts.usage import MEMORY
-from edgek.runtime.exec import oci
-from edgek.runtime.exec.overrides import Overrides
+from edgek.host.mounts.prepare import empty_dir, memory_dir
+from edgek.host.mounts.usage import MEMORY
+from edgek.host.runtime.exec import oci
+from edgek.host.runtime.exec.overrides import Overrides
 from edgek.storage.file_access import UNMAPPED_ID
 from edgek.storage.programs import python_module
 

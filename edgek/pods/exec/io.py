@@ -15,20 +15,20 @@ from typing import TYPE_CHECKING, Protocol
 import trio
 
 from edgek.api.container import Container
+from edgek.api.kinds.pod_state import is_one_off
 from edgek.api.pod import ContainerStatus, Pod
-from edgek.api.podspec.state import is_one_off
 from edgek.config import Config
 from edgek.errors import BadRequest, NotFound, Unavailable
-from edgek.mounts.cleanup import pause_pid
-from edgek.node.usage import Measured, Sample
+from edgek.host.facts.usage import Measured, Sample
+from edgek.host.mounts.cleanup import pause_pid
+from edgek.host.runtime.exec.nsexec import Session, Zygote
+from edgek.host.runtime.exec.oci import conmon_of
+from edgek.host.runtime.exec.overrides import NONE, Overrides
 from edgek.pods.exec.attach import Attached, attach, check_stdin
 from edgek.pods.exec.dialing import dial
 from edgek.pods.logs import reader as log_files
 from edgek.pods.logs.reader import LogFile, LogOptions, log_path, read_log, since_time
 from edgek.pods.usage import Gauge
-from edgek.runtime.exec.nsexec import Session, Zygote
-from edgek.runtime.exec.oci import conmon_of
-from edgek.runtime.exec.overrides import NONE, Overrides
 
 if TYPE_CHECKING:
     from edgek.pods.exec.replay import Replayed

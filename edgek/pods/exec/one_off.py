@@ -10,7 +10,7 @@ from functools import partial
 
 import trio
 
-from edgek.api.podspec.state import CUT_OFF
+from edgek.api.kinds.pod_state import CUT_OFF
 from edgek.errors import RuntimeFailed, Unavailable
 from edgek.pods.exec.attach import Attached, FirstClient
 from edgek.pods.worker import PodWorker

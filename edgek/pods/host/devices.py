@@ -31,15 +31,15 @@ from edgek.api.podspec.devices import (
     is_device,
     views_of_dev,
 )
-from edgek.mounts.model import Mount
-from edgek.node import device_nodes as nodes
-from edgek.node.devices import Devices, has_twin
+from edgek.host.facts import device_nodes as nodes
+from edgek.host.facts.devices import Devices, has_twin
+from edgek.host.mounts.model import Mount
+from edgek.host.runtime.ids import Ids
+from edgek.host.runtime.model import ObservedContainer, Phase, WaitingReason
+from edgek.host.runtime.podman.security_context import User
 from edgek.pods.host import hostpath_advice
 from edgek.pods.plan import should_restart
 from edgek.pods.state import PodState
-from edgek.runtime.ids import Ids
-from edgek.runtime.model import ObservedContainer, Phase, WaitingReason
-from edgek.runtime.podman.security_context import User
 
 PROC = Path("/proc")
 RECHECK_S = 10.0  # Nothing announces a device that has neither a grant nor a class.
@@ -211,8 +211,8 @@ def closed_devices(
 
 
 def _refused(paths: Sequence[str]) -> str:
-    from edgek.install.grants.device import refusals
-    from edgek.install.system import InstallError
+    from edgek.host.install.grants.device import refusals
+    from edgek.host.install.system import InstallError
 
     with suppress(OSError, InstallError):  # The command will then give the reason.
         for path, reason in refusals(paths).items():

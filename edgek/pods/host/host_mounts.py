@@ -9,8 +9,8 @@ import trio
 
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.storageclass import StorageClass
-from edgek.mounts.folders import SNAPSHOTS
-from edgek.mounts.protected import Protected
+from edgek.host.mounts.folders import SNAPSHOTS
+from edgek.host.mounts.protected import Protected
 from edgek.pods.dependencies import Dependencies
 from edgek.storage.layout import mounts
 

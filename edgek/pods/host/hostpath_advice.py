@@ -14,10 +14,10 @@ from pathlib import Path
 from edgek.api.container import Container
 from edgek.api.meta import Object
 from edgek.api.pod import Pod
-from edgek.mounts.model import Mount
-from edgek.mounts.prepare import Source
-from edgek.runtime.ids import Ids
-from edgek.runtime.podman.security_context import User
+from edgek.host.mounts.model import Mount
+from edgek.host.mounts.prepare import Source
+from edgek.host.runtime.ids import Ids
+from edgek.host.runtime.podman.security_context import User
 
 
 def warnings(
@@ -96,7 +96,7 @@ def _remedy(
     workload: Object | None,
 ) -> str:
     """Return a way to get access that takes it from nobody."""
-    from edgek.mounts import folders  # An idle agent does not need its memory.
+    from edgek.host.mounts import folders  # An idle agent does not need its memory.
 
     if top := folders.of_project(path, workload):
         grant = folders.command(top, keep_owners=True)

@@ -14,10 +14,10 @@ from edgek.api.kinds.workloadpolicy import LAN_ADDRESS, WorkloadPolicy
 from edgek.api.meta import Condition, get_condition
 from edgek.api.pod import Pod
 from edgek.errors import NetworkUnavailable
+from edgek.host.runtime.model import Phase, PlanInputs
 from edgek.network.links.lan_device import Outcome, Wish
 from edgek.pods.dependencies import Dependencies
 from edgek.pods.state import Context, PodState
-from edgek.runtime.model import Phase, PlanInputs
 from edgek.util.backoff import next_backoff_s
 
 RETRY_S_MIN, RETRY_S_MAX = 1.0, 15.0

@@ -12,8 +12,8 @@ from pathlib import Path
 from edgek.api.container import Container
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.pod import Pod
-from edgek.cache.snapshot import Snapshot
-from edgek.mounts.table import entries
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.host.mounts.table import entries
 from edgek.pods.host.unwritable import is_unmappable
 
 

@@ -11,11 +11,11 @@ from edgek.api.container import Container
 from edgek.api.grant import LOGS
 from edgek.api.pod import Pod
 from edgek.api.volume import Volume
+from edgek.controllers.scheduling.monitoring import DOCKER_LOGS, LOG_FOLDERS, is_for_logs, required
 from edgek.errors import RuntimeFailed
-from edgek.mounts.model import Mount
+from edgek.host.mounts.model import Mount
+from edgek.host.runtime.podman.oom import CGROUPS
 from edgek.pods.dependencies import Dependencies
-from edgek.runtime.podman.oom import CGROUPS
-from edgek.scheduling.monitoring import DOCKER_LOGS, LOG_FOLDERS, is_for_logs, required
 
 
 def require_grants(pod: Pod, deps: Dependencies) -> None:

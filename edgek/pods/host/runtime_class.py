@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from edgek.api.kinds.runtimeclass import NVIDIA, NVIDIA_GPU, RuntimeClass, handler_of
-from edgek.cache.snapshot import Snapshot
+from edgek.cluster.cache.snapshot import Snapshot
 from edgek.errors import Unavailable
 
 # These isolate a container in the same way, so either serves a pod that asks for the other.

@@ -20,12 +20,12 @@ from edgek.api.kinds.pod import FOLDERS_WRITABLE
 from edgek.api.meta import Condition, get_condition
 from edgek.api.pod import PodStatus
 from edgek.errors import Unavailable
-from edgek.mounts import folders
-from edgek.mounts.folders import Folders
-from edgek.mounts.model import Mount
-from edgek.mounts.table import Entry, Table, entries
+from edgek.host.mounts import folders
+from edgek.host.mounts.folders import Folders
+from edgek.host.mounts.model import Mount
+from edgek.host.mounts.table import Entry, Table, entries
+from edgek.host.runtime.podman.security_context import User
 from edgek.pods.dependencies import Dependencies
-from edgek.runtime.podman.security_context import User
 
 NOBODY = 65534  # It stands in for a user whom only the image knows, and who owns no file there.
 PROBE_S = 5.0

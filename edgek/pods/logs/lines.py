@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from datetime import datetime
 
-from edgek.classes import frozen
+from edgek.util.classes import frozen
 
 # conmon writes at most 8 KiB of message on a line, so a line longer than this is corrupt.
 LINE_BYTES_MAX = 64 << 10

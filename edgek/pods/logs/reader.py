@@ -17,18 +17,11 @@ from typing import Protocol
 
 import trio
 
-from edgek.classes import frozen
 from edgek.errors import NotFound, TooManyRequests
 from edgek.pods.logs.lines import Assembler, TailCounter
 from edgek.pods.logs.rotation import numbered
-from edgek.util.inotify import (
-    IN_CLOSE_WRITE,
-    IN_CREATE,
-    IN_DELETE,
-    IN_MODIFY,
-    IN_MOVED_TO,
-    Inotify,
-)
+from edgek.util.classes import frozen
+from edgek.util.inotify import IN_CLOSE_WRITE, IN_CREATE, IN_DELETE, IN_MODIFY, IN_MOVED_TO, Inotify
 
 CHUNK_BYTES = 64 << 10
 # Threads that read old data at once. They keep a slow SD card from blocking the agent.

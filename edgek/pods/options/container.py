@@ -23,11 +23,11 @@ from edgek.api.podspec.options import (
     user_named,
 )
 from edgek.errors import Unavailable
-from edgek.mounts import fill
-from edgek.mounts.cleanup import pause_pid
-from edgek.mounts.model import Mount
+from edgek.host.mounts import fill
+from edgek.host.mounts.cleanup import pause_pid
+from edgek.host.mounts.model import Mount
+from edgek.host.runtime.model import Image
 from edgek.pods.dependencies import Dependencies
-from edgek.runtime.model import Image
 
 FILL_TIMEOUT_S = 900.0  # for a gigabyte of small files on a slow card
 _UNLIMITED = 2**64 - 1

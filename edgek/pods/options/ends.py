@@ -14,13 +14,13 @@ from signal import SIGKILL
 
 from attrs import evolve
 
+from edgek.api.kinds.pod_state import CUT_OFF, SIGNALLED
 from edgek.api.podspec.options import restart_rule
-from edgek.api.podspec.state import CUT_OFF, SIGNALLED
+from edgek.host.runtime.model import ObservedContainer, Phase
 from edgek.pods.adopt import interrupted
 from edgek.pods.plan import has_ended
 from edgek.pods.state import PodState
 from edgek.pods.status import end_reason
-from edgek.runtime.model import ObservedContainer, Phase
 
 OUTLIVE_S = 3.0
 SIGNAL_ACTS_S = 10.0  # A later exit is not the effect of a signal such as SIGHUP.

@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
-from edgek.api.groups import PASSED, PROBATION, REVERTING, ROLLED_BACK
+from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.job import Job
 from edgek.api.kinds.pod import HEALTHY
 from edgek.api.meta import ObjectKey, ObjectMeta, get_condition
 from edgek.api.pod import ContainerStatus, Pod
-from edgek.api.podspec import state as podstate
 from edgek.api.podspec.options import COMPOSE_SERVICE, DEPENDS_ON, entries
-from edgek.api.updates import group_of
-from edgek.cache.snapshot import Snapshot, workload_of
-from edgek.updates.migrations import is_first, is_rerun
+from edgek.api.stored.group_record import PASSED, PROBATION, REVERTING, ROLLED_BACK
+from edgek.api.stored.update_record import group_of
+from edgek.cluster.cache.snapshot import Snapshot, workload_of
+from edgek.projects.updates.attempts.migrations import is_first, is_rerun
 
 _GOALS = {"started": "start", "healthy": "become ready", "completed": "complete in its Job"}
 

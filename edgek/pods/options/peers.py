@@ -7,11 +7,11 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from edgek.api.kinds import pod_state as podstate
 from edgek.api.pod import Pod
-from edgek.api.podspec import state as podstate
 from edgek.api.podspec.options import DEPENDS_ON, entries
-from edgek.cache.node_liveness import away_since
-from edgek.cache.snapshot import Snapshot
+from edgek.cluster.cache.node_liveness import away_since
+from edgek.cluster.cache.snapshot import Snapshot
 
 Known = dict[tuple[str, str], frozenset[str]]  # by container id and dependency, its addresses
 

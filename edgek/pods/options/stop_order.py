@@ -7,12 +7,12 @@ from typing import NamedTuple
 
 from edgek.api.kinds.deployment import Deployment
 from edgek.api.kinds.job import Job
+from edgek.api.kinds.pod_state import is_deleting
 from edgek.api.kinds.statefulset import StatefulSet
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import DEPENDS_ON, entries
-from edgek.api.podspec.state import is_deleting
-from edgek.cache.snapshot import Snapshot
-from edgek.explain.findings import top_workload
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.controllers.findings import top_workload
 from edgek.pods.options.gate import lost_its_workload
 from edgek.pods.termination import STOP_MARGIN_S, grace_s
 

@@ -12,13 +12,14 @@ import trio
 
 from edgek.api.podspec import vpn_client
 from edgek.errors import NetworkUnavailable
-from edgek.mounts.prepare import dns_ip, name_servers
+from edgek.host.mounts.prepare import dns_ip, name_servers
+from edgek.host.runtime.model import ObservedContainer
+from edgek.host.runtime.podman.oom import cgroup_of
 from edgek.network.nftables.kill_switch import is_private
 from edgek.pods.dependencies import Dependencies
-from edgek.pods.options import health, vpn
+from edgek.pods.options import vpn
+from edgek.pods.probes import health
 from edgek.pods.state import Context, PodState
-from edgek.runtime.model import ObservedContainer
-from edgek.runtime.podman.oom import cgroup_of
 
 log = logging.getLogger(__name__)
 

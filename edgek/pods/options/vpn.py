@@ -13,7 +13,7 @@ from __future__ import annotations
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import DEPENDS_ON, entries
 from edgek.api.podspec.vpn_client import client_of
-from edgek.runtime.model import Hook, ObservedContainer, ObservedPod, Phase, PlanInputs
+from edgek.host.runtime.model import Hook, ObservedContainer, ObservedPod, Phase, PlanInputs
 
 # How long the others wait for a tunnel, if the client has no health check and if it has one.
 TUNNEL_WAIT_S, HEALTH_WAIT_S = 15.0, 120.0

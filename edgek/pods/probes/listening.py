@@ -14,13 +14,13 @@ from math import inf
 from pathlib import Path
 
 from edgek.api.core import Service
-from edgek.api.podspec.hostports import as_docker, host_ports
-from edgek.cache.snapshot import Snapshot
-from edgek.controllers.networking.backends import Sockets, needs, target_port
+from edgek.api.kinds.hostports import as_docker, host_ports
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.network.backends import Sockets, needs, target_port
 from edgek.network.listeners import tcp_ipv4_only, tcp_listeners
+from edgek.network.routes.usage import routed_ports
 from edgek.pods.dependencies import ServiceRouting
 from edgek.pods.state import PodState
-from edgek.routes.usage import routed_ports
 from edgek.util.backoff import next_backoff_s
 
 PROC = Path("/proc")

@@ -26,12 +26,12 @@ from edgek import __version__
 from edgek.api.container import Container, GRPCAction, HTTPGetAction, Probe, TCPSocketAction
 from edgek.api.pod import Pod
 from edgek.errors import EdgekError, NotFound
-from edgek.mounts.expansion import expand, written
+from edgek.host.mounts.expansion import expand, written
+from edgek.host.runtime.exec.nsexec import Zygote
+from edgek.host.runtime.exec.oci import container_id
+from edgek.host.runtime.model import ProbeFacts
 from edgek.pods.probes.grpc import NotServing, check_health
 from edgek.pods.probes.schedule import Due, Probes, Result
-from edgek.runtime.exec.nsexec import Zygote
-from edgek.runtime.exec.oci import container_id
-from edgek.runtime.model import ProbeFacts
 from edgek.util.sockets import connect
 
 log = logging.getLogger(__name__)

@@ -26,7 +26,7 @@ from math import inf
 from random import Random
 
 from edgek.api.container import Container, Probe
-from edgek.classes import define, frozen
+from edgek.util.classes import define, frozen
 
 PERIOD_S, TIMEOUT_S, SUCCESSES, FAILURES = 10, 1, 1, 3  # Kubernetes' defaults
 EARLY_FIRST_S = 0.1

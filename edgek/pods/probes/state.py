@@ -7,9 +7,9 @@ from math import inf
 import trio
 
 from edgek.api.podspec.options import HEALTHCHECK
+from edgek.host.runtime.model import ObservedContainer, ProbeFacts
 from edgek.pods.dependencies import Probing
 from edgek.pods.state import Context, PodState
-from edgek.runtime.model import ObservedContainer, ProbeFacts
 
 
 class ProbeTasks:
@@ -23,7 +23,7 @@ class ProbeTasks:
         state, context, probing = self._state, self._context, self._probing
         spec, marks, unhealthy_s = state.spec(c.name), state.pod.metadata.annotations, inf
         if spec is not None and HEALTHCHECK in marks:
-            from edgek.pods.options import health
+            from edgek.pods.probes import health
 
             spec, unhealthy_s = health.probed(marks, spec, c.health)
         if (

@@ -31,12 +31,9 @@ import orjson
 import trio
 
 from edgek.api.kinds.backupschedule import REPOSITORY, BackupSchedule
-from edgek.backup import images, offsite, probing, repository, restore, volumes
-from edgek.backup.contents import contents
-from edgek.backup.context import Job, Progress, ProjectJob, cluster_of
-from edgek.classes import asdict, evolve, frozen
+from edgek.cluster.security.authority import Authority
+from edgek.cluster.store.api import Document
 from edgek.errors import BadRequest, EdgekError, UnknownRoute
-from edgek.security.authority import Authority
 from edgek.server.backup import transfers
 from edgek.server.context import Context, dry_run
 from edgek.server.http.messages import Answer, Call, Query, Reply, Request, Send, Stream
@@ -45,13 +42,16 @@ from edgek.server.routes import Route
 from edgek.server.streams import forward
 from edgek.server.volumes import answers
 from edgek.server.volumes.answers import Records, is_elsewhere, pacer_of, recorded, subject_of
+from edgek.storage.backup import images, offsite, probing, repository, restore, volumes
+from edgek.storage.backup.contents import contents
+from edgek.storage.backup.context import Job, Progress, ProjectJob, cluster_of
 from edgek.storage.offsite.sender import CACHE, Access
 from edgek.storage.offsite.states import UNUSABLE
 from edgek.storage.operations import lookup
 from edgek.storage.operations.context import node_volumes
 from edgek.storage.programs import Source
-from edgek.store.api import Document
 from edgek.util import progress
+from edgek.util.classes import asdict, evolve, frozen
 from edgek.util.nursery import tasks
 
 PATH = "/apis/edgek.dev/v1/backup"
@@ -71,7 +71,7 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
 
 @frozen
 class Members:
-    """Implements `edgek.backup.context.Members` with `images`, `offsite` and `instant`."""
+    """Implements `edgek.storage.backup.context.Members` with `images`, `offsite` and `instant`."""
 
     _context: Context
     _asked_by: str = ""  # a member, whose request is not passed on

@@ -12,10 +12,10 @@ from contextlib import suppress
 import orjson
 import trio
 
-from edgek.backup.context import Progress
-from edgek.document import Document
+from edgek.api.document import Document
 from edgek.errors import EdgekError, PeerUnavailable, Unavailable
 from edgek.server.http.messages import Send, Stream
+from edgek.storage.backup.context import Progress
 from edgek.util.nursery import tasks
 
 ALIVE_S = 30.0  # An older member accepts the spaces of three weeks.

@@ -11,14 +11,14 @@ from urllib.parse import quote
 import orjson
 import trio
 
+from edgek.api.document import Doc
 from edgek.api.meta import ObjectKey
 from edgek.api.registry import KINDS
-from edgek.classes import frozen
-from edgek.document import Doc
 from edgek.errors import EdgekError
 from edgek.server.context import Context
 from edgek.server.http.messages import JSON, Answer, Query, Reply, Request
 from edgek.server.rest.patch import STRATEGIC
+from edgek.util.classes import frozen
 
 Handle = Callable[[Context, Request], Awaitable[Answer]]
 

@@ -19,10 +19,10 @@ from typing import Any, TypeVar
 import orjson
 import trio
 
+from edgek.api.document import Doc
 from edgek.api.patch import editing
 from edgek.api.patch.diff import difference
 from edgek.api.patch.merge import strategic_merge
-from edgek.document import Doc
 from edgek.errors import BadRequest
 from edgek.server.context import Context, dry_run
 from edgek.server.dashboard.caller import Caller, Handle, error_of, path_of

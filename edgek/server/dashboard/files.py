@@ -7,13 +7,12 @@ import hashlib
 from functools import cache
 from pathlib import Path
 
-from edgek import dashboard
 from edgek.errors import NotFound
 from edgek.server.context import Context
 from edgek.server.http.messages import TEXT, Reply, Request
 from edgek.server.routes import Route
 
-FOLDER = Path(dashboard.__file__).with_name("static")
+FOLDER = Path(__file__).with_name("static")
 TYPES = {
     ".html": "text/html; charset=utf-8",
     ".js": "text/javascript; charset=utf-8",

@@ -6,8 +6,8 @@ from ipaddress import ip_address
 
 import trio
 
+from edgek.api.document import Doc
 from edgek.config import Config
-from edgek.document import Doc
 from edgek.errors import Unavailable
 from edgek.server import blocked_ports
 from edgek.server.port import Port

@@ -7,12 +7,12 @@ import re
 
 from attrs import evolve
 
-from edgek.access.principal import MASTERS
-from edgek.dashboard.sessions import CODE_S, Sessions, token_of
+from edgek.controllers.access.principal import MASTERS
 from edgek.errors import BadRequest, Forbidden
 from edgek.server import audit
 from edgek.server.context import Context
 from edgek.server.dashboard import link_port
+from edgek.server.dashboard.sessions import CODE_S, Sessions, token_of
 from edgek.server.http.messages import Reply, Request
 from edgek.server.port import Port
 from edgek.server.routes import Route

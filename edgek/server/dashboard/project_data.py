@@ -9,24 +9,24 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 
-from edgek.access import project_rights
 from edgek.api.core import Node
+from edgek.api.document import Doc
 from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.kinds.restorepoint import RestorePoint
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
-from edgek.behaviours import project_reports as reports
-from edgek.behaviours.registry import settled
+from edgek.controllers.access import project_rights
+from edgek.controllers.claims.replicas import is_lost
+from edgek.controllers.settled import UNSETTLED
 from edgek.controllers.storage import replica_points
 from edgek.controllers.storage.places import Place
-from edgek.controllers.storage.replicas import is_lost
-from edgek.document import Doc
 from edgek.errors import Forbidden
-from edgek.explain.settled import UNSETTLED
 from edgek.projects.project import Project
 from edgek.server.context import Context
 from edgek.server.native.insight import DATA_KINDS
+from edgek.status.behaviours.registry import settled
+from edgek.status.reports import project_reports as reports
 from edgek.storage.operations.context import is_administrator
 
 _TONES = {"Protected": "ok", "Failing": "bad"}  # Every other state is a warning.

@@ -10,15 +10,15 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 
 from edgek.api.codec import unstructure
+from edgek.api.document import Doc, Document
 from edgek.api.meta import ObjectKey
-from edgek.behaviours import project_reports as reports
-from edgek.document import Doc, Document
 from edgek.projects import state, stopping
 from edgek.projects.project import AnyWorkload, Project, compose_name
 from edgek.server.context import Context, caught_up
 from edgek.server.dashboard import project_data
 from edgek.server.http.messages import Reply, Request
 from edgek.server.routes import Route
+from edgek.status.reports import project_reports as reports
 
 
 async def serve(context: Context, _route: Route, request: Request) -> Reply:

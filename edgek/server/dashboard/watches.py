@@ -23,15 +23,15 @@ import orjson
 import trio
 from attrs import evolve
 
-from edgek.access.authorizer import Rights
 from edgek.api.kinds.rbac import RoleBinding
 from edgek.api.meta import ObjectKey
+from edgek.cluster.store.api import Document
+from edgek.controllers.access.authorizer import Rights
 from edgek.errors import BadRequest, Compacted, EdgekError, Forbidden, TooManyRequests
 from edgek.server import permissions, routes, statuses
 from edgek.server.context import Context, kind_of
 from edgek.server.http.messages import Answer, Query, Reply, Request, Send, Socket, Stream, Upgrade
 from edgek.server.routes import Route
-from edgek.store.api import Document
 
 PROTOCOL = "watch.edgek.dev"
 SUBSCRIPTIONS_MAX = 100

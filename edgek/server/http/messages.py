@@ -8,9 +8,9 @@ from urllib.parse import parse_qsl
 
 import orjson
 
-from edgek.access.principal import ADMINISTRATOR, Principal
-from edgek.classes import field, frozen
+from edgek.controllers.access.principal import ADMINISTRATOR, Principal
 from edgek.errors import BadRequest
+from edgek.util.classes import field, frozen
 
 JSON = "application/json"
 TEXT = "text/plain; charset=utf-8"

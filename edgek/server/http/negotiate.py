@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from functools import lru_cache
 
-from edgek.classes import frozen
 from edgek.server.http.messages import Request
+from edgek.util.classes import frozen
 
 APPLY = "application/apply-patch+yaml"  # the content type of server-side apply
 ACCEPTS_KEPT = 64  # clients send few different ones

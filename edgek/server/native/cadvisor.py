@@ -6,9 +6,9 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from edgek.api.core import Node
 from edgek.api.pod import Pod
-from edgek.node import counters
-from edgek.node.counters import Reading
-from edgek.node.usage import read_host
+from edgek.host.facts import counters
+from edgek.host.facts.counters import Reading
+from edgek.host.facts.usage import read_host
 
 
 def read(

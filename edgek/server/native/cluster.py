@@ -117,8 +117,8 @@ def _stranded(context: Context, node: str) -> dict[str, Any]:
 
 async def _successor(context: Context, method: str, old: str, request: Request) -> Reply:
     """Hand what a removed node has left to another, and say what still names the removed one."""
-    from edgek.controllers.storage.replicas import is_removed
-    from edgek.projects import replacement
+    from edgek.controllers.claims.replicas import is_removed
+    from edgek.projects.recovery import replacement
 
     await context.cache.wait_revision(context.store.revision())
     snapshot = context.cache.snapshot

@@ -13,14 +13,14 @@ from typing import Any, Protocol, cast
 
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
+from edgek.cluster.replication.registers import Conflict, Version, WriteStamp
+from edgek.cluster.store.api import Restore
 from edgek.controllers.lifecycle.orphans import orphaned
 from edgek.controllers.runtime.conflict_events import has_controller
 from edgek.errors import BadRequest
-from edgek.replication.registers import Conflict, Version, WriteStamp
 from edgek.server.context import Context, admission, find_kind
 from edgek.server.http.messages import Reply, Request
 from edgek.server.rest.bodies import read_body
-from edgek.store.api import Restore
 
 LISTED_MAX = 1000  # registers in one answer; nobody reads more, and "more" says so
 

@@ -21,12 +21,12 @@ from edgek.api.kinds.backupschedule import BackupPath, BackupSchedule
 from edgek.api.kinds.persistentvolume import INTO_FOLDER, PersistentVolume
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
-from edgek.controllers.storage.folders import target_of
+from edgek.cluster.store.api import Document
+from edgek.controllers.claims.folders import target_of
 from edgek.controllers.storage.places import CLAIM, FOLDER, IMAGE, SHARE, STATIC, Place, inclusion
 from edgek.errors import Conflict, EdgekError
-from edgek.explain.unprotected import in_compose
-from edgek.printers.ages import human
 from edgek.projects.project import Project
+from edgek.projects.updates.attempts import coverage
 from edgek.server.context import Context, caught_up
 from edgek.server.http.messages import Answer, Call, Query, Reply, Request
 from edgek.server.native import next_point
@@ -34,11 +34,11 @@ from edgek.server.native.insight import DATA_KINDS, visible_places
 from edgek.server.rest.events import cluster_events
 from edgek.server.routes import Route
 from edgek.server.streams import forward
+from edgek.status.explain.unprotected import in_compose
+from edgek.status.printers.ages import human
 from edgek.storage.offsite import layout, sender
 from edgek.storage.operations import snapshots
 from edgek.storage.operations.context import Items, is_administrator
-from edgek.store.api import Document
-from edgek.updates import coverage
 from edgek.util.humanize import binary_size
 
 ANSWER_BYTES_MAX = 4 << 20

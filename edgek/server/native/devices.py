@@ -7,15 +7,15 @@ from __future__ import annotations
 
 import trio
 
+from edgek.cluster.store.api import Document
 from edgek.errors import Unavailable
-from edgek.install.grants.device import refusals
-from edgek.install.system import InstallError
-from edgek.node import device_nodes as nodes
+from edgek.host.facts import device_nodes as nodes
+from edgek.host.install.grants.device import refusals
+from edgek.host.install.system import InstallError
 from edgek.server.context import Context
 from edgek.server.http.messages import Answer, Reply, Request
 from edgek.server.rest.metrics import Gathering
 from edgek.server.routes import Route
-from edgek.store.api import Document
 
 
 async def serve(context: Context, _route: Route, request: Request) -> Answer:

@@ -13,24 +13,26 @@ from collections.abc import Sequence
 
 import orjson
 
-from edgek.api import failovers, levels
+from edgek.api import levels
 from edgek.api.cluster import Member
-from edgek.api.failovers import Order
+from edgek.api.document import Doc
 from edgek.api.pod import Pod
-from edgek.behaviours import failover_reports as reports
-from edgek.cache.snapshot import Snapshot
-from edgek.classes import evolve
+from edgek.api.stored import failovers
+from edgek.api.stored.failovers import Order
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Write
+from edgek.controllers.claims import replicas
 from edgek.controllers.runtime.writes import edit, with_annotations
-from edgek.controllers.storage import replicas, switch
-from edgek.document import Doc
+from edgek.controllers.storage import switch
 from edgek.errors import Conflict, EdgekError, NotFound
 from edgek.server.context import Context, caught_up, dry_run
 from edgek.server.http.messages import Answer, Call, Query, Reply, Request
-from edgek.server.native.retries import with_retries
+from edgek.server.retries import with_retries
 from edgek.server.routes import Route
 from edgek.server.streams import forward
+from edgek.status.reports import failover_reports as reports
 from edgek.storage.operations.replicas import require_current
-from edgek.store.api import Write
+from edgek.util.classes import evolve
 
 PLAN_BYTES = 4 << 20  # at most, in the answer of another node
 

@@ -15,20 +15,21 @@ import orjson
 import trio
 from attrs import evolve
 
-from edgek.admission import gate
-from edgek.admission.batch import Batch
-from edgek.admission.request import NamespaceNotFound, field_errors
-from edgek.api import codec, project_record
+from edgek.api import codec
 from edgek.api.autoscalers import AUTOSCALERS
+from edgek.api.decoding.decode import tidy
 from edgek.api.files.documents import ERRORS_MAX
 from edgek.api.kinds.restorepoint import ProjectHistory
-from edgek.api.machinery.decode import tidy
 from edgek.api.meta import ObjectKey
 from edgek.api.registry import KINDS, Kind
+from edgek.api.stored import project_record
 from edgek.api.workload import WORKLOADS, Workload
-from edgek.behaviours.registry import behaviour_of
+from edgek.cluster.store.api import Apply, Document, Listing, Write, Written
+from edgek.cluster.store.preview import applied, without_omitted
+from edgek.controllers.admission import gate
+from edgek.controllers.admission.batch import Batch
+from edgek.controllers.admission.request import NamespaceNotFound, field_errors
 from edgek.errors import BadRequest, EdgekError, FieldError, Invalid, UnknownRoute
-from edgek.printers.describe import describe
 from edgek.server.context import (
     Context,
     admission,
@@ -47,8 +48,8 @@ from edgek.server.rest.events import cluster_events
 from edgek.server.rest.read import unstored
 from edgek.server.routes import Route
 from edgek.server.statuses import of_error, warning_headers
-from edgek.store.api import Apply, Document, Listing, Write, Written
-from edgek.store.preview import applied, without_omitted
+from edgek.status.behaviours.registry import behaviour_of
+from edgek.status.printers.describe import describe
 from edgek.util import memory
 from edgek.util.timeslice import TimeSlice, pause_after
 
@@ -116,7 +117,7 @@ async def _apply(context: Context, request: Request) -> Reply:
         return Reply.json({"items": previews, **extra}, 200, warning_headers(tuple(warnings)))
     first: list[Write] = []
     if "projectFiles" in body:
-        from edgek.updates import on_apply
+        from edgek.projects.updates.triggers import on_apply
 
         await caught_up(context)
         writes += _record_writes(context, request, body["projectFiles"], items, warnings)
@@ -148,7 +149,7 @@ async def _image_records(
     context: Context, items: list[_Item], warnings: list[str]
 ) -> dict[ObjectKey, dict[str, str]]:
     """Return the annotations that give the applied services their pulled or built images."""
-    from edgek.updates import on_up
+    from edgek.projects.updates.triggers import on_up
 
     await caught_up(context)
     snapshot = context.cache.snapshot
@@ -180,7 +181,7 @@ async def _version_warnings(
     namespaces = {write.key.namespace for write in writes}
     if not any(context.cache.snapshot.has(ProjectHistory, name) for name in namespaces):
         return []
-    from edgek.updates import on_apply
+    from edgek.projects.updates.triggers import on_apply
 
     await caught_up(context)
     return list(on_apply.warnings(writes, context.cache.snapshot, time.time(), updated))
@@ -190,7 +191,7 @@ def _record_writes(
     context: Context, request: Request, stated: Any, items: list[_Item], warnings: list[str]
 ) -> list[Write]:
     """Return the writes that record the own files of the applied projects. Raises BadRequest."""
-    from edgek.admission.project_records import Recorder
+    from edgek.controllers.admission.project_records import Recorder
 
     if not isinstance(stated, list):
         raise BadRequest("read projectFiles: expected a list")
@@ -367,7 +368,7 @@ async def explanation(
     answer = insight.why(context, kind, key)
     answer["lines"] += await insight.host_path_warnings(context, request, key)
     if kind.cls in AUTOSCALERS:
-        from edgek.server.native import autoscaling
+        from edgek.server import autoscaling
 
         await autoscaling.add_to_why(context, request, key, answer)
     return answer

@@ -13,22 +13,22 @@ from attrs import evolve
 
 from edgek.api import levels
 from edgek.api.cluster import Member
-from edgek.api.groups import PROBATION
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.registry import Kind
-from edgek.api.updates import update_of
+from edgek.api.stored.group_record import PROBATION
+from edgek.api.stored.update_record import update_of
 from edgek.api.workload import WORKLOADS
-from edgek.behaviours.registry import explain, settled, summary, summary_around
-from edgek.cache.history import Finding
-from edgek.explain.findings import evidence
-from edgek.explain.settled import UNSETTLED, WARNING, Cause, Settled, Summary, summarise
+from edgek.cluster.cache.history import Finding
+from edgek.cluster.store.api import Document
+from edgek.controllers.findings import evidence
+from edgek.controllers.settled import UNSETTLED, WARNING, Cause, Settled, Summary, summarise
 from edgek.server.context import Context, not_found
 from edgek.server.http.messages import Query, Request
 from edgek.server.rest.events import cluster_events
 from edgek.server.rest.selection import Selection
-from edgek.store.api import Document
+from edgek.status.behaviours.registry import explain, settled, summary, summary_around
 
 if TYPE_CHECKING:
     from edgek.controllers.storage.places import Place
@@ -70,7 +70,7 @@ def status(context: Context, *, every: bool = False) -> dict[str, Any]:
 
 
 def _has_failed_for_good(context: Context, key: ObjectKey) -> bool:
-    from edgek.behaviours import starts  # An idle agent does not need its memory.
+    from edgek.status.reports import starts  # An idle agent does not need its memory.
 
     snapshot = context.cache.snapshot
     return starts.has_failed_for_good(snapshot.find(key), snapshot, context.now())

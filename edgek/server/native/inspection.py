@@ -21,16 +21,16 @@ from edgek.api.machinery import times
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.registry import KINDS, Kind
-from edgek.behaviours.registry import settled
+from edgek.cluster.store.api import Document
 from edgek.controllers.lifecycle.gc import owner_key
 from edgek.errors import UnknownRoute
-from edgek.routes.certificates import validity
+from edgek.network.routes.certificates import validity
 from edgek.server.context import Context, built_in, caught_up, find_kind, shown
 from edgek.server.http.messages import Answer, Reply, Request, Send, Stream
 from edgek.server.native import handlers, insight
 from edgek.server.rest.read import unstored
 from edgek.server.routes import Route
-from edgek.store.api import Document
+from edgek.status.behaviours.registry import settled
 from edgek.util.safe_text import yaml_text
 
 HIDDEN = "(hidden)"

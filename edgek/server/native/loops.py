@@ -15,19 +15,19 @@ from edgek.api.machinery import times
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.registry import KINDS
 from edgek.api.workload import Workload
-from edgek.behaviours.registry import behaviour_of, settled
-from edgek.cache.snapshot import Snapshot
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Document
 from edgek.errors import UnknownRoute
-from edgek.explain import loops
-from edgek.explain.loops import Action, ControlLoop, DescribeLoop
-from edgek.printers.ages import seconds_of
+from edgek.server import autoscaling
 from edgek.server.context import Context, caught_up
 from edgek.server.http.messages import Query, Reply, Request
-from edgek.server.native import autoscaling
 from edgek.server.rest.events import cluster_events
 from edgek.server.rest.selection import Selection
 from edgek.server.routes import Route
-from edgek.store.api import Document
+from edgek.status.behaviours.registry import behaviour_of, settled
+from edgek.status.explain import loops
+from edgek.status.explain.loops import Action, ControlLoop, DescribeLoop
+from edgek.status.printers.ages import seconds_of
 from edgek.util.timeslice import TimeSlice
 
 VERDICTS = "edgek-settledness"  # This component's Events are about a loop, but not its actions.

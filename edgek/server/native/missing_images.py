@@ -12,25 +12,27 @@ import orjson
 import trio
 from attrs import evolve
 
-from edgek.access.accounts import pull_secret_names
-from edgek.api import digests
 from edgek.api.core import Node, Secret
+from edgek.api.document import Doc
+from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.restorepoint import ImageVersion, RestorePoint
 from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.api.pod import Pod, PodTemplateSpec
-from edgek.api.podspec import state as podstate
-from edgek.cache.snapshot import Snapshot
-from edgek.document import Doc
+from edgek.api.stored import digests
+from edgek.cluster.accounts import pull_secret_names
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.controllers.scheduling.images import architecture
 from edgek.errors import EdgekError
+from edgek.host.runtime.credentials import Credentials, credentials_for
+from edgek.host.runtime.image_names import BY_DIGEST, LOCAL, repository
 from edgek.images.spares import Holdings
 from edgek.projects.project import Project, updatable
-from edgek.runtime.credentials import Credentials, credentials_for
-from edgek.runtime.image_names import BY_DIGEST, LOCAL, repository
-from edgek.scheduling.images import architecture
+from edgek.projects.updates import history
+from edgek.projects.updates.attempts import groups
+from edgek.projects.updates.records import versions
 from edgek.server.context import Context
 from edgek.server.http.messages import Call, Query
 from edgek.server.streams import forward
-from edgek.updates import groups, history, versions
 
 REGISTRY_S = 20.0  # for all questions about one image
 ANSWER_BYTES_MAX = 8 << 20  # An older member lists all images.

@@ -10,19 +10,19 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import partial
 
-from edgek.access import powers
-from edgek.access.authorizer import Access
+from edgek.api.document import Document
 from edgek.api.meta import Object, ObjectKey
-from edgek.document import Document
+from edgek.controllers.access import powers
+from edgek.controllers.access.authorizer import Access
 from edgek.errors import BadRequest
-from edgek.explain import next_point
+from edgek.projects.updates.attempts import coverage
 from edgek.server.context import Context, caught_up
 from edgek.server.http.messages import Answer, Reply, Request
+from edgek.server.http.slow_answer import slow_answer
 from edgek.server.native.insight import DATA_KINDS
-from edgek.server.native.slow_answer import slow_answer
 from edgek.server.routes import Route
 from edgek.server.streams import forward
-from edgek.updates import coverage
+from edgek.status.explain import next_point
 
 
 async def serve(context: Context, route: Route, request: Request) -> Answer:
@@ -36,9 +36,9 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
         return await _size(context, request, project)
     changed: Sequence[Object] = ()
     if request.query.flag("take"):
-        from edgek.server.native import updates
+        from edgek.server.native import image_updates
 
-        changed = updates.taking(context, request).updated
+        changed = image_updates.taking(context, request).updated
     return Reply.json(next_point.describe(project, context.cache.snapshot, changed))
 
 

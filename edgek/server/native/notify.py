@@ -8,11 +8,11 @@ from attrs import evolve
 
 from edgek.api.kinds.notifier import KIND, Notifier
 from edgek.errors import UnknownRoute
-from edgek.notifications import messages, record, sending
-from edgek.notifications.receiver import NotDelivered, heartbeat_of, receiver_of
 from edgek.server.context import Context, caught_up, not_found
 from edgek.server.http.messages import Reply, Request
 from edgek.server.routes import Route
+from edgek.status.notifications import messages, record, sending
+from edgek.status.notifications.receiver import NotDelivered, heartbeat_of, receiver_of
 
 
 async def serve(context: Context, route: Route, _request: Request) -> Reply:

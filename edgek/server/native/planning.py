@@ -8,15 +8,15 @@ from functools import partial
 from typing import Any
 
 from edgek.api.codec import structure_lenient
-from edgek.api.machinery.decode import admit
+from edgek.api.decoding.decode import admit
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.podspec.options import COMPOSE_PROJECT
-from edgek.behaviours.registry import simulate_scheduling
+from edgek.cluster.store.preview import applied
 from edgek.errors import EdgekError
-from edgek.explain.dry_run import SchedulingDryRun
-from edgek.explain.remedies import port_holder
 from edgek.server.context import Context, caught_up
-from edgek.store.preview import applied
+from edgek.status.behaviours.registry import simulate_scheduling
+from edgek.status.explain.dry_run import SchedulingDryRun
+from edgek.status.explain.remedies import port_holder
 from edgek.util.timeslice import TimeSlice, offload
 
 

@@ -8,8 +8,6 @@ from collections.abc import Iterator, Sequence
 from math import inf
 from typing import Any, cast
 
-from edgek.admission.certificates import hosts_by_secret
-from edgek.admission.reserved import ENSURED
 from edgek.api.advice import command
 from edgek.api.core import Namespace, Node, Secret, Service
 from edgek.api.grant import HOST_NETWORK, host_command
@@ -28,19 +26,21 @@ from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.registry import KINDS
 from edgek.api.workload import Workload
-from edgek.behaviours.registry import behaviour_of
-from edgek.cache import claims
-from edgek.cache.snapshot import Snapshot
-from edgek.certificates import for_routes
-from edgek.classes import evolve, frozen
+from edgek.cluster.cache import claims
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.controllers.admission.certificates import hosts_by_secret
+from edgek.controllers.admission.reserved import ENSURED
+from edgek.controllers.certificates import for_routes
+from edgek.controllers.claims import ephemeral, matching
 from edgek.controllers.scheduler import shares
 from edgek.controllers.scheduler.needs import lacking
-from edgek.controllers.storage import ephemeral, matching
-from edgek.explain.dry_run import AppliedSnapshot, pod_set
+from edgek.controllers.scheduling.affinity import admits
 from edgek.network.blocks import address_spans
 from edgek.network.pools import pools_for
-from edgek.routes import gateways, ingress
-from edgek.scheduling.affinity import admits
+from edgek.network.routes import gateways, ingress
+from edgek.status.behaviours.registry import behaviour_of
+from edgek.status.explain.dry_run import AppliedSnapshot, pod_set
+from edgek.util.classes import evolve, frozen
 
 # A host has one lowest port, so only the command with the lowest of all is listed.
 _PORT = re.compile(r" --lowest-port (\d+)$")

@@ -7,7 +7,7 @@ import trio
 
 from edgek.api import codec
 from edgek.api.pod import Pod
-from edgek.node import usage
+from edgek.host.facts import usage
 from edgek.server.context import Context, fetch
 from edgek.server.http.messages import Answer, Reply, Request
 from edgek.server.routes import Route

@@ -14,29 +14,29 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from edgek.api.core import Node
+from edgek.api.document import Doc
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.restorepoint import RestorePoint
 from edgek.api.podspec.devices import is_device
-from edgek.behaviours import project_reports as reports
-from edgek.cache import claims
-from edgek.cache.snapshot import Snapshot
-from edgek.controllers.storage import folders, losses, move, places, replicas
-from edgek.controllers.storage.space import data_bytes, report_on
-from edgek.document import Doc
+from edgek.cluster.cache import claims
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Write
+from edgek.controllers.claims import folders, replicas
+from edgek.controllers.claims.space import data_bytes, report_on
+from edgek.controllers.storage import losses, move, places
 from edgek.errors import BadRequest, Conflict, NotFound, Unavailable
-from edgek.mounts.folders import Folders
-from edgek.projects import new_home
+from edgek.host.mounts.folders import Folders
+from edgek.network.bandwidth import bandwidth
 from edgek.projects.project import Project, every_project
+from edgek.projects.recovery import move_plan, new_home
+from edgek.projects.recovery.move_plan import Part, Plan
 from edgek.server.context import Context, caught_up, dry_run
 from edgek.server.http.messages import Answer, Reply, Request
-from edgek.server.native.retries import with_retries
+from edgek.server.retries import with_retries
 from edgek.server.routes import Route
+from edgek.status.reports import project_reports as reports
 from edgek.storage.operations.move import await_sizes
-from edgek.store.api import Write
-from edgek.updates import move_plan
-from edgek.updates.move_plan import Part, Plan
-from edgek.util.bandwidth import bandwidth
 
 
 async def serve(context: Context, route: Route, request: Request) -> Answer:

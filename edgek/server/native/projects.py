@@ -27,37 +27,35 @@ from functools import partial
 import orjson
 import trio
 
-from edgek.access import project_rights
-from edgek.api import groups, levels
+from edgek.api import levels
 from edgek.api.apps import Deployment
 from edgek.api.cluster import Member
 from edgek.api.core import Namespace
+from edgek.api.document import Doc
 from edgek.api.kinds.job import Job
 from edgek.api.kinds.restorepoint import LEVEL, ProjectHistory, RestorePoint
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
-from edgek.behaviours import project_reports as reports
-from edgek.behaviours import starts
-from edgek.document import Doc
+from edgek.api.stored import group_record
+from edgek.cluster.store.api import Write
+from edgek.controllers.access import project_rights
 from edgek.errors import AlreadyExists, Conflict, NotFound, Unavailable, UnknownRoute
 from edgek.projects.project import Project
+from edgek.projects.recovery import fetched_points
+from edgek.projects.recovery.fetched_points import BACKUP, REPLICA, OtherPoint
+from edgek.projects.updates import history
+from edgek.projects.updates.attempts import project_attempts
+from edgek.projects.updates.points import point_requests, restore_plan
+from edgek.projects.updates.records import versions
 from edgek.server.context import Context, caught_up, dry_run
 from edgek.server.http.messages import Answer, Reply, Request, Send, Stream
+from edgek.server.http.slow_answer import slow_answer
 from edgek.server.native.insight import DATA_KINDS
-from edgek.server.native.slow_answer import slow_answer
 from edgek.server.routes import Route
 from edgek.server.streams import forward
+from edgek.status.reports import project_reports as reports
+from edgek.status.reports import starts
 from edgek.storage.operations.context import is_administrator
-from edgek.store.api import Write
-from edgek.updates import (
-    fetched_points,
-    history,
-    point_requests,
-    project_attempts,
-    restore_plan,
-    versions,
-)
-from edgek.updates.fetched_points import BACKUP, REPLICA, OtherPoint
 from edgek.util.timeslice import pause_after
 
 # A client sees a project if it may list these kinds there.
@@ -266,13 +264,13 @@ def _request_under_way(
     context: Context, project: Project, point: RestorePoint, plan: restore_plan.Plan, discards: bool
 ) -> str:
     """Return the open request for this restore, or "". Raises Conflict if none may be made."""
-    if under_way := reports.open_request(project, groups.RESTORE):
+    if under_way := reports.open_request(project, group_record.RESTORE):
         if under_way.target == point.key.name and (under_way.discards or not discards):
             return under_way.id
         command = f"edgek project restore {project.name}"
         hint = f"follow it with `{command} {under_way.target}`, or run `{command} --cancel`"
         state = _request_state(context, project, under_way.id)
-        is_stuck = state["phase"] == groups.REVERTING and state["remedy"]
+        is_stuck = state["phase"] == group_record.REVERTING and state["remedy"]
         if not is_stuck:  # Otherwise the new restore takes its place.
             raise Conflict(f"a restore to {under_way.target} is under way", hint=hint)
     if plan.refusal:
@@ -294,10 +292,10 @@ async def _ask_restore(
 
 async def _cancel(context: Context, project: Project, request: Request) -> Doc:
     project_rights.require_snapshot(project.name, context.rights)
-    under_way = reports.open_request(project, groups.RESTORE)
+    under_way = reports.open_request(project, group_record.RESTORE)
     if under_way is None:
         raise Conflict(f"no restore of {project.name} is under way")
-    if _request_state(context, project, under_way.id)["phase"] == groups.REVERTING:
+    if _request_state(context, project, under_way.id)["phase"] == group_record.REVERTING:
         hint = f"follow it with `edgek project restore {project.name} {under_way.target}`"
         raise Conflict("it is too late to cancel: the data is being replaced", hint=hint)
     if not dry_run(request):

@@ -18,24 +18,24 @@ from typing import Any
 
 import trio
 
-from edgek.access.authorizer import Access
 from edgek.api.core import Node
+from edgek.api.kinds.pod_state import container_statuses
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
-from edgek.api.podspec.state import container_statuses
-from edgek.behaviours.registry import summary
-from edgek.cache import claims
-from edgek.cache.snapshot import Snapshot
-from edgek.classes import evolve, frozen
+from edgek.cluster.cache import claims
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.controllers.access.authorizer import Access
+from edgek.controllers.settled import SETTLED, SETTLING, UNSETTLED, WARNING, Summary
 from edgek.errors import NotFound, PeerUnavailable
-from edgek.explain.settled import SETTLED, SETTLING, UNSETTLED, WARNING, Summary
-from edgek.node.counters import Reading
-from edgek.node.usage import Sample
+from edgek.host.facts.counters import Reading
+from edgek.host.facts.usage import Sample
 from edgek.server.context import Context, fetch
 from edgek.server.http.messages import Call, Reply, Request
 from edgek.server.native import cadvisor
 from edgek.server.routes import Route
 from edgek.server.streams import forward
+from edgek.status.behaviours.registry import summary
+from edgek.util.classes import evolve, frozen
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 PAGES = (("metrics",), ("metrics", "cadvisor"))

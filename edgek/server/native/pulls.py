@@ -14,28 +14,29 @@ from functools import partial
 
 import orjson
 
-from edgek.access.accounts import pull_secret_names
 from edgek.api import levels
 from edgek.api.apps import Deployment
 from edgek.api.cluster import Member
 from edgek.api.core import Namespace, Node, Secret
+from edgek.api.document import Document
 from edgek.api.kinds.restorepoint import LEVEL
 from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.api.pod import Pod, PodSpec
-from edgek.document import Document
+from edgek.cluster.accounts import pull_secret_names
 from edgek.errors import BadRequest, Conflict, NotFound
+from edgek.host.runtime import image_names
+from edgek.host.runtime.credentials import Credentials, credentials_for
 from edgek.projects.project import Project, compose_name
-from edgek.runtime import image_names
-from edgek.runtime.credentials import Credentials, credentials_for
+from edgek.projects.updates.records import pulled
+from edgek.projects.updates.triggers import on_apply
 from edgek.server.context import Context, caught_up
 from edgek.server.http.messages import Answer, Reply, Request
+from edgek.server.http.slow_answer import slow_answer
+from edgek.server.native.image_updates import require_rollback_rights
 from edgek.server.native.projects import begin_history
-from edgek.server.native.slow_answer import slow_answer
-from edgek.server.native.updates import require_rollback_rights
 from edgek.server.routes import Route
 from edgek.server.streams import forward
 from edgek.server.volumes.answers import is_elsewhere
-from edgek.updates import on_apply, pulled
 
 ANSWER_BYTES_MAX = 1 << 20
 _POLICIES = ("Always", "IfNotPresent", "Never")

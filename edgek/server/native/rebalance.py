@@ -8,8 +8,8 @@ from __future__ import annotations
 import math
 from itertools import islice
 
-from edgek.admission import chain
 from edgek.api.core import Namespace
+from edgek.controllers.admission import chain
 from edgek.controllers.runtime.events import event_document, put_event
 from edgek.controllers.runtime.writes import create
 from edgek.controllers.workloads import rebalancing

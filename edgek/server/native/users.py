@@ -21,8 +21,9 @@ from edgek.api.kinds import user as user_kind
 from edgek.api.kinds.user import User
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
+from edgek.cluster.security import api_certificates
+from edgek.cluster.store.api import Create, Delete, Document, Replace, Write
 from edgek.errors import AlreadyExists, BadRequest, Conflict, Unavailable
-from edgek.security import api_certificates
 from edgek.server.authentication import is_expired
 from edgek.server.context import Context, admission, not_found
 from edgek.server.http.messages import Reply, Request
@@ -30,7 +31,6 @@ from edgek.server.port import Port
 from edgek.server.rest.bodies import read_fields, read_flag, read_number, read_text
 from edgek.server.routes import MethodNotAllowed
 from edgek.server.statuses import warning_headers
-from edgek.store.api import Create, Delete, Document, Replace, Write
 
 ROLES = ("admin", "edit", "view")
 LABEL = "edgek.dev/user"  # It marks the binding that was created with this user.

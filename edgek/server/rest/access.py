@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any, TypeVar
 
-from edgek.access.authorizer import Access, Rights
-from edgek.access.principal import Principal
 from edgek.api import codec
+from edgek.controllers.access.authorizer import Access, Rights
+from edgek.controllers.access.principal import Principal
 from edgek.errors import BadRequest
 from edgek.server.context import Context, caught_up
 from edgek.server.http.messages import Reply, Request

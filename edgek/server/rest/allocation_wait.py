@@ -10,11 +10,11 @@ from collections.abc import Collection
 
 import trio
 
-from edgek.admission.service_addresses import NODE_PORT_TYPES
 from edgek.api.core import Service
 from edgek.api.meta import ObjectKey
+from edgek.cluster.store.api import Document
+from edgek.controllers.admission.service_addresses import NODE_PORT_TYPES
 from edgek.server.context import Context
-from edgek.store.api import Document
 
 # After this the response has no address: the range may be full, or its owner unreachable.
 ALLOCATION_WAIT_S = 1.0

@@ -12,13 +12,13 @@ from typing import Any, cast
 
 from attrs import evolve
 
-from edgek.access import accounts
 from edgek.api.codec import unstructure
 from edgek.api.kinds.endpointslice import SERVICE_NAME_LABEL
 from edgek.api.meta import ObjectKey
 from edgek.api.registry import KINDS
+from edgek.cluster import accounts
+from edgek.cluster.store.api import Document, Event, EventType, Listing, Revision, Store, Watcher
 from edgek.server.context import Context
-from edgek.store.api import Document, Event, EventType, Listing, Revision, Store, Watcher
 
 NAMESPACE, NAME = "default", "kubernetes"
 _SOURCES = ("Node", "Service")

@@ -10,17 +10,17 @@ from base64 import b64encode
 from functools import partial
 from typing import Any
 
-from edgek.admission import gate
-from edgek.admission.autoscaled import why_ignored
-from edgek.api.home import HOME_KEYS
+from edgek.api.decoding.decode import invalid, oversized, tidy
 from edgek.api.machinery import times
-from edgek.api.machinery.decode import invalid, oversized, tidy
 from edgek.api.patch import fieldsets, handover, managers
 from edgek.api.patch.fieldsets import Path
 from edgek.api.patch.managers import APPLY, Manager, Owners
 from edgek.api.records import records_in
 from edgek.api.registry import KINDS
-from edgek.classes import frozen
+from edgek.api.stored.home import HOME_KEYS
+from edgek.cluster.store.api import Create, Document, Replace, Scale
+from edgek.controllers.admission import gate
+from edgek.controllers.admission.autoscaled import why_ignored
 from edgek.errors import AlreadyExists, BadRequest, Conflict, Invalid, NotFound
 from edgek.server import statuses
 from edgek.server.context import (
@@ -48,7 +48,7 @@ from edgek.server.rest.write import (
 )
 from edgek.server.routes import Route
 from edgek.server.writers import MANAGER_CHARS_MAX
-from edgek.store.api import Create, Document, Replace, Scale
+from edgek.util.classes import frozen
 from edgek.util.timeslice import offload
 
 _REPLICAS = ("f:spec", "f:replicas")

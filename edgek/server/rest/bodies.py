@@ -14,12 +14,12 @@ from typing import Any
 import orjson
 import trio
 
-from edgek.api.files.places import NODES_MAX
-from edgek.api.machinery import limits as extent
+from edgek.api.machinery.places import NODES_MAX
 from edgek.api.registry import Kind
 from edgek.errors import BadRequest, TooLarge, Unsupported
 from edgek.server.http.messages import Request
 from edgek.server.http.negotiate import media_type
+from edgek.util import limits as extent
 
 # Not form-urlencoded: a browser sends that across sites without asking.
 _JSON_TYPES = frozenset({"", "application/json"})

@@ -15,10 +15,10 @@ from attrs import evolve
 
 from edgek.api.kinds.endpointslice import SERVICE_NAME_LABEL
 from edgek.api.meta import ObjectKey
+from edgek.cluster.store.api import Document, Event, EventType, Listing, Revision, Store, Watcher
 from edgek.errors import Forbidden
 from edgek.server.context import Context, key_of
 from edgek.server.routes import Route
-from edgek.store.api import Document, Event, EventType, Listing, Revision, Store, Watcher
 
 KIND, SERVICE, SLICE = "Endpoints", "Service", "EndpointSlice"
 APPLY_SET_LABEL = "applyset.kubernetes.io/part-of"  # kubectl would prune an object that has it.

@@ -10,8 +10,9 @@ from functools import partial
 from typing import Any
 
 from edgek.api import codec
-from edgek.api.machinery.decode import examine, invalid
+from edgek.api.decoding.decode import examine, invalid
 from edgek.api.pod import Pod
+from edgek.cluster.store.api import Document, Replace
 from edgek.errors import BadRequest, Conflict, FieldError
 from edgek.server.context import Context, admission, dry_run, fetch, key_of, kind_of, revision_of
 from edgek.server.http.messages import Reply, Request
@@ -20,7 +21,6 @@ from edgek.server.rest.patch import PATCH_ATTEMPTS_MAX, patched
 from edgek.server.rest.write import conflict, known_fields, preview
 from edgek.server.routes import Route
 from edgek.server.statuses import warning_headers
-from edgek.store.api import Document, Replace
 from edgek.util.timeslice import offload
 
 FIELD = "ephemeralContainers"

@@ -20,14 +20,14 @@ from edgek.api.core import Node
 from edgek.api.machinery import times
 from edgek.api.pod import Pod
 from edgek.api.selectors import parse_label_selector
+from edgek.cluster.store.api import Document
 from edgek.errors import EdgekError, NotFound
-from edgek.node.usage import Measured, Use
+from edgek.host.facts.usage import Measured, Use
 from edgek.server.context import Context
 from edgek.server.http.messages import Answer, Reply, Request
 from edgek.server.rest.events.cluster_events import others
 from edgek.server.routes import METRICS, Route
 from edgek.server.streams import forward
-from edgek.store.api import Document
 
 ANSWER_S = 4.0  # a member measures for a second; a busy host answers late
 AT_ONCE_MAX = 16  # members asked at a time

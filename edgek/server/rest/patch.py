@@ -12,10 +12,11 @@ import copy
 from functools import partial
 from typing import Any
 
-from edgek.admission import gate
 from edgek.api.patch import merge as patches
 from edgek.api.presentation import present
 from edgek.api.registry import Kind
+from edgek.cluster.store.api import Document, Replace
+from edgek.controllers.admission import gate
 from edgek.errors import BadRequest, Conflict, Unsupported
 from edgek.server.context import Context, admission, dry_run, key_of, kind_of, revision_of
 from edgek.server.http.messages import Reply, Request
@@ -34,7 +35,6 @@ from edgek.server.rest.write import (
 from edgek.server.routes import Route
 from edgek.server.statuses import warning_headers
 from edgek.server.writers import manager_of
-from edgek.store.api import Document, Replace
 from edgek.util.timeslice import offload
 
 PATCH_ATTEMPTS_MAX = 8

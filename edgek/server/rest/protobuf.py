@@ -25,8 +25,9 @@ from typing import Any
 
 import orjson
 
-from edgek.api.machinery import limits, times
+from edgek.api.machinery import times
 from edgek.errors import BadRequest, TooLarge, Unsupported
+from edgek.util import limits
 
 MAGIC = b"k8s\0"
 # Of one request. Go also sends the empty fields, so there are several for each value of JSON.

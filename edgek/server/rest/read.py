@@ -15,10 +15,8 @@ from edgek.api.kinds.restorepoint import ProjectHistory
 from edgek.api.meta import ObjectKey
 from edgek.api.presentation import present
 from edgek.api.registry import KINDS, Kind
-from edgek.behaviours.registry import behaviour_of
+from edgek.cluster.store.api import Document, Revision
 from edgek.errors import Compacted, FieldError, Invalid, NotFound
-from edgek.printers import tables
-from edgek.printers.texttable import Style, TextTable
 from edgek.server.context import Context, built_in, fetch, key_of, kind_of, parse_revision, shown
 from edgek.server.http.messages import TEXT, Answer, Headers, Query, Reply, Request
 from edgek.server.http.negotiate import wanted
@@ -28,7 +26,9 @@ from edgek.server.rest.events.merge_events import EVENTS_MAX, last_seen, newest
 from edgek.server.rest.selection import Selection, continue_token, read_token
 from edgek.server.rest.sorting import sort_by
 from edgek.server.routes import Route
-from edgek.store.api import Document, Revision
+from edgek.status.behaviours.registry import behaviour_of
+from edgek.status.printers import tables
+from edgek.status.printers.texttable import Style, TextTable
 from edgek.util.timeslice import TimeSlice
 
 PAGE = 500  # objects read at once while a selector is looking for its limit
@@ -101,7 +101,7 @@ async def _with_readings(
 ) -> list[Document]:
     if not docs or kind_of(route).name != "HorizontalPodAutoscaler":
         return docs
-    from edgek.server.native.autoscaling import with_current_metrics
+    from edgek.server.autoscaling import with_current_metrics
 
     return await with_current_metrics(context, request, key_of(route), docs)
 
@@ -238,7 +238,7 @@ def _exact_revision(query: Query) -> int | None:
 
 
 async def _as_of(context: Context, selection: Selection, at: int, *, exact: bool) -> Context:
-    from edgek.store.past import as_of
+    from edgek.cluster.store.past import as_of
 
     past = await as_of(
         context.store, selection.kind, selection.namespace, Revision(at), exact=exact

@@ -9,24 +9,19 @@ from typing import TYPE_CHECKING
 
 import orjson
 
-from edgek.api import project_record, saved_config
 from edgek.api.core import Event as EventObject
 from edgek.api.meta import ObjectKey
-from edgek.api.selectors import (
-    FieldQuery,
-    LabelQuery,
-    parse_field_selector,
-    parse_label_selector,
-)
-from edgek.classes import evolve, frozen
+from edgek.api.selectors import FieldQuery, LabelQuery, parse_field_selector, parse_label_selector
+from edgek.api.stored import project_record, saved_config
+from edgek.cluster.store.api import Document, Event, EventType
 from edgek.errors import BadRequest
 from edgek.server.context import kind_of, parse_revision
 from edgek.server.http.messages import Query
 from edgek.server.routes import Route
-from edgek.store.api import Document, Event, EventType
+from edgek.util.classes import evolve, frozen
 
 if TYPE_CHECKING:
-    from edgek.access.authorizer import Rights
+    from edgek.controllers.access.authorizer import Rights
 
 TOKEN_CHARS_MAX = 2048
 
@@ -69,7 +64,7 @@ class Selection:
         """Leaves out the Secrets that are for administrators alone."""
         if rights is None or self.kind != "Secret":
             return self
-        from edgek.access.authorizer import Access
+        from edgek.controllers.access.authorizer import Access
 
         return evolve(self, withheld=lambda key: rights.withheld(Access.to(verb, key)))
 

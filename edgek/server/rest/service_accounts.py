@@ -11,8 +11,6 @@ from typing import Any, cast
 import orjson
 from attrs import evolve
 
-from edgek.access import tokens
-from edgek.admission import gate
 from edgek.api.machinery import times
 from edgek.api.machinery.rules import subdomain_problem
 from edgek.api.meta import ObjectKey
@@ -20,21 +18,16 @@ from edgek.api.podspec.defaults import TOKEN_LIFETIME_S
 from edgek.api.podspec.spec import DEFAULT_ACCOUNT
 from edgek.api.podspec.validation_volumes import TOKEN_LIFETIMES_S
 from edgek.api.registry import KINDS
-from edgek.errors import (
-    AlreadyExists,
-    BadRequest,
-    Conflict,
-    FieldError,
-    Invalid,
-    Unauthorized,
-)
-from edgek.security import nodekey
+from edgek.cluster.security import nodekey
+from edgek.cluster.store.api import Create, Document, Store
+from edgek.controllers.access import tokens
+from edgek.controllers.admission import gate
+from edgek.errors import AlreadyExists, BadRequest, Conflict, FieldError, Invalid, Unauthorized
 from edgek.server.context import Context, admission, dry_run, key_of, kind_of, not_found
 from edgek.server.http.messages import Answer, Query, Reply, Request
 from edgek.server.http.negotiate import APPLY
 from edgek.server.rest.bodies import read_body
 from edgek.server.routes import Route
-from edgek.store.api import Create, Document, Store
 
 Verb = Callable[[Context, Route, Request], Awaitable[Answer]]
 

@@ -9,8 +9,8 @@ from collections.abc import Iterable
 from typing import Any
 
 from edgek.api.quantity import Quantity
+from edgek.cluster.store.api import Document
 from edgek.errors import BadRequest
-from edgek.store.api import Document
 from edgek.util import jsonpath
 
 PATH_CHARS_MAX = 500

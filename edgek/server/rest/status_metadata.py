@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from edgek.api.registry import Kind
+from edgek.cluster.store.api import Document
 from edgek.errors import BadRequest
-from edgek.store.api import Document
 
 # Kubernetes' own groups. The others are custom resources there, which ignore this metadata.
 _GROUPS = ("", "apps", "autoscaling", "batch", "networking.k8s.io", "policy")

@@ -6,25 +6,19 @@ from functools import partial
 from typing import Any
 
 from edgek.api import codec
+from edgek.api.decoding.decode import invalid, oversized
+from edgek.api.decoding.validation import REPLICAS_MAX, replicas_max
 from edgek.api.kinds.namespace import NamespaceSpec
-from edgek.api.machinery.decode import invalid, oversized
-from edgek.api.machinery.validation import REPLICAS_MAX, replicas_max
 from edgek.api.meta import LabelSelector
 from edgek.api.pod import Pod
 from edgek.api.presentation import as_stored, present
 from edgek.api.selectors import selector_text
+from edgek.cluster.store.api import Document, PutStatus, Replace, Scale, Write
+from edgek.controllers.disruption import may_evict
 from edgek.controllers.lifecycle.namespace import FINALIZER
 from edgek.controllers.runtime.disruptions import disrupt
 from edgek.controllers.runtime.writes import revision
-from edgek.controllers.workloads.disruption import may_evict
-from edgek.errors import (
-    BadRequest,
-    BudgetsOverlap,
-    BudgetSpent,
-    Conflict,
-    FieldError,
-    Invalid,
-)
+from edgek.errors import BadRequest, BudgetsOverlap, BudgetSpent, Conflict, FieldError, Invalid
 from edgek.server import statuses
 from edgek.server.context import (
     Context,
@@ -44,7 +38,6 @@ from edgek.server.rest.patch import PATCH_ATTEMPTS_MAX, patched
 from edgek.server.rest.write import DeleteOptions, check_identity, conflict, known_fields, preview
 from edgek.server.routes import Route
 from edgek.server.writers import manager_of
-from edgek.store.api import Document, PutStatus, Replace, Scale, Write
 from edgek.util.timeslice import offload
 
 

@@ -21,11 +21,8 @@ from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.presentation import present
 from edgek.api.registry import Kind
-from edgek.behaviours.registry import behaviour_of
-from edgek.classes import frozen
+from edgek.cluster.store.api import Document, Event, Revision, Watcher
 from edgek.errors import Compacted
-from edgek.printers import tables
-from edgek.printers.texttable import Style, TextTable
 from edgek.server import statuses
 from edgek.server.context import Context, kind_of, parse_revision, shown
 from edgek.server.http.messages import TEXT, Query, Request, Send, Stream
@@ -35,7 +32,10 @@ from edgek.server.rest.events.merge_events import EVENTS_MAX, SeenEvents, newest
 from edgek.server.rest.read import select_all
 from edgek.server.rest.selection import Selection
 from edgek.server.routes import Route
-from edgek.store.api import Document, Event, Revision, Watcher
+from edgek.status.behaviours.registry import behaviour_of
+from edgek.status.printers import tables
+from edgek.status.printers.texttable import Style, TextTable
+from edgek.util.classes import frozen
 from edgek.util.timeslice import TimeSlice
 
 BOOKMARK_INTERVAL_S = 60.0

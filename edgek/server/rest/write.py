@@ -8,13 +8,15 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Any
 
-from edgek.admission import gate
-from edgek.admission.reserved import is_ensured
-from edgek.api.machinery import times, unknown_fields
+from edgek.api.decoding import unknown_fields
+from edgek.api.kinds.pod_state import least_grace_s
+from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
-from edgek.api.podspec.state import least_grace_s
 from edgek.api.registry import Kind
-from edgek.classes import frozen
+from edgek.cluster.store.api import Create, Delete, Document, Replace, Revision
+from edgek.cluster.store.preview import with_assigned
+from edgek.controllers.admission import gate
+from edgek.controllers.admission.reserved import is_ensured
 from edgek.controllers.lifecycle.gc import FOREGROUND, ORPHAN
 from edgek.controllers.lifecycle.namespace import FINALIZER as NAMESPACE_FINALIZER
 from edgek.errors import AlreadyExists, BadRequest, Conflict, Forbidden, NotFound
@@ -37,8 +39,7 @@ from edgek.server.rest.read import select_all, unstored
 from edgek.server.rest.selection import Selection
 from edgek.server.routes import Route
 from edgek.server.writers import manager_of
-from edgek.store.api import Create, Delete, Document, Replace, Revision
-from edgek.store.preview import with_assigned
+from edgek.util.classes import frozen
 from edgek.util.timeslice import offload
 
 MANAGERS_MAX = 100  # of one object, because each write to it handles all of them

@@ -18,9 +18,9 @@ import h11
 import orjson
 import trio
 
-from edgek import released_texts
-from edgek.access.principal import PRINCIPAL_HEADER
+from edgek.api import released_texts
 from edgek.api.pod import Pod
+from edgek.controllers.access.principal import PRINCIPAL_HEADER
 from edgek.errors import (
     BadRequest,
     Conflict,
@@ -48,7 +48,7 @@ from edgek.util import progress
 from edgek.util.http_client import Connection, HTTPError, close
 
 if TYPE_CHECKING:
-    from edgek.access.authorizer import Rights
+    from edgek.controllers.access.authorizer import Rights
 
 SendError = Callable[[Socket, EdgekError], Awaitable[None]]
 

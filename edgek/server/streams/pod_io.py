@@ -12,8 +12,8 @@ from typing import Protocol
 from trio.abc import HalfCloseableStream
 
 from edgek.api.pod import Pod
-from edgek.node.usage import Measured, Sample
-from edgek.runtime.exec.overrides import NONE, Overrides
+from edgek.host.facts.usage import Measured, Sample
+from edgek.host.runtime.exec.overrides import NONE, Overrides
 
 
 class ExecSession(Protocol):

@@ -27,22 +27,22 @@ from typing import Any
 import orjson
 import trio
 
-from edgek.admission.podsecurity import ENFORCE
 from edgek.api import codec
 from edgek.api.advice import command
 from edgek.api.core import Namespace
 from edgek.api.pod import Pod
-from edgek.classes import evolve, frozen
+from edgek.cluster.store.api import Document
+from edgek.controllers.admission.podsecurity import ENFORCE
 from edgek.errors import BadRequest, EdgekError
-from edgek.printers.ages import seconds_of
-from edgek.runtime.exec.overrides import Overrides, rules_of
+from edgek.host.runtime.exec.overrides import Overrides, rules_of
 from edgek.server import statuses
 from edgek.server.context import Context, fetch
 from edgek.server.http.messages import TEXT, Answer, Query, Request, Send, Socket, Stream, Upgrade
 from edgek.server.routes import Route
 from edgek.server.streams import forward, remote_command
 from edgek.server.streams.pod_io import ExecSession
-from edgek.store.api import Document
+from edgek.status.printers.ages import seconds_of
+from edgek.util.classes import evolve, frozen
 
 SUBPROTOCOLS = ("v5.channel.k8s.io", "v4.channel.k8s.io")
 LOG_PROTOCOLS = ("log.edgek.dev", "binary.k8s.io", "base64.binary.k8s.io", "")

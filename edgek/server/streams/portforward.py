@@ -21,8 +21,8 @@ from attrs import evolve
 from trio.abc import HalfCloseableStream
 
 from edgek.api import codec
+from edgek.api.kinds.pod_state import is_terminal
 from edgek.api.pod import Pod
-from edgek.api.podspec.state import is_terminal
 from edgek.errors import BadRequest, EdgekError, NotFound, PeerUnavailable
 from edgek.server.context import Context, fetch
 from edgek.server.http.messages import Answer, Query, Request, Socket, Upgrade

@@ -19,13 +19,13 @@ from edgek.api.advice import command
 from edgek.api.kinds.endpoints import address_problem
 from edgek.api.kinds.endpointslice import SERVICE_NAME_LABEL, EndpointSlice
 from edgek.api.meta import LabelSelector, ObjectKey
-from edgek.classes import evolve, frozen
+from edgek.cluster.store.api import Document
 from edgek.errors import BadRequest, EdgekError, Forbidden, NotFound, Unsupported
 from edgek.server.context import Context, fetch, kind_of, shown
 from edgek.server.http.messages import Answer, Headers, Reply, Request, Send, Stream
 from edgek.server.routes import Route
 from edgek.server.streams.tunnel import port_number
-from edgek.store.api import Document
+from edgek.util.classes import evolve, frozen
 from edgek.util.http_client import Connection, HTTPError, authority, unverified_tls
 
 CONNECT_TIMEOUT_S = 10.0

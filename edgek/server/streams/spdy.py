@@ -12,8 +12,8 @@ import struct
 import zlib
 from collections.abc import Iterator
 
-from edgek.classes import field, frozen
 from edgek.errors import BadRequest
+from edgek.util.classes import field, frozen
 
 VERSION_HEADER = "x-stream-protocol-version"
 CONTROL_BYTES_MAX = 16_384  # of a control frame, and of its headers once they are decompressed

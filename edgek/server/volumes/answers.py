@@ -10,12 +10,13 @@ from typing import TypeVar
 import trio
 
 from edgek.api.meta import ObjectKey
+from edgek.cluster.store.api import Document
 from edgek.errors import Conflict, EdgekError, PeerUnavailable
+from edgek.network import pacing
 from edgek.server.context import Context
 from edgek.server.http.messages import Query, Request, Send, Stream
 from edgek.storage.operations.snapshots import Reporter
-from edgek.store.api import Document
-from edgek.util import pacing, progress
+from edgek.util import progress
 
 PROGRESS_S = 0.25
 T = TypeVar("T")

@@ -15,14 +15,15 @@ from typing import Any
 
 import orjson
 
-from edgek.access import project_rights
 from edgek.api.codec import structure_lenient, unstructure
 from edgek.api.kinds.restorepoint import RestorePoint, RestorePointSpec
-from edgek.classes import asdict
+from edgek.cluster.store.api import Document
+from edgek.controllers.access import project_rights
 from edgek.errors import Forbidden, NotFound, Unavailable, UnknownRoute
+from edgek.projects.recovery.fetched_points import BACKUP, Contents, OtherPoint, Part
 from edgek.server.context import Context
 from edgek.server.http.messages import Answer, Call, Query, Reply, Request, Send, Stream
-from edgek.server.native.slow_answer import slow_answer
+from edgek.server.http.slow_answer import slow_answer
 from edgek.server.streams import forward
 from edgek.server.volumes import answers
 from edgek.storage import programs
@@ -30,8 +31,7 @@ from edgek.storage.operations import other_points
 from edgek.storage.operations.context import is_administrator, node_volumes
 from edgek.storage.operations.fetch_point import Fetch
 from edgek.storage.operations.snapshots import ARCHIVE
-from edgek.store.api import Document
-from edgek.updates.fetched_points import BACKUP, Contents, OtherPoint, Part
+from edgek.util.classes import asdict
 
 PATH = "/apis/edgek.dev/v1/projects"
 ANSWER_BYTES_MAX = 8 << 20

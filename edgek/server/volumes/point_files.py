@@ -18,19 +18,24 @@ from pathlib import Path, PurePosixPath
 
 import trio
 
-from edgek.access import project_rights
-from edgek.api import advice, project_record
+from edgek.api import advice
+from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.persistentvolume import ONLY
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import RestorePoint
 from edgek.api.machinery.times import epoch_to_wire
 from edgek.api.meta import ObjectKey
-from edgek.api.podspec import state as podstate
-from edgek.behaviours import project_reports as reports
-from edgek.cache.snapshot import Snapshot
-from edgek.controllers.storage import replicas
+from edgek.api.stored import project_record
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Document
+from edgek.controllers.access import project_rights
+from edgek.controllers.claims import replicas
 from edgek.errors import BadRequest, EdgekError, NotFound
 from edgek.projects.project import Project, updatable
+from edgek.projects.recovery import fetched_points
+from edgek.projects.recovery.fetched_points import BACKUP, OtherPoint
+from edgek.projects.updates.points import new_points
+from edgek.projects.updates.records import saved_files
 from edgek.server.context import Context
 from edgek.server.http.messages import Answer, Reply, Request, Socket, Upgrade
 from edgek.server.streams import forward
@@ -38,12 +43,10 @@ from edgek.server.streams.pods import subprotocol_of
 from edgek.server.volumes import other_points as stores
 from edgek.server.volumes import sessions
 from edgek.server.volumes.answers import is_elsewhere
+from edgek.status.reports import project_reports as reports
 from edgek.storage.operations import lookup, other_points, point_files
 from edgek.storage.operations.context import is_administrator, node_volumes
 from edgek.storage.point_files import unquoted
-from edgek.store.api import Document
-from edgek.updates import fetched_points, new_points, saved_files
-from edgek.updates.fetched_points import BACKUP, OtherPoint
 from edgek.util import progress
 from edgek.util.nursery import tasks
 

@@ -4,21 +4,24 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from edgek.api.document import Doc
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import RestorePoint
-from edgek.behaviours import project_reports as reports
-from edgek.cache.snapshot import Snapshot
-from edgek.controllers.storage import replica_points, replicas
-from edgek.document import Doc
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.controllers.claims import replicas
+from edgek.controllers.storage import replica_points
 from edgek.errors import Conflict
 from edgek.projects.project import Project
+from edgek.projects.recovery import fetched_points, takeover
+from edgek.projects.recovery.fetched_points import BACKUP, Contents, OtherPoint
+from edgek.projects.updates.points import restore_plan
+from edgek.projects.updates.records import versions
 from edgek.server.context import Context, dry_run
 from edgek.server.http.messages import Answer, Reply, Request
-from edgek.server.native.slow_answer import slow_answer
+from edgek.server.http.slow_answer import slow_answer
 from edgek.server.volumes import other_points as stores
+from edgek.status.reports import project_reports as reports
 from edgek.storage.operations import lost_host, other_points
-from edgek.updates import fetched_points, restore_plan, takeover, versions
-from edgek.updates.fetched_points import BACKUP, Contents, OtherPoint
 
 
 async def source(

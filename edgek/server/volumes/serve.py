@@ -31,13 +31,14 @@ import orjson
 
 from edgek.api.cluster import Member
 from edgek.api.meta import ObjectKey
-from edgek.cache import claims
-from edgek.controllers.storage import known_copies
+from edgek.cluster.cache import claims
+from edgek.cluster.store.api import Document
+from edgek.controllers.claims import known_copies
 from edgek.errors import BadRequest, Conflict, NotFound, PeerUnavailable, UnknownRoute
 from edgek.server.context import Context, caught_up
 from edgek.server.http.messages import Answer, Query, Reply, Request, Send, Stream
-from edgek.server.native.retries import with_retries
 from edgek.server.rest.events import cluster_events
+from edgek.server.retries import with_retries
 from edgek.server.routes import Route
 from edgek.server.streams import forward
 from edgek.server.volumes import answers, sessions
@@ -45,7 +46,6 @@ from edgek.server.volumes.answers import Records, claim_of, is_elsewhere, record
 from edgek.storage.file_access import VERBS
 from edgek.storage.operations import lookup, move, snapshots, status, trash
 from edgek.storage.operations.context import Items, Others, gather, node_volumes
-from edgek.store.api import Document
 
 ANSWER_BYTES_MAX, REPLICA_BYTES_MAX, RECORD_BYTES_MAX = 4 << 20, 65_536, 1 << 20
 

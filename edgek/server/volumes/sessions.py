@@ -10,7 +10,6 @@ import trio
 
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.pod import Pod
-from edgek.classes import frozen
 from edgek.errors import BadRequest, Conflict, EdgekError
 from edgek.server.context import Context
 from edgek.server.http.messages import Answer, Request, Send, Socket, Upgrade
@@ -29,6 +28,7 @@ from edgek.storage import file_access
 from edgek.storage.operations import imports, lookup
 from edgek.storage.operations.context import node_volumes
 from edgek.storage.programs import PYTHON
+from edgek.util.classes import frozen
 
 CLEANUP_S = 2.0  # for the program to remove a partial file when its session ends early
 _STDIN, _STDOUT, _CLOSE = b"\x00", 1, b"\xff"

@@ -13,12 +13,12 @@ import trio
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.meta import ObjectKey
-from edgek.cache import claims
+from edgek.cluster.cache import claims
 from edgek.errors import Unavailable
-from edgek.mounts.cleanup import pause_pid
-from edgek.runtime.exec.nsexec import Session, Zygote
+from edgek.host.mounts.cleanup import pause_pid
+from edgek.host.runtime.exec.nsexec import Session, Zygote
+from edgek.projects.updates import history
 from edgek.storage.context import Context
-from edgek.updates import history
 
 PROGRAM = Path(__file__).with_name("freezer.py")  # It is not imported, to save memory.
 WAIT_S = 120.0  # for containers that are starting, and for another freeze of the same containers

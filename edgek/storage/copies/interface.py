@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from edgek.api.kinds.persistentvolume import PersistentVolume
-from edgek.classes import frozen
+from edgek.util.classes import frozen
 
 SNAPSHOT_PREFIX = "snapshot-"  # of a copy's name
 

@@ -17,27 +17,29 @@ from attrs import evolve, fields_dict
 from edgek import LOCATION
 from edgek.api.codec import structure_lenient, unstructure
 from edgek.api.kinds.persistentvolume import CREATED, FROM_COPY, MOVED, PersistentVolume
-from edgek.cache import claims
+from edgek.cluster.cache import claims
+from edgek.controllers.claims import replicas
 from edgek.controllers.runtime.writes import with_annotations
-from edgek.controllers.storage import emptied, replicas, retention
+from edgek.controllers.storage import emptied, retention
 from edgek.errors import BadRequest, Conflict, EdgekError, NotFound, PeerUnavailable, Unavailable
-from edgek.mounts.cleanup import pause_pid
-from edgek.runtime.exec.nsexec import Session
+from edgek.host.mounts.cleanup import pause_pid
+from edgek.host.runtime.exec.nsexec import Session
+from edgek.network import pacing
 from edgek.storage.context import DIRECTORY, Context
-from edgek.storage.copies import relay, wire
+from edgek.storage.copies import relay
 from edgek.storage.copies.interface import SNAPSHOT_PREFIX, Copy, Located, Pause, Progress, Stage
 from edgek.storage.copies.staged import StagedCopies
 from edgek.storage.layout import checks, on_disk, records
-from edgek.storage.volumes import room
-from edgek.storage.volumes.directories import Directories, directory_of
-from edgek.util import pacing
+from edgek.storage.local import room
+from edgek.storage.local.directories import Directories, directory_of
+from edgek.storage.worker import wire
 
 OFFER_TIMEOUT_S = 30.0
 STARTING_S = 30.0  # for which an offer waits for a host that has just booted
 _NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9._-]{0,254}")
 _START = (
     "import sys; sys.path.append(sys.argv.pop(1)); "
-    "from edgek.storage.copies.worker import main; main()"
+    "from edgek.storage.worker.main import main; main()"
 )
 
 PrepareMove = Callable[[PersistentVolume, bool], Awaitable[None]]  # see `FolderRestore`

@@ -9,11 +9,11 @@ from contextlib import nullcontext, suppress
 import trio
 
 from edgek.errors import Conflict, EdgekError, PathDenied, Unavailable, first_of
-from edgek.runtime.exec.nsexec import STDERR, STDOUT, Session
-from edgek.storage.copies import wire
+from edgek.host.runtime.exec.nsexec import STDERR, STDOUT, Session
+from edgek.network.pacing import Pacer
 from edgek.storage.copies.interface import Pause, Progress
-from edgek.storage.copies.wire import CHUNK_BYTES, HEAD, Message
-from edgek.util.pacing import Pacer
+from edgek.storage.worker import wire
+from edgek.storage.worker.wire import CHUNK_BYTES, HEAD, Message
 
 LINGER_S = 10.0  # for the sender to read the last message, which a reset would discard
 _ERRORS_BYTES_MAX = 4096

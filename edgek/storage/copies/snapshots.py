@@ -17,21 +17,22 @@ from pathlib import Path
 import trio
 from attrs import evolve
 
-from edgek.api import holds
 from edgek.api.kinds.persistentvolume import FROM_COPY, HOLD, INTO_FOLDER, MOVE, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.stored import holds
 from edgek.api.volume import HostPathVolumeSource
-from edgek.cache import claims, update_marks
+from edgek.cluster.cache import claims, update_marks
+from edgek.cluster.store.api import Write
+from edgek.controllers.claims import folders
+from edgek.controllers.claims.planner import NAME_CHARS_MAX
 from edgek.controllers.runtime.writes import edit, with_annotations
-from edgek.controllers.storage import folders, move, rewinds, switch
-from edgek.controllers.storage.planner import NAME_CHARS_MAX
+from edgek.controllers.storage import move, rewinds, switch
 from edgek.errors import BadRequest, Conflict, EdgekError, NotFound, Unavailable
 from edgek.storage.context import Context
 from edgek.storage.copies.interface import SNAPSHOT_PREFIX, Copies, Copy, Progress
 from edgek.storage.layout import checks, records
 from edgek.storage.layout.on_disk import MARKER
-from edgek.storage.volumes.directories import Directories, directory_of
-from edgek.store.api import Write
+from edgek.storage.local.directories import Directories, directory_of
 
 log = logging.getLogger(__name__)
 

@@ -14,7 +14,7 @@ from typing import Any
 import trio
 
 from edgek.errors import Conflict, Unavailable
-from edgek.storage.volumes.directories import Directories
+from edgek.storage.local.directories import Directories
 
 Stored = dict[str, dict[str, Any]]  # the records by directory and name; None if not complete
 Staged = dict[str, dict[str, str]]  # the ids of the staged copies' points, by directory and name

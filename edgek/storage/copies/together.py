@@ -7,9 +7,9 @@ from contextlib import asynccontextmanager
 
 import trio
 
-from edgek.classes import evolve
 from edgek.errors import first_of
 from edgek.storage.copies.interface import Copy, Pause
+from edgek.util.classes import evolve
 
 STALE_S = 10.0  # A volume that has waited longer for the others is copied ahead once more.
 

@@ -10,12 +10,10 @@ from pathlib import Path
 from shlex import quote
 from typing import Any
 
-from edgek import released_texts
-from edgek.api import share
+from edgek.api import released_texts, share
 from edgek.api.grant import host_command
-from edgek.classes import field, frozen
-from edgek.mounts.folders import SNAPSHOTS, is_personal
-from edgek.mounts.prepare import HOST_PATH_TYPES
+from edgek.host.mounts.folders import SNAPSHOTS, is_personal
+from edgek.host.mounts.prepare import HOST_PATH_TYPES
 from edgek.storage.layout.mounts import (
     UNIT,
     HostMount,
@@ -25,6 +23,7 @@ from edgek.storage.layout.mounts import (
     unmounted,
 )
 from edgek.storage.layout.on_disk import MARKER
+from edgek.util.classes import field, frozen
 
 FULL_BYTES = 1 << 20
 

@@ -14,7 +14,7 @@ from typing import NamedTuple
 from edgek.api import share
 from edgek.api.grant import Grant
 from edgek.api.volume import NFSVolumeSource
-from edgek.classes import frozen
+from edgek.util.classes import frozen
 
 UNIT = "unit"  # in place of the type of a mount that only a unit names
 _NFS = ("nfs", "nfs4")

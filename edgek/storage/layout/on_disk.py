@@ -19,7 +19,7 @@ from typing import Any
 
 MARKER = ".edgek"
 TRASH, REMOVING = f"{MARKER}/trash", f"{MARKER}/removing"
-COPIES, COPY_RECORD = f"{MARKER}/copies", "record.json"  # see `storage/copies/stored.py`
+COPIES, COPY_RECORD = f"{MARKER}/copies", "record.json"  # see `storage/worker/transfer/stored.py`
 STAGED_RECORD = "staged.json"  # takes the place of the record; see `storage/copies/staged.py`
 TO_TRASH = "trash.json"  # in a generation of a copy that is to be kept: its record in the trash
 SPARE_BYTES = 16 << 20  # are left free by a copy, because the agent's database may be on its disk

@@ -12,8 +12,8 @@ from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.storageclass import PROVISIONER
 from edgek.api.meta import ObjectMeta
 from edgek.api.volume import HostPathVolumeSource
-from edgek.classes import evolve, frozen
 from edgek.errors import EdgekError
+from edgek.util.classes import evolve, frozen
 
 T = TypeVar("T", PersistentVolume, PersistentVolumeClaim)
 

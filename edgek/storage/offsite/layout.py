@@ -33,8 +33,8 @@ from datetime import datetime
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import quote
 
-from edgek import released_texts
-from edgek.document import Document
+from edgek.api import released_texts
+from edgek.api.document import Document
 
 if TYPE_CHECKING:
     from edgek.api.kinds.restorepoint import RestorePointSpec

@@ -16,8 +16,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from edgek.install import packages
-from edgek.mounts import table
+from edgek.host.install import packages
+from edgek.host.mounts import table
 from edgek.storage.offsite import restic
 from edgek.storage.offsite.states import (
     BLOCKED,

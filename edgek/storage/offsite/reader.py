@@ -9,12 +9,11 @@ from pathlib import Path
 
 from edgek.errors import NoRoom, Unavailable
 from edgek.storage import programs
-from edgek.storage.copies import restoring
-from edgek.storage.offsite import layout, recent, sender, sizes
+from edgek.storage.local import room
+from edgek.storage.offsite import layout, recent, restoring, sender, sizes
 from edgek.storage.offsite.sender import Access
 from edgek.storage.offsite.sizes import Size
 from edgek.storage.programs import Start
-from edgek.storage.volumes import room
 from edgek.storage.volumes.volumes import NodeVolumes
 from edgek.util import progress
 

@@ -15,7 +15,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import NamedTuple
 
-from edgek.install import packages
+from edgek.host.install import packages
 from edgek.storage.offsite import stall
 
 UNREAD = 3  # restic's exit code for a snapshot that lacks files

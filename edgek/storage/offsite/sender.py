@@ -12,13 +12,13 @@ from typing import Any
 from edgek import LOCATION
 from edgek.api.core import Secret
 from edgek.api.kinds.backupschedule import BackupSchedule
-from edgek.cache.snapshot import Snapshot
-from edgek.classes import asdict, field, frozen
+from edgek.cluster.cache.snapshot import Snapshot
 from edgek.errors import EdgekError, RepositoryMissing, Unavailable
 from edgek.storage import programs
 from edgek.storage.offsite import layout, recent, stall
 from edgek.storage.programs import Send, Source, Start
 from edgek.util import progress
+from edgek.util.classes import asdict, field, frozen
 
 CACHE = "restic-cache"  # in the state directory
 # A list of all stores goes on without a repository that has been silent for this long.

@@ -24,10 +24,10 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any
 
-from edgek.storage.copies import attributes, host, listing
-from edgek.storage.copies.attributes import Extended
-from edgek.storage.copies.listing import Entry
-from edgek.storage.copies.wire import Failed
+from edgek.storage.worker import attributes, host, listing
+from edgek.storage.worker.attributes import Extended
+from edgek.storage.worker.listing import Entry
+from edgek.storage.worker.wire import Failed
 
 NAME = "aside"
 PLACE = f"{host.SCRATCH}/{NAME}"

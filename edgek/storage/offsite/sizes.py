@@ -10,8 +10,8 @@ import stat
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
-from edgek.storage.copies.listing import Entry
 from edgek.storage.offsite.layout import Saved
+from edgek.storage.worker.listing import Entry
 
 
 class Size(NamedTuple):

@@ -22,15 +22,15 @@ from typing import Any
 import trio
 
 from edgek.api.kinds.persistentvolume import PersistentVolume
-from edgek.classes import define
 from edgek.errors import EdgekError, Unavailable, first_of
-from edgek.node.disk import Room, short_below
+from edgek.host.facts.disk import Room, short_below
 from edgek.storage.copies import together
 from edgek.storage.copies.interface import Pause
 from edgek.storage.layout.on_disk import SPARE_BYTES
+from edgek.storage.local import room
 from edgek.storage.offsite import sender
-from edgek.storage.volumes import room
 from edgek.storage.volumes.volumes import NodeVolumes
+from edgek.util.classes import define
 
 log = logging.getLogger(__name__)
 

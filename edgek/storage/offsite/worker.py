@@ -22,11 +22,11 @@ from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from edgek.storage.copies import host, listing
-from edgek.storage.copies.wire import Failed
 from edgek.storage.offsite import layout, restic, set_aside, stall, unlink
 from edgek.storage.offsite.restic import Failure, Restic
 from edgek.storage.offsite.sizes import Tally
+from edgek.storage.worker import host, listing
+from edgek.storage.worker.wire import Failed
 
 _AT_FDCWD, _AT_SYMLINK_NOFOLLOW = -100, 0x100
 _ONLY_ATIME = struct.pack("4l", 0, (1 << 30) - 1, 0, (1 << 30) - 2)  # UTIME_NOW, UTIME_OMIT

@@ -12,17 +12,14 @@ from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.kinds.persistentvolume import RESTORED_AT
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.machinery import times
-from edgek.cache import claims
-from edgek.classes import evolve, frozen
-from edgek.controllers.storage import known_copies, replicas
-from edgek.controllers.storage.known_copies import BACKUP, BOUND, KnownCopy
+from edgek.cluster.cache import claims
+from edgek.controllers.claims import known_copies, replicas
+from edgek.controllers.claims.known_copies import BACKUP, BOUND, KnownCopy
 from edgek.errors import EdgekError
 from edgek.storage.offsite import layout, reader, sender, stall
 from edgek.storage.offsite.sender import Access
-from edgek.storage.operations.context import (
-    Context,
-    is_administrator,
-)
+from edgek.storage.operations.context import Context, is_administrator
+from edgek.util.classes import evolve, frozen
 
 HIDDEN = "off-site backups are left out, because only an administrator sees them"
 

@@ -9,18 +9,18 @@ from typing import TYPE_CHECKING, Protocol
 
 import trio
 
-from edgek.admission.batch import Batch
-from edgek.cache.cache import Cache
+from edgek.cluster.cache.cache import Cache
+from edgek.cluster.store.api import Document, Store
 from edgek.config import Config
+from edgek.controllers.admission.batch import Batch
 from edgek.errors import BadRequest, EdgekError
 from edgek.storage.programs import Start
 from edgek.storage.volumes.volumes import NodeVolumes
-from edgek.store.api import Document, Store
 from edgek.util import progress
 
 if TYPE_CHECKING:
-    from edgek.access.authorizer import Rights
-    from edgek.security.authority import Authority
+    from edgek.cluster.security.authority import Authority
+    from edgek.controllers.access.authorizer import Rights
     from edgek.storage.replicas.task import Replicas
 
 ANSWER_S = 25.0  # without any progress; a sleeping disk must spin up.

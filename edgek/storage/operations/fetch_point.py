@@ -14,21 +14,20 @@ from pathlib import Path
 import trio
 
 from edgek.api.kinds.persistentvolume import PersistentVolume
-from edgek.classes import asdict, frozen
 from edgek.errors import Conflict, Unavailable
+from edgek.projects.recovery import fetched_points
+from edgek.projects.recovery.fetched_points import BACKUP, OtherPoint
 from edgek.storage import programs
-from edgek.storage.copies import restoring
 from edgek.storage.copies.interface import Copy
 from edgek.storage.copies.snapshots import copy_name
-from edgek.storage.offsite import reader
+from edgek.storage.local import room
+from edgek.storage.offsite import reader, restoring
 from edgek.storage.operations import other_points
 from edgek.storage.operations.context import Context
 from edgek.storage.operations.snapshots import ARCHIVE
 from edgek.storage.programs import Send
-from edgek.storage.volumes import room
 from edgek.storage.volumes.volumes import NodeVolumes
-from edgek.updates import fetched_points
-from edgek.updates.fetched_points import BACKUP, OtherPoint
+from edgek.util.classes import asdict, frozen
 from edgek.util.nursery import tasks
 
 ReadReplica = Callable[[str, Send], Awaitable[None]]  # It writes a tar archive of the named claim.

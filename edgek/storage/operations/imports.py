@@ -8,25 +8,23 @@ from functools import partial
 from pathlib import Path
 
 from edgek.api.core import Node
+from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import SELECTED_NODE
 from edgek.api.meta import ObjectKey
-from edgek.api.podspec import state as podstate
 from edgek.api.quantity import Quantity
-from edgek.cache import claims
-from edgek.classes import frozen
+from edgek.cluster.cache import claims
+from edgek.cluster.store.api import Document
 from edgek.errors import BadRequest, Conflict, Unavailable
 from edgek.storage import programs
 from edgek.storage.layout.on_disk import FREE_SPACE
+from edgek.storage.local import room
 from edgek.storage.operations import lookup, new_claims
-from edgek.storage.operations.context import (
-    Context,
-)
+from edgek.storage.operations.context import Context
 from edgek.storage.operations.snapshots import ARCHIVE, replaced
 from edgek.storage.programs import Source
-from edgek.storage.volumes import room
 from edgek.storage.volumes.volumes import NodeVolumes
-from edgek.store.api import Document
+from edgek.util.classes import frozen
 from edgek.util.humanize import binary_size
 
 

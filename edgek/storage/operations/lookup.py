@@ -11,8 +11,8 @@ from edgek.api.kinds.persistentvolume import CREATED, HOLD, MOVE, PersistentVolu
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.registry import KINDS
-from edgek.cache import claims
-from edgek.cache.snapshot import Snapshot
+from edgek.cluster.cache import claims
+from edgek.cluster.cache.snapshot import Snapshot
 from edgek.errors import BadRequest, Conflict, NotFound
 from edgek.storage.operations.context import Context, node_volumes
 

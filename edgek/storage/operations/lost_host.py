@@ -12,25 +12,26 @@ from contextlib import AsyncExitStack
 
 import trio
 
-from edgek import released_texts
-from edgek.api import failovers
+from edgek.api import released_texts
 from edgek.api.cluster import Member
 from edgek.api.kinds.persistentvolume import EPOCH, ONLY, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
-from edgek.cache.snapshot import Snapshot
+from edgek.api.stored import failovers
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Write
+from edgek.controllers.claims import known_copies, replicas
+from edgek.controllers.claims.known_copies import BACKUP, KnownCopy
 from edgek.controllers.runtime.writes import edit, with_annotations
-from edgek.controllers.storage import known_copies, losses, recovery, replicas
-from edgek.controllers.storage.known_copies import BACKUP, KnownCopy
+from edgek.controllers.storage import losses, recovery
 from edgek.errors import Conflict
 from edgek.projects.project import Project
-from edgek.storage.copies import restoring
+from edgek.projects.recovery import fetched_points, move_plan, takeover
+from edgek.projects.recovery.fetched_points import Contents, OtherPoint
+from edgek.storage.offsite import restoring
 from edgek.storage.operations import recover
 from edgek.storage.operations.fetch_point import Fetch
 from edgek.storage.operations.replicas import require_current
 from edgek.storage.replicas.failover import EPOCHS_AHEAD
-from edgek.store.api import Write
-from edgek.updates import fetched_points, move_plan, takeover
-from edgek.updates.fetched_points import Contents, OtherPoint
 
 
 def may_be_running(other: OtherPoint, snapshot: Snapshot) -> list[Member]:

@@ -14,15 +14,14 @@ from edgek.api.core import Node
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.meta import ObjectKey
-from edgek.cache.snapshot import Snapshot
-from edgek.controllers.storage import folders, move, move_checks, space
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Document, Write
+from edgek.controllers.claims import folders, space
+from edgek.controllers.storage import move, move_checks
 from edgek.errors import BadRequest, Conflict
+from edgek.network.bandwidth import bandwidth
 from edgek.storage.operations import lookup
-from edgek.storage.operations.context import (
-    Context,
-)
-from edgek.store.api import Document, Write
-from edgek.util.bandwidth import bandwidth
+from edgek.storage.operations.context import Context
 
 MEASURING_S = 10.0
 

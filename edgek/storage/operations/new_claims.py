@@ -8,23 +8,21 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 
-from edgek.access import powers
-from edgek.access.authorizer import Access
 from edgek.api.codec import structure_lenient
 from edgek.api.kinds.persistentvolume import PersistentVolume, PersistentVolumeSpec
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.storageclass import StorageClass
 from edgek.api.meta import ObjectKey
-from edgek.cache import claims
-from edgek.classes import frozen
+from edgek.cluster.cache import claims
+from edgek.cluster.store.api import Write
+from edgek.controllers.access import powers
+from edgek.controllers.access.authorizer import Access
 from edgek.errors import BadRequest, Conflict
 from edgek.storage.layout.records import Entry
 from edgek.storage.operations import lookup, trash
-from edgek.storage.operations.context import (
-    Context,
-)
+from edgek.storage.operations.context import Context
 from edgek.storage.volumes.volumes import NodeVolumes
-from edgek.store.api import Write
+from edgek.util.classes import frozen
 
 
 @frozen

@@ -12,25 +12,27 @@ from typing import TYPE_CHECKING
 import orjson
 import trio
 
-from edgek.api import project_record
 from edgek.api.codec import structure_lenient
 from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.meta import ObjectKey
 from edgek.api.registry import KINDS
-from edgek.cache.index import Index
-from edgek.cache.snapshot import Snapshot
-from edgek.classes import evolve
-from edgek.controllers.storage import replica_points, replicas
+from edgek.api.stored import project_record
+from edgek.cluster.cache.index import Index
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Document
+from edgek.controllers.claims import replicas
+from edgek.controllers.storage import replica_points
 from edgek.controllers.storage.replica_points import ReplicaPoint
 from edgek.errors import Conflict, EdgekError, NotFound, Unavailable
+from edgek.projects.recovery.fetched_points import BACKUP, REPLICA, Contents, OtherPoint, Part
+from edgek.projects.updates.attempts import coverage
+from edgek.projects.updates.records import versions
 from edgek.storage.offsite import layout, reader, sender, stall
 from edgek.storage.offsite.sender import Access
 from edgek.storage.operations import backups, lookup
 from edgek.storage.operations.context import Context, is_administrator, node_volumes
-from edgek.store.api import Document
-from edgek.updates import coverage, versions
-from edgek.updates.fetched_points import BACKUP, REPLICA, Contents, OtherPoint, Part
+from edgek.util.classes import evolve
 
 if TYPE_CHECKING:
     from edgek.storage.replicas.keeper import KeptPoint

@@ -8,9 +8,10 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path, PurePosixPath
 
+from edgek.api.document import Doc
 from edgek.api.kinds.persistentvolume import PersistentVolume
-from edgek.document import Doc
 from edgek.errors import BadRequest, Unavailable
+from edgek.projects.recovery.fetched_points import OtherPoint
 from edgek.storage import programs
 from edgek.storage.context import DIRECTORY
 from edgek.storage.copies.snapshots import copy_name
@@ -20,7 +21,6 @@ from edgek.storage.operations import other_points
 from edgek.storage.operations.context import Context, node_volumes
 from edgek.storage.point_files import JOURNALS, shown
 from edgek.storage.programs import Send, python_module
-from edgek.updates.fetched_points import OtherPoint
 from edgek.util import progress
 
 

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from pathlib import PurePosixPath
 
-from edgek.cache.snapshot import Snapshot
-from edgek.classes import frozen
-from edgek.document import Document
+from edgek.api.document import Document
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.projects.updates.attempts import contents, coverage
+from edgek.projects.updates.attempts.coverage import Covered
 from edgek.storage.volumes.volumes import NodeVolumes
-from edgek.updates import contents, coverage
-from edgek.updates.coverage import Covered
+from edgek.util.classes import frozen
 
 OFFERS_MAX = 3  # An owner is asked to leave out at most this many folders of one node.
 

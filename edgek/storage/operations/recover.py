@@ -15,7 +15,6 @@ from functools import partial
 
 import trio
 
-from edgek.admission import gate
 from edgek.api.codec import unstructure
 from edgek.api.core import Namespace, Node
 from edgek.api.kinds.persistentvolume import CREATED, FROM_COPY, PersistentVolume
@@ -23,22 +22,12 @@ from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.api.pod import Pod
-from edgek.cache import claims
-from edgek.cache.snapshot import Snapshot
-from edgek.classes import evolve, frozen
-from edgek.controllers.runtime.writes import with_annotations
-from edgek.controllers.storage import (
-    folders,
-    known_copies,
-    losses,
-    move,
-    move_checks,
-    promotion,
-    recovery,
-    replicas,
-    switch,
-)
-from edgek.controllers.storage.known_copies import (
+from edgek.cluster.cache import claims
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Create, Document, Write
+from edgek.controllers.admission import gate
+from edgek.controllers.claims import folders, known_copies, replicas
+from edgek.controllers.claims.known_copies import (
     BACKUP,
     BOUND,
     ORPHAN,
@@ -48,11 +37,12 @@ from edgek.controllers.storage.known_copies import (
     TRASH,
     KnownCopy,
 )
+from edgek.controllers.runtime.writes import with_annotations
+from edgek.controllers.storage import losses, move, move_checks, promotion, recovery, switch
 from edgek.errors import Conflict, EdgekError, NotFound, Unavailable
-from edgek.storage.copies import restoring
 from edgek.storage.layout.on_disk import COPIES
 from edgek.storage.layout.records import VOLUME, Entry
-from edgek.storage.offsite import reader, sender
+from edgek.storage.offsite import reader, restoring, sender
 from edgek.storage.operations import backups, lookup, trash
 from edgek.storage.operations.context import (
     Context,
@@ -65,7 +55,7 @@ from edgek.storage.operations.context import (
 )
 from edgek.storage.operations.replicas import require_current
 from edgek.storage.volumes.volumes import NodeVolumes
-from edgek.store.api import Create, Document, Write
+from edgek.util.classes import evolve, frozen
 
 COMMITS_MAX = 5  # when a volume changes between reading and writing it
 SETTLE_S, POLL_S = 10.0, 0.2  # Nothing signals that a peer has acknowledged a write.

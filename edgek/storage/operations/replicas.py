@@ -8,14 +8,11 @@ from edgek.api.kinds.persistentvolume import FROM_COPY, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.meta import ObjectKey
-from edgek.cache import claims
-from edgek.cache.cache import Cache
+from edgek.cluster.cache import claims
+from edgek.cluster.cache.cache import Cache
+from edgek.cluster.store.api import Document
 from edgek.errors import Conflict
-from edgek.storage.operations.context import (
-    Context,
-    node_volumes,
-)
-from edgek.store.api import Document
+from edgek.storage.operations.context import Context, node_volumes
 
 ACTIVATE_WAIT_S = 10.0
 CATCH_UP_WAIT_S = 10.0

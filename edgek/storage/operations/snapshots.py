@@ -13,26 +13,22 @@ from edgek.api.kinds.restorepoint import ProjectHistory, RestorePoint
 from edgek.api.machinery import times
 from edgek.api.machinery.rules import label_problem
 from edgek.api.meta import ObjectKey
-from edgek.cache import claims
-from edgek.classes import field, frozen
+from edgek.cluster.cache import claims
+from edgek.cluster.store.api import Document, Write
+from edgek.controllers.claims.folders import entry_name, placed_note
+from edgek.controllers.claims.known_copies import TRASH, KnownCopy
 from edgek.controllers.storage import switch
-from edgek.controllers.storage.folders import entry_name, placed_note
-from edgek.controllers.storage.known_copies import TRASH, KnownCopy
 from edgek.controllers.storage.recovery import short_name
 from edgek.errors import BadRequest, Conflict, Unavailable
+from edgek.projects.updates.points import point_requests
+from edgek.projects.updates.records import restored_by_hand
 from edgek.storage import archive, programs
 from edgek.storage.copies.interface import Copy, Progress
 from edgek.storage.operations import new_claims, trash
-from edgek.storage.operations.context import (
-    Context,
-    Items,
-    Others,
-    gather,
-)
+from edgek.storage.operations.context import Context, Items, Others, gather
 from edgek.storage.programs import Send
 from edgek.storage.volumes.volumes import NodeVolumes
-from edgek.store.api import Document, Write
-from edgek.updates import point_requests, restored_by_hand
+from edgek.util.classes import field, frozen
 
 FREEZE_S, FREEZE_S_MAX = 30, 3600
 ARCHIVE = (*programs.PYTHON, archive.__file__)

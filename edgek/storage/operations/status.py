@@ -13,10 +13,10 @@ from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
-from edgek.behaviours import registry as behaviours
-from edgek.cache import claims
-from edgek.cache.snapshot import Snapshot
-from edgek.explain.settled import UNSETTLED
+from edgek.cluster.cache import claims
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.controllers.settled import UNSETTLED
+from edgek.status.behaviours import registry as behaviours
 from edgek.storage.operations import lookup
 
 

@@ -15,8 +15,6 @@ from typing import Any
 
 import trio
 
-from edgek.access.authorizer import Rights
-from edgek.admission import gate
 from edgek.api.codec import structure_lenient, unstructure
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
@@ -24,12 +22,16 @@ from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.storageclass import PROVISIONER
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
-from edgek.cache import claims
-from edgek.cache.snapshot import Snapshot
-from edgek.controllers.storage import known_copies, retention
-from edgek.controllers.storage.planner import NAME_CHARS_MAX
+from edgek.cluster.cache import claims
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Create, Document, Replace, Revision, Write
+from edgek.controllers.access.authorizer import Rights
+from edgek.controllers.admission import gate
+from edgek.controllers.claims import known_copies
+from edgek.controllers.claims.planner import NAME_CHARS_MAX
+from edgek.controllers.storage import retention
 from edgek.errors import Conflict, EdgekError, NotFound
-from edgek.mounts.folders import SNAPSHOTS
+from edgek.host.mounts.folders import SNAPSHOTS
 from edgek.storage.layout.records import VOLUME, Entry
 from edgek.storage.operations import lookup
 from edgek.storage.operations.context import (
@@ -42,7 +44,6 @@ from edgek.storage.operations.context import (
     node_volumes,
 )
 from edgek.storage.volumes.volumes import NodeVolumes
-from edgek.store.api import Create, Document, Replace, Revision, Write
 
 BIND_WAIT_S = 5.0
 _OWN_ANNOTATIONS = ("edgek.dev/", "pv.kubernetes.io/", "volume.kubernetes.io/")

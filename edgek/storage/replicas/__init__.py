@@ -1,4 +1,4 @@
-"""Keeps the copies that VolumeReplicas ask for. The rules are in `controllers/storage/replicas.py`.
+"""Keeps the copies that VolumeReplicas ask for. The rules are in `controllers/claims/replicas.py`.
 
 task.py     runs the parts below, and promotes copies
 sender.py   on a volume's node: makes the passes

@@ -20,8 +20,9 @@ from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
-from edgek.cache import claims
-from edgek.controllers.storage import replicas, stops
+from edgek.cluster.cache import claims
+from edgek.controllers.claims import replicas
+from edgek.controllers.storage import stops
 from edgek.storage.context import Context
 from edgek.storage.obstacles import Obstacle
 

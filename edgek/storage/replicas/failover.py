@@ -14,29 +14,29 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import NamedTuple
 
-from edgek.api import failovers
 from edgek.api.cluster import Member
-from edgek.api.failovers import Order
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.restorepoint import WorkloadVersion
 from edgek.api.machinery import times
-from edgek.cache.snapshot import Snapshot
-from edgek.classes import evolve
+from edgek.api.stored import failovers
+from edgek.api.stored.failovers import Order
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Write
+from edgek.controllers.claims import replicas
 from edgek.controllers.runtime.writes import edit, with_annotations
-from edgek.controllers.storage import promotion, replicas, switch
+from edgek.controllers.storage import promotion, switch
 from edgek.controllers.storage.replica_points import Part
 from edgek.errors import Conflict, EdgekError
-from edgek.projects import new_home
 from edgek.projects.project import Project
+from edgek.projects.recovery import move_plan, moved_workloads, new_home, takeover
 from edgek.storage.context import Context
 from edgek.storage.layout import on_disk
+from edgek.storage.local.directories import directory_of
 from edgek.storage.replicas.keeper import Keeper
-from edgek.storage.volumes.directories import directory_of
 from edgek.storage.volumes.mover import with_hint
 from edgek.storage.volumes.volumes import NodeVolumes
-from edgek.store.api import Write
-from edgek.updates import move_plan, moved_workloads, takeover
+from edgek.util.classes import evolve
 
 log = logging.getLogger(__name__)
 

@@ -19,8 +19,8 @@ from edgek.api.core import Node
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.restorepoint import RestorePoint, WorkloadVersion
 from edgek.api.kinds.volumereplica import VolumeReplica
-from edgek.classes import frozen
-from edgek.controllers.storage import replica_points, replicas, retention
+from edgek.controllers.claims import replicas
+from edgek.controllers.storage import replica_points, retention
 from edgek.controllers.storage.replica_points import Part, ReplicaPoint
 from edgek.errors import EdgekError, Unavailable
 from edgek.storage.context import REPLICAS_FILE, Context
@@ -29,6 +29,7 @@ from edgek.storage.layout import records
 from edgek.storage.replicas.sender import described, report
 from edgek.storage.volumes.volumes import NodeVolumes
 from edgek.util import files
+from edgek.util.classes import frozen
 
 log = logging.getLogger(__name__)
 

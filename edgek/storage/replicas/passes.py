@@ -11,14 +11,17 @@ from edgek.api.codec import dumps, unstructure_part
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.restorepoint import ClaimSnapshot, RestorePointSpec
 from edgek.api.kinds.volumereplica import VolumeReplica
-from edgek.cache.snapshot import Snapshot
-from edgek.classes import evolve, frozen
-from edgek.controllers.storage import replicas
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.controllers.claims import replicas
 from edgek.errors import Conflict, EdgekError, Unavailable
-from edgek.storage.copies import together, wire
+from edgek.projects.updates.attempts import coverage
+from edgek.projects.updates.points import replica_holds
+from edgek.projects.updates.records import versions
+from edgek.storage.copies import together
 from edgek.storage.copies.interface import Copies, Copy, Pause, Stage
 from edgek.storage.copies.together import LastPasses
-from edgek.updates import coverage, replica_holds, versions
+from edgek.storage.worker import wire
+from edgek.util.classes import evolve, frozen
 
 REASON = "Replica"  # of the RestorePointSpec
 ROUNDS_MAX = 3

@@ -29,15 +29,15 @@ from edgek.api.kinds.restorepoint import ProjectHistory
 from edgek.api.kinds.volumereplica import FREEZE_LIMIT, ReplicaCopy, VolumeReplica
 from edgek.api.machinery import times
 from edgek.api.meta import Object
-from edgek.api.updates import group_of
-from edgek.controllers.storage import replicas
+from edgek.api.stored.update_record import group_of
+from edgek.cluster.store.api import PutStatus
+from edgek.controllers.claims import replicas
 from edgek.errors import EdgekError
+from edgek.projects.updates.points import replica_holds
 from edgek.storage.context import Context
 from edgek.storage.copies.interface import Copies, Copy, Pause
 from edgek.storage.replicas.boot import POLL_S, BootGate
 from edgek.storage.replicas.passes import Batch, Member, Pass
-from edgek.store.api import PutStatus
-from edgek.updates import replica_holds
 from edgek.util.backoff import backoff_s
 
 log = logging.getLogger(__name__)

@@ -19,17 +19,18 @@ from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.meta import ObjectKey
-from edgek.cache import claims
+from edgek.cluster.cache import claims
+from edgek.controllers.claims import replicas
 from edgek.controllers.runtime.writes import pod_grace_s
-from edgek.controllers.storage import promotion, replicas, stops
+from edgek.controllers.storage import promotion, stops
 from edgek.controllers.storage.stops import Stop
 from edgek.errors import Conflict, EdgekError, Unavailable
 from edgek.storage.context import Context
 from edgek.storage.copies.interface import Copy
 from edgek.storage.layout import checks
+from edgek.storage.local.directories import directory_of, is_writable
 from edgek.storage.replicas.boot import POLL_S, BootGate
 from edgek.storage.replicas.sender import Sender
-from edgek.storage.volumes.directories import directory_of, is_writable
 from edgek.storage.volumes.volumes import NodeVolumes
 
 log = logging.getLogger(__name__)

@@ -11,10 +11,8 @@ from typing import Any
 
 import trio
 
-from edgek.api import failovers
 from edgek.api.cluster import Member
 from edgek.api.core import Node
-from edgek.api.failovers import Order
 from edgek.api.kinds.persistentvolume import STOP_ASKED, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import ProjectHistory
@@ -22,11 +20,14 @@ from edgek.api.kinds.volumereplica import ReplicaCopy, VolumeReplica
 from edgek.api.machinery import times
 from edgek.api.meta import Object
 from edgek.api.policies import WorkloadPolicy
-from edgek.cache import claims
+from edgek.api.stored import failovers
+from edgek.api.stored.failovers import Order
+from edgek.cluster.cache import claims
+from edgek.controllers.claims import known_copies, replicas
 from edgek.controllers.partition.lease_slots import identity
-from edgek.controllers.storage import known_copies, promotion, replicas, stops, switch
+from edgek.controllers.storage import promotion, stops, switch
 from edgek.errors import Conflict, EdgekError
-from edgek.printers.ages import human
+from edgek.status.printers.ages import human
 from edgek.storage.context import Context
 from edgek.storage.replicas.boot import POLL_S, BootGate
 from edgek.storage.replicas.failover import Failovers, Found

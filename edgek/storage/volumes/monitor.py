@@ -36,16 +36,16 @@ from edgek.api.kinds.restorepoint import ProjectHistory, RestorePoint
 from edgek.api.machinery import times
 from edgek.api.meta import Object
 from edgek.api.pod import Pod
-from edgek.cache import claims
+from edgek.cluster.cache import claims
 from edgek.controllers.runtime.writes import edit, with_finalizer
 from edgek.controllers.storage import superseded
 from edgek.errors import EdgekError, FolderMissing, PathDenied, Unavailable
-from edgek.mounts.usage import DiskScan, is_due
-from edgek.node.disk import Room, short_of
+from edgek.host.facts.disk import Room, short_of
+from edgek.host.mounts.usage import DiskScan, is_due
 from edgek.storage.context import KINDS, Context
 from edgek.storage.layout import checks, rounding
 from edgek.storage.layout.checks import Inspection
-from edgek.storage.volumes.directories import directory_of, is_writable
+from edgek.storage.local.directories import directory_of, is_writable
 from edgek.storage.volumes.volumes import NodeVolumes
 
 log = logging.getLogger(__name__)

@@ -20,18 +20,19 @@ from attrs import define, evolve
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
-from edgek.cache import claims
-from edgek.cache.snapshot import Snapshot
+from edgek.cluster.cache import claims
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Write
+from edgek.controllers.claims import folders
+from edgek.controllers.claims.problems import is_removed
 from edgek.controllers.runtime.writes import put_status
-from edgek.controllers.storage import folders, move_checks, rewinds, stops, superseded, switch
 from edgek.controllers.storage import move as steps
+from edgek.controllers.storage import move_checks, rewinds, stops, superseded, switch
 from edgek.controllers.storage.move import Move
-from edgek.controllers.storage.problems import is_removed
 from edgek.errors import Conflict, EdgekError, Unavailable
 from edgek.storage.context import Context
 from edgek.storage.copies.interface import Pause, Progress
 from edgek.storage.volumes.volumes import NodeVolumes
-from edgek.store.api import Write
 from edgek.util.humanize import binary_size
 
 log = logging.getLogger(__name__)
@@ -268,7 +269,7 @@ class Mover:
         if move.node in snapshot.presence.away:
             raise Unavailable(f"node {move.node} is unreachable")
         if move.project:
-            from edgek.updates import move_plan
+            from edgek.projects.recovery import move_plan
 
             move_plan.current(move, snapshot)
             return
@@ -485,7 +486,7 @@ def _finish(move: Move, snapshot: Snapshot, copied_until: int | None) -> Sequenc
     writes = steps.finish(move, snapshot, copied_until)
     if not move.project:
         return writes
-    from edgek.updates import move_plan
+    from edgek.projects.recovery import move_plan
 
     return *move_plan.current(move, snapshot).following(snapshot), *writes
 

@@ -17,10 +17,10 @@ from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import RestorePoint
 from edgek.api.meta import ObjectKey
 from edgek.errors import Conflict, NotFound
+from edgek.projects.updates.points import point_requests
 from edgek.storage.context import Context
 from edgek.storage.copies.snapshots import Snapshots, copy_name
-from edgek.storage.volumes.state import VolumeState
-from edgek.updates import point_requests
+from edgek.storage.local.state import VolumeState
 
 GRACE_S = 50.0  # for a point to arrive after the end of its attempt
 

@@ -1,7 +1,8 @@
 """Finds the room for restore points, for the snapshots before updates, and for their restores.
 
 If a disk lacks it, the oldest of those that edgek took by itself give way, as far as
-`updates/retention.py` allows. A point is deleted before its snapshots, so one that exists is whole.
+`projects/updates/points/retention.py` allows. A point is deleted before its snapshots, so one that
+exists is whole.
 """
 
 from __future__ import annotations
@@ -13,21 +14,21 @@ from pathlib import Path
 from edgek.api.core import Node
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.restorepoint import RestorePoint
-from edgek.cache import claims
-from edgek.classes import evolve, frozen
+from edgek.cluster.cache import claims
+from edgek.cluster.store.api import Write
 from edgek.controllers.runtime.writes import delete
 from edgek.errors import Conflict, NoRoom, NotFound, Unavailable
-from edgek.node.disk import Room, short_of
+from edgek.host.facts.disk import Room, short_of
+from edgek.projects.updates.points import new_points, retention
 from edgek.storage.context import Context
-from edgek.storage.copies.points import Points
+from edgek.storage.copies.point_snapshots import Points
 from edgek.storage.copies.snapshots import Snapshots, copy_name
 from edgek.storage.layout.on_disk import COPIES, FREE_SPACE
-from edgek.storage.volumes import room
-from edgek.storage.volumes.directories import Directories
+from edgek.storage.local import room
+from edgek.storage.local.directories import Directories
+from edgek.storage.local.room import Need, Shortage
 from edgek.storage.volumes.point_leftovers import Leftovers
-from edgek.storage.volumes.room import Need, Shortage
-from edgek.store.api import Write
-from edgek.updates import new_points, retention
+from edgek.util.classes import evolve, frozen
 
 # A rollback first saves what the new version has changed, which cannot be known in advance. Room is
 # kept for the files that are open for writing, and at least for this share of the data.

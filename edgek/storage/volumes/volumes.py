@@ -15,14 +15,14 @@ from edgek.errors import BadRequest, Conflict, NotFound, Unavailable
 from edgek.storage.layout import records
 from edgek.storage.layout.checks import Inspection
 from edgek.storage.layout.records import Entry
-from edgek.storage.volumes import room
-from edgek.storage.volumes.directories import Directories, directory_of
+from edgek.storage.local import room
+from edgek.storage.local.directories import Directories, directory_of
 
 if TYPE_CHECKING:
+    from edgek.storage.copies.folder_restore import FolderRestore
     from edgek.storage.copies.node import NodeCopies
-    from edgek.storage.copies.points import Points
+    from edgek.storage.copies.point_snapshots import Points
     from edgek.storage.copies.snapshots import Snapshots
-    from edgek.storage.volumes.folder_restore import FolderRestore
     from edgek.storage.volumes.point_room import PointRoom
 
 
@@ -50,14 +50,14 @@ class NodeVolumes(Directories):
     @cached_property
     def folder_restore(self) -> FolderRestore:
         """Return the part that restores volumes into folders. It is built on first use."""
-        from edgek.storage.volumes.folder_restore import FolderRestore
+        from edgek.storage.copies.folder_restore import FolderRestore
 
         return FolderRestore(self._context, self, self.copies, self.snapshots)
 
     @cached_property
     def points(self) -> Points:
         """Return the part that takes and restores restore points. It is built on first use."""
-        from edgek.storage.copies.points import Points
+        from edgek.storage.copies.point_snapshots import Points
 
         return Points(self._context, self, self.copies, self.snapshots, self.folder_restore)
 

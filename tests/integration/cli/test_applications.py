@@ -10,9 +10,9 @@ import trio
 import yaml
 
 from edgek.api.meta import ObjectKey
-from edgek.applications import process
-from edgek.cli.failure import Failure
 from edgek.cli.manifests import applications
+from edgek.client.failure import Failure
+from edgek.sources.applications import process
 from tests.integration.cli.test_verbs import COMMAND, edgek  # noqa: F401
 from tests.integration.server.test_kubectl_api import KUBECTL, Kubectl
 

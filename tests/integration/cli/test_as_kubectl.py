@@ -5,7 +5,7 @@ import re
 import pytest
 import yaml
 
-from edgek.api.machinery.decode import admit
+from edgek.api.decoding.decode import admit
 from tests.integration.cli.test_verbs import Edgek
 from tests.integration.server.test_kubectl_api import KUBECTL, Kubectl
 from tests.support.clients import needs_busybox

@@ -12,11 +12,11 @@ from attrs import evolve
 
 from edgek.api.codec import structure_lenient
 from edgek.api.meta import ObjectKey
-from edgek.controllers.storage import known_copies
+from edgek.cluster.store.api import Create
+from edgek.controllers.claims import known_copies
 from edgek.storage.offsite import layout, sender
 from edgek.storage.offsite.sender import Access
 from edgek.storage.operations import backups
-from edgek.store.api import Create
 from tests.integration.cli.test_verbs import Edgek
 from tests.support.serverkit import serving, start_here
 

@@ -5,14 +5,14 @@ import json
 import pytest
 
 from edgek.api.meta import ObjectKey
-from edgek.behaviours import registry
-from edgek.explain.settled import SETTLED, Caution, Settled
+from edgek.cluster.store.api import Create
+from edgek.controllers.settled import SETTLED, Caution, Settled
 from edgek.server.native.insight import UNSETTLED_MAX
-from edgek.store.api import Create
+from edgek.status.behaviours import registry
 from tests.integration.cli.test_verbs import Edgek
 from tests.support.controllerkit import Bench, deployment_yaml, service_yaml
 from tests.support.serverkit import serving
-from tests.unit.explain.test_settled import container
+from tests.unit.status.explain.test_settled import container
 
 HINT = "import it with `edgek image import FILE`"
 REMEDY = f"remedy: {HINT}, or correct its name: edgek edit deployment/web"

@@ -7,16 +7,16 @@ import click
 import pytest
 import trio
 
-from edgek.api import project_record
+from edgek.api.stored import project_record
 from edgek.cli.compose import services
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.group import compose
 from edgek.cli.compose.images import pull
 from edgek.cli.compose.inspect import logs, tables
 from edgek.cli.compose.starting import grants
-from edgek.cli.failure import Failure
 from edgek.cli.manifests import survey
-from edgek.store.api import Delete
+from edgek.client.failure import Failure
+from edgek.cluster.store.api import Delete
 from tests.integration.cli.test_sources import folder as folder
 from tests.integration.cli.test_verbs import Edgek
 from tests.support.serverkit import FakePodIO, serving

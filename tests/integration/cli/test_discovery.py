@@ -10,8 +10,8 @@ from http.server import BaseHTTPRequestHandler
 import pytest
 import trio
 
-from edgek.cli.client import kinds
 from edgek.cli.containers.cp import parse
+from edgek.client import kinds
 from tests.support.serverkit import serving
 
 FLOCKS = "/apis/example.test/v1/namespaces/default/flocks"

@@ -4,10 +4,10 @@ import json
 
 import yaml
 
+from edgek.api.decoding.decode import admit
 from edgek.api.kinds.service import STATED_NODE_PORTS
-from edgek.api.machinery.decode import admit
 from edgek.api.meta import ObjectKey
-from edgek.store.api import Allocate
+from edgek.cluster.store.api import Allocate
 from tests.integration.cli.test_remote import create
 from tests.integration.cli.test_verbs import Edgek
 from tests.support.accesskit import serving_tls

@@ -7,9 +7,9 @@ import pytest
 
 from edgek.api.kinds.horizontalpodautoscaler import HorizontalPodAutoscaler
 from edgek.api.meta import ObjectKey
-from edgek.cache.node_liveness import Away, NodeLiveness
+from edgek.cluster.cache.node_liveness import Away, NodeLiveness
 from edgek.controllers.runtime.events import event_document, put_event
-from edgek.explain.loops import Action, ControlLoop, of_autoscaler, of_workload
+from edgek.status.explain.loops import Action, ControlLoop, of_autoscaler, of_workload
 from tests.integration.cli.test_verbs import Edgek
 from tests.support.controllerkit import Bench
 from tests.support.serverkit import serving

@@ -14,15 +14,15 @@ from wsproto.connection import Connection, ConnectionType
 from wsproto.events import BytesMessage
 
 from edgek.api.meta import ObjectKey
-from edgek.cli.client.websocket import WebSocket
 from edgek.cli.containers import container_path, cp, older_cp, portforward
 from edgek.cli.containers.portforward import Port
 from edgek.cli.containers.tar_records import FromTar, ToTar, relay
-from edgek.cli.failure import Failure
 from edgek.cli.volumes.places import Place
+from edgek.client.failure import Failure
+from edgek.client.websocket import WebSocket
+from edgek.cluster.store.api import Bind, Delete, PutStatus
 from edgek.errors import PeerUnavailable
 from edgek.storage.file_access import Refused
-from edgek.store.api import Bind, Delete, PutStatus
 from tests.integration.cli.test_verbs import COMMAND, POD, Edgek
 from tests.support.clients import needs_busybox
 from tests.support.memberkit import node

@@ -8,12 +8,12 @@ import trio
 from attrs import evolve
 
 from edgek.api.kinds.restorepoint import ProjectHistory
-from edgek.api.point_requests import DONE, requests_of
+from edgek.api.stored.point_requests import DONE, requests_of
 from edgek.cli.adopt import go_back
 from edgek.cli.adopt.record import GOING_BACK, IN_DOCKER, Record
-from edgek.cli.failure import Failure
+from edgek.client.failure import Failure
+from edgek.projects.updates.points import point_requests
 from edgek.server.context import caught_up
-from edgek.updates import point_requests
 from tests.integration.cli.test_verbs import Edgek
 from tests.shell.server.test_restore_points import RESTORE, commit, history_in, project
 from tests.shell.server.test_roles import workload

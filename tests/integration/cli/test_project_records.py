@@ -5,9 +5,9 @@ from contextlib import closing
 
 import trio
 
-from edgek.api import project_record
+from edgek.api.stored import project_record
 from edgek.cli.client import projects
-from edgek.cli.client.http import Client
+from edgek.client.http import Client
 from tests.integration.cli.test_trust import app
 from tests.integration.cli.test_trust import site as site
 from tests.integration.cli.test_verbs import edgek as edgek

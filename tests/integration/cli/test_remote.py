@@ -14,10 +14,10 @@ import trio
 import yaml
 
 from edgek.cli import local_files
-from edgek.cli.client import destination, kubeconfig
-from edgek.cli.failure import Failure
 from edgek.cli.host import local_users
-from edgek.security import api_certificates, authority
+from edgek.client import destination, kubeconfig
+from edgek.client.failure import Failure
+from edgek.cluster.security import api_certificates, authority
 from tests.integration.cli.test_pods import forwarded
 from tests.integration.cli.test_verbs import COMMAND, Edgek
 from tests.support.accesskit import serving_tls
@@ -197,7 +197,7 @@ for module, names in ((os, "memfd_create pidfd_open setns O_PATH O_TMPFILE event
     for name in names.split():
         vars(module).pop(name, None)
 sys.modules.update(dict.fromkeys(["podman", "pyroute2", "lmdb"]))
-import edgek.cli.client.tls, edgek.cli.client.websocket, edgek.server.http.websocket
+import edgek.client.tls, edgek.client.websocket, edgek.server.http.websocket
 from edgek.cli.verbs import VERBS
 for verb in VERBS.keys() - {"agent", "install", "uninstall", "doctor", "host"}:
     importlib.import_module("edgek.cli." + VERBS[verb][0].partition(":")[0])

@@ -6,19 +6,19 @@ import pytest
 import trio
 
 from edgek.api.codec import structure_lenient
-from edgek.api.decisions import ACCEPTED, EXTENDED
-from edgek.api.groups import PASSED, UNDO, Group
 from edgek.api.kinds.restorepoint import ImageVersion, ProjectHistory
 from edgek.api.meta import ObjectKey, ObjectMeta
-from edgek.api.updates import OFF, PREFIX, RETRY, ROLLED_BACK, Update, wanted
+from edgek.api.stored.decisions import ACCEPTED, EXTENDED
+from edgek.api.stored.group_record import PASSED, UNDO, Group
+from edgek.api.stored.update_record import OFF, PREFIX, RETRY, ROLLED_BACK, Update, wanted
+from edgek.cluster.store.api import Delete, PutStatus
 from edgek.controllers.runtime import task as runtime
 from edgek.controllers.runtime.naming import template_hash
 from edgek.controllers.runtime.writes import create, edit, with_annotations
 from edgek.controllers.scheduler import controller as scheduler
 from edgek.controllers.workloads import daemonset, statefulset
 from edgek.errors import EdgekError
-from edgek.store.api import Delete, PutStatus
-from edgek.updates import history
+from edgek.projects.updates import history
 from tests.integration.cli.test_verbs import Edgek
 from tests.integration.server.test_kubectl_api import KUBECTL, Kubectl
 from tests.support.memberkit import node

@@ -7,7 +7,7 @@ import pytest
 import yaml
 
 from edgek.api.meta import ObjectKey
-from edgek.store.api import Create, Delete
+from edgek.cluster.store.api import Create, Delete
 from tests.integration.cli.test_applications import names
 from tests.integration.cli.test_verbs import edgek as edgek
 from tests.support import prunekit

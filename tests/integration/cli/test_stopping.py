@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from edgek.api.meta import ObjectKey
-from edgek.store.api import Create, Delete, PutStatus
+from edgek.cluster.store.api import Create, Delete, PutStatus
 from tests.integration.cli.test_sources import folder as folder
 from tests.integration.cli.test_verbs import Edgek
 from tests.support.serverkit import FakePodIO, serving

@@ -7,12 +7,12 @@ import time
 import pytest
 import trio
 
-from edgek.api.home import HOME
 from edgek.api.meta import ObjectKey
-from edgek.cache.node_liveness import Away, NodeLiveness
-from edgek.gitsource.repository import Repositories
-from edgek.gitsource.task import Sources
-from edgek.store.api import Apply, PutStatus
+from edgek.api.stored.home import HOME
+from edgek.cluster.cache.node_liveness import Away, NodeLiveness
+from edgek.cluster.store.api import Apply, PutStatus
+from edgek.sources.gitsource.repository import Repositories
+from edgek.sources.gitsource.task import Sources
 from tests.integration.cli.test_verbs import Edgek
 from tests.support.gitkit import gitsource, maps
 from tests.support.gitserver import Repository

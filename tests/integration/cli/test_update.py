@@ -7,11 +7,11 @@ from types import SimpleNamespace
 import pytest
 from attrs import evolve
 
-from edgek.access.accounts import pull_secret_names
-from edgek.api import digests, offers
 from edgek.api.apps import Deployment
 from edgek.api.pod import Pod
-from edgek.api.updates import PASSED, PREFIX, Update
+from edgek.api.stored import digests, offers
+from edgek.api.stored.update_record import PASSED, PREFIX, Update
+from edgek.cluster.accounts import pull_secret_names
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.errors import EdgekError
 from tests.integration.cli.test_sources import folder as folder

@@ -17,9 +17,9 @@ import trio
 
 from edgek.api.meta import ObjectKey
 from edgek.cli.containers.exec import Program
-from edgek.filedrop import task as filedrop
-from edgek.replication.foreign import Adopt
-from edgek.store.api import Apply, Create, Delete, PutEvent, PutStatus
+from edgek.cluster.replication.foreign import Adopt
+from edgek.cluster.store.api import Apply, Create, Delete, PutEvent, PutStatus
+from edgek.sources.filedrop import task as filedrop
 from tests.fakes.store import MemoryStore
 from tests.support.memberkit import node
 from tests.support.serverkit import FakePodIO, serving

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from edgek.api.kinds.persistentvolume import PersistentVolume
-from edgek.runtime.exec.nsexec import open_zygote
+from edgek.host.runtime.exec.nsexec import open_zygote
 from edgek.storage.operations import trash
 from tests.integration.cli.test_verbs import Edgek
 from tests.integration.pods.test_copies import Side

@@ -13,10 +13,10 @@ from attrs import define
 
 from edgek.api.kinds.persistentvolume import CREATED, EPOCH, NODE, PROVISIONED_BY, PersistentVolume
 from edgek.api.meta import ObjectKey
+from edgek.cluster.store.api import Create, PutStatus
 from edgek.controllers.storage import switch
 from edgek.errors import Conflict
 from edgek.storage.volumes.volumes import NodeVolumes
-from edgek.store.api import Create, PutStatus
 from tests.integration.cli.test_verbs import COMMAND, Edgek
 from tests.support import privileges
 from tests.support.serverkit import FakePodIO, LocalSession, serving

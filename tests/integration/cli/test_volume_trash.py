@@ -10,9 +10,9 @@ import trio
 from edgek.api.codec import structure_lenient
 from edgek.api.kinds.storageclass import BUILT_IN
 from edgek.api.meta import ObjectKey
+from edgek.cluster.store.api import Replace
 from edgek.storage.layout.records import Entry
 from edgek.storage.operations import trash
-from edgek.store.api import Replace
 from tests.integration.cli.test_verbs import Edgek
 from tests.integration.cli.test_volume_files import put_claim
 from tests.support.serverkit import serving

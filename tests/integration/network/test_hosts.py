@@ -12,11 +12,11 @@ import pytest
 from edgek.api import levels
 from edgek.api.machinery.dualstack import pair
 from edgek.config import Config
+from edgek.host.facts.ipv6 import ipv6_missing
 from edgek.network.external import announced
 from edgek.network.links.announce import LIFETIME_S_MIN, device_of
 from edgek.network.links.peers import VNI
-from edgek.network.links.route_plan import mac
-from edgek.node.ipv6 import ipv6_missing
+from edgek.network.route_plan import mac
 from tests.integration.network.test_policed import REFUSED, document
 from tests.integration.network.test_policed import ip as block
 from tests.support.nethosts import NODE_PORT, VIP, fits, introduce, lan, meet, member, routed, web

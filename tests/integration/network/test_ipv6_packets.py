@@ -18,14 +18,14 @@ from edgek.api.container import Container, ContainerPort
 from edgek.api.core import LoadBalancerIngress, LoadBalancerStatus, Node, ServiceStatus
 from edgek.api.machinery.dualstack import FAMILIES, ipv6_of
 from edgek.api.pod import PodSpec
-from edgek.cache.cache import Cache
-from edgek.dns import task as dns_task
+from edgek.cluster.cache.cache import Cache
+from edgek.cluster.store.api import Event, EventType
+from edgek.host.facts.ipv6 import ipv6_missing
+from edgek.network.dns import task as dns_task
 from edgek.network.ipv6_support import detect_ipv6
 from edgek.network.links.host import NODE_DEVICE, Links
 from edgek.network.task import run_dataplane
 from edgek.network.teardown import teardown
-from edgek.node.ipv6 import ipv6_missing
-from edgek.store.api import Event, EventType
 from edgek.util.systemd import FdStore
 from tests.integration.network.test_packets import (
     BOTH,

@@ -36,8 +36,9 @@ from edgek.api.core import (
 from edgek.api.kinds.service import SOURCE_RANGES
 from edgek.api.meta import Object, ObjectKey, ObjectMeta
 from edgek.api.pod import Pod, PodSpec, PodStatus
+from edgek.cluster.membership import Peer, State, View
 from edgek.config import Config
-from edgek.membership import Peer, State, View
+from edgek.host.runtime.exec.nsexec import open_zygote
 from edgek.network.host_ports import HostPorts
 from edgek.network.ipv6_support import detect_ipv6
 from edgek.network.links.host import Interrupted, Links
@@ -47,7 +48,6 @@ from edgek.network.nftables.kernel import KernelTable
 from edgek.network.nftables.render import ports_of
 from edgek.network.nftables.rules import program
 from edgek.network.task import run_dataplane
-from edgek.runtime.exec.nsexec import open_zygote
 from tests.support.netns import Echo, ask, skip_unless_possible, topology
 from tests.support.netns import Pod as PodSpace
 

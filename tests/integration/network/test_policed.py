@@ -7,7 +7,7 @@ import socket
 import pytest
 
 from edgek.api.codec import structure
-from edgek.api.machinery.decode import admit
+from edgek.api.decoding.decode import admit
 from tests.integration.network.test_packets import BOTH, READY, A, service, slice_, staged
 from tests.support.nethosts import VIP, introduce, lan, web
 from tests.support.netns import Echo, ask, skip_unless_possible

@@ -12,11 +12,11 @@ import pytest
 import trio
 
 from edgek.api.container import Container, ContainerPort
+from edgek.api.kinds.hostports import AS_DOCKER
 from edgek.api.pod import Pod, PodSpec
-from edgek.api.podspec.hostports import AS_DOCKER
+from edgek.host.facts.ipv6 import ipv6_missing
 from edgek.network import ipv6_relay, port_arbiter, port_keeper, task
 from edgek.network.host_ports import HostPorts
-from edgek.node.ipv6 import ipv6_missing
 from tests.integration.network.test_ipv6_packets import six
 from tests.integration.network.test_packets import A, B, eventually, pod_object, staged, udp_talk
 from tests.integration.network.test_policed import REFUSED, ip, policy

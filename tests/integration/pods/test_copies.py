@@ -14,9 +14,9 @@ from attrs import evolve
 from trio.testing import memory_stream_pair
 
 from edgek.api.kinds.persistentvolume import EPOCH
-from edgek.cache.node_liveness import Away, NodeLiveness
+from edgek.cluster.cache.node_liveness import Away, NodeLiveness
 from edgek.errors import BadRequest, Conflict, NotFound, PeerUnavailable, Unavailable
-from edgek.runtime.exec.nsexec import open_zygote
+from edgek.host.runtime.exec.nsexec import open_zygote
 from edgek.storage.copies import node as node_module
 from edgek.storage.copies.node import NodeCopies
 from tests.support import privileges

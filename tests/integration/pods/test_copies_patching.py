@@ -15,8 +15,8 @@ from random import Random
 
 import pytest
 
-from edgek.storage.copies import listing
 from edgek.storage.copies.node import worker_command
+from edgek.storage.worker import listing
 from tests.support import privileges, release
 from tests.support.copy_workers import NAME, Broken, Replica, frames, mounted
 
@@ -35,7 +35,7 @@ os.pwrite = pwrite
 """
 FIRST_SYNC_FAILS = """
 import itertools, threading
-from edgek.storage.copies import host
+from edgek.storage.worker import host
 def sync(path, count=itertools.count()):
     if not next(count) and threading.current_thread() is not threading.main_thread():
         raise host.Failed("sync: Input/output error", "")
@@ -260,7 +260,7 @@ def test_a_power_cut_in_the_middle_of_a_patch(replica, tmp_path, synced):
 def test_a_sync_that_fails_while_files_arrive_fails_the_pass(replica):
     """The kernel reports a failed write only once, so the later syncs succeed."""
     odd_tree(replica.source)
-    batches = "from edgek.storage.copies import patcher; patcher.BATCH = 2"
+    batches = "from edgek.storage.worker.transfer import patcher; patcher.BATCH = 2"
     with pytest.raises(Broken, match="Input/output error"):
         replica.renew(first=batches + FIRST_SYNC_FAILS)
     assert not (replica.place / "record.json").exists()
@@ -295,7 +295,7 @@ def test_a_tree_that_is_deeper_than_the_stack_is_deleted(tmp_path):
 
 
 def test_the_sender_reads_nothing_outside_the_volume(replica, capfd):
-    ask = "from edgek.storage.copies.wire import Wire; write = Wire.write_run; "
+    ask = "from edgek.storage.worker.wire import Wire; write = Wire.write_run; "
     ask += "Wire.write_run = lambda wire, run: write(wire, run.replace(b'data', b'data/../data'))"
     with pytest.raises(Broken, match="broke off"):
         replica.renew(first=ask)
@@ -346,7 +346,7 @@ def test_the_recorded_stream_of_version_2_is_understood(replica):
         (SAMPLE / "v2-tree").write_text(ascii(tree(replica.source)) + "\n")
         shutil.rmtree(replica.directory)
     one_pass_ahead = (
-        "from edgek.storage.copies import receiver; receiver.PASSES_AHEAD_MAX = 1; main()"
+        "from edgek.storage.worker.transfer import receiver; receiver.PASSES_AHEAD_MAX = 1; main()"
     )
     argv = [each.replace("main()", one_pass_ahead) for each in replica.receiver()]
     stream = (SAMPLE / "v2-sender").read_bytes()

@@ -9,7 +9,7 @@ import trio
 from edgek.api.kinds.persistentvolume import FROM_COPY, HOLD, REWINDING
 from edgek.controllers.storage import move, switch
 from edgek.errors import BadRequest, Conflict, Unavailable
-from edgek.storage.copies import points
+from edgek.storage.copies import point_snapshots
 from edgek.storage.copies.snapshots import copy_name
 from edgek.storage.operations.snapshots import Snapshot
 from edgek.storage.volumes import mover
@@ -148,7 +148,7 @@ async def test_a_freeze_that_does_not_last_is_followed_by_a_stop(project, monkey
         (project.live / "late").write_text("after the thaw")
         raise Unavailable("the time limit passed")
 
-    monkeypatch.setattr(points, "freeze_project", thawing)
+    monkeypatch.setattr(point_snapshots, "freeze_project", thawing)
     await project.take("stopped", stops=lambda _: False)
     assert project.was_held
     assert project.tree(await project.path("stopped")) == project.tree(project.live)

@@ -10,7 +10,7 @@ from random import Random
 
 import pytest
 
-from edgek.storage.copies import listing
+from edgek.storage.worker import listing
 from tests.integration.pods.test_copies_patching import MIB, disk, put, tree
 from tests.support import disks
 from tests.support.copy_workers import Broken, Point, _run, mounted

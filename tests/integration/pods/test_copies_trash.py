@@ -14,20 +14,14 @@ from attrs import evolve
 
 from edgek.api.kinds.persistentvolume import MOVED
 from edgek.api.meta import ObjectKey
+from edgek.cluster.store.api import Delete
 from edgek.controllers.runtime.writes import with_annotations
 from edgek.controllers.storage import losses
 from edgek.errors import NotFound, Unavailable
 from edgek.storage import archive
 from edgek.storage.copies import node as node_module
 from edgek.storage.layout import on_disk
-from edgek.store.api import Delete
-from tests.integration.pods.test_copies import (  # noqa: F401
-    disks,
-    fill,
-    pair,
-    pytestmark,
-    successor,
-)
+from tests.integration.pods.test_copies import disks, fill, pair, pytestmark, successor  # noqa: F401
 from tests.support.podman_rig import NODE
 
 # ruff: noqa: F811
@@ -165,7 +159,7 @@ async def test_a_crash_around_the_commit_loses_no_generation(pair, monkeypatch, 
     for name in "abcd":
         (pair.source / name).unlink()
     crash = (
-        "import os; from edgek.storage.copies import receiver; "
+        "import os; from edgek.storage.worker.transfer import receiver; "
         f"from edgek.storage.layout import on_disk; {step} = lambda *_: os._exit(9); main()"
     )
     with monkeypatch.context() as patch:

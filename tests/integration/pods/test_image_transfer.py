@@ -15,13 +15,13 @@ from contextlib import contextmanager, suppress
 import pytest
 import trio
 
+from edgek.cluster.security import joining
 from edgek.config import Config
 from edgek.errors import EdgekError, PeerUnavailable, Unavailable
+from edgek.host.runtime.podman.client import Client
 from edgek.images import archive
 from edgek.images.peers import spool, wire
 from edgek.images.peers.transfers import Transfers
-from edgek.runtime.podman.client import Client
-from edgek.security import joining
 from tests.support import archives
 from tests.support.podman_host import PodmanHost
 

@@ -14,7 +14,7 @@ import pytest
 import trio
 
 from edgek.api.grant import HOST_MOUNTS, HOST_PID, Grant
-from edgek.node import grant_file
+from edgek.host.facts import grant_file
 from tests.support.podman_agent import Agent, running_agent
 from tests.support.podman_host import IMAGE, OTHER_IMAGE, PodmanHost, root_archive
 from tests.support.podman_rig import pod_document

@@ -15,8 +15,8 @@ import pytest
 import trio
 
 from edgek.errors import NotFound, Unavailable
-from edgek.runtime.exec import nsexec
-from edgek.runtime.exec.nsexec import open_zygote
+from edgek.host.runtime.exec import nsexec
+from edgek.host.runtime.exec.nsexec import open_zygote
 
 
 def cannot_unshare():
@@ -150,7 +150,7 @@ async def test_a_program_dies_when_its_supervisor_is_killed(tmp_path):
 async def test_the_helper_and_its_programs_die_with_the_agent():
     code = """
 import os, trio
-from edgek.runtime.exec.nsexec import _host_request, open_zygote
+from edgek.host.runtime.exec.nsexec import _host_request, open_zygote
 async def main():
     async with open_zygote() as z:
         child = await z._link.start(_host_request(os.getpid(), ["sleep", "909"], ()), (0, 2, 2))

@@ -13,15 +13,15 @@ from attrs import evolve
 from edgek.api import levels
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.meta import ObjectKey
-from edgek.cache import claims
+from edgek.cluster.cache import claims
+from edgek.cluster.store.api import Create
+from edgek.controllers.claims.known_copies import SNAPSHOT, KnownCopy
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import folder_restore, losses, switch
-from edgek.controllers.storage.known_copies import SNAPSHOT, KnownCopy
 from edgek.errors import Unavailable
-from edgek.runtime.exec.nsexec import open_zygote
+from edgek.host.runtime.exec.nsexec import open_zygote
 from edgek.storage.operations import recover
 from edgek.storage.volumes.mover import Mover, end_of_second
-from edgek.store.api import Create
 from tests.integration.pods.test_copies import Side, pytestmark  # noqa: F401
 from tests.integration.pods.test_copies_in_place import files, tree
 from tests.shell.storage.volumes.test_recover import context

@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from edgek.api.meta import ObjectKey
-from edgek.store.api import PutStatus
+from edgek.cluster.store.api import PutStatus
 from tests.support.memberkit import node
 from tests.support.serverkit import FakePodIO, serving
 

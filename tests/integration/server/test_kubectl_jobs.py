@@ -2,12 +2,12 @@
 
 import json
 
+from edgek.agent.peers import imports
 from edgek.api.meta import ObjectKey
 from edgek.api.records import PREFIX, records_in
+from edgek.cluster.store.api import Replace
 from edgek.config import Config
 from edgek.controllers.runtime.disruptions import DISRUPTED, TRACKING
-from edgek.peers import imports
-from edgek.store.api import Replace
 from tests.fakes.store import MemoryStore
 from tests.integration.server.test_kubectl_api import kubectl, pytestmark  # noqa: F401
 from tests.support.jobkit import job_doc

@@ -17,15 +17,15 @@ import trio
 from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.kinds.persistentvolume import ONLY
 from edgek.api.manifest import load
-from edgek.backup import offsite, projects
-from edgek.backup.context import Job, ProjectJob
+from edgek.cluster.store.api import Apply, Replace
 from edgek.errors import Conflict, RepositoryMissing, Unavailable
-from edgek.runtime.exec.nsexec import open_zygote
+from edgek.host.runtime.exec.nsexec import open_zygote
 from edgek.server.context import Context
+from edgek.storage.backup import offsite, projects
+from edgek.storage.backup.context import Job, ProjectJob
+from edgek.storage.local import disks
 from edgek.storage.offsite import layout, restic, sender, unlink
 from edgek.storage.offsite.volumes import Part, Sender
-from edgek.storage.volumes import disks
-from edgek.store.api import Apply, Replace
 from edgek.util.nursery import tasks
 from tests.integration.pods.test_copies import Side
 from tests.support import gitserver, netns, privileges

@@ -12,7 +12,7 @@ import pytest
 import trio
 
 from edgek.api.meta import ObjectKey
-from edgek.store.api import PutStatus
+from edgek.cluster.store.api import PutStatus
 from tests.shell.server.streams.test_forward import POD, two
 from tests.support.clients import KUBECTLS, needs_busybox
 from tests.support.serverkit import BusyboxPodIO, serving

@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from edgek.api.meta import ObjectKey
-from edgek.store.api import PutStatus
+from edgek.cluster.store.api import PutStatus
 from tests.reference import exchanges
 from tests.reference.test_api import allocating
 

@@ -9,16 +9,16 @@ import pytest
 import trio
 from attrs import evolve
 
-from edgek.backup import repository as repositories
-from edgek.backup import volumes
 from edgek.errors import Conflict, NoRoom, Unavailable
 from edgek.storage import archive
-from edgek.storage.copies import restoring, snapshots
+from edgek.storage.backup import repository as repositories
+from edgek.storage.backup import volumes
+from edgek.storage.copies import snapshots
 from edgek.storage.layout.on_disk import SPARE_BYTES
-from edgek.storage.offsite import layout, reader, sender
+from edgek.storage.local import room
+from edgek.storage.offsite import layout, reader, restoring, sender
 from edgek.storage.offsite.sender import Access
 from edgek.storage.offsite.sizes import Size
-from edgek.storage.volumes import room
 from tests.integration.cli.test_backup_repository import FIXTURE, PASSWORD, VOLUME
 from tests.integration.server import test_offsite
 from tests.integration.server.test_offsite import SECRET, empty, node, repository  # noqa: F401

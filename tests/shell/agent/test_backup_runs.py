@@ -8,10 +8,10 @@ import trio
 
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.meta import ObjectKey
-from edgek.backup import schedules
+from edgek.cluster.store.api import Apply
 from edgek.controllers.storage import losses
+from edgek.storage.backup import schedules
 from edgek.storage.offsite import layout
-from edgek.store.api import Apply
 from tests.support.offsitekit import ONLY_ONE, bound
 from tests.support.schedule_world import DAY, KEY, World
 

@@ -7,10 +7,10 @@ import pytest
 import trio
 from attrs import evolve
 
-from edgek.backup import periodic
 from edgek.config import Config
-from edgek.node.health import HealthRegistry
-from edgek.runtime.exec.nsexec import Zygote
+from edgek.host.facts.health import HealthRegistry
+from edgek.host.runtime.exec.nsexec import Zygote
+from edgek.storage.backup import periodic
 
 
 def config(folder):

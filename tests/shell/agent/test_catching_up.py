@@ -6,7 +6,7 @@ from unittest.mock import Mock
 import pytest
 
 from edgek.agent.catching_up import RETURNING_FILE, CatchingUp
-from edgek.replication.backlog import Behind
+from edgek.cluster.replication.backlog import Behind
 
 SAMPLE = Path(__file__).parents[3] / "fixtures" / "catching-up" / "v1.json"
 AWAITED = {"0123456789abcdef": {"0123456789abcdef.1": 57, "fedcba9876543210.3": 8}}

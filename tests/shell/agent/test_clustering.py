@@ -20,14 +20,14 @@ from edgek.api.cluster import Member, MemberSpec
 from edgek.api.codec import unstructure
 from edgek.api.core import Node
 from edgek.api.meta import ObjectKey, ObjectMeta
-from edgek.cache.cache import Cache
+from edgek.cluster.cache.cache import Cache
+from edgek.cluster.membership import Alone, Peer, State, View
+from edgek.cluster.replication.backlog import Behind
+from edgek.cluster.security.clone_detection import PLACE, SETTLED_S, is_elsewhere
+from edgek.cluster.store.api import Create, Delete
 from edgek.config import Config
 from edgek.controllers.runtime.sharding import eligible_owners
-from edgek.membership import Alone, Peer, State, View
 from edgek.network.external import announcers
-from edgek.replication.backlog import Behind
-from edgek.security.clone_detection import PLACE, SETTLED_S, is_elsewhere
-from edgek.store.api import Create, Delete
 from tests.fakes.store import MemoryStore
 
 

@@ -12,21 +12,21 @@ from trio.testing import memory_stream_pair
 from edgek.agent import differences
 from edgek.api.core import Node
 from edgek.api.meta import ObjectKey
-from edgek.behaviours.node import NODE
-from edgek.cache.cache import Cache
+from edgek.cluster.cache.cache import Cache
+from edgek.cluster.membership import Peer, View
+from edgek.cluster.replication import task
+from edgek.cluster.replication.comparisons import FIRST_S, RECHECK_S
+from edgek.cluster.replication.foreign import Absorb, SnapshotItem
+from edgek.cluster.replication.registers import Register, WriteStamp, encode
+from edgek.cluster.store.api import Create
+from edgek.cluster.store.layout import encode_key
 from edgek.controllers.nodes.node import reconcile_node
 from edgek.controllers.runtime.writes import edit
-from edgek.explain.settled import SETTLED, UNSETTLED
-from edgek.membership import Peer, View
-from edgek.node.health import NETWORK, RUNTIME, HealthRegistry
-from edgek.replication import task
-from edgek.replication.comparisons import FIRST_S, RECHECK_S
-from edgek.replication.foreign import Absorb, SnapshotItem
-from edgek.replication.registers import Register, WriteStamp, encode
-from edgek.store.api import Create
-from edgek.store.layout import encode_key
+from edgek.controllers.settled import SETTLED, UNSETTLED
+from edgek.host.facts.health import NETWORK, RUNTIME, HealthRegistry
+from edgek.status.behaviours.node import NODE
 from tests.fakes.store import MemoryStore
-from tests.shell.replication.test_task import Views
+from tests.shell.cluster.replication.test_task import Views
 from tests.support.controllerkit import config, facts
 
 SETTINGS = ObjectKey("ConfigMap", "default", "settings")

@@ -14,14 +14,14 @@ from attrs import evolve
 
 from edgek.agent import leases as shell
 from edgek.agent.leases import Leases
+from edgek.agent.peers.directory import PeerIdentity
 from edgek.api.cluster import Member, MemberSpec
 from edgek.api.meta import ObjectMeta
+from edgek.cluster.fencing import disk, stream
+from edgek.cluster.membership import Peer, State
 from edgek.config import Config
 from edgek.errors import BadRequest, NotFound, PeerUnavailable, Unavailable
-from edgek.fencing import disk, stream
-from edgek.membership import Peer, State
-from edgek.node.health import HealthRegistry
-from edgek.peers.directory import PeerIdentity
+from edgek.host.facts.health import HealthRegistry
 from edgek.pods.dependencies import LeaseRequest
 from tests.support.peerkit import Members
 

@@ -11,15 +11,15 @@ import pytest
 import trio
 
 from edgek.api.codec import structure, unstructure
-from edgek.api.machinery.defaults import default
-from edgek.behaviours import registry as behaviours
-from edgek.behaviours.base import Host
+from edgek.api.decoding.defaults import default
+from edgek.cluster.store.api import Create
 from edgek.controllers.runtime import events, loop
 from edgek.controllers.runtime import task as controllers
-from edgek.node.health import NETWORK, STORE
-from edgek.runtime.podman import payload
-from edgek.settledness.monitor import Monitor
-from edgek.store.api import Create
+from edgek.host.facts.health import NETWORK, STORE
+from edgek.host.runtime.podman import payload
+from edgek.status.behaviours import registry as behaviours
+from edgek.status.behaviours.base import Host
+from edgek.status.settledness.monitor import Monitor
 from tests.fakes.podman import FakeRuntime
 from tests.fakes.store import MemoryStore
 from tests.support.controllerkit import START, facts

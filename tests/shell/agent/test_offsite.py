@@ -5,23 +5,17 @@ import json
 import pytest
 import trio
 
-from edgek.api.home import HOME
 from edgek.api.kinds.persistentvolumeclaim import INBOX
 from edgek.api.manifest import load
 from edgek.api.meta import ObjectKey
-from edgek.backup import repository, schedules
-from edgek.behaviours.registry import explain
+from edgek.api.stored.home import HOME
 from edgek.cli.backup.repository import _gaps, _row
+from edgek.cluster.store.api import Apply, Replace
 from edgek.controllers.storage import emptied, losses
 from edgek.errors import Invalid
-from edgek.store.api import Apply, Replace
-from tests.support.offsitekit import (
-    ONLY_ONE,
-    backup_schedule,
-    bound,
-    web,
-    writer,
-)
+from edgek.status.behaviours.registry import explain
+from edgek.storage.backup import repository, schedules
+from tests.support.offsitekit import ONLY_ONE, backup_schedule, bound, web, writer
 from tests.support.schedule_world import DAY, KEY, World
 
 

@@ -4,8 +4,8 @@ import pytest
 import trio
 
 from edgek.agent.old_containers import follow
-from edgek.node import old_containers
-from edgek.node.health import DOCKER, HealthRegistry
+from edgek.host.facts import old_containers
+from edgek.host.facts.health import DOCKER, HealthRegistry
 
 
 @pytest.mark.real_clock

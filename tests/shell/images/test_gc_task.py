@@ -10,10 +10,10 @@ import trio
 import trio.testing
 
 from edgek.config import Config
+from edgek.host.facts.disk import Room
+from edgek.host.facts.health import HealthRegistry
+from edgek.host.runtime.model import Image
 from edgek.images.gc_task import LOOK_S, RETRY_S, ImageCollector
-from edgek.node.disk import Room
-from edgek.node.health import HealthRegistry
-from edgek.runtime.model import Image
 from tests.fakes.podman import FakeRuntime
 
 

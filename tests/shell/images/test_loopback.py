@@ -8,8 +8,8 @@ import os
 import pytest
 import trio
 
+from edgek.host.runtime.podman import loopback
 from edgek.images.peers import spool
-from edgek.runtime.podman import loopback
 
 
 async def get(registry, password):

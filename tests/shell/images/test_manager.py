@@ -10,11 +10,11 @@ import pytest
 import trio
 import trio.testing
 
+from edgek.host.runtime.credentials import Credentials
+from edgek.host.runtime.model import Image
 from edgek.images.imported import Imported
 from edgek.images.manager import Images, ImageUnavailable
 from edgek.images.pulls import ANSWER_S, QUIET_S, STALLED_S
-from edgek.runtime.credentials import Credentials
-from edgek.runtime.model import Image
 from tests.fakes.podman import FakeRuntime
 
 HERE = Image("sha256:here")

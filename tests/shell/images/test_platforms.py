@@ -9,17 +9,17 @@ import trio
 
 from edgek.api.codec import unstructure_part
 from edgek.api.kinds.node import HeldImage, NodeImages
+from edgek.api.kinds.pod_state import created_at
 from edgek.api.levels import ANNOTATION
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
-from edgek.api.podspec.state import created_at
+from edgek.cluster.store.api import PutStatus
 from edgek.controllers.scheduler.architectures import wait_s
 from edgek.controllers.scheduler.placement import place
 from edgek.errors import RuntimeFailed
+from edgek.host.runtime.model import Image
 from edgek.images import platforms
 from edgek.images.tags import mirrors, registry
-from edgek.runtime.model import Image
-from edgek.store.api import PutStatus
 from tests.shell.images.test_sharing import MEMBER, rest, world  # noqa: F401
 from tests.support.podman_rig import pod_document
 from tests.support.tagkit import Hosts

@@ -5,12 +5,12 @@ import time
 import pytest
 import trio
 
+from edgek.host.runtime.model import Image
 from edgek.images.imported import Imported
 from edgek.images.manager import Images, ImageUnavailable
 from edgek.images.rate_limits import RateLimits
 from edgek.images.tags import registry
 from edgek.images.tags.mirrors import Place
-from edgek.runtime.model import Image
 from edgek.util.http_client import Response
 from tests.fakes.podman import FakeRuntime
 

@@ -5,11 +5,11 @@ import base64
 import pytest
 import trio
 
-from edgek import registries
 from edgek.errors import EdgekError
+from edgek.host.runtime import registries
+from edgek.host.runtime.credentials import Credentials
 from edgek.images.tags import mirrors, registry
 from edgek.images.tags.registry import Passing, Registries
-from edgek.runtime.credentials import Credentials
 from edgek.util import http_client
 from edgek.util.http_client import Response
 from tests.support.tagkit import Hosts

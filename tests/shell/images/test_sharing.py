@@ -14,12 +14,16 @@ from edgek.api.levels import ANNOTATION
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.workload import REPLACES
-from edgek.behaviours import registry as behaviours
-from edgek.cache.cache import Cache
-from edgek.cache.node_liveness import Away, NodeLiveness
+from edgek.cluster.cache.cache import Cache
+from edgek.cluster.cache.node_liveness import Away, NodeLiveness
+from edgek.cluster.store.api import Create, Delete, PutStatus
 from edgek.config import Config
 from edgek.controllers.scheduler.placement import place
 from edgek.errors import PeerUnavailable, RuntimeFailed
+from edgek.host.facts.disk import Room
+from edgek.host.facts.health import HealthRegistry
+from edgek.host.runtime.credentials import Credentials
+from edgek.host.runtime.model import Image
 from edgek.images.access import FILE, Access
 from edgek.images.architectures import OWN
 from edgek.images.gc_task import ImageCollector
@@ -27,11 +31,7 @@ from edgek.images.imported import Imported
 from edgek.images.manager import Images, ImageUnavailable, Peers
 from edgek.images.sharing import Sharing
 from edgek.images.store import ImageStore
-from edgek.node.disk import Room
-from edgek.node.health import HealthRegistry
-from edgek.runtime.credentials import Credentials
-from edgek.runtime.model import Image
-from edgek.store.api import Create, Delete, PutStatus
+from edgek.status.behaviours import registry as behaviours
 from tests.fakes.podman import FakeRuntime
 from tests.support import archives
 from tests.support.podman_rig import Rig, pod_document

@@ -8,8 +8,8 @@ import pytest
 import trio
 
 from edgek.errors import BadRequest, RuntimeUnavailable, Unavailable
+from edgek.host.runtime.model import Image
 from edgek.images.imported import FILE, Imported
-from edgek.runtime.model import Image
 from tests.support import archives
 from tests.support.podman_rig import Rig, pod_document, running_rig
 

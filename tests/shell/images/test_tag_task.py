@@ -7,21 +7,21 @@ from contextlib import asynccontextmanager
 import pytest
 import trio
 
-from edgek.api import digests, offers
 from edgek.api.apps import Deployment
 from edgek.api.meta import ObjectKey
-from edgek.api.updates import PASSED, PREFIX, ROLLED_BACK, Update, wanted
-from edgek.behaviours import registry as behaviours
-from edgek.cache.cache import Cache
+from edgek.api.stored import digests, offers
+from edgek.api.stored.update_record import PASSED, PREFIX, ROLLED_BACK, Update, wanted
+from edgek.cluster.cache.cache import Cache
+from edgek.cluster.store.api import Create
 from edgek.config import Config
 from edgek.controllers.runtime.naming import template_hash
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.images.tags import mirrors, registry
 from edgek.images.tags.checks import Checker
 from edgek.images.tags.task import Task
-from edgek.notifications.updates import news
-from edgek.store.api import Create
-from edgek.updates import rounds
+from edgek.projects.updates.triggers import rounds
+from edgek.status.behaviours import registry as behaviours
+from edgek.status.notifications.updates import news
 from edgek.util.http_client import Response
 from tests.fakes.store import MemoryStore
 from tests.support.tagkit import Hosts, deployment, policy

@@ -3,10 +3,10 @@
 import pytest
 import trio
 
+from edgek.cluster.replication.backlog import Behind
+from edgek.cluster.store.api import Delete
 from edgek.errors import Conflict
-from edgek.replication.backlog import Behind
 from edgek.storage.operations.replicas import require_current
-from edgek.store.api import Delete
 from tests.support.podman_rig import Rig, key, pod_document, running_rig
 
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 import trio
 
 from edgek.api.meta import ObjectKey
-from edgek.security.pending import FORMAT, FORMER_FILE
-from edgek.security.trust import FOLDER
-from edgek.store.api import Allocate, Create
+from edgek.cluster.security.pending import FORMAT, FORMER_FILE
+from edgek.cluster.security.trust import FOLDER
+from edgek.cluster.store.api import Allocate, Create
 from edgek.util.files import dump, write_private
 from tests.fakes.store import MemoryStore
 from tests.support.podman_rig import NODE, Rig, pod_document

@@ -7,8 +7,8 @@ import json
 import pytest
 import trio
 
-from edgek.runtime.model import Phase
-from edgek.store.api import Replace
+from edgek.cluster.store.api import Replace
+from edgek.host.runtime.model import Phase
 from tests.support.podman_rig import Rig, key, pod_document, running_rig
 
 

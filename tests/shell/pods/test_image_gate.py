@@ -5,10 +5,11 @@ import trio
 from edgek.api.kinds.restorepoint import HISTORY
 from edgek.api.meta import ObjectKey
 from edgek.api.podspec.options import COMPOSE_SERVICE
+from edgek.cluster.store.api import Delete
 from edgek.errors import StoreUnavailable
 from edgek.images.gc_task import ImageCollector
-from edgek.store.api import Delete
-from edgek.updates import history, versions
+from edgek.projects.updates import history
+from edgek.projects.updates.records import versions
 from tests.shell.pods.test_kept_images import GOOD, NAME, SPEC
 from tests.shell.pods.test_pinned_images import removed
 from tests.support.podman_rig import pod_document, running_rig

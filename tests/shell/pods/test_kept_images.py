@@ -4,15 +4,15 @@ import pytest
 import trio
 from attrs import evolve
 
-from edgek.api import updates
 from edgek.api.apps import Deployment
 from edgek.api.meta import ObjectKey
+from edgek.api.stored import update_record
 from edgek.api.workload import GOOD_IMAGES
+from edgek.cluster.store.api import Create
 from edgek.controllers.runtime.writes import edit, with_annotations
+from edgek.host.runtime.model import Image
 from edgek.images.architectures import OWN
 from edgek.images.gc_task import ImageCollector
-from edgek.runtime.model import Image
-from edgek.store.api import Create
 from tests.support.podman_rig import pod_document, running_rig
 
 NAME, DIGEST = "reg.example/app:latest", f"reg.example/app@sha256:{'d' * 64}"
@@ -34,10 +34,10 @@ def web(rig):
 
 def record(rig, state, good):
     """Write what the controller would. Unless it has passed, the spec has another template."""
-    update = updates.Update(number=1, state=state, since=0.0, good=good)
+    update = update_record.Update(number=1, state=state, since=0.0, good=good)
     other = evolve(good, spec=evolve(good.spec, hostname="other"))
-    spec = evolve(web(rig).spec, template=good if state == updates.PASSED else other)
-    new = with_annotations(evolve(web(rig), spec=spec), {f"{updates.PREFIX}n": update.text()})
+    spec = evolve(web(rig).spec, template=good if state == update_record.PASSED else other)
+    new = with_annotations(evolve(web(rig), spec=spec), {f"{update_record.PREFIX}n": update.text()})
     rig.store.commit_now(edit(web(rig), new))
 
 
@@ -66,14 +66,14 @@ async def passed(rig):
     spec = {"selector": {}, "template": {"spec": SPEC}}
     owner = create(rig, "apps/v1", "ReplicaSet", spec, [create(rig, "apps/v1", "Deployment", spec)])
     assert await image_of(rig, "first", owner) == GOOD.id
-    record(rig, updates.PASSED, good := web(rig).template())
+    record(rig, update_record.PASSED, good := web(rig).template())
     await noted(rig, GOOD)
     await rig.runtime.untag(NAME)
     rig.runtime.local[NAME] = rig.runtime.remote[NAME] = BAD
     return owner, good
 
 
-@pytest.mark.parametrize("state", [updates.PROBATION, updates.ROLLED_BACK])
+@pytest.mark.parametrize("state", [update_record.PROBATION, update_record.ROLLED_BACK])
 async def test_a_moved_tag_does_not_reach_the_good_template(
     tmp_path, autojump_clock, monkeypatch, state
 ):
@@ -104,7 +104,7 @@ async def test_the_tag_decides_while_the_spec_has_the_good_template(tmp_path, au
 async def test_a_lost_image_is_pulled_by_its_digest_and_never_replaced(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         owner, good = await passed(rig)
-        record(rig, updates.ROLLED_BACK, good)
+        record(rig, update_record.ROLLED_BACK, good)
         del rig.runtime.nameless[GOOD.id]
         start(rig, "second", owner)
         await trio.sleep(60)

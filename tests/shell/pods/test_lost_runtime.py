@@ -3,7 +3,7 @@
 import trio
 
 from edgek.errors import RuntimeFailed
-from edgek.runtime.model import Phase
+from edgek.host.runtime.model import Phase
 from tests.support.podman_rig import Rig, pod_document
 
 MISSING = "runtime runc is missing: OCI runtime attempted to invoke a command that was not found"

@@ -14,17 +14,17 @@ from attrs import evolve
 from edgek.api.codec import structure_lenient, unstructure_part
 from edgek.api.meta import ObjectKey, get_condition
 from edgek.api.podspec.options import COMPOSE_SERVICE
-from edgek.cache.node_liveness import Away, NodeLiveness
+from edgek.cluster.cache.node_liveness import Away, NodeLiveness
+from edgek.cluster.store.api import Create, Delete, Event, EventType, PutStatus, Replace, Revision
 from edgek.config import Config
 from edgek.controllers.nodes import disk_pressure
 from edgek.errors import NetworkUnavailable, RuntimeFailed
-from edgek.mounts.prepare import empty_dir, pod_dir
-from edgek.node.health import RUNTIME
+from edgek.host.facts.health import RUNTIME
+from edgek.host.mounts.prepare import empty_dir, pod_dir
+from edgek.host.runtime.model import Image, Phase
 from edgek.pods.files import PodFiles, log_end
 from edgek.pods.plan import DRAIN_FAR_S, DRAIN_S, LINGER_FAR_S, LINGER_S
 from edgek.pods.worker import PodWorker
-from edgek.runtime.model import Image, Phase
-from edgek.store.api import Create, Delete, Event, EventType, PutStatus, Replace, Revision
 from tests.support.podman_rig import NODE, Rig, key, pod_document, running_rig
 
 pytestmark = pytest.mark.slow

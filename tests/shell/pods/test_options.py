@@ -6,10 +6,10 @@ import pytest
 import trio
 
 from edgek.api.meta import ObjectKey
-from edgek.behaviours.registry import settled
+from edgek.cluster.store.api import Create, Delete, PutStatus
+from edgek.host.runtime.model import Image
 from edgek.pods.worker import CLIENT_WAIT_S
-from edgek.runtime.model import Image
-from edgek.store.api import Create, Delete, PutStatus
+from edgek.status.behaviours.registry import settled
 from tests.support.podman_rig import IMAGE, pod_document, running_rig
 
 

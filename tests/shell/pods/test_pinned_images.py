@@ -3,13 +3,13 @@
 import pytest
 import trio
 
-from edgek.api import digests, updates
 from edgek.api.meta import ObjectKey
+from edgek.api.stored import digests, update_record
+from edgek.cluster.store.api import Create, Delete
 from edgek.controllers.runtime.writes import edit, with_annotations
+from edgek.host.runtime.image_names import BY_DIGEST
+from edgek.host.runtime.model import Image
 from edgek.images.architectures import OWN
-from edgek.runtime.image_names import BY_DIGEST
-from edgek.runtime.model import Image
-from edgek.store.api import Create, Delete
 from tests.shell.pods.test_kept_images import NAME, SPEC, create, image_of, start, web
 from tests.support.podman_rig import pod_document, running_rig
 
@@ -49,13 +49,15 @@ async def pinned(rig):
 async def updated(rig, number, state):
     """Do what `edgek update` and the controllers would. Return the id that the new pod runs."""
     push(rig, number)
-    before, name = updates.update_of(web(rig)), f"web-{number}"
+    before, name = update_record.update_of(web(rig)), f"web-{number}"
     new = digests.taken(web(rig), {NAME: digest(number)}, "other")
-    good = before.good if before else updates.wanted(web(rig))
-    good = updates.wanted(new) if state == updates.PASSED else good
-    update = updates.Update(number=number, state=state, since=0.0, good=good)
-    rig.store.commit_now(edit(web(rig), with_annotations(new, {updates.PREFIX: update.text()})))
-    stamp = {"annotations": dict(updates.wanted(new).metadata.annotations)}
+    good = before.good if before else update_record.wanted(web(rig))
+    good = update_record.wanted(new) if state == update_record.PASSED else good
+    update = update_record.Update(number=number, state=state, since=0.0, good=good)
+    rig.store.commit_now(
+        edit(web(rig), with_annotations(new, {update_record.PREFIX: update.text()}))
+    )
+    stamp = {"annotations": dict(update_record.wanted(new).metadata.annotations)}
     top = {"apiVersion": "apps/v1", "kind": "Deployment", "name": "web", "controller": True}
     meta = {"name": name, "ownerReferences": [top | {"uid": new.metadata.uid}]}
     spec = {"selector": {}, "template": {"metadata": stamp, "spec": SPEC}}
@@ -79,7 +81,7 @@ async def removed(rig, name):
 async def test_a_moved_tag_reaches_no_new_pod_and_no_registry_is_asked(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         first, owner = await pinned(rig)
-        assert updates.wanted(web(rig)) == web(rig).template()
+        assert update_record.wanted(web(rig)) == web(rig).template()
         rig.runtime.local[NAME] = Image(push(rig, 2))
         rig.runtime.nameless[first] = Image(first)
         rig.runtime.calls.clear()
@@ -124,7 +126,7 @@ async def test_the_good_template_keeps_its_image_and_its_tag(tmp_path, autojump_
         first, owner = push(rig, 1), deployed(rig, policy)
         await image_of(rig, "first", owner)
         await trio.sleep(1)
-        assert await updated(rig, 2, updates.PROBATION) == push(rig, 2)
+        assert await updated(rig, 2, update_record.PROBATION) == push(rig, 2)
         assert await image_of(rig, "again", owner) == first
         assert rig.runtime.local[NAME].id == first
 
@@ -132,11 +134,11 @@ async def test_the_good_template_keeps_its_image_and_its_tag(tmp_path, autojump_
 async def test_the_tag_follows_and_only_the_image_before_stays(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         first, _ = await pinned(rig)
-        second = await updated(rig, 2, updates.PASSED)
+        second = await updated(rig, 2, update_record.PASSED)
         await removed(rig, "first")
         assert rig.runtime.local[NAME].id == second
         assert await rig.runtime.image(first)
-        third = await updated(rig, 3, updates.PASSED)
+        third = await updated(rig, 3, update_record.PASSED)
         await removed(rig, "web-2")
         await trio.sleep(30)
         assert rig.runtime.local[NAME].id == third

@@ -3,11 +3,11 @@
 import trio
 from attrs import evolve
 
-from edgek.api import saved_config, updates
 from edgek.api.core import ConfigMap, Secret
 from edgek.api.meta import ObjectMeta
+from edgek.api.stored import saved_config, update_record
 from edgek.controllers.runtime import writes
-from edgek.updates.probation import identity
+from edgek.projects.updates.probation import identity
 from tests.shell.pods.test_kept_images import create, record, web
 from tests.shell.pods.test_volumes import mounted, put, volume
 from tests.support.podman_rig import pod_document, running_rig
@@ -45,12 +45,12 @@ async def test_files_and_variables_go_back_while_the_spec_has_another_template(
         put(rig, "Secret", "s", data={"A": "new"})
         await rig.until(lambda: (place / "a").read_text() == "new")
         await trio.sleep(5)
-        record(rig, updates.PROBATION, good)
+        record(rig, update_record.PROBATION, good)
         await rig.until(lambda: (place / "a").read_text() == "old")
         rig.runtime.finish(rig.runtime.find("main").id, 1)
         await rig.until(lambda: rig.status("web").container_statuses[0].restart_count == 1)
         await rig.until(lambda: rig.status("web").container_statuses[0].state.running)
         assert variables(rig)["A"] == "old"
 
-        record(rig, updates.PASSED, good)
+        record(rig, update_record.PASSED, good)
         await rig.until(lambda: (place / "a").read_text() == "new")

@@ -9,11 +9,11 @@ import pytest
 import trio
 
 from edgek.api import levels
-from edgek.api.machinery.decode import admit
+from edgek.api.decoding.decode import admit
 from edgek.api.meta import ObjectKey
+from edgek.cluster.store.api import Allocate, Create
 from edgek.pods import service_account
 from edgek.pods.service_account import MOUNT_PATH
-from edgek.store.api import Allocate, Create
 from tests.shell.pods.test_volumes import mounted, volume
 from tests.support.podman_rig import pod_document, running_rig
 

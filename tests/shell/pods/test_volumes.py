@@ -11,17 +11,17 @@ from pathlib import Path
 import pytest
 import trio
 
-from edgek.api import restarts
 from edgek.api.apps import Deployment
 from edgek.api.core import Secret
 from edgek.api.kinds.pod import CONFIG_CURRENT
 from edgek.api.meta import ObjectKey, get_condition
-from edgek.behaviours import registry as behaviours
+from edgek.api.stored import restarts
+from edgek.cluster.store.api import Apply, Delete, Replace
 from edgek.controllers.runtime.writes import edit, with_annotations
-from edgek.mounts import staleness
+from edgek.host.mounts import staleness
+from edgek.host.runtime.podman.payload import POD
 from edgek.pods import actions
-from edgek.runtime.podman.payload import POD
-from edgek.store.api import Apply, Delete, Replace
+from edgek.status.behaviours import registry as behaviours
 from tests.shell.pods.test_kept_images import create
 from tests.support.podman_rig import Rig, key, make_pod, pod_document, running_rig
 

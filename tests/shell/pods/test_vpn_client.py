@@ -6,8 +6,8 @@ import pytest
 import trio
 
 from edgek.api.podspec.options import COMPOSE_SERVICE, DEPENDS_ON, RESTART
-from edgek.behaviours import starts
 from edgek.pods.options.vpn import TUNNEL_WAIT_S
+from edgek.status.reports import starts
 from tests.support.podman_rig import IMAGE, Rig, pod_document
 
 

@@ -5,7 +5,7 @@ import pytest
 import trio
 
 from edgek.api.meta import ObjectKey
-from edgek.store.api import Create, Delete, PutStatus, Replace
+from edgek.cluster.store.api import Create, Delete, PutStatus, Replace
 from tests.support.serverkit import serving
 
 PODS = "/api/v1/namespaces/default/pods"

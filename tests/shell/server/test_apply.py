@@ -12,10 +12,10 @@ import trio
 from edgek.api.codec import structure_lenient, unstructure
 from edgek.api.meta import ObjectKey
 from edgek.api.patch import fieldsets, managers
-from edgek.replication.foreign import Adopt
-from edgek.replication.registers import encode
-from edgek.store import plan
-from edgek.store.api import Replace, Scale
+from edgek.cluster.replication.foreign import Adopt
+from edgek.cluster.replication.registers import encode
+from edgek.cluster.store import plan
+from edgek.cluster.store.api import Replace, Scale
 from tests.fakes.store import MemoryStore
 from tests.support import release
 from tests.support.apply_sequences import HEADS, TCP, UDP, container, data, env, meta, ports, web

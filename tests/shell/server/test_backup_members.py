@@ -7,11 +7,11 @@ import orjson
 import pytest
 import trio.testing
 
-from edgek.backup.context import Job, ProjectJob
-from edgek.cache.cache import Cache
+from edgek.cluster.cache.cache import Cache
 from edgek.errors import Conflict, PeerUnavailable, Unavailable
 from edgek.server.backup import transfers
 from edgek.server.backup.serve import Members
+from edgek.storage.backup.context import Job, ProjectJob
 
 
 async def member(body, asked_by=""):

@@ -11,10 +11,10 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from edgek.backup import volumes
-from edgek.cache.node_liveness import Away, NodeLiveness
-from edgek.controllers.storage.replicas import copy_name
-from edgek.store.api import Delete
+from edgek.cluster.cache.node_liveness import Away, NodeLiveness
+from edgek.cluster.store.api import Delete
+from edgek.controllers.claims.replicas import copy_name
+from edgek.storage.backup import volumes
 from tests.support.serverkit import serving, start_here
 from tests.unit.controllers.storage.test_replicas import copied, current, replica, running
 

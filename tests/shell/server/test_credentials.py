@@ -2,9 +2,9 @@
 
 import pytest
 
-from edgek.api import saved_config
 from edgek.api.meta import ObjectKey
-from edgek.store.api import Create
+from edgek.api.stored import saved_config
+from edgek.cluster.store.api import Create
 from tests.shell.server.test_roles import NATIVE, binding, cluster, doc, path, pod, rule, workload
 
 ACME = {"server": "https://ca.invalid/", "privateKeySecretRef": {"name": "c"}}

@@ -4,12 +4,11 @@ import orjson
 import trio
 
 from edgek.api.meta import ObjectKey
-from edgek.replication.foreign import Adopt
-from edgek.server import app
+from edgek.cluster.replication.foreign import Adopt
+from edgek.cluster.store.api import Apply
+from edgek.server import app, autoscaling
 from edgek.server.http.messages import Query, Request
-from edgek.server.native import autoscaling
-from edgek.settledness.fields import record_scaling
-from edgek.store.api import Apply
+from edgek.status.settledness.fields import record_scaling
 from tests.fakes.store import MemoryStore
 from tests.shell.server.test_role_limits import autoscaler
 from tests.shell.server.test_roles import NATIVE, cluster, doc

@@ -10,10 +10,10 @@ from edgek.api.kinds.persistentvolume import INTO_FOLDER, ONLY
 from edgek.api.meta import ObjectKey
 from edgek.api.podspec.options import COMPOSE_PROJECT, COMPOSE_UNGRANTED
 from edgek.cli.output import status_page
+from edgek.cluster.store.api import Create
 from edgek.errors import Unavailable
 from edgek.server.native import data
 from edgek.storage.offsite.layout import Saved
-from edgek.store.api import Create
 from tests.support.offsitekit import backup_schedule, static_claim, writer
 from tests.support.serverkit import serving
 

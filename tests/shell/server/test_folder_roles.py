@@ -5,8 +5,8 @@ import pytest
 from edgek.api.kinds.persistentvolumeclaim import FOLDER, FOLDER_NODE
 from edgek.api.meta import ObjectKey
 from edgek.api.podspec.options import COMPOSE_PROJECT
+from edgek.cluster.store.api import Apply
 from edgek.server.context import caught_up
-from edgek.store.api import Apply
 from tests.support.rolekit import HOST_PATH, SIZE, binding, cluster, doc, path, rule, workload
 
 MARKS = {"annotations": {FOLDER: "/srv/shop/data", FOLDER_NODE: "pi"}}

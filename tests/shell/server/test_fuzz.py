@@ -8,12 +8,12 @@ from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
 from edgek.api.meta import ObjectKey
-from edgek.cache.cache import Cache
+from edgek.cluster.cache.cache import Cache
+from edgek.cluster.store.api import Create
 from edgek.config import Config
 from edgek.server import app
 from edgek.server.context import Context
 from edgek.server.http.messages import Query, Reply, Request
-from edgek.store.api import Create
 from tests.conftest import EXAMPLES
 from tests.fakes.store import MemoryStore
 from tests.support.serverkit import FakePodIO

@@ -8,11 +8,11 @@ import trio.testing
 
 from edgek.api.core import Service
 from edgek.api.meta import ObjectKey
-from edgek.cache.node_liveness import Away, NodeLiveness
+from edgek.cluster.cache.node_liveness import Away, NodeLiveness
+from edgek.cluster.store.api import Allocate, Delete
 from edgek.errors import NotFound
 from edgek.server.rest import allocation_wait
 from edgek.server.rest.write import DELETE_ATTEMPTS_MAX
-from edgek.store.api import Allocate, Delete
 from tests.shell.server.test_api import MAPS, config_map, deployment
 from tests.support.memberkit import member
 from tests.support.serverkit import serving

@@ -8,10 +8,10 @@ import orjson
 import pytest
 import trio
 
+from edgek.api.decoding import decode
 from edgek.api.files import documents
-from edgek.api.files.places import NODES_MAX
-from edgek.api.machinery import decode
-from edgek.api.machinery.limits import VALUES_MAX
+from edgek.api.machinery.places import NODES_MAX
+from edgek.util.limits import VALUES_MAX
 from edgek.util.timeslice import BRIEF_VALUES_MAX
 from tests.support.serverkit import serving
 

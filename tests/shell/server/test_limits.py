@@ -6,13 +6,13 @@ import pytest
 import yaml
 
 from edgek.api.files.documents import load_one
-from edgek.api.machinery import limits as extent
 from edgek.api.manifest import load
 from edgek.api.meta import ObjectKey
-from edgek.cli.failure import Failure
 from edgek.cli.manifests import files as manifests
+from edgek.client.failure import Failure
+from edgek.cluster.store.api import Create
 from edgek.errors import BadRequest, Invalid
-from edgek.store.api import Create
+from edgek.util import limits as extent
 from tests.support.serverkit import serving
 
 SETS = "/apis/apps/v1/namespaces/default/deployments"

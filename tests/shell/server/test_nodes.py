@@ -3,7 +3,7 @@
 import trio
 
 from edgek.api.meta import ObjectKey
-from edgek.cache.node_liveness import Away, NodeLiveness
+from edgek.cluster.cache.node_liveness import Away, NodeLiveness
 from tests.support.memberkit import node
 from tests.support.serverkit import serving
 

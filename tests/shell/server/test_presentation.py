@@ -4,7 +4,7 @@ import pytest
 
 from edgek.api.meta import ObjectKey
 from edgek.api.quantity import Quantity
-from edgek.store.api import PutStatus
+from edgek.cluster.store.api import PutStatus
 from tests.reference.exchanges import JSON_PATCH, collection, sample
 from tests.support.memberkit import node
 from tests.support.serverkit import serving

@@ -7,16 +7,17 @@ from pathlib import Path
 import pytest
 from attrs import evolve
 
-from edgek.api import levels, project_record
+from edgek.agent.peers import imports
+from edgek.api import levels
 from edgek.api.codec import structure_lenient
 from edgek.api.kinds.persistentvolumeclaim import FOLDER_CLASS
 from edgek.api.meta import ObjectKey
-from edgek.backup import admit, plan
+from edgek.api.stored import project_record
+from edgek.cluster.store.api import Apply, Delete
 from edgek.controllers.lifecycle import namespace
-from edgek.peers import imports
 from edgek.projects import spared_files
 from edgek.server.context import caught_up
-from edgek.store.api import Apply, Delete
+from edgek.storage.backup import admit, plan
 from tests.shell.server.test_roles import NATIVE, SIZE, binding, cluster, doc, path, pod
 
 SAMPLE = json.loads((Path(__file__).parents[3] / "fixtures/project-files/v1.json").read_text())

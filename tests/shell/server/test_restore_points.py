@@ -7,26 +7,27 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from edgek.api import levels, project_record, saved_config
+from edgek.agent.peers import imports
+from edgek.api import levels
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import ImageVersion
 from edgek.api.podspec.options import COMPOSE_PROJECT
-from edgek.api.point_requests import requests_of
 from edgek.api.registry import KINDS
-from edgek.backup import admit, histories, plan
-from edgek.backup.plan import key_of
+from edgek.api.stored import project_record, saved_config
+from edgek.api.stored.point_requests import requests_of
 from edgek.cli.inspect import settling
+from edgek.cluster.security import pending
+from edgek.cluster.store.api import Apply, Delete, PutStatus
 from edgek.controllers.runtime.writes import delete, edit
 from edgek.controllers.storage import losses
 from edgek.errors import Conflict, EdgekError
-from edgek.peers import imports
-from edgek.security import pending
+from edgek.projects.updates import history
 from edgek.server.context import caught_up
 from edgek.server.http.messages import Query, Request
 from edgek.server.native import projects
 from edgek.server.streams import forward
-from edgek.store.api import Apply, Delete, PutStatus
-from edgek.updates import history
+from edgek.storage.backup import admit, histories, plan
+from edgek.storage.backup.plan import key_of
 from tests.shell.server.test_project_records import CLAIM as FOLDER_CLAIM
 from tests.shell.server.test_roles import HOST_PATH, NATIVE, SIZE, cluster, doc, path, workload
 

@@ -10,17 +10,17 @@ import pytest
 import trio
 from attrs import evolve
 
-from edgek.access.principal import PRINCIPAL_HEADER, Principal
 from edgek.api.codec import structure
 from edgek.api.meta import ObjectKey
 from edgek.api.registry import KINDS
-from edgek.api.updates import PREFIX, PROBATION, ROLLED_BACK, Update
+from edgek.api.stored.update_record import PREFIX, PROBATION, ROLLED_BACK, Update
+from edgek.cluster.replication.foreign import Adopt
+from edgek.cluster.store.api import Apply, PutStatus
+from edgek.controllers.access.principal import PRINCIPAL_HEADER, Principal
 from edgek.errors import Unauthorized
-from edgek.replication.foreign import Adopt
 from edgek.server import app, audit, guard, permissions, routes
 from edgek.server.http.messages import Peer, Query, Request
 from edgek.server.rest.selection import continue_token
-from edgek.store.api import Apply, PutStatus
 from tests.fakes.store import MemoryStore
 from tests.support.offsitekit import writer
 from tests.support.rolekit import (

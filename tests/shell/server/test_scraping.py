@@ -7,9 +7,9 @@ from contextlib import asynccontextmanager
 import pytest
 
 from edgek.api.meta import ObjectKey
+from edgek.cluster.store.api import Bind, Create, PutStatus
 from edgek.server import routes
 from edgek.server.context import caught_up
-from edgek.store.api import Bind, Create, PutStatus
 from tests.reference import exchanges
 from tests.shell.server.streams.test_forward import Way
 from tests.shell.server.test_roles import SIZE, binding, cluster, doc, path, pod, rule
@@ -196,7 +196,7 @@ async def test_the_proxy_reaches_the_metrics_of_another_node_and_nothing_else(mo
 @pytest.mark.parametrize("host_network", [False, True])
 async def test_cadvisor_has_the_labels_that_dashboards_select(monkeypatch, host_network):
     traffic = [("container_network_receive_bytes_total", {"interface": "eth0"}, 5)]
-    monkeypatch.setattr("edgek.node.counters.of_network", lambda _pid: traffic)
+    monkeypatch.setattr("edgek.host.facts.counters.of_network", lambda _pid: traffic)
     async with cluster() as it:
         await add_node(it, 1, capacity={"cpu": "4", "memory": "1Gi"})
         limited = {"resources": {"limits": {"memory": "1Mi"}}}

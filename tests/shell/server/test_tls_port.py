@@ -9,9 +9,9 @@ import pytest
 import trio
 import trio.testing
 
-from edgek.cli.client import kubeconfig
+from edgek.client import kubeconfig
+from edgek.cluster.security import api_certificates, authority, certificates
 from edgek.errors import PeerRefused, TooManyRequests
-from edgek.security import api_certificates, authority, certificates
 from edgek.server import authentication, task, tls_listener
 from edgek.server.http.messages import Peer
 from tests.support.accesskit import CREDENTIALS, serving_tls

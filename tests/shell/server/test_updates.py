@@ -4,13 +4,13 @@ from types import SimpleNamespace
 
 import pytest
 
-from edgek.api import digests, offers
 from edgek.api.apps import Deployment
 from edgek.api.core import Namespace
 from edgek.api.podspec.options import COMPOSE_PROJECT
+from edgek.api.stored import digests, offers
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.errors import Unavailable
-from edgek.updates import pulled
+from edgek.projects.updates.records import pulled
 from tests.shell.server.test_roles import HOST_PATH, NATIVE, binding, cluster, doc, rule, workload
 
 pytestmark = pytest.mark.slow

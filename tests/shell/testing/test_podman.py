@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from edgek.runtime.model import Image
+from edgek.host.runtime.model import Image
 from tests.fakes.podman import FakeRuntime
 from tests.support.podman_contract import RuntimeContract
 

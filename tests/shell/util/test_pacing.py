@@ -3,10 +3,10 @@
 import pytest
 import trio
 
-from edgek import configload
+from edgek.agent import configload
 from edgek.config import Config
 from edgek.errors import Invalid
-from edgek.util import pacing
+from edgek.network import pacing
 
 CONFIG = Config(node_name="a", transfer_bandwidth="1M")
 

@@ -12,30 +12,30 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from edgek.cache.cache import Cache
-from edgek.cache.node_liveness import NodeLiveness
+from edgek.cluster.cache.cache import Cache
+from edgek.cluster.cache.node_liveness import NodeLiveness
+from edgek.cluster.gossip.member import Member as Gossiped
+from edgek.cluster.gossip.messages import RANK
+from edgek.cluster.gossip.roster import Roster
+from edgek.cluster.gossip.sync import Syncer
+from edgek.cluster.replication import merge as merging_rules
+from edgek.cluster.replication.exchange import Exchange
+from edgek.cluster.replication.feeds import Feeds
+from edgek.cluster.replication.foreign import Absorb
+from edgek.cluster.replication.ownlog import OwnLog
+from edgek.cluster.replication.registers import Version
+from edgek.cluster.replication.stall import StallDetector
+from edgek.cluster.replication.statuses import Statuses
+from edgek.cluster.store import adopt, history, merging, plan
+from edgek.cluster.store.reading import ReadSide
+from edgek.cluster.store.replica import ReplicaSide
 from edgek.controllers.ipam import delegation, member
 from edgek.controllers.networking import service
 from edgek.controllers.nodes import node
 from edgek.controllers.partition import lease_slots
 from edgek.controllers.runtime.sharding import Ownership
 from edgek.controllers.runtime.writes import create
-from edgek.gossip.member import Member as Gossiped
-from edgek.gossip.messages import RANK
-from edgek.gossip.roster import Roster
-from edgek.gossip.sync import Syncer
 from edgek.network import blocks
-from edgek.replication import merge as merging_rules
-from edgek.replication.exchange import Exchange
-from edgek.replication.feeds import Feeds
-from edgek.replication.foreign import Absorb
-from edgek.replication.ownlog import OwnLog
-from edgek.replication.registers import Version
-from edgek.replication.stall import StallDetector
-from edgek.replication.statuses import Statuses
-from edgek.store import adopt, history, merging, plan
-from edgek.store.reading import ReadSide
-from edgek.store.replica import ReplicaSide
 from tests.fakes.store import MemoryStore
 from tests.simulation import cluster_agent
 from tests.simulation.mutants import groups, points, recovery, stateful, updates

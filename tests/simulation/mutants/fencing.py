@@ -18,8 +18,8 @@ from unittest import mock
 
 import attrs
 
-from edgek.fencing import claim, epochs, holder, proposer, times, voter, wire
-from edgek.fencing.record import Record
+from edgek.cluster.fencing import claim, epochs, holder, proposer, times, voter, wire
+from edgek.cluster.fencing.record import Record
 from tests.simulation import fencing_bag as bag
 from tests.simulation import fencing_world as world
 

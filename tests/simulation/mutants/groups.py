@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from edgek.updates import blame, group_pods, group_waits, groups
+from edgek.projects.updates.attempts import blame, group_waits, groups
+from edgek.projects.updates.leaders import group_pods
 from tests.simulation.updates import group, trials
 
 _waits, _why_held = group_waits.waits, group_pods.why_held

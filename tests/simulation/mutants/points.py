@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from edgek.classes import evolve
-from edgek.updates import group_pods, project_attempts, rewind
+from edgek.projects.updates.attempts import project_attempts
+from edgek.projects.updates.leaders import group_pods, rewind
+from edgek.util.classes import evolve
 from tests.simulation.updates import points
 from tests.simulation.updates.group import DB, FILES, TAGS
 

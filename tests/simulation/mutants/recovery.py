@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from edgek.api.kinds import persistentvolume as pv
-from edgek.cache import claims
+from edgek.cluster.cache import claims
+from edgek.cluster.store.api import Allocate
 from edgek.controllers.runtime.writes import edit, with_annotations, with_finalizer
 from edgek.controllers.storage import losses, retention, superseded, switch
-from edgek.storage.copies import stored
 from edgek.storage.copies.node import NodeCopies
-from edgek.store.api import Allocate
+from edgek.storage.worker.transfer import stored
 
 _account = superseded.account
 

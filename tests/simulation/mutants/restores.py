@@ -7,12 +7,13 @@ from pathlib import Path
 
 from attrs import evolve
 
-from edgek.cache import claims
-from edgek.controllers.storage import folder_restore, folders, recovery
-from edgek.controllers.storage.known_copies import BACKUP
+from edgek.cluster.cache import claims
+from edgek.controllers.claims import folders
+from edgek.controllers.claims.known_copies import BACKUP
+from edgek.controllers.storage import folder_restore, recovery
+from edgek.storage.copies.folder_restore import FolderRestore
 from edgek.storage.layout import on_disk
-from edgek.storage.volumes import directories
-from edgek.storage.volumes.folder_restore import FolderRestore
+from edgek.storage.local import directories
 from edgek.storage.volumes.monitor import Monitor
 from tests.simulation.storage import restores as trials
 from tests.simulation.updates.trials import power_cut

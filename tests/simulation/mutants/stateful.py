@@ -6,11 +6,11 @@ from types import SimpleNamespace
 
 from attrs import evolve
 
-from edgek.cache import claims
+from edgek.cluster.cache import claims
 from edgek.controllers.jobs.records import CronRecord, JobRecord
 from edgek.controllers.partition import home
 from edgek.controllers.storage import superseded
-from edgek.storage.volumes.trash import Trash
+from edgek.storage.local.trash import Trash
 
 _volumes_of, _trash = claims.volumes_of, Trash.__init__
 

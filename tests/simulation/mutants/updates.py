@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import math
 
-from edgek.api.podspec import state as podstate
-from edgek.behaviours import faults, pod
-from edgek.cache import update_marks
-from edgek.cache.node_liveness import LivenessTracker
-from edgek.explain import findings
-from edgek.settledness import pods
-from edgek.storage.volumes.directories import Directories
-from edgek.updates import probation, saved_config, steps
+from edgek.api.kinds import pod_state as podstate
+from edgek.cluster.cache import update_marks
+from edgek.cluster.cache.node_liveness import LivenessTracker
+from edgek.controllers import findings
+from edgek.projects.updates import probation, steps
+from edgek.projects.updates.records import saved_config
+from edgek.status.behaviours import faults, pod
+from edgek.status.settledness import pods
+from edgek.storage.local.directories import Directories
 from tests.simulation.updates import trials
 
 _to_restore = steps._to_restore

@@ -22,17 +22,18 @@ from typing import TYPE_CHECKING
 
 from attrs import define, frozen
 
-from edgek.api import failovers
 from edgek.api.cluster import Member
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.meta import ObjectKey
-from edgek.cache import claims
-from edgek.controllers.storage import losses, replicas
+from edgek.api.stored import failovers
+from edgek.cluster.cache import claims
+from edgek.cluster.store.api import Create, Replace, Write
+from edgek.controllers.claims import replicas
+from edgek.controllers.storage import losses
 from edgek.storage.copies.interface import SNAPSHOT_PREFIX
 from edgek.storage.layout.on_disk import REMOVING, TRASH
-from edgek.store.api import Create, Replace, Write
 from tests.simulation.host import Broken
 from tests.simulation.storage import drive
 

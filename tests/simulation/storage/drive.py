@@ -24,9 +24,11 @@ import trio
 from edgek.server import app
 from edgek.server.http import connection
 from edgek.storage import task
-from edgek.storage.copies import host, node, stored
+from edgek.storage.copies import node
 from edgek.storage.layout import on_disk
-from edgek.storage.volumes import disks
+from edgek.storage.local import disks
+from edgek.storage.worker import host
+from edgek.storage.worker.transfer import stored
 from edgek.util import timeslice
 from tests.simulation.storage.tasks import Patched
 

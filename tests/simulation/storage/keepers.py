@@ -19,12 +19,12 @@ from edgek.api.kinds.persistentvolume import PLACING, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.machinery import times
-from edgek.behaviours import registry as behaviours
-from edgek.cache import claims
-from edgek.controllers.storage import replicas
-from edgek.controllers.storage.folders import why_unfinished
+from edgek.cluster.cache import claims
+from edgek.controllers.claims import replicas
+from edgek.controllers.claims.folders import why_unfinished
+from edgek.controllers.settled import UNSETTLED
 from edgek.controllers.storage.losses import Loss
-from edgek.explain.settled import UNSETTLED
+from edgek.status.behaviours import registry as behaviours
 from tests.simulation.host import Broken
 from tests.simulation.storage import drive, terminal
 

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from edgek.api.kinds.persistentvolume import FROM_COPY, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import FOLDER_NODE, PersistentVolumeClaim
 from edgek.api.kinds.volumereplica import VolumeReplica
-from edgek.cache import claims
+from edgek.cluster.cache import claims
 from tests.simulation import cluster_manifests as manifests
 from tests.simulation.cluster_agent import Agent, Machine
 from tests.simulation.cluster_stateful_trials import SEEN_S, expect

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 import trio
 
-from edgek.runtime.exec.nsexec import STDERR, STDOUT
+from edgek.host.runtime.exec.nsexec import STDERR, STDOUT
 from edgek.storage.offsite import layout, restic
 from edgek.storage.operations.snapshots import ARCHIVE
 from tests.simulation.host import Broken

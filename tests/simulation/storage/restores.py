@@ -10,7 +10,7 @@ from edgek.api.kinds.backupschedule import SUCCEEDED
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.pod import Pod
-from edgek.cache import claims
+from edgek.cluster.cache import claims
 from edgek.controllers.storage import losses
 from tests.simulation import cluster_manifests as manifests
 from tests.simulation.cluster_agent import Agent, Machine

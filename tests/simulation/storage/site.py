@@ -14,9 +14,9 @@ from attrs import evolve
 from edgek.api.kinds.backupschedule import FOLDERS
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.meta import ObjectKey
-from edgek.backup import schedules
+from edgek.cluster.store.api import Apply
 from edgek.server.backup.serve import Members
-from edgek.store.api import Apply
+from edgek.storage.backup import schedules
 from tests.simulation import cluster_manifests as manifests
 from tests.simulation.cluster_agent import Agent, Machine
 from tests.simulation.cluster_manifests import Doc

@@ -14,10 +14,10 @@ from typing import TYPE_CHECKING
 import click
 from attrs import frozen
 
-from edgek.cli.client import destination
-from edgek.cli.client.http import ANSWER_TIMEOUT_S, Client
-from edgek.cli.failure import Failure
 from edgek.cli.root import edgek
+from edgek.client import destination
+from edgek.client.failure import Failure
+from edgek.client.http import ANSWER_TIMEOUT_S, Client
 from edgek.errors import EdgekError
 from edgek.server.http.messages import Peer
 from tests.simulation.host import Broken

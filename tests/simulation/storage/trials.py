@@ -5,7 +5,7 @@ from __future__ import annotations
 from edgek.api.kinds.persistentvolume import FROM_COPY, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.volumereplica import VolumeReplica
-from edgek.cache import claims
+from edgek.cluster.cache import claims
 from tests.simulation import cluster_manifests as manifests
 from tests.simulation.cluster_agent import Agent, Machine
 from tests.simulation.cluster_stateful_trials import SEEN_S, expect, fair, isolate

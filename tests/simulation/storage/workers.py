@@ -13,11 +13,13 @@ from typing import Any
 
 import trio
 
-from edgek.runtime.exec.nsexec import STDERR, STDOUT
-from edgek.storage.copies import differences, host, in_place, rewind, stored, wire
-from edgek.storage.copies.wire import Failed
-from edgek.storage.copies.worker import QUERIES
+from edgek.host.runtime.exec.nsexec import STDERR, STDOUT
 from edgek.storage.layout import on_disk
+from edgek.storage.worker import host, wire
+from edgek.storage.worker.folders import differences, in_place, rewind
+from edgek.storage.worker.main import QUERIES
+from edgek.storage.worker.transfer import stored
+from edgek.storage.worker.wire import Failed
 from tests.simulation.storage.drive import WRITE_BYTES, Drive, fill, modified_at, read
 
 COPY_S = (0.05, 0.3, 4.0)  # the longest that a pass takes; one is chosen each time

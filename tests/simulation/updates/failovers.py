@@ -12,7 +12,6 @@ import json
 from collections.abc import Callable
 from unittest import mock
 
-from edgek.api import failovers
 from edgek.api.cluster import Member
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.cronjob import CronJob
@@ -21,13 +20,15 @@ from edgek.api.kinds.persistentvolumeclaim import FOLDER_NODE, PersistentVolumeC
 from edgek.api.kinds.restorepoint import RestorePoint
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.podspec.options import COMPOSE_PROJECT, COMPOSE_SERVICE
-from edgek.behaviours import registry as behaviours
-from edgek.cache import claims
+from edgek.api.stored import failovers
 from edgek.cli.cluster import failover_homes
+from edgek.cluster.cache import claims
 from edgek.controllers.partition.home import home_of
-from edgek.explain.causes import summary_of
-from edgek.explain.settled import UNSETTLED, Cause
-from edgek.updates import groups, project_attempts, versions
+from edgek.controllers.settled import UNSETTLED, Cause
+from edgek.projects.updates.attempts import groups, project_attempts
+from edgek.projects.updates.records import versions
+from edgek.status.behaviours import registry as behaviours
+from edgek.status.explain.causes import summary_of
 from tests.simulation import cluster_manifests as manifests
 from tests.simulation.cluster_agent import Agent, Machine
 from tests.simulation.cluster_manifests import Doc

@@ -13,18 +13,18 @@ The checks `healthy`, `broken` and `undone` of `world.py` apply too, and those o
 
 from __future__ import annotations
 
-from edgek.api import digests, updates
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import DEPENDS_ON
-from edgek.behaviours import registry as behaviours
+from edgek.api.revisions import RESTORE_DATA
+from edgek.api.stored import digests, update_record
+from edgek.cluster.store.api import Replace
 from edgek.controllers.runtime.naming import template_hash
 from edgek.controllers.runtime.writes import edit
 from edgek.controllers.workloads import next_images
 from edgek.pods.options import gate
-from edgek.store.api import Replace
-from edgek.util.revisions import RESTORE_DATA
+from edgek.status.behaviours import registry as behaviours
 from tests.simulation import cluster_manifests as manifests
 from tests.simulation.cluster_agent import Agent, Machine
 from tests.simulation.cluster_manifests import Doc
@@ -214,7 +214,9 @@ class GroupWorld(UpdateWorld):
             agent.pump()
         else:
             self.operators.apply(agent, *self._manifests(image))
-        self.ledger.images[template_hash(updates.wanted(agent.snapshot.find(self.key)))] = image
+        self.ledger.images[template_hash(update_record.wanted(agent.snapshot.find(self.key)))] = (
+            image
+        )
 
     def note(self, line: str) -> None:
         super().note(line)
@@ -270,7 +272,7 @@ def undone_by_hand(world: GroupWorld, accident) -> None:
     trials._await_outcome(world, "sound:2")
     world.net.run(30.0)
     agent = world.rng.choice(world.agents)
-    number = updates.update_of(agent.snapshot.find(world.key)).number
+    number = update_record.update_of(agent.snapshot.find(world.key)).number
     old = agent.store.get(world.key)
     asked = {**old["metadata"]["annotations"], RESTORE_DATA: str(number)}
     doc = {**old, "metadata": {**old["metadata"], "annotations": asked}}

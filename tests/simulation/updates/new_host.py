@@ -11,7 +11,7 @@ from edgek.api.core import Node
 from edgek.cli.cluster import common, node_add
 from edgek.cli.cluster.replacing import command
 from edgek.cli.projects import home
-from edgek.install import project_home
+from edgek.host.install import project_home
 from tests.simulation.cluster_world import node_id
 from tests.simulation.storage import drive, terminal
 from tests.simulation.storage.tasks import Patched

@@ -20,19 +20,15 @@ from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import BEFORE_RESTORE, BEFORE_UPDATE, RestorePoint
 from edgek.api.kinds.workloadpolicy import WorkloadPolicy
 from edgek.api.podspec.options import COMPOSE_PROJECT, COMPOSE_SERVICE
-from edgek.api.point_requests import DONE, REFUSED, PointRequest
-from edgek.classes import evolve
+from edgek.api.stored.point_requests import DONE, REFUSED, PointRequest
 from edgek.controllers.runtime.writes import edit
 from edgek.controllers.storage import losses
-from edgek.updates import (
-    groups,
-    history,
-    point_requests,
-    project_attempts,
-    rewind_limits,
-    versions,
-)
-from edgek.updates.group_leader import STARTING_S
+from edgek.projects.updates import history
+from edgek.projects.updates.attempts import groups, project_attempts, rewind_limits
+from edgek.projects.updates.leaders.group_leader import STARTING_S
+from edgek.projects.updates.points import point_requests
+from edgek.projects.updates.records import versions
+from edgek.util.classes import evolve
 from tests.simulation.cluster_agent import Agent, Machine
 from tests.simulation.cluster_manifests import Doc
 from tests.simulation.cluster_pods import Container

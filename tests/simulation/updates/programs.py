@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING
 
 from attrs import define, evolve, frozen
 
-from edgek.api import digests
 from edgek.api.codec import unstructure_part
+from edgek.api.kinds import pod_state as podstate
 from edgek.api.machinery import times
 from edgek.api.meta import Condition, set_condition
 from edgek.api.pod import (
@@ -23,10 +23,10 @@ from edgek.api.pod import (
     ContainerStatus,
     Pod,
 )
-from edgek.api.podspec import state as podstate
+from edgek.api.stored import digests
+from edgek.cluster.store.api import Allocate, PutStatus
 from edgek.errors import EdgekError
-from edgek.settledness.recorder import Recorder
-from edgek.store.api import Allocate, PutStatus
+from edgek.status.settledness.recorder import Recorder
 from tests.simulation.cluster_agent import Agent, Alarm
 from tests.simulation.cluster_pods import MOUNT_RETRY_S, Container, Pods
 

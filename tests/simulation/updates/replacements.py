@@ -9,11 +9,11 @@ from functools import partial
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.volumereplica import VolumeReplica
-from edgek.cache import claims
 from edgek.cli.cluster.replacing import command
-from edgek.cli.failure import Failure
-from edgek.compose.host import SOURCE
-from edgek.projects import replacement
+from edgek.client.failure import Failure
+from edgek.cluster.cache import claims
+from edgek.projects.compose.host import SOURCE
+from edgek.projects.recovery import replacement
 from tests.simulation.cluster_stateful_trials import SEEN_S, expect
 from tests.simulation.host import Broken
 from tests.simulation.storage import drive, terminal

@@ -9,15 +9,15 @@ from unittest import mock
 
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.volumereplica import VolumeReplica
-from edgek.behaviours import registry as behaviours
+from edgek.controllers.settled import SETTLED, UNSETTLED, Settled
 from edgek.controllers.storage import losses, replica_points
 from edgek.errors import Unavailable
-from edgek.explain.settled import SETTLED, UNSETTLED, Settled
+from edgek.projects.updates.points import replica_holds
+from edgek.status.behaviours import registry as behaviours
 from edgek.storage.copies.node import NodeCopies
 from edgek.storage.layout import on_disk
 from edgek.storage.replicas.passes import Batch
 from edgek.storage.replicas.sender import Sender
-from edgek.updates import replica_holds
 from tests.simulation import cluster_manifests as manifests
 from tests.simulation.cluster_agent import Machine
 from tests.simulation.cluster_stateful_trials import SEEN_S, expect

@@ -6,12 +6,13 @@ import itertools
 from collections.abc import Callable
 from contextlib import suppress
 
-from edgek.api import levels, saved_config, updates
+from edgek.api import levels
 from edgek.api.cluster import Member
 from edgek.api.core import Secret
 from edgek.api.pod import Pod
-from edgek.api.restarts import restarts_of
-from edgek.cache.update_marks import revision_of
+from edgek.api.stored import saved_config, update_record
+from edgek.api.stored.restarts import restarts_of
+from edgek.cluster.cache.update_marks import revision_of
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.errors import EdgekError
 from tests.simulation.cluster_agent import Agent, Machine
@@ -192,9 +193,9 @@ def two_broken_versions(world: UpdateWorld) -> None:
 def _retry(world: UpdateWorld, agent: Agent) -> None:
     agent.pump()
     workload = agent.snapshot.find(world.key)
-    if (update := updates.update_of(workload)).state == updates.ROLLED_BACK:
+    if (update := update_record.update_of(workload)).state == update_record.ROLLED_BACK:
         world.note(f"a person on {agent.name} tries again")
-        marked = with_annotations(workload, {updates.RETRY: str(update.number)})
+        marked = with_annotations(workload, {update_record.RETRY: str(update.number)})
         agent.commit(*edit(workload, marked), who="person")
 
 

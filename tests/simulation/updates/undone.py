@@ -9,8 +9,9 @@ from collections.abc import Callable
 
 from edgek.api.meta import ObjectKey
 from edgek.api.podspec.options import COMPOSE_PROJECT
-from edgek.store.api import Delete
-from edgek.updates import history, point_requests
+from edgek.cluster.store.api import Delete
+from edgek.projects.updates import history
+from edgek.projects.updates.points import point_requests
 from tests.simulation import cluster_manifests as manifests
 from tests.simulation.cluster_agent import Agent
 from tests.simulation.cluster_manifests import Doc

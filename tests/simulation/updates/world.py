@@ -23,20 +23,20 @@ from functools import partial
 
 from attrs import frozen
 
-from edgek.api import updates
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import COMPOSE_PROJECT
-from edgek.api.restarts import CONFIG_HASH, RELOADER
-from edgek.behaviours import registry as behaviours
+from edgek.api.revisions import RESTORE_DATA
+from edgek.api.stored import update_record
+from edgek.api.stored.restarts import CONFIG_HASH, RELOADER
+from edgek.cluster.store.api import Replace, Write
+from edgek.controllers.findings import top_workload
 from edgek.controllers.runtime.naming import template_hash
-from edgek.explain.findings import top_workload
-from edgek.explain.settled import UNSETTLED
-from edgek.mounts.env import decode_secret
-from edgek.store.api import Replace, Write
-from edgek.updates import saved_config
-from edgek.util.revisions import RESTORE_DATA
+from edgek.controllers.settled import UNSETTLED
+from edgek.host.mounts.env import decode_secret
+from edgek.projects.updates.records import saved_config
+from edgek.status.behaviours import registry as behaviours
 from tests.simulation import cluster_manifests as manifests
 from tests.simulation.cluster_agent import Agent, Machine
 from tests.simulation.cluster_ledger import Ledger
@@ -109,22 +109,22 @@ class Decisions(Ledger):
         super().committed(agent, write)
         doc = agent.store.get(write.key) if write.key == self.world.key else None
         for key, text in ((doc or {}).get("metadata", {}).get("annotations") or {}).items():
-            if key.startswith(updates.PREFIX) and text not in self._read:
+            if key.startswith(update_record.PREFIX) and text not in self._read:
                 self._read.add(text)
-                self._decided(agent, updates.merged({key: text}))
+                self._decided(agent, update_record.merged({key: text}))
 
-    def _decided(self, agent: Agent, update: updates.Update) -> None:
+    def _decided(self, agent: Agent, update: update_record.Update) -> None:
         if (workload := agent.snapshot.find(self.world.key)) is not None:  # for a restart's stamp
-            wanted = updates.wanted(workload)
+            wanted = update_record.wanted(workload)
             self.images[template_hash(wanted)] = image_of(wanted)
         image = self.images.get(update.revision)
         self.world.note(f"{agent.name} records {update.state} for {image} as {update.number}")
         self.latest[image] = max(self.latest[image], update.number)
-        if update.state == updates.PASSED:
+        if update.state == update_record.PASSED:
             if is_broken(image):
                 raise Broken(f"broken: {agent.name} lets {image} pass")
             self.passed.add(image)
-        elif update.state == updates.ROLLED_BACK:
+        elif update.state == update_record.ROLLED_BACK:
             if image in self.undone_by_hand and update.group:
                 self.passed.discard(image)
             elif not is_broken(image):
@@ -230,8 +230,8 @@ class UpdateWorld(ClusterWorld):
         machine.agent.cache.observe(partial(self._hear, machine.name))
 
     def _hear(self, node: str, obj: Object, _: Object | None) -> None:
-        update = updates.update_of(obj) if obj.key == self.key else None
-        if update is not None and update.state == updates.ROLLED_BACK:
+        update = update_record.update_of(obj) if obj.key == self.key else None
+        if update is not None and update.state == update_record.ROLLED_BACK:
             self.heard[node].add((self.ledger.images[update.revision], update.number))
 
     def apply(self, agent: Agent, image: str) -> None:
@@ -307,12 +307,12 @@ class UpdateWorld(ClusterWorld):
             return why
         agent = self.rng.choice(self.agents)
         workload = agent.snapshot.find(self.key)
-        update, wanted = updates.update_of(workload), image_of(updates.wanted(workload))
+        update, wanted = update_record.update_of(workload), image_of(update_record.wanted(workload))
         if update.is_open or self.ledger.images[update.revision] != wanted:
             return f"{wanted} is not judged: {update}"
-        if update.state == updates.PASSED:
+        if update.state == update_record.PASSED:
             return ""
-        if workload.metadata.annotations.get(updates.RETRY) == str(update.number):
+        if workload.metadata.annotations.get(update_record.RETRY) == str(update.number):
             return "the retry has not begun"
         good = image_of(update.good)
         if self.running() != [good] * self.shape.pods:

@@ -9,7 +9,7 @@ import stat
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
-from edgek.install.system import MANIFESTS, PREFIX, STATE, USER, VENV
+from edgek.host.install.system import MANIFESTS, PREFIX, STATE, USER, VENV
 from tests.installed import environments
 from tests.installed.host import Host
 from tests.installed.rig import SUBNET, Rig

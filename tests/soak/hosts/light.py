@@ -7,8 +7,8 @@ import shutil
 from contextlib import suppress
 from pathlib import Path
 
-from edgek.install import supervised
-from edgek.install.system import USER
+from edgek.host.install import supervised
+from edgek.host.install.system import USER
 from scripts.lib import hostkit
 from tests.installed import environments
 from tests.soak.hosts.base import DATA, NODES, REGISTRY_PORT, Hosts, run

@@ -29,7 +29,9 @@ def test_importing_the_daemon_leaves_the_heavy_libraries_out() -> None:
     assert "trio" in loaded
     assert not loaded & LATER.keys()
     assert "edgek.util.http_client" not in json.loads(done.stdout)
-    assert not [name for name in json.loads(done.stdout) if name.startswith("edgek.fencing")]
+    assert not [
+        name for name in json.loads(done.stdout) if name.startswith("edgek.cluster.fencing")
+    ]
 
 
 @pytest.mark.slow
@@ -62,8 +64,8 @@ def test_an_agent_with_pods_and_a_notifier_leaves_out_what_its_libraries_never_u
     code = """
 import sys, edgek.util.memory
 edgek.util.memory.prepare()
-import edgek.agent.daemon, edgek.notifications.task, pyroute2.iproute
-edgek.runtime.podman.client._session("http+unix://nowhere").close()
+import edgek.agent.daemon, edgek.status.notifications.task, pyroute2.iproute
+edgek.host.runtime.podman.client._session("http+unix://nowhere").close()
 print(*sys.modules)
 """
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)

@@ -8,13 +8,13 @@ from attrs import evolve
 from edgek.agent.daemon import wireguard_config
 from edgek.api.cluster import Member, MemberSpec, WireGuard
 from edgek.api.meta import ObjectMeta
+from edgek.cluster.security import identity, wirekey
+from edgek.cluster.security.trust import Trust
 from edgek.config import Config
+from edgek.host.facts.advertised_key import AdvertisedKey
 from edgek.network.links.pods import PodNetwork
 from edgek.network.nftables.dataplane import Dataplane
 from edgek.network.nftables.rules import program
-from edgek.node.advertised_key import AdvertisedKey
-from edgek.security import identity, wirekey
-from edgek.security.trust import Trust
 from tests.fakes.nftables import FakeTable
 
 

@@ -16,7 +16,7 @@ from edgek.api.kinds.ingress_annotations import NGINX
 from edgek.api.kinds.issuer import CLUSTER_NAMESPACE
 from edgek.api.machinery import fields
 from edgek.api.registry import KINDS
-from edgek.api.restarts import RELOADER
+from edgek.api.stored.restarts import RELOADER
 
 # A field that looks like a reference must keep its object, unless it is listed here.
 KEEP_NOTHING = {

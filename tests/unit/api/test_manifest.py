@@ -92,7 +92,7 @@ def test_a_good_list():
 
 
 def test_a_manifest_goes_through_admission_as_it_is():
-    from edgek.api.machinery.decode import admit
+    from edgek.api.decoding.decode import admit
 
     for found in load((FIXTURES / "good" / "web.yaml").read_bytes()):
         admitted = admit(found.doc, create=True)
@@ -325,7 +325,7 @@ def test_load_one():
 def test_the_api_imports_nothing_that_does_io_and_yaml_only_for_yaml():
     code = (
         "import sys; from edgek.api.files import documents\n"
-        "import edgek.api.machinery.decode, edgek.api.manifest\n"
+        "import edgek.api.decoding.decode, edgek.api.manifest\n"
         "import edgek.api.patch.merge, edgek.api.schema.openapi, edgek.api.selectors\n"
         "documents.load_one(b'[1]')\n"
         "print(sorted({'yaml', 'trio', 'socket', 'lmdb', 'podman', 'pyroute2'} & set(sys.modules)))"

@@ -2,8 +2,8 @@
 
 from pathlib import Path
 
-from edgek.api import digests, offers
 from edgek.api.codec import structure_lenient
+from edgek.api.stored import digests, offers
 from edgek.controllers.runtime.writes import with_annotations
 from tests.support.tagkit import deployment
 

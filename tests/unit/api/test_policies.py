@@ -7,8 +7,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from edgek.api.codec import structure
+from edgek.api.decoding.decode import admit
 from edgek.api.duration import Duration
-from edgek.api.machinery.decode import admit
 from tests.support.apikit import obj, one_refusal
 
 ANY = {"selector": {}}

@@ -6,10 +6,11 @@ import sys
 
 import pytest
 
-from edgek.api import home, pruning, updates
+from edgek.api import pruning
 from edgek.api.codec import structure_lenient
 from edgek.api.kinds import persistentvolume
 from edgek.api.podspec import options, references
+from edgek.api.stored import home, update_record
 from tests.support.prunekit import MARKED, deployment, pod, record, secret, template
 
 
@@ -104,11 +105,13 @@ GOOD = "the last good template of Deployment web"
         (MAP, [JOB], {}, "Job x", "Job x"),
         (MAP, [JOB | DONE], {}, None, None),
         (MAP, [doc("CronJob", jobTemplate={"spec": JOB["spec"]})], {}, "CronJob", "CronJob"),
-        (MAP, [updated(record(2, updates.PROBATION, "x"))], {}, GOOD, GOOD),
-        (MAP, [updated(record(1, updates.PASSED, "x"))], {}, GOOD, GOOD),
-        (MAP, [updated(record(1, updates.PASSED, "x"), record(2, updates.ROLLED_BACK, "y", "b"))],
+        (MAP, [updated(record(2, update_record.PROBATION, "x"))], {}, GOOD, GOOD),
+        (MAP, [updated(record(1, update_record.PASSED, "x"))], {}, GOOD, GOOD),
+        (MAP, [updated(record(1, update_record.PASSED, "x"),
+                       record(2, update_record.ROLLED_BACK, "y", "b"))],
          {}, GOOD, GOOD),
-        (MAP, [updated(record(2, updates.PROBATION, "x"), record(2, updates.PASSED, "new", "b"))],
+        (MAP, [updated(record(2, update_record.PROBATION, "x"),
+                       record(2, update_record.PASSED, "new", "b"))],
          {}, None, None),
     ],
 )  # fmt: skip
@@ -143,7 +146,7 @@ def test_a_schedule_keeps_its_password_between_runs(phase):
 
 
 def test_the_template_that_a_group_is_trying_keeps_its_configuration():
-    ((key, text),) = record(2, updates.PROBATION, "old").items()
+    ((key, text),) = record(2, update_record.PROBATION, "old").items()
     web = updated({key: json.dumps(json.loads(text) | {"new": template("x")})})
     assert "the pending template of Deployment web" in kept(MAP, [web], agent=True)
 
@@ -151,6 +154,6 @@ def test_the_template_that_a_group_is_trying_keeps_its_configuration():
 def test_it_repeats_constants_so_that_the_cli_need_not_import_attrs():
     made = {persistentvolume.PROVISIONED_BY, persistentvolume.EPOCH}
     repeated = pruning.HOME, pruning.PROJECT, pruning.UPDATE, pruning.PROVISIONED
-    assert repeated == (home.HOME, options.COMPOSE_PROJECT, updates.PREFIX, made)
+    assert repeated == (home.HOME, options.COMPOSE_PROJECT, update_record.PREFIX, made)
     code = "import sys, edgek.cli.objects.pruning; assert not {'attrs', 'trio'} & {*sys.modules}"
     subprocess.run([sys.executable, "-c", code], check=True)

@@ -10,8 +10,8 @@ from pathlib import Path
 import click
 import pytest
 
+from edgek.agent.configload import load
 from edgek.cli.root import edgek
-from edgek.configload import load
 from tests.support import release
 
 API = """affinity apps cluster codec container core duration ingress manifest meta networkpolicy pod

@@ -10,9 +10,9 @@ from hypothesis import event, given
 from hypothesis import strategies as st
 
 from edgek.api import codec
-from edgek.api.machinery.decode import admit
-from edgek.api.machinery.defaults import default
-from edgek.api.machinery.validation import accepts_update, validate_update
+from edgek.api.decoding.decode import admit
+from edgek.api.decoding.defaults import default
+from edgek.api.decoding.validation import accepts_update, validate_update
 from edgek.api.registry import KINDS
 from edgek.errors import Invalid
 from tests.support.apikit import container, deployment, obj, pod, refused, service

@@ -1,6 +1,6 @@
 import pytest
 
-from edgek.cli.client import kinds
+from edgek.client import kinds
 
 
 @pytest.fixture(autouse=True)

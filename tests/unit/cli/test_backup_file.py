@@ -11,7 +11,7 @@ import pytest
 from click.testing import CliRunner
 
 from edgek.cli.backup import age, archive, backup, common
-from edgek.cli.failure import Failure
+from edgek.client.failure import Failure
 from edgek.storage.offsite import layout
 from edgek.util.atomic import draft
 

@@ -6,8 +6,8 @@ import pytest
 
 from edgek.cli.backup import repository, sending
 from edgek.cli.backup.archive import Backup
-from edgek.cli.failure import Failure
 from edgek.cli.root import run
+from edgek.client.failure import Failure
 from tests.support.offsitekit import writer
 
 

@@ -9,8 +9,8 @@ import pytest
 
 from edgek.api.kinds.persistentvolume import DISCARD, FROM_COPY
 from edgek.cli.backup import age, archive, backup, common
-from edgek.cli.failure import Failure
 from edgek.cli.root import run
+from edgek.client.failure import Failure
 from tests.unit.cli.test_backup_file import tar
 
 

@@ -5,8 +5,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from edgek.cli.failure import Failure
 from edgek.cli.objects import devices
+from edgek.client.failure import Failure
 
 STICK = {"path": "/dev/ttyUSB0", "classes": ["edgek.dev/serial"], "granted": True, "serial": "A"}
 CAMERA = {"node": "n1", "path": "/dev/video0", "vendor": "Logi", "grantAs": "/dev/v4l/by-id/cam"}

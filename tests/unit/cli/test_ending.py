@@ -4,11 +4,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from edgek.behaviours.project_reports import activity
-from edgek.cache.node_liveness import NodeLiveness
-from edgek.cli.client.watching import Deadline
 from edgek.cli.objects import ending
+from edgek.client.watching import Deadline
+from edgek.cluster.cache.node_liveness import NodeLiveness
 from edgek.projects.project import Project
+from edgek.status.reports.project_reports import activity
 from tests.unit.controllers.storage.test_replicas import running
 
 POD = {"metadata": {"name": "db-1"}, "spec": {"nodeName": "attic"}}

@@ -3,7 +3,7 @@
 import pytest
 import yaml
 
-from edgek.api.machinery.decode import admit
+from edgek.api.decoding.decode import admit
 from edgek.cli.export.convert import for_kubernetes
 from tests.support.controllerkit import deployment_yaml
 

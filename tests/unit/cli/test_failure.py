@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from edgek.cli.failure import from_os_error
+from edgek.client.failure import from_os_error
 
 COMPOSE = "services: {web: {image: example.test/web}}"
 

@@ -7,9 +7,9 @@ import sys
 
 import pytest
 
-from edgek.cli.client.http import Client
-from edgek.cli.failure import Failure
 from edgek.cli.root import run
+from edgek.client.failure import Failure
+from edgek.client.http import Client
 
 MANIFEST = "{apiVersion: v1, kind: ConfigMap, metadata: {name: a}, data: {a: é→Û}}"
 

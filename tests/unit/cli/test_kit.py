@@ -7,13 +7,13 @@ from types import SimpleNamespace
 
 import pytest
 
-from edgek.backup import new_host
-from edgek.backup import plan as planning
-from edgek.backup.new_host import Data
 from edgek.cli.backup import from_kit, kit, kit_plan, site, survivors
 from edgek.cli.backup.kit_point import Choice
-from edgek.cli.failure import Failure
+from edgek.client.failure import Failure
 from edgek.controllers.storage import losses
+from edgek.storage.backup import new_host
+from edgek.storage.backup import plan as planning
+from edgek.storage.backup.new_host import Data
 from edgek.storage.layout.on_disk import COPIES
 from tests.support.offsitekit import static_claim
 

@@ -2,11 +2,11 @@
 
 import pytest
 
-from edgek.api import project_record
+from edgek.api.stored import project_record
 from edgek.cli.backup import kit_point
 from edgek.cli.backup.archive import Backup
 from edgek.cli.backup.kit import Kit
-from edgek.cli.failure import Failure
+from edgek.client.failure import Failure
 
 KIT = Kit("/repository", "offsite", "ours", {})
 

@@ -2,10 +2,10 @@
 
 import pytest
 
-from edgek.api.project_record import ProjectRecord
-from edgek.cli.failure import Failure
+from edgek.api.stored.project_record import ProjectRecord
 from edgek.cli.projects import home, move, move_report
-from edgek.install import project_home
+from edgek.client.failure import Failure
+from edgek.host.install import project_home
 
 OLD = "/home/owner/blog"
 RECORD = ProjectRecord("blog", OLD, {}, {}, (), {}, {}, by_administrator=True)

@@ -5,8 +5,8 @@ from datetime import datetime
 
 import pytest
 
-from edgek.cli.failure import Failure
 from edgek.cli.projects import listing, local_time, move_report, naming, own_files, restore
+from edgek.client.failure import Failure
 
 NOW = datetime.fromisoformat("2026-10-26T09:30:00+01:00")  # the Monday after summer time
 

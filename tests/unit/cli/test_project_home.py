@@ -8,12 +8,12 @@ from pathlib import Path
 import pytest
 from attrs import evolve
 
-from edgek.api.project_record import TOO_LARGE, ProjectRecord
-from edgek.cli.failure import Failure
+from edgek.api.stored.project_record import TOO_LARGE, ProjectRecord
 from edgek.cli.projects import home
-from edgek.compose.reading import loading
-from edgek.install import project_home
-from edgek.install.grants import folder as folder_grant
+from edgek.client.failure import Failure
+from edgek.host.install import project_home
+from edgek.host.install.grants import folder as folder_grant
+from edgek.projects.compose.reading import loading
 from edgek.sources.tree import Tree
 from edgek.storage.layout import on_disk
 

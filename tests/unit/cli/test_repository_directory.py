@@ -9,8 +9,8 @@ import pytest
 
 from edgek.cli.backup import kit_point, probing
 from edgek.cli.backup.kit import Kit
-from edgek.cli.failure import Failure
-from edgek.install import packages
+from edgek.client.failure import Failure
+from edgek.host.install import packages
 from edgek.storage.offsite import probe, states
 
 PATH = "/mnt/my nas/backups"

@@ -16,11 +16,11 @@ from edgek.cli.compose.inspect import config
 from edgek.cli.compose.programs import cp as compose_cp
 from edgek.cli.compose.starting import grants
 from edgek.cli.containers import container_path
-from edgek.cli.failure import Failure
 from edgek.cli.manifests import schema
 from edgek.cli.volumes import archives, files
 from edgek.cli.volumes.places import Place
-from edgek.node import grant_file
+from edgek.client.failure import Failure
+from edgek.host.facts import grant_file
 from edgek.storage.file_access import Records, Refused
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="the rule is root's")

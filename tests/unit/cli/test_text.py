@@ -7,11 +7,10 @@ import click
 import pytest
 from click.testing import CliRunner
 
+from edgek.agent.configload import FIELDS
 from edgek.api.files import yamltext
-from edgek.cli.client import kinds, targets
-from edgek.cli.client.watching import condition_is
+from edgek.cli.client import targets
 from edgek.cli.containers.exec import exit_code
-from edgek.cli.failure import Failure
 from edgek.cli.host.agent import agent
 from edgek.cli.inspect.conflicts import restoring
 from edgek.cli.inspect.wait import parse as parse_wait
@@ -26,7 +25,9 @@ from edgek.cli.output.status_page import lines
 from edgek.cli.root import edgek as root
 from edgek.cli.root import run
 from edgek.cli.verbs import SECTIONS, VERBS, overview
-from edgek.configload import FIELDS
+from edgek.client import kinds
+from edgek.client.failure import Failure
+from edgek.client.watching import condition_is
 from edgek.util.selector_text import selector_text
 
 

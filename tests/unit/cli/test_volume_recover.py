@@ -3,8 +3,8 @@
 import click
 import pytest
 
-from edgek.cli.failure import Failure
 from edgek.cli.volumes import recover
+from edgek.client.failure import Failure
 
 
 def test_the_copy_with_the_lost_writes_is_named_and_a_pasted_name_is_taken(monkeypatch, capsys):

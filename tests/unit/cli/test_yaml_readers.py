@@ -12,7 +12,7 @@ import pytest
 
 import edgek
 from edgek.cli.backup import kit
-from edgek.cli.failure import Failure
+from edgek.client.failure import Failure
 
 FIXTURE = Path(__file__).parents[3] / "fixtures" / "kit" / "v1.txt"
 TEXT = FIXTURE.read_text()
@@ -20,13 +20,13 @@ TEXT = FIXTURE.read_text()
 READERS = {
     "kit": "from edgek.cli.backup import kit; kit.encode(kit.read(path))",
     "kubeconfig": """
-from edgek.cli.client import kubeconfig
+from edgek.client import kubeconfig
 kubeconfig._find({path: kubeconfig._parse(path)}, "context", "lab")""",
     "traefik": """
 from edgek.cli.adopt.traefik import configuration
 repr(configuration._parse("traefik.yml", path.read_text())).encode()""",
     "set": """
-from edgek.applications.parameters import assignments
+from edgek.sources.applications.parameters import assignments
 value = assignments._value(None, path.read_text())
 if value is assignments.WRONG:
     raise Failure("wrong")
@@ -40,7 +40,7 @@ except yamltext.TextError:
 }
 PROGRAM = """
 import pathlib, resource, sys
-from edgek.cli.failure import Failure
+from edgek.client.failure import Failure
 resource.setrlimit(resource.RLIMIT_CPU, (10, 10))
 resource.setrlimit(resource.RLIMIT_AS, (1 << 30, 1 << 30))
 for path in map(pathlib.Path, sys.argv[2:]):
@@ -88,7 +88,7 @@ def test_only_the_two_bounded_readers_parse_yaml():
 
 
 def test_a_kubeconfig_may_use_aliases(tmp_path):
-    from edgek.cli.client import kubeconfig
+    from edgek.client import kubeconfig
 
     (tmp_path / "config").write_text("a: &a {insecure: yes}\nb: {<<: *a, port: 1}")
     assert kubeconfig._parse(tmp_path / "config")["b"] == {"insecure": True, "port": 1}

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from edgek.host.runtime.model import StoredImage
 from edgek.images.gc import GcPolicy, ImageHistory, used_percent
-from edgek.runtime.model import StoredImage
 
 RULES = GcPolicy(high_percent=85, low_percent=80, age_min_s=120.0)
 

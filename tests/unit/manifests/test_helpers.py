@@ -6,7 +6,7 @@ import sys
 import pytest
 
 from edgek import manifests as m
-from edgek.api.machinery.decode import examine
+from edgek.api.decoding.decode import examine
 from edgek.manifests._documents import locate, to_document
 
 

@@ -13,8 +13,8 @@ from edgek.api.cluster import Member
 from edgek.api.core import Node, NodeAddress
 from edgek.api.machinery.dualstack import IPV6
 from edgek.api.meta import Condition, ObjectMeta
+from edgek.cluster.membership import Peer, State, View
 from edgek.errors import Invalid
-from edgek.membership import Peer, State, View
 from edgek.network.blocks import POOL_MAX, address_spans
 from edgek.network.external import EXCLUDED, announced, announcers, claim, heeds_claims
 from edgek.network.links.announce import device_of, is_ours

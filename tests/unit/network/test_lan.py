@@ -5,12 +5,12 @@ from ipaddress import IPv4Interface, IPv4Network
 import pytest
 
 from edgek.agent import daemon
-from edgek.configload import load
+from edgek.agent.configload import load
 from edgek.errors import Invalid
+from edgek.host.facts import ranges
 from edgek.network import lan
 from edgek.network.links.host import Links
 from edgek.network.nftables.rules import program
-from edgek.node import ranges
 
 USUAL = ("10.42.0.0/16", "10.43.0.0/16")
 

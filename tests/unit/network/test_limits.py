@@ -9,6 +9,7 @@ import trio
 
 from edgek.api.meta import ObjectKey
 from edgek.errors import EdgekError, NetworkUnavailable, NotFound
+from edgek.host.runtime.exec.nsexec import Completed
 from edgek.network.links import pods
 from edgek.network.nftables import kernel, nfnl
 from edgek.network.nftables.dataplane import RESYNCS_MAX, Dataplane
@@ -16,7 +17,6 @@ from edgek.network.nftables.expressions import TCP
 from edgek.network.nftables.nfnl import Drifted, refused
 from edgek.network.nftables.render import Port, packed, port_key, target
 from edgek.network.nftables.rules import program
-from edgek.runtime.exec.nsexec import Completed
 from tests.fakes.nftables import FakeTable
 
 PROGRAM = program("10.42.0.0/16", "10.43.0.0/16")

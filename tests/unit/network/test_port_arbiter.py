@@ -1,7 +1,7 @@
 """Who gets a port of the host, and when."""
 
+from edgek.api.kinds.hostports import ANY
 from edgek.api.meta import ObjectKey
-from edgek.api.podspec.hostports import ANY
 from edgek.network.port_arbiter import BOOT_S, FREE_S, PROXY, WATCH_S, Arbiter, Slot
 
 POD, NEXT = (Slot(ObjectKey("Pod", "d", name), 80, "TCP") for name in "ab")

@@ -14,16 +14,6 @@ from edgek.api.cluster import AddressBlocks, Member
 from edgek.api.core import Node
 from edgek.api.meta import ObjectMeta
 from edgek.config import Encryption
-from edgek.network.links.route_plan import (
-    How,
-    Interface,
-    Neighbour,
-    Offer,
-    Plan,
-    WireGuardPeer,
-    neighbours,
-    plan,
-)
 from edgek.network.links.wireguard_netlink import (
     GET_DEVICE,
     PEERS_PER_MESSAGE_MAX,
@@ -33,6 +23,16 @@ from edgek.network.links.wireguard_netlink import (
     WireGuardNetlink,
     message,
     read_device,
+)
+from edgek.network.route_plan import (
+    How,
+    Interface,
+    Neighbour,
+    Offer,
+    Plan,
+    WireGuardPeer,
+    neighbours,
+    plan,
 )
 
 CLUSTER = "10.42.0.0/16"

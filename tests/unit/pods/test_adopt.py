@@ -12,12 +12,12 @@ from edgek.api.pod import (
     ContainerStatus,
     PodStatus,
 )
+from edgek.host.runtime.breaker import RETRY_S_MAX, RETRY_S_MIN, Breaker
+from edgek.host.runtime.interface import Listed
+from edgek.host.runtime.model import ContainerKind, ObservedPod, Phase, Sandbox
+from edgek.host.runtime.podman import payload as words
 from edgek.pods.adopt import COUNT_MAX, address, adopt, by_uid, names, remembered
 from edgek.pods.plan import finished
-from edgek.runtime.breaker import RETRY_S_MAX, RETRY_S_MIN, Breaker
-from edgek.runtime.interface import Listed
-from edgek.runtime.model import ContainerKind, ObservedPod, Phase, Sandbox
-from edgek.runtime.podman import payload as words
 from tests.support.podman_rig import IMAGE, make_pod
 
 WALL, MONO = 1_790_000_000.0, 5000.0

@@ -5,8 +5,8 @@ from attrs import evolve
 from edgek.api.meta import get_condition
 from edgek.api.pod import DEVICES_ACCESSIBLE
 from edgek.api.podspec.devices import ClosedDevices
+from edgek.host.runtime.model import ObservedPod
 from edgek.pods.status import StatusInputs, status
-from edgek.runtime.model import ObservedPod
 from tests.support.podman_rig import make_pod
 
 

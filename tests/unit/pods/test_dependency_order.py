@@ -7,10 +7,10 @@ import pytest
 from edgek.api.kinds.pod import HEALTHY
 from edgek.api.meta import ObjectKey
 from edgek.api.podspec.options import DEPENDS_ON
-from edgek.cache.node_liveness import Away, NodeLiveness
+from edgek.cluster.cache.node_liveness import Away, NodeLiveness
+from edgek.cluster.store.api import Bind, Create, Delete, PutStatus
 from edgek.pods.options import gate, stop_order
 from edgek.pods.termination import GRACE_S_DEFAULT, STOP_MARGIN_S
-from edgek.store.api import Bind, Create, Delete, PutStatus
 from tests.support.controllerkit import Bench
 from tests.support.podman_rig import pod_document
 

@@ -7,9 +7,9 @@ from random import Random
 import pytest
 
 from edgek.api.container import Container
-from edgek.pods.options.health import probed
+from edgek.host.runtime.podman import responses
+from edgek.pods.probes.health import probed
 from edgek.pods.probes.schedule import Probes, Result
-from edgek.runtime.podman import responses
 
 WEB, S = Container(name="web"), 10**9
 CHECK = {"Test": ["CMD-SHELL", "test $(id -u)"], "Interval": 10 * S, "Retries": 4}

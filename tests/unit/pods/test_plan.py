@@ -13,18 +13,7 @@ from hypothesis import strategies as st
 from edgek.api.codec import structure
 from edgek.api.container import EphemeralContainer
 from edgek.api.pod import Pod, PodStatus
-from edgek.pods import plan as planning
-from edgek.pods.plan import (
-    BACKOFF_RESET_S,
-    DRAIN_FAR_S,
-    DRAIN_S,
-    LINGER_FAR_S,
-    LINGER_S,
-    RestartBackoff,
-    plan,
-    restart_delay_s,
-)
-from edgek.runtime.model import (
+from edgek.host.runtime.model import (
     AllocateAddress,
     CheckImage,
     ContainerKind,
@@ -49,6 +38,17 @@ from edgek.runtime.model import (
     StartSandbox,
     Stopping,
     WaitingReason,
+)
+from edgek.pods import plan as planning
+from edgek.pods.plan import (
+    BACKOFF_RESET_S,
+    DRAIN_FAR_S,
+    DRAIN_S,
+    LINGER_FAR_S,
+    LINGER_S,
+    RestartBackoff,
+    plan,
+    restart_delay_s,
 )
 from tests.support.podman_rig import IMAGE, make_pod, pod_document
 

@@ -6,8 +6,7 @@ import pytest
 from attrs import evolve
 
 from edgek.api.pod import PodStatus
-from edgek.pods.status import StatusInputs, end_reason, qos_class, signal_of, status
-from edgek.runtime.model import (
+from edgek.host.runtime.model import (
     ContainerKind,
     Hook,
     ObservedContainer,
@@ -17,6 +16,7 @@ from edgek.runtime.model import (
     Sandbox,
     WaitingReason,
 )
+from edgek.pods.status import StatusInputs, end_reason, qos_class, signal_of, status
 from tests.support.podman_rig import IMAGE, make_pod
 
 SANDBOX = Sandbox(id="pod", phase=Phase.RUNNING)

@@ -5,9 +5,7 @@ from __future__ import annotations
 import pytest
 from attrs import evolve
 
-from edgek.pods.plan_builder import PlanBuilder
-from edgek.pods.termination import LAST_CHANCE_S, end
-from edgek.runtime.model import (
+from edgek.host.runtime.model import (
     ContainerKind,
     Hook,
     ObservedContainer,
@@ -17,6 +15,8 @@ from edgek.runtime.model import (
     Signal,
     Stopping,
 )
+from edgek.pods.plan_builder import PlanBuilder
+from edgek.pods.termination import LAST_CHANCE_S, end
 from tests.support.podman_rig import make_pod
 
 C = ObservedContainer(id="c0", name="main", kind=ContainerKind.APP, attempt=0, phase=Phase.RUNNING)

@@ -6,10 +6,9 @@ import pytest
 from attrs import evolve
 
 from edgek.api.codec import structure
+from edgek.api.kinds.pod_state import CUT_OFF
 from edgek.api.podspec.options import COMPOSE_SERVICE, DEPENDS_ON, RESTART
-from edgek.api.podspec.state import CUT_OFF
-from edgek.pods.plan import plan
-from edgek.runtime.model import (
+from edgek.host.runtime.model import (
     ContainerKind,
     CreateContainer,
     Disconnect,
@@ -20,6 +19,7 @@ from edgek.runtime.model import (
     StartContainer,
     Stopping,
 )
+from edgek.pods.plan import plan
 from tests.support.podman_rig import IMAGE, pod_document
 from tests.unit.pods.test_plan import READY, RUNNING, container, deleted, seen
 

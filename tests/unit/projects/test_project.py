@@ -1,8 +1,8 @@
 """What a project consists of."""
 
-from edgek.api import project_record
 from edgek.api.codec import structure
-from edgek.cache.index import Index
+from edgek.api.stored import project_record
+from edgek.cluster.cache.index import Index
 from edgek.projects.project import Project
 
 

@@ -10,13 +10,13 @@ from edgek.api.codec import structure_lenient
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds import persistentvolumeclaim as pvc
 from edgek.api.kinds.pod import RESTORED_WITHOUT
-from edgek.backup import folders, released, volumes
-from edgek.backup import plan as planning
-from edgek.cache.index import Index
+from edgek.cluster.cache.index import Index
+from edgek.controllers.claims import folder_claims, problems
 from edgek.controllers.scheduler.folders import needs
-from edgek.controllers.storage import folder_claims, problems
 from edgek.errors import Conflict, NotFound
-from edgek.mounts.folders import Folders, remedy, to_grant
+from edgek.host.mounts.folders import Folders, remedy, to_grant
+from edgek.storage.backup import folders, released, volumes
+from edgek.storage.backup import plan as planning
 from edgek.storage.operations import backups
 from tests.support.offsitekit import static_claim, writer
 

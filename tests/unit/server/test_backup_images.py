@@ -2,17 +2,17 @@
 
 from types import SimpleNamespace
 
-from edgek.api import digests
 from edgek.api.codec import structure_lenient
-from edgek.api.digests import FIRST
-from edgek.backup import images
-from edgek.backup.plan import Plan
-from edgek.cache.index import Index
+from edgek.api.stored import digests
+from edgek.api.stored.digests import FIRST
 from edgek.cli.host.image import _shown_name
+from edgek.cluster.cache.index import Index
+from edgek.host.runtime.image_names import BY_DIGEST, meanings
+from edgek.host.runtime.model import StoredImage
 from edgek.images import adopted
 from edgek.images.store import ImageStore
-from edgek.runtime.image_names import BY_DIGEST, meanings
-from edgek.runtime.model import StoredImage
+from edgek.storage.backup import images
+from edgek.storage.backup.plan import Plan
 
 NAME = "docker.io/library/app:1"
 

@@ -3,15 +3,15 @@
 import pytest
 
 from edgek.api.codec import structure_lenient
-from edgek.api.home import HOME
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.meta import ObjectKey
 from edgek.api.registry import KINDS
-from edgek.backup import plan as planning
+from edgek.api.stored.home import HOME
 from edgek.cli.backup.archive import Backup
 from edgek.cli.backup.restore import _only_claim
-from edgek.cli.failure import Failure
+from edgek.client.failure import Failure
 from edgek.errors import BadRequest, NotFound
+from edgek.storage.backup import plan as planning
 from tests.fakes.store import MemoryStore
 
 BORN = "2026-03-01T00:00:00Z"

@@ -4,22 +4,22 @@ import copy
 
 import pytest
 
-from edgek.admission.batch import Batch
-from edgek.admission.podsecurity import ENFORCE
 from edgek.api.core import Node
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.node import NodeSpec, Taint, restored_mark
 from edgek.api.kinds.persistentvolumeclaim import EPOCH_PREFIX, LOSS_PREFIX
 from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.api.registry import KINDS
-from edgek.backup import admit
-from edgek.backup import plan as planning
-from edgek.cache import claims
+from edgek.cluster.cache import claims
+from edgek.cluster.store.api import Delete
+from edgek.controllers.admission.batch import Batch
+from edgek.controllers.admission.podsecurity import ENFORCE
 from edgek.controllers.nodes import restored
 from edgek.controllers.runtime.writes import create
 from edgek.controllers.storage import losses
 from edgek.errors import Forbidden
-from edgek.store.api import Delete
+from edgek.storage.backup import admit
+from edgek.storage.backup import plan as planning
 from tests.support.controllerkit import Bench
 from tests.support.storagekit import claim, manifest, pod_spec, pod_yaml, report, state
 from tests.unit.controllers.storage.test_replicas import replica, running

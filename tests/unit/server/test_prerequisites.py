@@ -5,13 +5,13 @@ import json
 import pytest
 
 from edgek.api.codec import structure_lenient
-from edgek.api.machinery.decode import admit
+from edgek.api.decoding.decode import admit
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import COMPOSE_UNGRANTED
-from edgek.behaviours.registry import simulate_scheduling
 from edgek.cli.output.prerequisites import lack_lines
 from edgek.controllers.scheduler.needs import lacking
 from edgek.server.native.prerequisites import Survey
+from edgek.status.behaviours.registry import simulate_scheduling
 from tests.support.apikit import container, deployment, obj, pod, service
 from tests.support.controllerkit import Bench
 from tests.support.memberkit import node

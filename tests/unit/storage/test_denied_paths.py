@@ -11,11 +11,11 @@ import trio
 
 from edgek.errors import PathDenied, Unavailable
 from edgek.storage.copies import relay
-from edgek.storage.volumes.disks import Disks
+from edgek.storage.local.disks import Disks
 
 # The tests may run as root, who can write everywhere.
 WORKER = (
-    "import os; from edgek.storage.copies.worker import main; os.access = lambda *_: False; main()"
+    "import os; from edgek.storage.worker.main import main; os.access = lambda *_: False; main()"
 )
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from edgek.storage.copies import draft
+from edgek.storage.worker.folders import draft
 
 
 def described(top: Path) -> dict[str, tuple]:

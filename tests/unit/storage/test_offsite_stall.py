@@ -4,10 +4,10 @@ import os
 
 import pytest
 
-from edgek.storage.copies import listing
 from edgek.storage.offsite import sizes
 from edgek.storage.offsite.layout import Saved
 from edgek.storage.offsite.stall import STALL_S, Counters, Detector
+from edgek.storage.worker import listing
 
 
 def stalled_at(read_per_s=0, processor_per_s=0.0, retry_every=0, collects_every=0):

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from edgek.cache.index import Index
+from edgek.cluster.cache.index import Index
 from edgek.errors import Unavailable
 from edgek.storage.offsite import sender
 from edgek.storage.offsite.layout import Saved

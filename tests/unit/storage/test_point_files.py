@@ -11,9 +11,9 @@ import pytest
 import trio
 
 from edgek.api.codec import structure_lenient
-from edgek.cli.failure import Failure
 from edgek.cli.projects import restore_file
 from edgek.cli.projects.restore_file import _pass_tree
+from edgek.client.failure import Failure
 from edgek.errors import BadRequest
 from edgek.server.http.messages import Query, Request
 from edgek.server.volumes import point_files as routes

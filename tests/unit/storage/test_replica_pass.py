@@ -6,8 +6,8 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from edgek.cache.index import Index
-from edgek.controllers.storage import replicas
+from edgek.cluster.cache.index import Index
+from edgek.controllers.claims import replicas
 from edgek.storage.copies.interface import Copy
 from edgek.storage.replicas.passes import Batch, Pass
 

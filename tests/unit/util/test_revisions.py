@@ -2,13 +2,13 @@
 
 import pytest
 
+from edgek.api import revisions
 from edgek.api.kinds.gitsource import CREATOR
 from edgek.api.meta import DISMISSED
-from edgek.api.offers import SPARED
 from edgek.api.podspec.options import COMPOSE_UNGRANTED
-from edgek.api.updates import RETRY
+from edgek.api.stored.offers import SPARED
+from edgek.api.stored.update_record import RETRY
 from edgek.projects.stopping import STOPPED
-from edgek.util import revisions
 
 
 def after_undo(now, then):

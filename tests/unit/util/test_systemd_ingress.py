@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from edgek.config import Config
-from edgek.ingress import proxy, task
+from edgek.network.ingress import proxy, task
 from tests.unit.util.test_systemd_fencer import SYSTEMD, needs_analyze, run
 
 SERVICE, PATH = SYSTEMD / "edgek-ingress.service", SYSTEMD / "edgek-ingress.path"

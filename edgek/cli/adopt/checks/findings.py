@@ -16,7 +16,7 @@ from pathlib import PurePosixPath
 
 from edgek.cli.adopt import docker
 from edgek.cli.adopt.docker import Container
-from edgek.cli.failure import Failure
+from edgek.client.failure import Failure
 from edgek.util.humanize import binary_size
 
 DIFF_S = 30.0

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from edgek.cli.adopt import docker
 from edgek.cli.adopt.docker import Container
-from edgek.cli.failure import Failure
+from edgek.client.failure import Failure
 
 _LISTEN = "0A"  # the state in /proc/net/tcp
 

@@ -17,22 +17,22 @@ from pathlib import Path
 from typing import Any, NamedTuple
 from urllib.parse import urlencode
 
+from edgek.api.document import Doc
 from edgek.cli.adopt import cluster, console, grants
 from edgek.cli.adopt.checks import processes
 from edgek.cli.adopt.checks.processes import User
 from edgek.cli.adopt.docker import Container
 from edgek.cli.adopt.plan import Plan
 from edgek.cli.adopt.record import TOKEN
-from edgek.cli.client import kinds
-from edgek.cli.client.http import Client
-from edgek.cli.client.watching import Deadline
-from edgek.cli.failure import Failure
 from edgek.cli.host.image import PATH as IMAGES
 from edgek.cli.manifests.compose import local_node
-from edgek.document import Doc
-from edgek.install import sample
-from edgek.mounts.folders import is_personal
-from edgek.mounts.table import Table, entries
+from edgek.client import kinds
+from edgek.client.failure import Failure
+from edgek.client.http import Client
+from edgek.client.watching import Deadline
+from edgek.host.install import sample
+from edgek.host.mounts.folders import is_personal
+from edgek.host.mounts.table import Table, entries
 
 NAMESPACE = "edgek-adopt"
 IMAGE = "localhost/edgek-adopt-trial:1"

@@ -8,7 +8,7 @@ from itertools import product
 from edgek.api.kinds.ingress_annotations import public_ports
 from edgek.cli.adopt.traefik.configuration import below, items
 from edgek.cli.adopt.traefik.routing import Router, Routing, qualified
-from edgek.cli.failure import Failure
+from edgek.client.failure import Failure
 
 Ports = Mapping[int, int]  # for 80 and 443, the host's port that edgek's proxy has in its place
 SETTINGS = {80: "ingress_http_port", 443: "ingress_https_port"}

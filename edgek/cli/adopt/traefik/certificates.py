@@ -15,13 +15,13 @@ from typing import NamedTuple
 
 from attrs import Factory, define
 
+from edgek.api.document import Doc
 from edgek.api.kinds.certificate import ISSUED_FOR
 from edgek.api.kinds.issuer import DEFAULT, GROUP
 from edgek.cli.adopt.traefik.configuration import Settings, Traefik, below, is_set, sections
-from edgek.compose.names import dns_name
-from edgek.compose.routers import secret_for
-from edgek.document import Doc
-from edgek.routes.certificates import Validity, pair, validity
+from edgek.network.routes.certificates import Validity, pair, validity
+from edgek.projects.compose.names import dns_name
+from edgek.projects.compose.routers import secret_for
 
 
 class Held(NamedTuple):

@@ -15,10 +15,10 @@ import tomllib
 from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple
 
-from edgek.classes import evolve, frozen
 from edgek.cli.adopt.docker import Container
-from edgek.cli.failure import Failure
+from edgek.client.failure import Failure
 from edgek.util import bounded_yaml
+from edgek.util.classes import evolve, frozen
 
 Settings = dict[str, str]  # Keys are dotted and in lower case. A list of texts has commas.
 _READ: dict[str, Traefik | None] = {}  # by the container's id, since reading takes many commands

@@ -9,15 +9,15 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterator, Sequence
 
-from edgek.api.files.places import Place
+from edgek.api.document import Doc
 from edgek.api.kinds.middleware import Middleware
+from edgek.api.machinery.places import Place
 from edgek.cli.adopt.docker import Container
 from edgek.cli.adopt.traefik.configuration import Settings, labels_of, sections
 from edgek.cli.adopt.traefik.routing import Origin, Routing
-from edgek.cli.failure import Failure
-from edgek.compose import labels
-from edgek.compose.draft import Draft, Node, Site, dns_name
-from edgek.document import Doc
+from edgek.client.failure import Failure
+from edgek.projects.compose import labels
+from edgek.projects.compose.draft import Draft, Node, Site, dns_name
 from edgek.sources.tree import Tree
 
 NamespaceOf = Callable[[str], str]  # by the name of a project in Docker

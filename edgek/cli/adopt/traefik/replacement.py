@@ -6,8 +6,9 @@ import time
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 
-from edgek.api.files.places import Place
+from edgek.api.document import Doc
 from edgek.api.kinds.traefik_rules import Match
+from edgek.api.machinery.places import Place
 from edgek.cli.adopt import cluster, console, images
 from edgek.cli.adopt.checks import routes
 from edgek.cli.adopt.checks.visitor import Check, Route
@@ -18,12 +19,11 @@ from edgek.cli.adopt.source import Source
 from edgek.cli.adopt.traefik import access, certificates, configuration, losses, middlewares
 from edgek.cli.adopt.traefik.configuration import Traefik, is_traefik, labels_of, sections
 from edgek.cli.adopt.traefik.routing import Origin, Router, Routing, collect
-from edgek.cli.client import kinds
-from edgek.cli.failure import Failure
-from edgek.compose.names import dns_name
-from edgek.compose.project import Project
-from edgek.document import Doc
-from edgek.install import packages
+from edgek.client import kinds
+from edgek.client.failure import Failure
+from edgek.host.install import packages
+from edgek.projects.compose.names import dns_name
+from edgek.projects.compose.project import Project
 
 
 def services(found: Sequence[Container]) -> set[str]:
@@ -157,7 +157,7 @@ def _origins(
 
 def _proxy_ports() -> dict[int, int]:
     """Return the host's ports on which edgek's proxy has HTTP and HTTPS, by 80 and 443."""
-    from edgek.install.grants import refusals  # It loads only on Linux.
+    from edgek.host.install.grants import refusals  # It loads only on Linux.
 
     settings = refusals.settings()
     return {port: settings.get(name, port) for port, name in access.SETTINGS.items()}

@@ -7,7 +7,6 @@ from collections.abc import Collection, Iterable, Sequence
 from typing import NamedTuple
 
 from edgek.api.kinds.traefik_rules import Match, parse
-from edgek.classes import frozen
 from edgek.cli.adopt.docker import Container
 from edgek.cli.adopt.traefik.configuration import (
     Settings,
@@ -17,6 +16,7 @@ from edgek.cli.adopt.traefik.configuration import (
     items,
     sections,
 )
+from edgek.util.classes import frozen
 
 # Any other type may keep somebody out, as a plugin often does.
 _HARMLESS = re.compile(

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
+from edgek.api.document import Doc
 from edgek.api.kinds.persistentvolume import NODE
-from edgek.cli.client import kinds
-from edgek.cli.client.http import Client
 from edgek.cli.cluster.hosts import step
 from edgek.cli.cluster.replacing import copies
-from edgek.cli.failure import Failure
 from edgek.cli.projects import agent
-from edgek.document import Doc
+from edgek.client import kinds
+from edgek.client.failure import Failure
+from edgek.client.http import Client
 
 
 def history_of(client: Client, project: str) -> Doc:

@@ -11,9 +11,9 @@ from datetime import UTC, datetime
 from pathlib import PurePosixPath
 from typing import NamedTuple
 
+from edgek.api.document import Doc
 from edgek.cli.backup.survivors import is_much_smaller
 from edgek.cli.projects import local_time
-from edgek.document import Doc
 from edgek.util.humanize import binary_size
 
 REPLICA, BACKUP = "replica", "backup"

@@ -6,9 +6,9 @@ from __future__ import annotations
 import json
 from typing import NamedTuple
 
-from edgek.api.failovers import REPLACEMENT_PREFIX
-from edgek.cli.failure import Failure
-from edgek.document import Doc
+from edgek.api.document import Doc
+from edgek.api.stored.failovers import REPLACEMENT_PREFIX
+from edgek.client.failure import Failure
 
 FORMAT = "1"
 

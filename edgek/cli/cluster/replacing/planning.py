@@ -7,18 +7,19 @@ from pathlib import PurePosixPath
 from typing import NamedTuple
 from urllib.parse import quote
 
-from edgek.api.project_record import ProjectRecord
-from edgek.classes import evolve
-from edgek.cli.client import kinds, projects
-from edgek.cli.client.http import Client
+from edgek.api.document import Doc
+from edgek.api.stored.project_record import ProjectRecord
+from edgek.cli.client import projects
 from edgek.cli.cluster import common as cluster
 from edgek.cli.cluster import failover
 from edgek.cli.cluster.replacing import backups, copies
 from edgek.cli.cluster.replacing.copies import Choice
 from edgek.cli.cluster.replacing.handover import Handover
-from edgek.cli.failure import Failure
 from edgek.cli.projects import home, local_time
-from edgek.document import Doc
+from edgek.client import kinds
+from edgek.client.failure import Failure
+from edgek.client.http import Client
+from edgek.util.classes import evolve
 
 _OWN_PREFIXES = ("kubernetes.io/", "beta.kubernetes.io/", "node.kubernetes.io/", "edgek.dev/")
 

@@ -16,10 +16,10 @@ from edgek.cli import options
 from edgek.cli.compose import flags, progress, services
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.images import pull as pulling
-from edgek.cli.failure import Failure
+from edgek.client.failure import Failure
 
 if TYPE_CHECKING:
-    from edgek.compose.project import Project
+    from edgek.projects.compose.project import Project
 
 _BY_HAND = "build the image yourself, and run `edgek image push NAME`"
 _USED_KEYS = ("context", "dockerfile", "dockerfile_inline", "args", "target", "labels")
@@ -174,7 +174,7 @@ def _sources(context: Context, project: Project, name: str) -> list[str]:
 
     Where pods can write the project's files, the person must agree to what lies outside."""
     from edgek.cli.manifests import trust
-    from edgek.compose.needs import READ, Need
+    from edgek.projects.compose.needs import READ, Need
 
     keys = project.builds[name]
     for key in keys:
@@ -258,6 +258,6 @@ def _arguments(of_file: Mapping[str, object], given: Sequence[str]) -> dict[str,
 
 def _image_of(project: Project, name: str) -> str:
     """Return the full name of a service's image, which is the same with either builder."""
-    from edgek.runtime.image_names import full
+    from edgek.host.runtime.image_names import full
 
     return full(project.doc["services"][name]["image"])

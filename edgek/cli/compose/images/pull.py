@@ -9,17 +9,17 @@ from urllib.parse import urlencode
 
 import click
 
+from edgek.api.document import Doc
 from edgek.cli import options
-from edgek.cli.client import kinds
 from edgek.cli.compose import flags, progress, services
 from edgek.cli.compose.context import Context
-from edgek.cli.failure import Failure, printable
-from edgek.compose import dependencies
-from edgek.compose.names import dns_name
-from edgek.document import Doc
+from edgek.client import kinds
+from edgek.client.failure import Failure, printable
+from edgek.projects.compose import dependencies
+from edgek.projects.compose.names import dns_name
 
 if TYPE_CHECKING:
-    from edgek.compose.project import Project
+    from edgek.projects.compose.project import Project
 
 PATH = "/apis/edgek.dev/v1/updates"
 FAILED = "PullFailed"  # the reason of a Failure when a host could not get an image
@@ -122,7 +122,7 @@ def is_present(context: Context, project: Project, name: str) -> bool:
 
 def pin_images(context: Context, workload: str, pod: Doc) -> None:
     """Make a one-off pod's document run the images that `up` would give the workload."""
-    from edgek.api.digests import STAMP
+    from edgek.api.stored.digests import STAMP
 
     stamps = []
     for container in (*pod["spec"].get("initContainers", ()), *pod["spec"]["containers"]):

@@ -10,12 +10,12 @@ import click
 from edgek.cli import options
 from edgek.cli.compose import flags, services
 from edgek.cli.compose.context import Context
-from edgek.cli.failure import Failure
 from edgek.cli.output import formats
+from edgek.client.failure import Failure
 
 if TYPE_CHECKING:
-    from edgek.compose.project import Project
-    from edgek.document import Doc
+    from edgek.api.document import Doc
+    from edgek.projects.compose.project import Project
 
 _DIGESTS = "edgek pins each image by itself; `edgek compose images` shows them"
 _AS_WRITTEN = "use --no-interpolate to see the variables and env files"
@@ -59,7 +59,7 @@ def config(
     `edgek validate -f .`.
     """
     from edgek.cli.manifests import one_project
-    from edgek.compose.reading import model
+    from edgek.projects.compose.reading import model
 
     project = one_project.load_to_show(context.choice(names), interpolates=not no_interpolate)
     if quiet:

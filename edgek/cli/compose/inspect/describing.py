@@ -5,15 +5,15 @@ from __future__ import annotations
 import json
 from datetime import datetime
 
+from edgek.api.document import Doc
 from edgek.cli.compose.services import Container
-from edgek.document import Doc
 from edgek.util.humanize import counted
 
 SHORT_ID = 12
 _COMMAND_CHARS = 20
 _HEALTHY = "edgek.dev/Healthy"  # as in `api/kinds/pod.py`
 _NETWORK = "network.edgek.dev/"  # as in `compose/networks.py`
-_USUAL_WAITS = ("ContainerCreating", "WaitingForClient")  # as in `api/podspec/state.py`
+_USUAL_WAITS = ("ContainerCreating", "WaitingForClient")  # as in `api/kinds/pod_state.py`
 _UNITS_S = {"month": 30 * 86400, "week": 7 * 86400, "day": 86400, "hour": 3600, "minute": 60}
 
 

@@ -11,14 +11,14 @@ from collections.abc import Iterable, Sequence
 import click
 
 from edgek import __version__
-from edgek.cli.client.http import warn
+from edgek.api.document import Doc
 from edgek.cli.compose import origin, services
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.inspect import describing, tables
 from edgek.cli.compose.services import Container
-from edgek.cli.failure import Failure
-from edgek.compose.names import dns_name
-from edgek.document import Doc
+from edgek.client.failure import Failure
+from edgek.client.http import warn
+from edgek.projects.compose.names import dns_name
 from edgek.util.humanize import binary_size
 
 _STATES = ("paused", "restarting", "removing", "running", "dead", "created", "exited", "unknown")

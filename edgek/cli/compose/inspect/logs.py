@@ -21,12 +21,12 @@ from urllib.parse import urlencode
 import click
 
 from edgek.cli import options
-from edgek.cli.client.http import Client, warn
 from edgek.cli.compose import services
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.services import Container, Service
-from edgek.cli.failure import Failure
-from edgek.compose.names import dns_name
+from edgek.client.failure import Failure
+from edgek.client.http import Client, warn
+from edgek.projects.compose.names import dns_name
 
 TICK_S = 0.2  # how often a follower asks whether it is done
 REFRESH_S = 3.0  # It lists the services this often even if no pod has changed.

@@ -7,9 +7,9 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
-from edgek.cli.failure import Failure
+from edgek.api.document import Doc
 from edgek.cli.output.formats import table
-from edgek.document import Doc
+from edgek.client.failure import Failure
 
 HELP = "table, json, or a template such as '{{.Name}}' or 'table {{.Name}}\\t{{.ID}}'."
 _ACTION = re.compile(r"\{\{\s*(?:(json|lower|upper)\s+)?\.(\w*)\s*\}\}")

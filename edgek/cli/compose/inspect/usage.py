@@ -8,17 +8,17 @@ from collections.abc import Sequence
 
 import click
 
+from edgek.api.document import Doc
 from edgek.cli import options
-from edgek.cli.client.http import warn
 from edgek.cli.compose import services
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.inspect import describing, tables
 from edgek.cli.compose.services import Container
-from edgek.cli.failure import Failure
 from edgek.cli.inspect.top import ROOT, quantity
 from edgek.cli.output.formats import table
 from edgek.cli.terminal import Verbatim
-from edgek.document import Doc
+from edgek.client.failure import Failure
+from edgek.client.http import warn
 
 PAUSE_S = 1.0  # between two measurements, each of which takes another second
 _UNKNOWN = "--"

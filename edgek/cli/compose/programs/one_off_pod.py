@@ -10,17 +10,17 @@ from contextlib import ExitStack, closing, contextmanager, suppress
 
 import click
 
-from edgek.api.podspec.state import AWAITS_CLIENT, AWAITS_POINT
-from edgek.cli.client import kinds, watching
-from edgek.cli.client.http import Client
-from edgek.cli.client.websocket import WebSocket
+from edgek.api.document import Doc
+from edgek.api.kinds.pod_state import AWAITS_CLIENT, AWAITS_POINT
 from edgek.cli.compose import progress
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.starting.waiting import CONFIRM_S, MERGE, SLOW_S
 from edgek.cli.containers.exec import Printer, Program, open_in, pump, raw_terminal, resizes
-from edgek.cli.failure import Failure, printable
-from edgek.compose.one_off import OneOff
-from edgek.document import Doc
+from edgek.client import kinds, watching
+from edgek.client.failure import Failure, printable
+from edgek.client.http import Client
+from edgek.client.websocket import WebSocket
+from edgek.projects.compose.one_off import OneOff
 
 REMOVAL_S = 30.0  # for the agent to remove a container that has ended
 

@@ -13,20 +13,20 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from edgek.api.document import Doc
 from edgek.cli import options
-from edgek.cli.client import kinds
 from edgek.cli.compose import flags
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.programs.exec import ServiceCommand, program_of, program_options
 from edgek.cli.compose.starting import grants
 from edgek.cli.containers.exec import Program, variables
-from edgek.cli.failure import Failure
-from edgek.compose.names import dns_name
-from edgek.document import Doc
+from edgek.client import kinds
+from edgek.client.failure import Failure
+from edgek.projects.compose.names import dns_name
 
 if TYPE_CHECKING:
-    from edgek.compose.one_off import Mount, Request
-    from edgek.compose.project import Project
+    from edgek.projects.compose.one_off import Mount, Request
+    from edgek.projects.compose.project import Project
 
 _IN_FILE = "give the service `{}` in an override file"
 
@@ -77,8 +77,8 @@ def run(context: Context, /, service: str, **given: Any) -> None:
     from edgek.cli.compose.images import pull
     from edgek.cli.compose.programs import one_off_pod
     from edgek.cli.manifests import one_project
-    from edgek.compose import one_off
     from edgek.errors import BadRequest
+    from edgek.projects.compose import one_off
 
     context.is_quiet |= given["quiet"]
     choice = context.choice([service])
@@ -122,7 +122,7 @@ def _request(
     context: Context, project: Project, service: str, program: Program, given: Doc
 ) -> Request:
     """Return what the flags ask of the one-off. Raises Failure if they cannot be followed."""
-    from edgek.compose.one_off import Request
+    from edgek.projects.compose.one_off import Request
 
     _check(project, service, program, given)
     try:
@@ -174,8 +174,8 @@ def _check(project: Project, service: str, program: Program, given: Doc) -> None
 
 def _mount(project: Project, text: str) -> Mount:
     """Parse the value of --volume. Raises Failure."""
-    from edgek.compose.one_off import Mount
-    from edgek.compose.reading import forms
+    from edgek.projects.compose.one_off import Mount
+    from edgek.projects.compose.reading import forms
 
     try:
         mount = forms.short_volume(text)
@@ -218,7 +218,7 @@ def _offer_folders(context: Context, mounts: Sequence[Mount], *, agreed: bool) -
     """Create the missing folders of --volume, as Docker does, and offer the grants they lack."""
     from edgek.cli import local_files
     from edgek.cli.manifests import compose
-    from edgek.compose.host import Ungranted
+    from edgek.projects.compose.host import Ungranted
 
     host = compose.surveyed()[context.namespace]
     ungranted = Ungranted()
@@ -236,7 +236,7 @@ def _offer_folders(context: Context, mounts: Sequence[Mount], *, agreed: bool) -
 
 def _ports(text: str) -> list[Doc]:
     """Parse the value of --publish into a container's ports. Raises Failure."""
-    from edgek.compose.reading import forms
+    from edgek.projects.compose.reading import forms
 
     ports = []
     try:

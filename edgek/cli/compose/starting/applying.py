@@ -10,25 +10,26 @@ from functools import partial
 from typing import TYPE_CHECKING, NamedTuple, cast
 
 from edgek.api import records
-from edgek.cli.client import kinds, point_question
-from edgek.cli.client.http import warn
+from edgek.api.document import Doc
+from edgek.cli.client import point_question
 from edgek.cli.compose import progress, services
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.images import build, pull
 from edgek.cli.compose.starting import grants, selection, waiting
 from edgek.cli.compose.starting.selection import containers_of, key_of
-from edgek.cli.failure import Failure
 from edgek.cli.manifests import compose, one_project, projects, trust
 from edgek.cli.manifests.files import Loaded
 from edgek.cli.objects import apply_request, pruning, renames
 from edgek.cli.objects.rollout import RESTARTED
 from edgek.cli.output.prerequisites import lack_lines
-from edgek.compose import changes
-from edgek.compose.dependencies import with_dependencies
-from edgek.compose.names import dns_name
-from edgek.compose.project import Project
-from edgek.document import Doc
+from edgek.client import kinds
+from edgek.client.failure import Failure
+from edgek.client.http import warn
 from edgek.projects import stopping
+from edgek.projects.compose import changes
+from edgek.projects.compose.dependencies import with_dependencies
+from edgek.projects.compose.names import dns_name
+from edgek.projects.compose.project import Project
 from edgek.projects.membership import service_of
 from edgek.projects.start_report import Report, Stage
 
@@ -354,7 +355,7 @@ def _recreates(preview: Doc) -> bool:
 def _runs_already(before: Doc, after: Doc) -> bool:
     """Return whether an edit asks for the template that runs, as it may after an undo."""
     from edgek.api.codec import structure_lenient
-    from edgek.api.updates import as_run, wanted
+    from edgek.api.stored.update_record import as_run, wanted
 
     old = cast("Workload", structure_lenient(before))
     new = cast("Workload", structure_lenient(after))

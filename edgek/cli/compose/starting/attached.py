@@ -13,8 +13,8 @@ from edgek.cli.compose.context import Context
 from edgek.cli.compose.inspect import logs
 from edgek.cli.compose.starting import exits, waiting
 from edgek.cli.compose.stopping import lifecycle
-from edgek.cli.failure import INTERRUPTED
-from edgek.compose.names import dns_name
+from edgek.client.failure import INTERRUPTED
+from edgek.projects.compose.names import dns_name
 from edgek.projects.start_report import Stage, Start
 
 

@@ -7,12 +7,12 @@ from concurrent.futures import Future, as_completed
 
 import click
 
-from edgek.cli.client import kinds, watching
-from edgek.cli.client.http import Client
+from edgek.api.document import Doc
 from edgek.cli.compose import services
 from edgek.cli.compose.context import Context
-from edgek.cli.failure import Failure
-from edgek.document import Doc
+from edgek.client import kinds, watching
+from edgek.client.failure import Failure
+from edgek.client.http import Client
 
 KILLED = 137  # the exit code of a container that was removed before it had reported its own
 

@@ -14,14 +14,14 @@ from typing import TYPE_CHECKING
 
 import click
 
-from edgek.cli.client import kinds
 from edgek.cli.compose import origin
-from edgek.cli.failure import Failure, printable
+from edgek.client import kinds
+from edgek.client.failure import Failure, printable
 
 if TYPE_CHECKING:
+    from edgek.api.document import Doc
     from edgek.cli.compose.context import Context
-    from edgek.compose.host import Held
-    from edgek.document import Doc
+    from edgek.projects.compose.host import Held
 
 GRANT_S = 30.0  # for the agent to publish a grant
 POLL_S = 0.1
@@ -121,7 +121,7 @@ def _give(context: Context, commands: Iterable[str], node: str) -> None:
 def _are_published(context: Context, node: str) -> bool:
     """Return whether the node's status has every grant that root has recorded."""
     from edgek.api.grant import KEEPS, Grant
-    from edgek.install.grants import ledger
+    from edgek.host.install.grants import ledger
 
     status = context.client.get(kinds.find("Node").path("", node))["status"]
     published = [Grant(**grant) for grant in status.get("grants", ())]

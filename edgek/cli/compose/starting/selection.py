@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
 
-from edgek.compose.dependencies import with_dependencies
-from edgek.document import Doc
+from edgek.api.document import Doc
+from edgek.projects.compose.dependencies import with_dependencies
 from edgek.projects.membership import service_of
 from edgek.projects.stopping import DEPENDS_ON
 

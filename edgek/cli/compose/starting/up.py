@@ -16,8 +16,8 @@ from edgek.cli.compose.context import Context
 from edgek.cli.compose.inspect import logs
 from edgek.cli.compose.starting import grants
 from edgek.cli.compose.starting.waiting import StartWait
-from edgek.cli.failure import Failure
 from edgek.cli.options import F
+from edgek.client.failure import Failure
 
 if TYPE_CHECKING:
     from edgek.cli.compose.starting.applying import ServiceApply

@@ -1,4 +1,4 @@
-"""Waits until services have started, by the agent's reports (`behaviours/starts.py`)."""
+"""Waits until services have started, by the agent's reports (`status/reports/starts.py`)."""
 
 from __future__ import annotations
 
@@ -11,15 +11,15 @@ from typing import TYPE_CHECKING
 
 import click
 
-from edgek.cli.client import kinds, watching
-from edgek.cli.client.http import Client, warn
+from edgek.api.document import Doc
 from edgek.cli.client.targets import Target
 from edgek.cli.compose import progress, services
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.inspect import logs
-from edgek.cli.failure import Failure, printable
-from edgek.compose.names import dns_name
-from edgek.document import Doc
+from edgek.client import kinds, watching
+from edgek.client.failure import Failure, printable
+from edgek.client.http import Client, warn
+from edgek.projects.compose.names import dns_name
 from edgek.projects.start_report import Report, Stage, Start
 from edgek.projects.stopping import DEPENDS_ON
 

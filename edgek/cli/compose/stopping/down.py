@@ -10,24 +10,25 @@ from urllib.parse import urlencode
 
 import click
 
-from edgek.cli.client import kinds, pods
-from edgek.cli.client.http import warn
-from edgek.cli.client.watching import Deadline
+from edgek.api.document import Doc
+from edgek.cli.client import pods
 from edgek.cli.compose import flags, progress, services
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.services import Service
 from edgek.cli.compose.stopping import lifecycle, volumes
-from edgek.cli.failure import Failure
 from edgek.cli.manifests import one_project, projects, trust
 from edgek.cli.objects import ending
 from edgek.cli.objects.delete import delete_all, warn_of_pull
-from edgek.compose.names import dns_name
-from edgek.document import Doc
+from edgek.client import kinds
+from edgek.client.failure import Failure
+from edgek.client.http import warn
+from edgek.client.watching import Deadline
+from edgek.projects.compose.names import dns_name
 from edgek.projects.membership import ONE_OFF, SERVICE, USED_BY_PODS, service_of
 from edgek.projects.stopping import depends_on_any
 
 if TYPE_CHECKING:
-    from edgek.compose.project import Project
+    from edgek.projects.compose.project import Project
 
 _GIT_SOURCE = "edgek.dev/created-by-gitsource"  # as in `api/kinds/gitsource.py`
 

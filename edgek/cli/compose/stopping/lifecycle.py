@@ -8,15 +8,15 @@ from urllib.parse import urlencode
 
 import click
 
-from edgek.cli.client import kinds
-from edgek.cli.client.http import warn
-from edgek.cli.client.watching import Deadline, timed_out, until
+from edgek.api.document import Doc
 from edgek.cli.compose import flags, progress, services
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.services import Container, Service
-from edgek.cli.failure import INTERRUPTED, Failure
 from edgek.cli.objects import ending, stopping
-from edgek.document import Doc
+from edgek.client import kinds
+from edgek.client.failure import INTERRUPTED, Failure
+from edgek.client.http import warn
+from edgek.client.watching import Deadline, timed_out, until
 from edgek.projects.stopping import has_ended, in_stop_order, is_stopped
 from edgek.util.signal_names import signal_number
 

@@ -7,19 +7,19 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import click
 
+from edgek.api.document import Doc
 from edgek.api.pruning import PROJECT
-from edgek.cli.client import kinds
-from edgek.cli.client.http import warn
-from edgek.cli.client.watching import Deadline, timed_out, until
 from edgek.cli.compose import progress
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.services import Service
 from edgek.cli.objects.delete import delete_all
-from edgek.compose.names import dns_name
-from edgek.document import Doc
+from edgek.client import kinds
+from edgek.client.http import warn
+from edgek.client.watching import Deadline, timed_out, until
+from edgek.projects.compose.names import dns_name
 
 if TYPE_CHECKING:
-    from edgek.compose.project import Project
+    from edgek.projects.compose.project import Project
 
 CLAIM = "PersistentVolumeClaim"
 FOLDER = "edgek.dev/folder"  # as in `api/kinds/persistentvolumeclaim.py`

@@ -11,8 +11,8 @@ import re
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from edgek.cli import reading
-from edgek.cli.failure import Failure
+from edgek.client import reading
+from edgek.client.failure import Failure
 
 _KEY = re.compile(r"[-._a-zA-Z0-9]+")
 

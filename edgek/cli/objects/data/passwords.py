@@ -8,9 +8,9 @@ import sys
 
 import click
 
-from edgek.cli.failure import Failure
-from edgek.cli.reading import content, standard_input
-from edgek.routes.logins import password_file
+from edgek.client.failure import Failure
+from edgek.client.reading import content, standard_input
+from edgek.network.routes.logins import password_file
 
 COST = 8  # of bcrypt
 BYTES_MAX = 72  # bcrypt ignores the rest of a password

@@ -8,8 +8,8 @@ import sys
 
 import click
 
-from edgek.cli.failure import Failure
-from edgek.cli.reading import content, standard_input
+from edgek.client.failure import Failure
+from edgek.client.reading import content, standard_input
 
 KEY = ".dockerconfigjson"
 DOCKER_HUB = "https://index.docker.io/v1/"  # as kubectl and `docker login` name it

@@ -19,6 +19,7 @@ import trio
 from attrs import define, field
 
 from edgek.api.meta import ObjectKey
+from edgek.cluster.store.api import Document
 from edgek.errors import EdgekError
 from edgek.server.context import Context
 from edgek.server.http.messages import Call, Query, Request
@@ -31,7 +32,6 @@ from edgek.server.rest.events.merge_events import (
     read_line,
 )
 from edgek.server.rest.selection import Selection
-from edgek.store.api import Document
 
 ANSWER_S = 1.0  # for all of them: a LAN answers in 10 ms, and a person waits
 AT_ONCE_MAX = 16  # members asked at a time; each costs a handshake (4 ms of a core) and one answer

@@ -11,10 +11,10 @@ from typing import Any
 
 import orjson
 
-from edgek.classes import frozen
+from edgek.cluster.store.api import Document
 from edgek.errors import PeerUnavailable
 from edgek.server.http.messages import Headers
-from edgek.store.api import Document
+from edgek.util.classes import frozen
 
 NODE_EVENTS_MAX = 2000  # of one node; twice the default of a ring (events_kept_max)
 EVENTS_MAX = 5000  # of all nodes, the newest; some 5 MB, and more than anybody reads

@@ -8,13 +8,13 @@ import pytest
 import trio
 import yaml
 
+from edgek.api.decoding.decode import admit
 from edgek.api.kinds.persistentvolume import NODE
-from edgek.api.machinery.decode import admit
 from edgek.api.meta import ObjectKey
-from edgek.cache.node_liveness import Away, NodeLiveness
+from edgek.cluster.cache.node_liveness import Away, NodeLiveness
+from edgek.cluster.store.api import Create, Delete, PutStatus, Replace
+from edgek.controllers import disruption
 from edgek.controllers.runtime import task as runtime
-from edgek.controllers.workloads import disruption
-from edgek.store.api import Create, Delete, PutStatus, Replace
 from tests.integration.cli.test_verbs import Edgek
 from tests.integration.server.test_kubectl_api import KUBECTL, Kubectl
 from tests.support.memberkit import node

@@ -4,8 +4,8 @@ import pytest
 
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.meta import ObjectKey
+from edgek.cluster.store.api import Create, PutStatus
 from edgek.controllers.storage import move
-from edgek.store.api import Create, PutStatus
 from tests.integration.cli.cluster.test_drain import (
     RUNNING,
     budgeted,

@@ -10,11 +10,11 @@ from contextlib import asynccontextmanager
 import pytest
 import trio
 
+from edgek.agent.peers import imports
 from edgek.api.meta import ObjectKey
-from edgek.peers import imports
-from edgek.replication.backlog import Behind
+from edgek.cluster.replication.backlog import Behind
+from edgek.cluster.store.api import Bind, Create, PutEvent
 from edgek.server.http.messages import Peer as ApiPeer
-from edgek.store.api import Bind, Create, PutEvent
 from tests.support.offsitekit import writer
 from tests.support.peerkit import make_host, running
 from tests.support.serverkit import Client, FakePodIO, serving

@@ -13,13 +13,13 @@ import pytest
 
 from edgek.config import Config
 from edgek.errors import NetworkUnavailable
+from edgek.host.runtime.exec.nsexec import open_zygote
 from edgek.network.ipv6_support import detect_ipv6
 from edgek.network.links import peers as peerlinks
 from edgek.network.links.host import DUMP_TRIES, NODE_DEVICE, Links, host_end
 from edgek.network.links.peers import PeerLinks
 from edgek.network.links.pods import PodNetwork
-from edgek.network.links.route_plan import How, Plan, Route
-from edgek.runtime.exec.nsexec import open_zygote
+from edgek.network.route_plan import How, Plan, Route
 from tests.support.netns import Echo, Pod, ask, python_in, skip_unless_possible, topology
 
 pytestmark = pytest.mark.netns
@@ -257,7 +257,7 @@ from edgek.config import Config
 from edgek.network.links.host import Links
 from edgek.network.ipv6_support import detect_ipv6
 from edgek.network.links.pods import PodNetwork
-from edgek.runtime.exec.nsexec import open_zygote
+from edgek.host.runtime.exec.nsexec import open_zygote
 caps = [l for l in open("/proc/self/status") if l.startswith("CapEff")][0].split()[1]
 assert int(caps, 16) == 1 << 12, caps
 assert os.getuid() != 0

@@ -10,10 +10,10 @@ import pytest
 import trio
 import trio.testing
 
+from edgek.host.runtime.exec.nsexec import open_zygote
 from edgek.network.links.host import Links
 from edgek.network.links.lan_device import Outcome, Wish
 from edgek.network.links.pods import PodNetwork
-from edgek.runtime.exec.nsexec import open_zygote
 from tests.support.netns import Namespace, Pod, skip_unless_possible
 
 pytestmark = pytest.mark.netns

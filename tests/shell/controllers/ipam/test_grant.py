@@ -7,7 +7,7 @@ import trio
 
 from edgek.api.cluster import Member
 from edgek.api.core import Service
-from edgek.cache.cache import Cache
+from edgek.cluster.cache.cache import Cache
 from edgek.controllers.ipam import member
 from edgek.controllers.ipam.delegation import MemberSelf, PendingAllocations
 from edgek.controllers.ipam.grant import COMMIT_S, MemberAdmission
@@ -115,9 +115,9 @@ async def test_a_disk_that_hangs_keeps_its_promise_from_everybody(world, autojum
 
 @pytest.mark.slow
 async def test_services_made_during_an_admission_stay_off_what_is_given(world, autojump_clock):
-    from edgek.api.machinery.decode import admit
+    from edgek.api.decoding.decode import admit
     from edgek.api.meta import ObjectKey
-    from edgek.store.api import Apply
+    from edgek.cluster.store.api import Apply
 
     def web(name):
         doc = {

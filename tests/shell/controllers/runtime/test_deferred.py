@@ -10,15 +10,15 @@ import trio
 import yaml
 
 from edgek.agent.controllers import later
-from edgek.api.machinery.decode import admit
+from edgek.api.decoding.decode import admit
 from edgek.api.meta import ObjectKey
-from edgek.behaviours import registry
-from edgek.behaviours.base import Host
-from edgek.cache.cache import Cache
+from edgek.cluster.cache.cache import Cache
+from edgek.cluster.store.api import Create
 from edgek.controllers.runtime import task as runtime
 from edgek.controllers.runtime.disruptions import TRACKING
-from edgek.node.health import HealthRegistry
-from edgek.store.api import Create
+from edgek.host.facts.health import HealthRegistry
+from edgek.status.behaviours import registry
+from edgek.status.behaviours.base import Host
 from tests.fakes.store import MemoryStore
 from tests.support.controllerkit import config, facts
 
@@ -39,11 +39,11 @@ IDLE = """
 import sys, trio, trio.testing, edgek.agent.daemon
 from functools import partial
 from edgek.agent.controllers import later
-from edgek.behaviours import registry
-from edgek.behaviours.base import Host
-from edgek.cache.cache import Cache
+from edgek.status.behaviours import registry
+from edgek.status.behaviours.base import Host
+from edgek.cluster.cache.cache import Cache
 from edgek.controllers.runtime import task
-from edgek.node.health import HealthRegistry
+from edgek.host.facts.health import HealthRegistry
 from tests.fakes.store import MemoryStore
 import pickle
 
@@ -64,21 +64,21 @@ print(*sys.modules)
 """
 UNUSED = (
     "edgek.api.schema",
-    "edgek.autoscaling",
-    "edgek.backup",
+    "edgek.agent.autoscaling",
+    "edgek.storage.backup",
     "edgek.controllers.jobs",
     "edgek.controllers.storage.claim",
     "edgek.controllers.storage.volume",
     "edgek.controllers.workloads.daemon",
     "edgek.controllers.workloads.history",
-    "edgek.updates.probation",
+    "edgek.projects.updates.probation",
     "edgek.controllers.workloads.rebalancing",
-    "edgek.updates.restarts",
+    "edgek.projects.updates.restarts",
     "edgek.controllers.workloads.statefulset",
-    "edgek.gitsource",
+    "edgek.sources.gitsource",
     "edgek.images.peers",
-    "edgek.mounts.staleness",
-    "edgek.notifications.task",
+    "edgek.host.mounts.staleness",
+    "edgek.status.notifications.task",
     "edgek.storage.offsite",
     "edgek.storage.operations",
     "edgek.storage.programs",
@@ -101,7 +101,9 @@ def test_an_idle_agent_imports_no_unused_feature():
     assert done.returncode == 0, done.stderr.decode()
     loaded = done.stdout.decode().split()
     assert [name for name in loaded if name.startswith(UNUSED)] == []
-    behaviours = {name.split(".")[2] for name in loaded if name.startswith("edgek.behaviours.")}
+    behaviours = {
+        name.split(".")[2] for name in loaded if name.startswith("edgek.status.behaviours.")
+    }
     at_start = {e.path.partition(":")[0] for e in registry.BEHAVIOURS.values() if e.at_start}
     of_routes = {"backends", "certificates"}  # parts of the verdicts of Services and Ingresses
     assert behaviours == {"base", "registry", *of_routes, *at_start}

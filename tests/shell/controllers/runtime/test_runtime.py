@@ -9,17 +9,17 @@ import trio
 import yaml
 
 from edgek.api.core import ConfigMap, Event, Namespace, Node, Service
-from edgek.api.machinery.decode import admit
+from edgek.api.decoding.decode import admit
 from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.api.pod import Pod
-from edgek.cache.cache import Cache
+from edgek.cluster.cache.cache import Cache
+from edgek.cluster.store.api import Apply, Create, Delete, PutEvent, PutStatus, Write, Written
 from edgek.controllers.networking import service
 from edgek.controllers.runtime import task as runtime
 from edgek.controllers.runtime.types import DONE, Controller, Notice, Result
 from edgek.controllers.runtime.writes import create, edit
 from edgek.errors import Conflict, StoreUnavailable
-from edgek.node.health import NETWORK, RUNTIME, HealthRegistry
-from edgek.store.api import Apply, Create, Delete, PutEvent, PutStatus, Write, Written
+from edgek.host.facts.health import NETWORK, RUNTIME, HealthRegistry
 from tests.fakes.store import MemoryStore
 from tests.support.controllerkit import config, controllers, deployment_yaml, facts, service_yaml
 

@@ -6,13 +6,13 @@ import trio
 
 from edgek.api.core import ConfigMap, Node
 from edgek.api.meta import ObjectKey, ObjectMeta, get_condition
-from edgek.cache import liveness_task
-from edgek.cache.cache import Cache
-from edgek.cache.node_liveness import AWAY_REASON, BACK_S, START_GRACE_S
+from edgek.cluster.cache import liveness_task
+from edgek.cluster.cache.cache import Cache
+from edgek.cluster.cache.node_liveness import AWAY_REASON, BACK_S, START_GRACE_S
+from edgek.cluster.store.api import Delete, PutStatus
 from edgek.controllers.runtime import task as runtime
 from edgek.controllers.runtime.types import DONE, Controller, Result
 from edgek.controllers.runtime.writes import create, edit
-from edgek.store.api import Delete, PutStatus
 from tests.fakes.store import MemoryStore
 from tests.support.memberkit import Fleet, member, node
 

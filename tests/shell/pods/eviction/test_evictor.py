@@ -6,10 +6,10 @@ import pytest
 import trio
 
 from edgek.api.meta import get_condition
-from edgek.node import pressure
-from edgek.node.health import MEMORY, PIDS, HealthRegistry
-from edgek.node.pressure import RELIEF_S, Left
-from edgek.node.usage import Sample
+from edgek.host.facts import pressure
+from edgek.host.facts.health import MEMORY, PIDS, HealthRegistry
+from edgek.host.facts.pressure import RELIEF_S, Left
+from edgek.host.facts.usage import Sample
 from edgek.pods import usage as gauge
 from tests.support.podman_rig import Rig, pod_document
 

@@ -6,8 +6,8 @@ import pytest
 import trio
 
 from edgek.errors import BadRequest
+from edgek.host.runtime.exec.nsexec import open_zygote
 from edgek.pods.exec.dialing import dial
-from edgek.runtime.exec.nsexec import open_zygote
 
 
 async def test_a_socket_is_handed_over_and_nothing_is_left_behind():

@@ -19,11 +19,11 @@ from edgek.api.pod import (
 )
 from edgek.config import Config
 from edgek.errors import BadRequest, NotFound, RuntimeFailed, Unavailable
-from edgek.mounts.cleanup import cleanup, pause_pid
-from edgek.mounts.prepare import pod_dir, run_pod_dir
+from edgek.host.mounts.cleanup import cleanup, pause_pid
+from edgek.host.mounts.prepare import pod_dir, run_pod_dir
+from edgek.host.runtime.exec.oci import conmon_of
 from edgek.pods.exec.io import NodePodIO
 from edgek.pods.logs.reader import log_path
-from edgek.runtime.exec.oci import conmon_of
 
 T = "2026-11-23T05:23:01.123456789+00:00"
 
@@ -159,7 +159,7 @@ def stubborn(tmp_path, monkeypatch):
     config = Config(node_name="attic", state_dir=tmp_path / "s", run_dir=tmp_path / "r")
     for place in (pod_dir(config, "u-1"), run_pod_dir(config, "u-1")):
         (place / "volumes").mkdir(parents=True)
-    monkeypatch.setattr("edgek.mounts.cleanup._remove", lambda place: None)
+    monkeypatch.setattr("edgek.host.mounts.cleanup._remove", lambda place: None)
     return config
 
 

@@ -8,11 +8,11 @@ import trio
 from edgek.api.grant import Grant
 from edgek.api.kinds.workloadpolicy import LAN_ADDRESS
 from edgek.api.meta import ObjectKey, get_condition
-from edgek.cache.node_liveness import Away, NodeLiveness
+from edgek.cluster.cache.node_liveness import Away, NodeLiveness
+from edgek.cluster.store.api import Create, Delete
+from edgek.host.facts import grant_file
+from edgek.host.runtime.model import Phase
 from edgek.network.links.lan_device import Outcome
-from edgek.node import grant_file
-from edgek.runtime.model import Phase
-from edgek.store.api import Create, Delete
 from tests.support.podman_rig import pod_document, running_rig
 
 POLICY = ObjectKey("WorkloadPolicy", "default", "web")

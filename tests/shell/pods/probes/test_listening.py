@@ -3,12 +3,12 @@
 import trio
 import yaml
 
-from edgek.api.machinery.decode import admit
+from edgek.api.decoding.decode import admit
+from edgek.api.kinds.hostports import AS_DOCKER
 from edgek.api.meta import ObjectKey
-from edgek.api.podspec.hostports import AS_DOCKER
-from edgek.controllers.networking.backends import Sockets, sockets_of
+from edgek.cluster.store.api import Apply
+from edgek.network.backends import Sockets, sockets_of
 from edgek.pods.probes import listening
-from edgek.store.api import Apply
 from tests.support.controllerkit import service_yaml
 from tests.support.podman_rig import Rig, pod_document
 

@@ -20,10 +20,10 @@ from edgek.api.container import (
 )
 from edgek.api.pod import ContainerState, ContainerStateRunning, ContainerStatus, Pod, PodStatus
 from edgek.errors import NotFound, Unavailable
+from edgek.host.runtime.exec.nsexec import Completed
+from edgek.host.runtime.model import ProbeFacts
 from edgek.pods.probes.runner import Prober, probe_http, probe_tcp
 from edgek.pods.probes.schedule import Result
-from edgek.runtime.exec.nsexec import Completed
-from edgek.runtime.model import ProbeFacts
 from edgek.util.gates import Gates
 
 C = Container(name="web")

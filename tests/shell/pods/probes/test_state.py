@@ -8,8 +8,8 @@ import trio
 
 from edgek.api.container import Container
 from edgek.api.pod import Pod
-from edgek.runtime.interface import Listed
-from edgek.runtime.model import Phase, ProbeFacts
+from edgek.host.runtime.interface import Listed
+from edgek.host.runtime.model import Phase, ProbeFacts
 from tests.support.podman_rig import pod_document, running_rig
 
 PROBE = {"exec": {"command": ["false"]}}

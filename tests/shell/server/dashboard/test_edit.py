@@ -5,7 +5,7 @@ import logging
 import pytest
 
 from edgek.api.meta import ObjectKey
-from edgek.store.api import PutStatus
+from edgek.cluster.store.api import PutStatus
 from tests.shell.server.test_roles import NATIVE, cluster, path, workload
 
 WEB, EDIT = workload("Deployment", "web"), f"{NATIVE}/edit/deployments/shop/web"

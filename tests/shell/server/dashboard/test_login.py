@@ -4,9 +4,9 @@ import logging
 
 import pytest
 
-from edgek.access.principal import Principal
-from edgek.dashboard.sessions import CODE_S, PER_USER_MAX, Sessions
+from edgek.controllers.access.principal import Principal
 from edgek.errors import Unauthorized
+from edgek.server.dashboard.sessions import CODE_S, PER_USER_MAX, Sessions
 from tests.shell.server.dashboard.page import LINK, LOGIN, PODS, WATCH, Page, bearer, upgrade
 from tests.support.accesskit import CREDENTIALS
 from tests.support.peerkit import until

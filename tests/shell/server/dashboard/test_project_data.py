@@ -3,7 +3,7 @@
 import pytest
 
 from edgek.api.meta import ObjectKey
-from edgek.store.api import PutStatus
+from edgek.cluster.store.api import PutStatus
 from tests.shell.server.test_projects import projects
 from tests.shell.server.test_roles import SIZE, binding, cluster, doc, rule
 

@@ -10,14 +10,14 @@ import pytest
 import trio
 import trio.testing
 
-from edgek.cache.cache import Cache
+from edgek.cluster.cache.cache import Cache
 from edgek.errors import NotFound, PeerUnavailable
 from edgek.server.http.connection import Connection, ConnectionLimits, Counters
 from edgek.server.http.messages import Reply
-from edgek.server.native.slow_answer import slow_answer
+from edgek.server.http.slow_answer import slow_answer
 from edgek.server.streams import forward
+from edgek.storage.local.disks import Disks
 from edgek.storage.operations.context import gather
-from edgek.storage.volumes.disks import Disks
 from edgek.util import progress
 
 WORK_S = 600

@@ -6,8 +6,8 @@ import pytest
 import trio
 
 from edgek.api.meta import ObjectKey
-from edgek.replication.foreign import Adopt
-from edgek.store.api import Apply, PutEvent
+from edgek.cluster.replication.foreign import Adopt
+from edgek.cluster.store.api import Apply, PutEvent
 from tests.fakes.store import MemoryStore
 from tests.support.serverkit import serving
 

@@ -6,7 +6,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from edgek.errors import Conflict
-from edgek.server.native.retries import ATTEMPTS_MAX, with_retries
+from edgek.server.retries import ATTEMPTS_MAX, with_retries
 
 
 class Request:

@@ -8,7 +8,7 @@ import pytest
 
 from edgek.api.manifest import load
 from edgek.errors import Invalid
-from edgek.filedrop.reading import read
+from edgek.sources.filedrop.reading import read
 from tests.support.serverkit import serving
 
 URL = "/api/v1/namespaces/default/configmaps"

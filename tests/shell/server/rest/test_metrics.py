@@ -5,8 +5,8 @@ from __future__ import annotations
 from contextlib import asynccontextmanager
 
 from edgek.api.meta import ObjectKey
-from edgek.node.usage import Measured, Use
-from edgek.store.api import Create
+from edgek.cluster.store.api import Create
+from edgek.host.facts.usage import Measured, Use
 from tests.shell.server.streams.test_forward import Way
 from tests.support.serverkit import FakePodIO, serving
 

@@ -2,9 +2,9 @@
 
 import pytest
 
-from edgek.admission.chain import controller_writes
 from edgek.api.meta import ObjectKey
-from edgek.store.api import Allocate, Create, PutStatus
+from edgek.cluster.store.api import Allocate, Create, PutStatus
+from edgek.controllers.admission.chain import controller_writes
 from tests.reference.exchanges import collection, sample
 from tests.support.serverkit import serving
 

@@ -3,8 +3,8 @@
 import pytest
 
 from edgek.api.meta import ObjectKey
-from edgek.security import nodekey
-from edgek.store.api import Create
+from edgek.cluster.security import nodekey
+from edgek.cluster.store.api import Create
 from tests.support.serverkit import serving
 
 ACCOUNTS = "/api/v1/namespaces/default/serviceaccounts"

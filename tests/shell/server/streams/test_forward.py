@@ -8,7 +8,7 @@ import trio
 import trio.testing
 from wsproto.events import BytesMessage
 
-from edgek.cache.node_liveness import Away, NodeLiveness
+from edgek.cluster.cache.node_liveness import Away, NodeLiveness
 from edgek.errors import PeerUnavailable
 from edgek.server.http import websocket
 from edgek.server.http.messages import Peer

@@ -7,9 +7,9 @@ import pytest
 import trio
 import trio.testing
 
+from edgek.cluster.store.api import Allocate
 from edgek.server.streams import proxy
 from edgek.server.streams.proxy import Target
-from edgek.store.api import Allocate
 from tests.shell.server.rest.test_endpoints import CORE, SLICES, service, slice_
 from tests.support.serverkit import serving
 

@@ -12,7 +12,7 @@ import pytest
 import trio
 
 from edgek.errors import Unavailable
-from edgek.runtime.exec.nsexec import open_zygote
+from edgek.host.runtime.exec.nsexec import open_zygote
 from edgek.storage.copies import freezer
 from edgek.storage.copies.freeze import frozen
 from edgek.util.gates import Gates
@@ -25,7 +25,7 @@ WRITER = "while :; do echo >> $0.1; env true; echo >> $0.2; done"
 AGENT = """
 import os, sys, trio
 from edgek.storage.copies.freeze import frozen
-from edgek.runtime.exec.nsexec import open_zygote
+from edgek.host.runtime.exec.nsexec import open_zygote
 
 async def main():
     async with open_zygote() as zygote:

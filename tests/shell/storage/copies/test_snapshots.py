@@ -5,6 +5,7 @@ import trio
 
 from edgek.api.kinds.persistentvolume import HOLD, MOVE
 from edgek.api.meta import ObjectKey
+from edgek.cluster.store.api import Delete
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import move, switch
 from edgek.errors import Conflict, NotFound, Unavailable
@@ -12,7 +13,6 @@ from edgek.storage.copies import snapshots
 from edgek.storage.copies.freeze import freeze
 from edgek.storage.copies.interface import Copy
 from edgek.storage.volumes.volumes import NodeVolumes
-from edgek.store.api import Delete
 from tests.shell.storage.volumes.conftest import node  # noqa: F401
 from tests.support.podman_rig import NODE
 

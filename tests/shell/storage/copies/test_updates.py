@@ -14,34 +14,34 @@ import trio
 import yaml
 from attrs import asdict, evolve
 
-from edgek.access.authorizer import Rights
-from edgek.access.principal import Principal
-from edgek.admission import chain
-from edgek.admission.request import Request
-from edgek.api import restarts
 from edgek.api.apps import Deployment, ReplicaSet
 from edgek.api.codec import unstructure
+from edgek.api.decoding import decode
 from edgek.api.kinds import persistentvolume as pv
+from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.statefulset import StatefulSet
-from edgek.api.machinery import decode
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
-from edgek.api.podspec import state as podstate
-from edgek.api.updates import FAULT_PREFIX, RETRY, ROLLED_BACK, update_of
-from edgek.behaviours import registry
-from edgek.cache import claims, update_marks
+from edgek.api.revisions import RESTORE_DATA
+from edgek.api.stored import restarts
+from edgek.api.stored.update_record import FAULT_PREFIX, RETRY, ROLLED_BACK, update_of
+from edgek.cluster.cache import claims, update_marks
+from edgek.cluster.store.api import Apply, Bind, Delete, Replace
+from edgek.controllers.access.authorizer import Rights
+from edgek.controllers.access.principal import Principal
+from edgek.controllers.admission import chain
+from edgek.controllers.admission.request import Request
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import losses
 from edgek.controllers.workloads import deployment, replicaset, statefulset
 from edgek.errors import EdgekError, Forbidden, NotFound, Unavailable
-from edgek.runtime.model import Phase
+from edgek.host.runtime.model import Phase
+from edgek.projects.updates import probation, steps
+from edgek.projects.updates.controller import with_updates
+from edgek.status.behaviours import registry
 from edgek.storage.copies.interface import Copy
 from edgek.storage.volumes.volumes import NodeVolumes
-from edgek.store.api import Apply, Bind, Delete, Replace
-from edgek.updates import probation, steps
-from edgek.updates.controller import with_updates
-from edgek.util.revisions import RESTORE_DATA
 from tests.shell.storage.volumes.conftest import node  # noqa: F401
 from tests.simulation.seeds import share
 from tests.support.podman_rig import IMAGE, NODE, pod_document

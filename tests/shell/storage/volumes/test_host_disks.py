@@ -7,11 +7,11 @@ from types import SimpleNamespace
 import pytest
 
 from edgek.errors import Unavailable
-from edgek.install.grants.text import unit_name
-from edgek.mounts.folders import REFRESH, Folder
-from edgek.mounts.seen_disks import SeenDisks
-from edgek.storage.volumes import disks
-from edgek.storage.volumes.host_disks import HostDisks
+from edgek.host.install.grants.text import unit_name
+from edgek.host.mounts.folders import REFRESH, Folder
+from edgek.host.mounts.seen_disks import SeenDisks
+from edgek.storage.local import disks
+from edgek.storage.local.host_disks import HostDisks
 from tests.support.podman_rig import pod_document
 from tests.support.volume_rig import ROOT_MOUNT
 

@@ -8,12 +8,12 @@ import trio
 
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.pod import Pod
-from edgek.behaviours.registry import settled
 from edgek.controllers.nodes.node import reconcile_node
-from edgek.mounts.table import parse
-from edgek.node.facts import read_facts
+from edgek.host.facts.facts import read_facts
+from edgek.host.mounts.table import parse
 from edgek.pods.host import lost_folders
 from edgek.pods.status_writer import GATHER_S
+from edgek.status.behaviours.registry import settled
 from edgek.storage.volumes.monitor import CHECK_S
 
 

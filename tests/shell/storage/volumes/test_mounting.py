@@ -11,7 +11,7 @@ import trio
 
 from edgek.api.kinds.persistentvolume import CREATED
 from edgek.errors import StoreUnavailable
-from edgek.runtime.model import Image
+from edgek.host.runtime.model import Image
 from edgek.storage.layout import on_disk
 from tests.support.podman_rig import IMAGE, pod_document
 from tests.support.volume_rig import ROOT_MOUNT

@@ -16,20 +16,21 @@ from edgek.api.kinds.persistentvolume import UPDATES_PREFIX
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey, ObjectMeta
-from edgek.cache import update_marks
-from edgek.classes import evolve
+from edgek.cluster.cache import update_marks
+from edgek.cluster.store.api import Create, Delete
 from edgek.controllers.runtime.writes import create, edit, with_annotations
 from edgek.controllers.storage import losses
 from edgek.errors import NoRoom
-from edgek.mounts.folders import Folders
+from edgek.host.mounts.folders import Folders
+from edgek.projects.updates.history import with_undone
+from edgek.projects.updates.points import point_requests, retention
 from edgek.storage.copies.node import NodeCopies
 from edgek.storage.copies.snapshots import copy_name
 from edgek.storage.layout.on_disk import COPIES
-from edgek.storage.volumes import monitor, room
-from edgek.storage.volumes.disks import Disks
-from edgek.store.api import Create, Delete
-from edgek.updates import point_requests, retention
-from edgek.updates.history import with_undone
+from edgek.storage.local import room
+from edgek.storage.local.disks import Disks
+from edgek.storage.volumes import monitor
+from edgek.util.classes import evolve
 from tests.support.podman_rig import NODE
 from tests.support.rollbackkit import rollback_policy
 

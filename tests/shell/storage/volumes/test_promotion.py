@@ -11,16 +11,17 @@ import trio
 from attrs import evolve
 
 from edgek.api.kinds import persistentvolume as pv
+from edgek.api.kinds.pod_state import LEASED
 from edgek.api.meta import ObjectKey
-from edgek.api.podspec.state import LEASED
-from edgek.cache.node_liveness import Away, NodeLiveness
-from edgek.controllers.storage import losses, replicas, stops
+from edgek.cluster.cache.node_liveness import Away, NodeLiveness
+from edgek.cluster.replication.copies import Copies
+from edgek.cluster.store.api import Apply, Bind, Create, Delete, PutStatus
+from edgek.controllers.claims import replicas
+from edgek.controllers.storage import losses, stops
 from edgek.controllers.storage.stops import Stop
 from edgek.errors import Conflict, Unavailable
-from edgek.replication.copies import Copies
 from edgek.storage.copies.node import Located
 from edgek.storage.volumes import mover  # noqa: F401  (An import would let virtual time pass.)
-from edgek.store.api import Apply, Bind, Create, Delete, PutStatus
 from tests.shell.storage.volumes.test_replicas import (
     CLAIM,
     KEY,

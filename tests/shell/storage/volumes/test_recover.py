@@ -14,21 +14,21 @@ from attrs import evolve
 
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.meta import ObjectKey
-from edgek.cache import claims
-from edgek.cache.node_liveness import Away, NodeLiveness
-from edgek.cli.failure import Failure
 from edgek.cli.volumes import recover as cli
+from edgek.client.failure import Failure
+from edgek.cluster.cache import claims
+from edgek.cluster.cache.node_liveness import Away, NodeLiveness
+from edgek.cluster.replication.backlog import Behind
+from edgek.cluster.store.api import Create, Delete, PutStatus
 from edgek.controllers.storage import losses, recovery, stops, switch
 from edgek.controllers.storage import volume as volume_controller
 from edgek.errors import Conflict, NotFound, PeerUnavailable, Unavailable
-from edgek.replication.backlog import Behind
 from edgek.server.context import Context
 from edgek.server.http.messages import Query, Request
 from edgek.server.volumes import serve
 from edgek.storage.copies import snapshots  # noqa: F401  (An import would let virtual time pass.)
 from edgek.storage.operations import recover, trash
 from edgek.storage.volumes import mover  # noqa: F401
-from edgek.store.api import Create, Delete, PutStatus
 from tests.shell.storage.volumes.test_promotion import in_use, runs
 from tests.shell.storage.volumes.test_replicas import CLAIM, KEY, copies, holding  # noqa: F401
 from tests.shell.storage.volumes.test_superseded import supersede

@@ -10,18 +10,18 @@ from attrs import evolve
 from edgek.api.codec import structure_lenient
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.meta import ObjectKey
-from edgek.behaviours import registry
-from edgek.cache.node_liveness import Away, NodeLiveness
+from edgek.cluster.cache.node_liveness import Away, NodeLiveness
+from edgek.cluster.replication.copies import Copies
+from edgek.cluster.store.api import Create, Delete, PutStatus
+from edgek.controllers.claims import known_copies, replicas
 from edgek.controllers.runtime.writes import edit, with_annotations
-from edgek.controllers.storage import known_copies, replicas
 from edgek.errors import Unavailable
-from edgek.replication.copies import Copies
+from edgek.status.behaviours import registry
 from edgek.storage.copies.interface import Copy
 from edgek.storage.layout import records
 from edgek.storage.replicas import task  # noqa: F401  (An import would let virtual time pass.)
 from edgek.storage.replicas.sender import Costs
 from edgek.storage.volumes.volumes import NodeVolumes
-from edgek.store.api import Create, Delete, PutStatus
 from tests.support.memberkit import member
 from tests.support.memberkit import node as other_node
 from tests.support.podman_rig import NODE

@@ -5,7 +5,7 @@ import pytest
 from edgek.api.kinds.persistentvolume import ACCEPTED, CREATED, RESTORED_WITHOUT_DATA
 from edgek.api.kinds.pod import RESTORED_WITHOUT
 from edgek.api.meta import ObjectKey
-from edgek.store.api import Replace
+from edgek.cluster.store.api import Replace
 from tests.support.podman_rig import key, pod_document
 
 VOLUME = ObjectKey("PersistentVolume", "", "pvc-data")

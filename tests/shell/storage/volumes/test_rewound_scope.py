@@ -3,7 +3,7 @@
 import trio
 
 from edgek.api.meta import ObjectKey
-from edgek.store.api import Create
+from edgek.cluster.store.api import Create
 
 
 def point(name, written):

@@ -4,7 +4,7 @@ import pytest
 
 from edgek.api import share
 from edgek.api.grant import Grant
-from edgek.node.grants import Grants
+from edgek.host.facts.grants import Grants
 from edgek.storage.context import Context
 from tests.support.podman_rig import pod_document
 

@@ -8,10 +8,10 @@ import trio
 
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolumeclaim import LOSS_PREFIX, PersistentVolumeClaim
+from edgek.cluster.store.api import Allocate
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import losses
 from edgek.storage.volumes import mover  # noqa: F401  (An import would let virtual time pass.)
-from edgek.store.api import Allocate
 from tests.shell.storage.volumes.test_trash import filled, listed
 
 

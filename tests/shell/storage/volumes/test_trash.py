@@ -8,13 +8,13 @@ import pytest
 import trio
 from attrs import evolve
 
-from edgek.admission import storage
-from edgek.admission.request import Request
 from edgek.api.meta import ObjectKey
 from edgek.api.volume import HostPathVolumeSource
+from edgek.cluster.store.api import Delete, Replace
+from edgek.controllers.admission import storage
+from edgek.controllers.admission.request import Request
 from edgek.errors import NotFound, Unavailable
 from edgek.storage.layout import on_disk
-from edgek.store.api import Delete, Replace
 from tests.fakes.store import MemoryStore
 
 HOUR = 3600

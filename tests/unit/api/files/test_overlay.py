@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from edgek.cli.failure import Failure
 from edgek.cli.manifests import files as manifests
+from edgek.client.failure import Failure
 
 BASE = """\
 apiVersion: apps/v1

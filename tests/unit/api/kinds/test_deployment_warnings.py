@@ -3,8 +3,8 @@
 import pytest
 import yaml
 
-from edgek.api.machinery.decode import admit
-from edgek.api.machinery.validation import warnings
+from edgek.api.decoding.decode import admit
+from edgek.api.decoding.validation import warnings
 from tests.support.controllerkit import deployment_yaml
 
 

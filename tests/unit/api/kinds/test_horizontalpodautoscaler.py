@@ -3,7 +3,7 @@ import re
 import pytest
 import yaml
 
-from edgek.api.machinery.decode import admit
+from edgek.api.decoding.decode import admit
 from edgek.errors import Invalid
 
 WEB = {"apiVersion": "apps/v1", "kind": "Deployment", "name": "web"}

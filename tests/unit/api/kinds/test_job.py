@@ -4,7 +4,7 @@ import copy
 
 import pytest
 
-from edgek.api.machinery.decode import admit
+from edgek.api.decoding.decode import admit
 from edgek.errors import Invalid
 from tests.support.jobkit import cron_doc, job_doc
 

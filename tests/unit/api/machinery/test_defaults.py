@@ -8,9 +8,9 @@ import copy
 import pytest
 from hypothesis import HealthCheck, given, settings
 
-from edgek.api.machinery.decode import admit
-from edgek.api.machinery.defaults import default
-from edgek.api.machinery.validation import validate
+from edgek.api.decoding.decode import admit
+from edgek.api.decoding.defaults import default
+from edgek.api.decoding.validation import validate
 from edgek.api.podspec.defaults import pull_policy
 from edgek.errors import Invalid
 from tests.support.apikit import container, deployment, obj, objects, pod, service

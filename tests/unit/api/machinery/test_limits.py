@@ -5,10 +5,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from edgek.api.machinery.decode import admit
-from edgek.api.machinery.limits import DEPTH_MAX, VALUES_MAX, excess, is_over
+from edgek.api.decoding.decode import admit
 from edgek.api.machinery.rules import MARKS_MAX
 from edgek.errors import Invalid
+from edgek.util.limits import DEPTH_MAX, VALUES_MAX, excess, is_over
 from tests.support.apikit import obj, one_refusal
 
 TRICKY = st.text(st.sampled_from('a,"\\[]{}:'), max_size=6)

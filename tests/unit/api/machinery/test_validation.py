@@ -7,7 +7,7 @@ import base64
 import pytest
 import yaml
 
-from edgek.api.machinery.decode import admit, examine
+from edgek.api.decoding.decode import admit, examine
 from edgek.errors import Invalid
 from tests.support.apikit import container, deployment, obj, one_refusal, pod, refused, service
 

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from edgek.api import levels
-from edgek.api.machinery.decode import admit
+from edgek.api.decoding.decode import admit
 from edgek.api.manifest import load
 from edgek.api.podspec import options
 from edgek.api.podspec.options import FORMS

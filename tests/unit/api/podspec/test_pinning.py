@@ -5,7 +5,7 @@ import yaml
 
 from edgek.api import levels
 from edgek.api.meta import get_condition
-from edgek.cache.node_liveness import Away, NodeLiveness
+from edgek.cluster.cache.node_liveness import Away, NodeLiveness
 from tests.support.controllerkit import Bench
 from tests.support.memberkit import member, node
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from edgek.api.machinery.decode import admit
+from edgek.api.decoding.decode import admit
 from tests.support.apikit import container, one_refusal, pod, refused
 
 C = "spec.containers[0]"

@@ -2,7 +2,7 @@
 
 import pytest
 
-from edgek.api.machinery.decode import admit
+from edgek.api.decoding.decode import admit
 from tests.support.apikit import container, one_refusal, pod
 
 

@@ -7,8 +7,8 @@ import pytest
 from jsonschema import Draft7Validator
 
 from edgek.api.files import jsontext, yamltext
-from edgek.api.files.places import TextError
 from edgek.api.machinery import fields
+from edgek.api.machinery.places import TextError
 from edgek.api.registry import KINDS
 from edgek.api.schema.explain import explain, says
 from edgek.api.schema.facts import Fact, held, of_classes, of_type, types_in

@@ -9,8 +9,8 @@ import pytest
 
 from edgek.cli.adopt import grants
 from edgek.cli.adopt.checks import findings, trial
-from edgek.cli.failure import Failure
-from edgek.mounts import table
+from edgek.client.failure import Failure
+from edgek.host.mounts import table
 from tests.unit.cli.adopt.test_plan import site  # noqa: F401
 
 

@@ -10,7 +10,7 @@ import pytest
 from edgek.cli.adopt import cluster, docker, go_back, record, returning, take_over
 from edgek.cli.adopt.adopting import Adoption
 from edgek.cli.adopt.checks.visitor import Visitor
-from edgek.cli.failure import Failure
+from edgek.client.failure import Failure
 from tests.unit.cli.adopt.test_plan import site  # noqa: F401
 
 TICK_S = 0.03  # longer than a step of the clock that files get their times from
@@ -125,7 +125,7 @@ def test_a_link_of_the_system_need_not_be_recorded(project):
 
 
 def test_docker_gets_no_project_whose_disk_is_missing(project, monkeypatch):
-    monkeypatch.setattr("edgek.mounts.seen_disks.SeenDisks.all", lambda _: {project.disk})
+    monkeypatch.setattr("edgek.host.mounts.seen_disks.SeenDisks.all", lambda _: {project.disk})
     with pytest.raises(Failure, match=f"needs the disk at {project.disk}, which is not mounted"):
         list(go_back.doubts(record.read_all()["shop"]))
 

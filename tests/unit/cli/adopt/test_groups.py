@@ -8,7 +8,7 @@ from edgek.cli.adopt import adopting, command, docker, firewall, go_back, groups
 from edgek.cli.adopt.adopting import Adoption
 from edgek.cli.adopt.checks import trial, visitor
 from edgek.cli.adopt.returning import Return
-from edgek.cli.failure import Failure
+from edgek.client.failure import Failure
 from tests.unit.cli.adopt.test_plan import site  # noqa: F401
 
 

@@ -9,8 +9,8 @@ from types import SimpleNamespace
 import pytest
 
 from edgek.cli.adopt import cluster, docker, images
-from edgek.cli.failure import Failure
-from edgek.compose.host import Host
+from edgek.client.failure import Failure
+from edgek.projects.compose.host import Host
 from tests.unit.cli.adopt.containers import container
 
 SOURCE = "containerd.io/distribution.source."

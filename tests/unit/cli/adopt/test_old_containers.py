@@ -6,8 +6,8 @@ import pytest
 
 from edgek.cli.adopt import cluster, docker, go_back, record, watch
 from edgek.cli.adopt.adopting import Adoption
-from edgek.cli.failure import Failure
-from edgek.node.old_containers import FILE_NAME
+from edgek.client.failure import Failure
+from edgek.host.facts.old_containers import FILE_NAME
 from tests.unit.cli.adopt.containers import container
 
 NAMES = ["shop-db-1", "shop-web-1"]

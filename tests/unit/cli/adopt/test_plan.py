@@ -9,14 +9,14 @@ from types import SimpleNamespace
 
 import pytest
 
-from edgek.api import digests
 from edgek.api.codec import structure_lenient
 from edgek.api.files.documents import Written
+from edgek.api.stored import digests
 from edgek.cli.adopt import cluster, docker, grants, plan, planning, record
 from edgek.cli.adopt.docker import LABEL, Container
-from edgek.cli.failure import Failure
 from edgek.cli.manifests import compose
-from edgek.compose.host import Host
+from edgek.client.failure import Failure
+from edgek.projects.compose.host import Host
 
 FIXTURE = Path(__file__).parents[4] / "fixtures" / "adopted"
 ANONYMOUS = "a" * 64
@@ -92,7 +92,7 @@ def site(tmp_path, monkeypatch):
     monkeypatch.setattr(docker, "info", dict)
     monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path))
     monkeypatch.delenv("SUDO_UID", raising=False)
-    monkeypatch.setattr("edgek.install.grants.ledger.lacks_docker", lambda: False)
+    monkeypatch.setattr("edgek.host.install.grants.ledger.lacks_docker", lambda: False)
     monkeypatch.setattr("edgek.cli.adopt.firewall.add_to", lambda plan: None)
     return site
 

@@ -7,8 +7,8 @@ import pwd
 import pytest
 
 from edgek.cli.adopt import docker, images, portainer, source
-from edgek.cli.failure import Failure
-from edgek.compose.reading import loading
+from edgek.client.failure import Failure
+from edgek.projects.compose.reading import loading
 from edgek.sources.tree import Tree
 from tests.unit.cli.adopt.containers import container
 

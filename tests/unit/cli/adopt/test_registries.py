@@ -10,7 +10,7 @@ import pytest
 
 from edgek.cli.adopt import cluster, console, docker, registries
 from edgek.cli.adopt.images import Image
-from edgek.install import system
+from edgek.host.install import system
 
 HUB = "https://index.docker.io/v1/"
 AUTHS = {HUB: {"auth": "aHViOjE="}, "ghcr.io": {"auth": "Z2g6Mg=="}, "quay.io": {"auth": "cToz"}}

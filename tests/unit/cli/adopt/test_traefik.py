@@ -10,15 +10,15 @@ import yaml
 
 from edgek.api import manifest
 from edgek.api.files.documents import Written
-from edgek.api.files.places import Place
+from edgek.api.machinery.places import Place
 from edgek.cli.adopt import groups
 from edgek.cli.adopt.checks.visitor import Check, Route
 from edgek.cli.adopt.docker import LABEL, Container
 from edgek.cli.adopt.plan import Carried
 from edgek.cli.adopt.record import Record
 from edgek.cli.adopt.traefik import certificates, configuration, replacement
-from edgek.cli.failure import Failure
-from edgek.compose.project import Project
+from edgek.client.failure import Failure
+from edgek.projects.compose.project import Project
 
 ANN = "ann:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g="
 FLAGS = (

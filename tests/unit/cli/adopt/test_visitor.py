@@ -10,7 +10,7 @@ import pytest
 
 from edgek.cli.adopt.checks import routes, visitor
 from edgek.cli.adopt.checks.visitor import NONE, OPEN, SILENT, Check, Route, Visitor
-from edgek.cli.failure import Failure
+from edgek.client.failure import Failure
 from tests.unit.cli.adopt.test_plan import FIXTURE, site  # noqa: F401
 
 CADDYFILE = "blog.test, www.blog.test {\n reverse_proxy blog:80\n}\nhttp://dead.test {\n}\n"

@@ -7,8 +7,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from edgek.cli.client.http import Client
-from edgek.cli.failure import Failure
+from edgek.client.failure import Failure
+from edgek.client.http import Client
 
 
 @pytest.fixture
@@ -149,7 +149,7 @@ def test_no_agent_and_no_permission_say_what_to_do(tmp_path, monkeypatch):
         def connect(self, _):
             raise PermissionError(13, "Permission denied")
 
-    monkeypatch.setattr("edgek.cli.client.http.socket.socket", Closed)
+    monkeypatch.setattr("edgek.client.http.socket.socket", Closed)
     with pytest.raises(Failure, match="group edgek"):
         Client(os.fspath(tmp_path / "none")).request("GET", "/")
 
@@ -180,7 +180,7 @@ def test_a_busy_agent_is_waited_for(tmp_path):
 
 @pytest.mark.slow
 def test_an_agent_that_hangs_is_named(tmp_path, monkeypatch):
-    monkeypatch.setattr("edgek.cli.client.http.CONNECT_TIMEOUT_S", 1)
+    monkeypatch.setattr("edgek.client.http.CONNECT_TIMEOUT_S", 1)
     path = os.fspath(tmp_path / "s")
     with socket.socket(socket.AF_UNIX) as listener, socket.socket(socket.AF_UNIX) as first:
         listener.bind(path)

@@ -8,8 +8,8 @@ from hypothesis import strategies as st
 from wsproto.connection import Connection, ConnectionType
 from wsproto.events import BytesMessage, CloseConnection, Ping, Pong
 
-from edgek.cli.client.websocket import WebSocket
-from edgek.cli.failure import Failure
+from edgek.client.failure import Failure
+from edgek.client.websocket import WebSocket
 from tests.conftest import examples
 
 

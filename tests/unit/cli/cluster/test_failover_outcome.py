@@ -2,9 +2,9 @@
 
 import pytest
 
-from edgek.cli.client.watching import Deadline
 from edgek.cli.cluster import failover
-from edgek.cli.failure import Failure
+from edgek.client.failure import Failure
+from edgek.client.watching import Deadline
 
 ORDERED = {
     "project": "shop", "state": "Switching", "node": "n1", "takenAt": "2026-12-01T10:00:00Z",

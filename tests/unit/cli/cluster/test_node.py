@@ -7,7 +7,7 @@ import click
 import pytest
 
 from edgek.cli.cluster import common, node
-from edgek.cli.failure import Failure
+from edgek.client.failure import Failure
 from edgek.controllers.storage import stranded
 from tests.unit.controllers.storage.test_replicas import copied, running
 

@@ -11,10 +11,10 @@ import pytest
 from edgek import __version__
 from edgek.api.grant import Grant
 from edgek.cli.cluster import builds, common, hosts, node_add, node_upgrade
-from edgek.cli.failure import Failure
 from edgek.cli.root import run
-from edgek.install import record
-from edgek.node import grant_file
+from edgek.client.failure import Failure
+from edgek.host.facts import grant_file
+from edgek.host.install import record
 
 OLD, TOKEN = "2026.12.2", "edgek1_secret"
 # A host is a folder. Every script runs in it.

@@ -8,9 +8,9 @@ import trio
 from edgek.agent.daemon import open_state
 from edgek.api.meta import ObjectKey
 from edgek.cli.host import witness
+from edgek.cluster.security import identity
 from edgek.config import Config
 from edgek.errors import EdgekError, TokenRefused
-from edgek.security import identity
 from tests.support.peerkit import line, make_host, running
 
 BRIDGED = {"lo": (1, 1), "eth0": (2, 17), "sit0": (3, 0)}  # Each has its ifindex and iflink.

@@ -12,7 +12,8 @@ from edgek.api.cluster import AddressBlocks, Gift, Member, WireGuard
 from edgek.api.codec import structure_lenient, unstructure
 from edgek.api.core import Node, Service, ServicePort, ServiceSpec
 from edgek.api.meta import ObjectKey, ObjectMeta
-from edgek.cache.index import Index
+from edgek.cluster.cache.index import Index
+from edgek.cluster.store.api import Allocate, Create, Delete, Replace
 from edgek.controllers.ipam import member, rebalance
 from edgek.controllers.ipam.delegation import (
     BLOCKS_FINALIZER,
@@ -30,10 +31,9 @@ from edgek.controllers.networking import service
 from edgek.controllers.networking.service import allocate, ranges
 from edgek.controllers.nodes import node
 from edgek.errors import AlreadyExists, Conflict, NotFound, Unavailable
+from edgek.host.facts.advertised_key import AdvertisedKey
 from edgek.network import blocks
 from edgek.network.blocks import common, contains, is_empty, returned, whole
-from edgek.node.advertised_key import AdvertisedKey
-from edgek.store.api import Allocate, Create, Delete, Replace
 from tests.support.controllerkit import NODE, Bench, config, service_yaml
 
 pytestmark = pytest.mark.slow

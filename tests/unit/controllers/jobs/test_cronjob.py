@@ -4,8 +4,8 @@ import pytest
 
 from edgek.api.kinds.cronjob import CronJob
 from edgek.api.kinds.job import Job
-from edgek.behaviours import registry as behaviours
-from edgek.store.api import PutStatus
+from edgek.cluster.store.api import PutStatus
+from edgek.status.behaviours import registry as behaviours
 from tests.support.controllerkit import START, Bench
 from tests.support.jobkit import active, cron_doc, end, start
 

@@ -4,8 +4,8 @@ import pytest
 
 from edgek.api.kinds.job import COMPLETION_INDEX, Job
 from edgek.api.pod import ContainerStatus, Pod
-from edgek.behaviours import registry as behaviours
-from edgek.store.api import PutStatus
+from edgek.cluster.store.api import PutStatus
+from edgek.status.behaviours import registry as behaviours
 from tests.support.controllerkit import Bench
 from tests.support.jobkit import active, conditions, end, job_doc, job_of, start
 

@@ -7,18 +7,18 @@ from attrs import evolve
 
 from edgek.api.cluster import Member
 from edgek.api.core import Node
-from edgek.api.home import HOME
 from edgek.api.kinds.cronjob import CronJob
 from edgek.api.kinds.job import Job
 from edgek.api.pod import Pod
-from edgek.behaviours.registry import settled
-from edgek.cache.node_liveness import present_pod
+from edgek.api.stored.home import HOME
+from edgek.cluster.cache.node_liveness import present_pod
+from edgek.cluster.store.api import Bind
 from edgek.controllers.jobs.pods import new_pod
 from edgek.controllers.jobs.records import CronRecord, JobRecord
 from edgek.controllers.partition.lease_slots import FENCED, identity
 from edgek.controllers.runtime.writes import create
-from edgek.printers.pod_summary import pod_status
-from edgek.store.api import Bind
+from edgek.status.behaviours.registry import settled
+from edgek.status.printers.pod_summary import pod_status
 from tests.support.clusterkit import Cluster
 from tests.support.controllerkit import START
 from tests.support.jobkit import active, conditions, cron_doc, end, job_doc, job_of, start

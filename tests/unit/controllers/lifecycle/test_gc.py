@@ -6,8 +6,8 @@ from edgek.api.apps import Deployment, ReplicaSet
 from edgek.api.core import ConfigMap, Namespace, Node
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
+from edgek.cluster.store.api import Bind, Create, Delete
 from edgek.controllers.lifecycle.namespace import CONTENT_STAYS_S
-from edgek.store.api import Bind, Create, Delete
 from tests.support.controllerkit import Bench, deployment_yaml, service_yaml
 
 pytestmark = pytest.mark.slow

@@ -7,17 +7,17 @@ from attrs import evolve
 
 from edgek.api import levels
 from edgek.api.core import ConfigMap, Secret, Service
+from edgek.api.decoding.validation import warnings
 from edgek.api.kinds.gateway import Gateway, GatewayClass, ReferenceGrant
 from edgek.api.kinds.httproute import BackendTLSPolicy, HTTPRoute
-from edgek.api.machinery.validation import warnings
 from edgek.api.registry import KINDS
-from edgek.behaviours.registry import behaviour_of, explain, settled, summary
 from edgek.controllers.runtime.writes import put_status
 from edgek.errors import Invalid
-from edgek.printers.describe import describe
-from edgek.routes import gateway_rules, merge
-from edgek.routes.certificates import pem_of
-from edgek.routes.model import CLOSED, Refuse
+from edgek.network.routes import gateway_rules, merge
+from edgek.network.routes.certificates import pem_of
+from edgek.network.routes.model import CLOSED, Refuse
+from edgek.status.behaviours.registry import behaviour_of, explain, settled, summary
+from edgek.status.printers.describe import describe
 from tests.support.controllerkit import deployment_yaml, service_yaml
 from tests.support.gatewaykit import (
     ALL,

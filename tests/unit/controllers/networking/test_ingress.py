@@ -13,12 +13,12 @@ from edgek.api.core import Secret, Service
 from edgek.api.ingress import Ingress
 from edgek.api.machinery.dualstack import ipv6_of
 from edgek.api.meta import ObjectKey
-from edgek.behaviours.registry import settled
-from edgek.routes.certificates import pair
-from edgek.routes.ingress import is_ours, problems
-from edgek.routes.merge import routes
-from edgek.routes.model import Backend, Route, Routes
-from edgek.store.api import Allocate, PutStatus
+from edgek.cluster.store.api import Allocate, PutStatus
+from edgek.network.routes.certificates import pair
+from edgek.network.routes.ingress import is_ours, problems
+from edgek.network.routes.merge import routes
+from edgek.network.routes.model import Backend, Route, Routes
+from edgek.status.behaviours.registry import settled
 from tests.support.controllerkit import Bench, service_yaml
 
 

@@ -4,15 +4,15 @@ import json
 
 import pytest
 
-from edgek.admission import chain
-from edgek.admission.request import Request
 from edgek.api import manifest
 from edgek.api.kinds.addresspool import IPAddressPool
 from edgek.api.kinds.service import MOVE_ADDRESS
 from edgek.api.meta import ObjectKey
-from edgek.behaviours.registry import explain, settled
+from edgek.cluster.store.api import Apply
+from edgek.controllers.admission import chain
+from edgek.controllers.admission.request import Request
 from edgek.errors import Invalid
-from edgek.store.api import Apply
+from edgek.status.behaviours.registry import explain, settled
 from tests.unit.controllers.networking.test_service import FIRST, KEY, POOL, bench, held, put
 
 NAMED = "metallb.io/address-pool"

@@ -2,17 +2,17 @@
 
 import pytest
 
-from edgek.admission import chain
-from edgek.admission.request import Request
 from edgek.api.cluster import Member
 from edgek.api.codec import unstructure
 from edgek.api.core import Service
 from edgek.api.kinds.service import MOVE_ADDRESS
 from edgek.api.levels import ANNOTATION
 from edgek.api.meta import ObjectKey
-from edgek.behaviours.registry import settled
+from edgek.cluster.store.api import Allocate, Apply, Create
+from edgek.controllers.admission import chain
+from edgek.controllers.admission.request import Request
 from edgek.controllers.networking import service
-from edgek.store.api import Allocate, Apply, Create
+from edgek.status.behaviours.registry import settled
 from tests.support.admissionkit import address_errors
 from tests.support.controllerkit import Bench, config, service_yaml
 

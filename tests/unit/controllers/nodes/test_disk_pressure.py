@@ -3,16 +3,16 @@
 import pytest
 
 from edgek.api.core import Node
+from edgek.api.kinds import pod_state as podstate
 from edgek.api.machinery import times
 from edgek.api.meta import get_condition
-from edgek.api.podspec import state as podstate
-from edgek.behaviours import registry as behaviours
-from edgek.behaviours.node import node_state
 from edgek.controllers.nodes import disk_pressure
 from edgek.controllers.nodes.disk_pressure import PATIENCE_S, PAUSE_S, Pace
 from edgek.controllers.runtime.sharding import unable
 from edgek.controllers.workloads.replicaset import FAILURE_BACKOFF_S
-from edgek.node.health import DISK, STORE
+from edgek.host.facts.health import DISK, STORE
+from edgek.status.behaviours import registry as behaviours
+from edgek.status.behaviours.node import node_state
 from tests.support.controllerkit import Bench, deployment_yaml
 from tests.support.memberkit import member, node
 

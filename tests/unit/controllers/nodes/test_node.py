@@ -5,11 +5,11 @@ import pytest
 from edgek.api.codec import structure_lenient
 from edgek.api.core import ContainerImage, Node
 from edgek.api.meta import ObjectKey, get_condition
-from edgek.cache.node_liveness import Away, NodeLiveness, present_node
+from edgek.cluster.cache.node_liveness import Away, NodeLiveness, present_node
+from edgek.cluster.store.api import Allocate, Create
 from edgek.controllers.nodes import node
 from edgek.controllers.nodes.node import conditions
-from edgek.network.external import read_claims
-from edgek.node.health import (
+from edgek.host.facts.health import (
     DISK,
     MEMORY,
     NETWORK,
@@ -19,7 +19,7 @@ from edgek.node.health import (
     HealthRegistry,
     PartHealth,
 )
-from edgek.store.api import Allocate, Create
+from edgek.network.external import read_claims
 from tests.support.controllerkit import Bench, config, controllers, facts
 
 

@@ -5,7 +5,7 @@ import pytest
 from edgek.api.core import Node
 from edgek.api.machinery import times
 from edgek.controllers.nodes.taint_eviction import EVICTIONS_MAX, SEEN_MAX, evict
-from edgek.node.health import RUNTIME
+from edgek.host.facts.health import RUNTIME
 from tests.support.controllerkit import Bench, deployment_yaml
 
 

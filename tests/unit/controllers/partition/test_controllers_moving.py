@@ -3,16 +3,16 @@
 import attrs
 import pytest
 
-from edgek.admission import chain
-from edgek.admission.podsecurity import ENFORCE
 from edgek.api.codec import unstructure_part
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import ContainerState, ContainerStateRunning, ContainerStatus, Pod
-from edgek.cache.node_liveness import Away, NodeLiveness
+from edgek.cluster.cache.node_liveness import Away, NodeLiveness
+from edgek.cluster.store.api import Delete, PutStatus
+from edgek.controllers.admission import chain
+from edgek.controllers.admission.podsecurity import ENFORCE
 from edgek.controllers.partition import failover
 from edgek.controllers.policies import away_message
 from edgek.errors import Forbidden
-from edgek.store.api import Delete, PutStatus
 from tests.support.controllerkit import Bench
 from tests.support.memberkit import member, node
 

@@ -5,21 +5,21 @@ import yaml
 
 from edgek.api.apps import Deployment
 from edgek.api.core import Node
-from edgek.api.machinery.decode import admit
+from edgek.api.decoding.decode import admit
+from edgek.api.kinds import pod_state as podstate
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
-from edgek.api.podspec import state as podstate
 from edgek.api.policies import WorkloadPolicy
-from edgek.behaviours import registry as behaviours
-from edgek.cache.node_liveness import BACK_S, Away, Back, NodeLiveness
+from edgek.cluster.cache.node_liveness import BACK_S, Away, Back, NodeLiveness
+from edgek.cluster.store.api import Bind, Create, Delete
 from edgek.controllers import policies as partition
+from edgek.controllers import settled
 from edgek.controllers.networking.endpoints import serving_pods
 from edgek.controllers.partition.lease_slots import identity
 from edgek.controllers.policies import LOST_AFTER_S, is_lost, stop_in_s
-from edgek.controllers.workloads.creator_grace import CREATOR_GRACE_S, MADE_BY
+from edgek.controllers.runtime.creator_grace import CREATOR_GRACE_S, MADE_BY
 from edgek.controllers.workloads.replicaset import REPLACES, slot_of
-from edgek.explain import settled
-from edgek.store.api import Bind, Create, Delete
+from edgek.status.behaviours import registry as behaviours
 from tests.support.clusterkit import Cluster
 from tests.support.controllerkit import deployment_yaml, service_yaml
 

@@ -1,6 +1,6 @@
 """A gate's writes can share a commit with a controller's own."""
 
-from edgek.api.home import HOME
+from edgek.api.stored.home import HOME
 from edgek.controllers.partition.home import Gate
 from edgek.controllers.runtime.types import Result
 from edgek.controllers.runtime.writes import edit, with_annotations

@@ -5,15 +5,15 @@ from itertools import combinations
 import pytest
 
 from edgek.api.cluster import Member
-from edgek.api.home import HOME, HOME_PINNED, HOME_REPLACES
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectMeta
-from edgek.cache.index import Index
-from edgek.cache.node_liveness import Away, Back, NodeLiveness
+from edgek.api.stored.home import HOME, HOME_PINNED, HOME_REPLACES
+from edgek.cluster.cache.index import Index
+from edgek.cluster.cache.node_liveness import Away, Back, NodeLiveness
+from edgek.cluster.ownership import owner_node, shard_of
+from edgek.cluster.replication.copies import Copies
 from edgek.controllers.partition import home
-from edgek.replication.copies import Copies
-from edgek.scheduling.ownership import owner_node, shard_of
 
 BORN, CUT, NOW = 1000.0, 2000.0, 3000.0
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 
 from edgek.api.apps import Deployment
+from edgek.api.kinds import pod_state as podstate
 from edgek.api.pod import Pod
-from edgek.api.podspec import state as podstate
 from edgek.api.policies import WorkloadPolicy
-from edgek.cache.index import Index
-from edgek.cache.node_liveness import BACK_S, Away, NodeLiveness
+from edgek.cluster.cache.index import Index
+from edgek.cluster.cache.node_liveness import BACK_S, Away, NodeLiveness
 from edgek.controllers import policies as partition
 from edgek.controllers.partition import lease_slots
 from edgek.controllers.partition.lease_slots import SLOT, identity

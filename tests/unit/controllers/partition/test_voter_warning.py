@@ -8,9 +8,9 @@ import pytest
 from edgek.api.cluster import Member, MemberSpec
 from edgek.api.meta import ObjectMeta
 from edgek.api.pod import Pod
-from edgek.cache.node_liveness import Away, NodeLiveness
-from edgek.controllers.partition import voter_warning
-from edgek.controllers.partition.voter_warning import STAYED_S, advice
+from edgek.cluster.cache.node_liveness import Away, NodeLiveness
+from edgek.controllers.nodes import voter_warning
+from edgek.controllers.nodes.voter_warning import STAYED_S, advice
 from tests.support.controllerkit import Bench
 from tests.support.memberkit import member, node
 from tests.unit.controllers.partition.test_controllers_moving import DB, POLICY, Votes

@@ -5,11 +5,11 @@ import attrs
 from edgek.api.apps import Deployment, ReplicaSet
 from edgek.api.core import ConfigMap, Namespace, Node
 from edgek.api.meta import ObjectKey, ObjectMeta, OwnerReference
+from edgek.cluster.ownership import OWNERS_DEPTH_MAX, shard_of
+from edgek.cluster.store.api import Bind, Create
 from edgek.controllers.lifecycle import gc, namespace, podgc
 from edgek.controllers.runtime.naming import ALPHABET, NAME_CHARS_MAX, child_name, short_hash
 from edgek.controllers.workloads import deployment
-from edgek.scheduling.ownership import OWNERS_DEPTH_MAX, shard_of
-from edgek.store.api import Bind, Create
 from tests.support.controllerkit import Bench, deployment_yaml
 
 

@@ -7,7 +7,8 @@ import pytest
 
 from edgek.api.core import ConfigMap
 from edgek.api.meta import ObjectKey, ObjectMeta
-from edgek.cache.index import Index
+from edgek.cluster.cache.index import Index
+from edgek.cluster.store.api import PutStatus, Replace
 from edgek.controllers.runtime.events import (
     EVENT_BURST,
     EVENT_OBJECTS_MAX,
@@ -29,7 +30,6 @@ from edgek.controllers.runtime.loop import (
 )
 from edgek.controllers.runtime.types import DONE, Controller, Notice, Result
 from edgek.errors import Conflict, StoreUnavailable
-from edgek.store.api import PutStatus, Replace
 
 
 def thing(name="a", uid="u"):

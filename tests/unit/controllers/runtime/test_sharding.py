@@ -6,9 +6,9 @@ from hypothesis import strategies as st
 
 from edgek.api.apps import Deployment
 from edgek.api.pod import Pod
-from edgek.cache.node_liveness import START_GRACE_S
+from edgek.cluster.cache.node_liveness import START_GRACE_S
+from edgek.cluster.membership import Peer, State, View
 from edgek.controllers.runtime.sharding import CATCH_UP_S, Ownership, eligible_owners, root_of
-from edgek.membership import Peer, State, View
 from tests.support.controllerkit import Bench, deployment_yaml
 
 UIDS = [f"uid-{n}" for n in range(60)]

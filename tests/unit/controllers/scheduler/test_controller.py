@@ -6,9 +6,9 @@ import yaml
 from edgek.api.core import Node
 from edgek.api.meta import get_condition
 from edgek.api.pod import Pod
+from edgek.controllers.runtime.creator_grace import MADE_BY
 from edgek.controllers.scheduler.controller import BINDS_MAX
-from edgek.controllers.workloads.creator_grace import MADE_BY
-from edgek.node.health import RUNTIME
+from edgek.host.facts.health import RUNTIME
 from tests.support.controllerkit import Bench, deployment_yaml, facts
 
 

@@ -8,6 +8,7 @@ from edgek.api import levels
 from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.grant import Grant
+from edgek.api.kinds.hostports import ALLOWED
 from edgek.api.kinds.node import NodeDevice
 from edgek.api.meta import ObjectMeta
 from edgek.api.pod import (
@@ -16,12 +17,11 @@ from edgek.api.pod import (
     ContainerStateWaiting,
     ContainerStatus,
 )
-from edgek.api.podspec.hostports import ALLOWED
 from edgek.api.quantity import Quantity
-from edgek.behaviours import pod as behaviour
-from edgek.behaviours.registry import settled
 from edgek.controllers.runtime.writes import create, put_status
-from edgek.explain import remedies
+from edgek.status.behaviours import pod as behaviour
+from edgek.status.behaviours.registry import settled
+from edgek.status.explain import remedies
 from tests.support.apikit import pod as document
 from tests.support.controllerkit import Bench
 from tests.support.memberkit import node

@@ -2,13 +2,13 @@
 
 import pytest
 
-from edgek.api.machinery.decode import admit
+from edgek.api.decoding.decode import admit
+from edgek.api.kinds import pod_state as podstate
 from edgek.api.meta import ObjectKey, get_condition
 from edgek.api.pod import Pod
-from edgek.api.podspec import state as podstate
 from edgek.api.policies import PodDisruptionBudget
-from edgek.behaviours import registry as behaviours
-from edgek.store.api import Apply
+from edgek.cluster.store.api import Apply
+from edgek.status.behaviours import registry as behaviours
 from tests.support.apikit import obj, one_refusal
 from tests.support.apikit import pod as document
 from tests.support.controllerkit import Bench, deployment_yaml, facts

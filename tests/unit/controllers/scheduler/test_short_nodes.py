@@ -6,17 +6,17 @@ from attrs import evolve
 
 from edgek.api import levels
 from edgek.api.cluster import Member
+from edgek.api.kinds import pod_state as podstate
 from edgek.api.pod import Pod
-from edgek.api.podspec import state as podstate
 from edgek.api.podspec.options import COMPOSE_SERVICE
-from edgek.behaviours import registry as behaviours
+from edgek.cluster.store.api import Bind, Scale
 from edgek.controllers.nodes.disk_pressure import PATIENCE_S, can_move, evicted
 from edgek.controllers.runtime.writes import put_status
 from edgek.controllers.scheduler import older_members
 from edgek.controllers.scheduler.controller import _unschedulable
 from edgek.controllers.workloads.replicaset import slot_of
-from edgek.node.health import DISK, MEMORY, PIDS
-from edgek.store.api import Bind, Scale
+from edgek.host.facts.health import DISK, MEMORY, PIDS
+from edgek.status.behaviours import registry as behaviours
 from tests.support.controllerkit import Bench, deployment_yaml
 from tests.support.memberkit import member, node
 from tests.support.storagekit import pod_yaml

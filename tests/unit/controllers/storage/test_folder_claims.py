@@ -7,8 +7,8 @@ import pytest
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolumeclaim import FOLDER, FOLDER_NODE, PersistentVolumeClaim
 from edgek.api.meta import ObjectKey
-from edgek.behaviours import registry
-from edgek.store.api import Create
+from edgek.cluster.store.api import Create
+from edgek.status.behaviours import registry
 from tests.support.storagekit import (
     claim,
     claim_yaml,

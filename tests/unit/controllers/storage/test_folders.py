@@ -3,19 +3,20 @@
 import pytest
 from attrs import evolve
 
-from edgek import released_texts
-from edgek.api import levels
+from edgek.api import levels, released_texts
 from edgek.api.cluster import Member
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.restorepoint import ClaimSnapshot, RestorePoint, RestorePointSpec
 from edgek.api.meta import ObjectMeta
-from edgek.behaviours import project_reports, registry
-from edgek.cache import claims
+from edgek.cluster.cache import claims
+from edgek.controllers.claims import folders
 from edgek.controllers.runtime.writes import create, edit, with_annotations
-from edgek.controllers.storage import folder_restore, folders, losses, places, recovery, switch
+from edgek.controllers.storage import folder_restore, losses, places, recovery, switch
 from edgek.errors import Conflict
 from edgek.projects.project import Project
-from edgek.updates import restore_plan
+from edgek.projects.updates.points import restore_plan
+from edgek.status.behaviours import registry
+from edgek.status.reports import project_reports
 from tests.support.storagekit import (
     claim,
     claim_yaml,

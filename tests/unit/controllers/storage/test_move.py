@@ -10,7 +10,7 @@ import trio
 from edgek.api.core import Node
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
-from edgek.cache import claims
+from edgek.cluster.cache import claims
 from edgek.controllers.storage import move, move_checks, switch
 from edgek.errors import Unavailable
 from edgek.storage.copies.interface import Progress

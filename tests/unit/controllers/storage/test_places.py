@@ -9,7 +9,7 @@ from edgek.api.codec import structure_lenient
 from edgek.api.container import Container
 from edgek.api.kinds.backupschedule import BackupPath
 from edgek.api.kinds.pod import UNKEPT_PATHS, VOLUMES_KEPT, unkept_message, unkept_paths
-from edgek.cache.index import Index
+from edgek.cluster.cache.index import Index
 from edgek.controllers.storage import places
 from edgek.pods.options.container import image_volumes
 from tests.support import storagekit as kit

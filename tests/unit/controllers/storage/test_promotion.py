@@ -8,22 +8,15 @@ from edgek.api.cluster import Member
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectMeta
-from edgek.cache import claims
-from edgek.cache.node_liveness import NodeLiveness
+from edgek.cluster.cache import claims
+from edgek.cluster.cache.node_liveness import NodeLiveness
+from edgek.cluster.replication.copies import Copies
+from edgek.cluster.store.api import Delete
+from edgek.controllers.claims import known_copies, replicas
 from edgek.controllers.runtime.writes import create, edit, with_annotations, with_finalizer
-from edgek.controllers.storage import (
-    known_copies,
-    losses,
-    promotion,
-    recovery,
-    replicas,
-    stops,
-    switch,
-)
+from edgek.controllers.storage import losses, promotion, recovery, stops, switch
 from edgek.controllers.storage.stops import Stop
 from edgek.errors import Conflict
-from edgek.replication.copies import Copies
-from edgek.store.api import Delete
 from tests.support.storagekit import claim, manifest, report, state, storage, volumes
 from tests.unit.controllers.storage.test_replicas import (
     LEASE_S,

@@ -6,16 +6,16 @@ import yaml
 from edgek.api.apps import Deployment
 from edgek.api.codec import structure_lenient
 from edgek.api.core import Node
-from edgek.api.home import HOME
+from edgek.api.decoding.decode import admit
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.storageclass import IS_DEFAULT
-from edgek.api.machinery.decode import admit
 from edgek.api.pod import Pod
-from edgek.behaviours import registry
+from edgek.api.stored.home import HOME
+from edgek.cluster.ownership import shard_of
+from edgek.controllers.claims.space import room_bytes
 from edgek.controllers.scheduler.controller import reconcile_pod
 from edgek.controllers.storage import claim as claim_controller
-from edgek.controllers.storage.space import room_bytes
-from edgek.scheduling.ownership import shard_of
+from edgek.status.behaviours import registry
 from tests.support.controllerkit import Bench
 from tests.support.storagekit import (
     GI,

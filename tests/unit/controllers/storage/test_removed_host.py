@@ -2,7 +2,7 @@
 
 from attrs import evolve
 
-from edgek.cache.node_liveness import NodeLiveness
+from edgek.cluster.cache.node_liveness import NodeLiveness
 from edgek.storage.obstacles import Obstacle, find
 from tests.unit.controllers.storage.test_switch import running
 

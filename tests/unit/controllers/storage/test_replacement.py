@@ -1,7 +1,7 @@
 """What a new host is handed from a removed one."""
 
 from edgek.api.kinds.deployment import Deployment
-from edgek.projects import replacement
+from edgek.projects.recovery import replacement
 from tests.support.storagekit import manifest, pod_spec
 from tests.unit.controllers.storage.test_switch import commit, current, places, running, switch_to
 

@@ -7,8 +7,9 @@ from edgek.api import levels
 from edgek.api.cluster import Member
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.controllers.claims import replicas
 from edgek.controllers.runtime.writes import edit, put_status, with_annotations
-from edgek.controllers.storage import replica_points, replicas
+from edgek.controllers.storage import replica_points
 from tests.support.storagekit import claim_yaml, three_nodes, workload_yaml
 from tests.unit.controllers.storage.test_replicas import copied, replica, replica_yaml
 

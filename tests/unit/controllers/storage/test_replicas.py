@@ -8,20 +8,21 @@ from hypothesis import strategies as st
 from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.kinds import persistentvolume as pv
+from edgek.api.kinds.pod_state import LEASED
 from edgek.api.kinds.volumereplica import ReplicaCopy, VolumeReplica
 from edgek.api.machinery import times
 from edgek.api.meta import Condition, ObjectKey, ObjectMeta
-from edgek.api.podspec.state import LEASED
-from edgek.behaviours import registry
-from edgek.cache import claims
-from edgek.cache.node_liveness import Away, NodeLiveness
+from edgek.cluster.cache import claims
+from edgek.cluster.cache.node_liveness import Away, NodeLiveness
+from edgek.cluster.replication.copies import Copies
+from edgek.cluster.store.api import Delete
+from edgek.controllers.claims import replicas
 from edgek.controllers.runtime.writes import delete, edit, put_status, with_annotations
-from edgek.controllers.storage import promotion, replicas, switch
+from edgek.controllers.storage import promotion, switch
 from edgek.controllers.storage.retention import Fate, fate
 from edgek.errors import Conflict, Invalid
-from edgek.replication.copies import Copies
+from edgek.status.behaviours import registry
 from edgek.storage.obstacles import why_stopped
-from edgek.store.api import Delete
 from tests.conftest import examples
 from tests.support.storagekit import (
     GI,

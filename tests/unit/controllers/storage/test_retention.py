@@ -4,10 +4,10 @@ import pytest
 from attrs import evolve
 
 from edgek.api.meta import ObjectKey
+from edgek.cluster.store.api import Delete
 from edgek.controllers.runtime.writes import delete
 from edgek.controllers.storage import losses
 from edgek.controllers.storage.retention import KEEP_S, is_due, why_kept
-from edgek.store.api import Delete
 from tests.support.storagekit import claim, report, three_nodes
 from tests.unit.controllers.storage.test_replicas import current, running
 

@@ -6,7 +6,7 @@ from edgek.api import levels
 from edgek.api.codec import structure_lenient
 from edgek.api.kinds.backupschedule import FOLDERS
 from edgek.api.kinds.persistentvolumeclaim import BACK_UP
-from edgek.cache.index import Index
+from edgek.cluster.cache.index import Index
 from edgek.controllers.storage import places
 from tests.support.offsitekit import backup_schedule, static_claim
 

@@ -5,14 +5,14 @@ from itertools import permutations
 import pytest
 import yaml
 
-from edgek.api.home import HOME
+from edgek.api.decoding.decode import admit
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
-from edgek.api.machinery.decode import admit
 from edgek.api.pod import Pod
+from edgek.api.stored.home import HOME
+from edgek.cluster.replication.foreign import Adopt
 from edgek.controllers.storage import claim as claim_controller
 from edgek.errors import EdgekError, Invalid
-from edgek.replication.foreign import Adopt
 from tests.fakes.store import MemoryStore
 from tests.support.controllerkit import Bench
 from tests.support.storagekit import (

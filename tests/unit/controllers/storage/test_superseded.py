@@ -9,12 +9,13 @@ from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import EPOCH_PREFIX, LOSS_PREFIX, PersistentVolumeClaim
 from edgek.api.machinery import times
 from edgek.api.meta import DISMISSED
-from edgek.behaviours import registry
-from edgek.cache import claims
+from edgek.cluster.cache import claims
+from edgek.controllers.claims import known_copies
+from edgek.controllers.claims.known_copies import KnownCopy
 from edgek.controllers.runtime.writes import create, edit, with_annotations
-from edgek.controllers.storage import known_copies, losses, move, recovery, superseded, switch
-from edgek.controllers.storage.known_copies import KnownCopy
+from edgek.controllers.storage import losses, move, recovery, superseded, switch
 from edgek.controllers.storage.losses import Gap
+from edgek.status.behaviours import registry
 from edgek.storage.obstacles import why_stopped
 from tests.support.storagekit import claim, claim_yaml, report, state, submit, volume, volumes
 from tests.unit.controllers.storage.test_switch import (

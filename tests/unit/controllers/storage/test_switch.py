@@ -4,7 +4,7 @@ import pytest
 
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
-from edgek.cache import claims
+from edgek.cluster.cache import claims
 from edgek.controllers.runtime.writes import create, edit, with_annotations
 from edgek.controllers.storage import superseded, switch
 from edgek.errors import Conflict

@@ -6,17 +6,17 @@ import yaml
 
 from edgek.api.codec import structure, unstructure
 from edgek.api.core import Node
+from edgek.api.decoding.decode import admit
 from edgek.api.kinds.controllerrevision import REVISION_HASH, ControllerRevision
 from edgek.api.kinds.daemonset import DaemonSet
-from edgek.api.machinery.decode import admit
 from edgek.api.patch.merge import strategic_merge
 from edgek.api.pod import Pod
-from edgek.behaviours.registry import explain, settled, simulate_scheduling
-from edgek.cache.node_liveness import Away, Back, NodeLiveness
+from edgek.cluster.cache.node_liveness import Away, Back, NodeLiveness
+from edgek.cluster.store.api import Create, PutStatus, Replace
 from edgek.controllers.workloads import daemonset, history
 from edgek.controllers.workloads.daemon_nodes import node_of
 from edgek.errors import Invalid
-from edgek.store.api import Create, PutStatus, Replace
+from edgek.status.behaviours.registry import explain, settled, simulate_scheduling
 from tests.support.controllerkit import Bench
 from tests.support.memberkit import member, node
 

@@ -7,6 +7,7 @@ import pytest
 from edgek.api.apps import Deployment, ReplicaSet
 from edgek.api.meta import ObjectKey, get_condition
 from edgek.api.pod import Pod
+from edgek.cluster.store.api import Apply, Create, PutStatus
 from edgek.controllers.workloads.deployment import (
     DESIRED,
     HASH_LABEL,
@@ -14,7 +15,6 @@ from edgek.controllers.workloads.deployment import (
     REVISION,
     REVISION_HISTORY,
 )
-from edgek.store.api import Apply, Create, PutStatus
 from tests.support.controllerkit import Bench, deployment_yaml
 
 pytestmark = pytest.mark.slow

@@ -5,10 +5,10 @@ import pytest
 
 from edgek.api.pod import Pod
 from edgek.api.policies import PodDisruptionBudget
-from edgek.cache.node_liveness import Away, NodeLiveness
+from edgek.cluster.cache.node_liveness import Away, NodeLiveness
+from edgek.cluster.store.api import Delete
+from edgek.controllers.disruption import DISRUPTED_S, may_evict
 from edgek.controllers.runtime.writes import put_status
-from edgek.controllers.workloads.disruption import DISRUPTED_S, may_evict
-from edgek.store.api import Delete
 from tests.support.controllerkit import Bench, deployment_yaml
 
 PDB = """\

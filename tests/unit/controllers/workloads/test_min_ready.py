@@ -2,7 +2,7 @@
 
 import pytest
 
-from edgek.api.podspec import state as podstate
+from edgek.api.kinds import pod_state as podstate
 from tests.support.controllerkit import Bench, deployment_yaml
 from tests.unit.controllers.workloads import test_daemonset as daemons
 from tests.unit.controllers.workloads import test_statefulset as sets

@@ -6,12 +6,12 @@ from edgek.api.apps import Deployment
 from edgek.api.kinds.statefulset import StatefulSet
 from edgek.api.meta import ObjectKey, get_condition
 from edgek.api.workload import FETCHED, NEXT_IMAGES
-from edgek.behaviours.registry import settled
-from edgek.cache.node_liveness import Away, NodeLiveness
+from edgek.cluster.cache.node_liveness import Away, NodeLiveness
+from edgek.cluster.store.api import Create
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.workloads import next_images
-from edgek.node.health import RUNTIME
-from edgek.store.api import Create
+from edgek.host.facts.health import RUNTIME
+from edgek.status.behaviours.registry import settled
 from tests.support.controllerkit import NODE, Bench
 
 both = pytest.mark.parametrize("cls", [Deployment, StatefulSet])

@@ -5,12 +5,12 @@ import yaml
 
 from edgek.api import volume
 from edgek.api.apps import ReplicaSet
-from edgek.classes import evolve
 from edgek.controllers.workloads.surplus import RETURN_S, awaited
+from edgek.util.classes import evolve
 from tests.support.historykit import HistoryBench
 from tests.support.storagekit import manifest
-from tests.unit.compose.test_translate import web
 from tests.unit.controllers.workloads.test_spread import reboot, running
+from tests.unit.projects.compose.test_translate import web
 
 pytestmark = pytest.mark.slow
 

@@ -11,12 +11,12 @@ from edgek.api import levels
 from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.pod import Pod
-from edgek.behaviours.registry import explain
+from edgek.controllers.scheduling.scores import ZONE
 from edgek.controllers.workloads import rebalancing
 from edgek.controllers.workloads.moves import STABLE_S
 from edgek.controllers.workloads.rebalancing import STUCK_S
-from edgek.explain.loops import of_workload
-from edgek.scheduling.scores import ZONE
+from edgek.status.behaviours.registry import explain
+from edgek.status.explain.loops import of_workload
 from tests.support.memberkit import member, node
 from tests.support.storagekit import manifest, workload_yaml
 from tests.unit.controllers.workloads.test_spread import (

@@ -8,12 +8,12 @@ from edgek.api.core import Namespace
 from edgek.api.machinery import times
 from edgek.api.meta import Condition, ObjectKey, ObjectMeta, get_condition
 from edgek.api.pod import ContainerStatus, Pod, PodSpec, PodStatus
-from edgek.cache.index import Index
+from edgek.cluster.cache.index import Index
+from edgek.cluster.store.api import Create, PutStatus
 from edgek.controllers.lifecycle.namespace import CONTENT_STAYS_S
 from edgek.controllers.runtime.writes import BURST_REPLICAS
 from edgek.controllers.workloads.replicaset import ATTEMPT, FAILURES, SLOT, slot_of
 from edgek.controllers.workloads.surplus import ranked_for_deletion
-from edgek.store.api import Create, PutStatus
 from tests.support.controllerkit import Bench, deployment_yaml
 
 

@@ -4,12 +4,12 @@ import pytest
 import yaml
 
 from edgek.api.core import Node
+from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.statefulset import StatefulSet
 from edgek.api.pod import Pod
-from edgek.api.podspec import state as podstate
 from edgek.api.policies import PodDisruptionBudget
 from edgek.api.workload import MOVED_FROM
-from edgek.cache.node_liveness import BACK_S
+from edgek.cluster.cache.node_liveness import BACK_S
 from edgek.controllers.policies import LOST_AFTER_S
 from edgek.controllers.workloads.moves import STABLE_S
 from edgek.controllers.workloads.placement_rules import broken_rule

@@ -5,16 +5,16 @@ import yaml
 
 from edgek.api import levels
 from edgek.api.codec import structure_lenient
+from edgek.api.decoding.decode import admit
 from edgek.api.kinds.controllerrevision import ControllerRevision
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.statefulset import POD_INDEX, POD_NAME, REVISION, StatefulSet
-from edgek.api.machinery.decode import admit
 from edgek.api.pod import Pod
 from edgek.api.policies import PodDisruptionBudget
-from edgek.behaviours.registry import explain, settled, simulate_scheduling
+from edgek.cluster.store.api import PutStatus
 from edgek.controllers.workloads.statefulset import BROKEN_AFTER_S
 from edgek.errors import Invalid
-from edgek.store.api import PutStatus
+from edgek.status.behaviours.registry import explain, settled, simulate_scheduling
 from tests.support.controllerkit import Bench, service_yaml
 from tests.support.historykit import HistoryBench
 from tests.support.storagekit import report, storage

@@ -5,14 +5,14 @@ import yaml
 
 from edgek.api.cluster import Member
 from edgek.api.core import Node
-from edgek.api.home import HOME
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.statefulset import StatefulSet
 from edgek.api.kinds.workloadpolicy import WorkloadPolicy
 from edgek.api.pod import Pod
-from edgek.cache.node_liveness import BACK_S, Back, NodeLiveness
+from edgek.api.stored.home import HOME
+from edgek.cluster.cache.node_liveness import BACK_S, Back, NodeLiveness
+from edgek.cluster.store.api import Bind
 from edgek.controllers.partition.lease_slots import FENCED, identity
-from edgek.store.api import Bind
 from tests.support.storagekit import report, storage
 from tests.unit.controllers.partition.test_controllers_moving import OVER_S, Cluster
 from tests.unit.controllers.workloads.test_statefulset import (

@@ -12,18 +12,9 @@ from hypothesis import strategies as st
 from edgek.api.cluster import AddressBlocks, Member
 from edgek.api.core import Node, NodeAddress
 from edgek.api.meta import ObjectMeta
-from edgek.membership import Peer, State, View
-from edgek.network.links import route_plan
-from edgek.network.links.route_plan import (
-    Entry,
-    How,
-    Interface,
-    Neighbour,
-    Plan,
-    Route,
-    neighbours,
-    plan,
-)
+from edgek.cluster.membership import Peer, State, View
+from edgek.network import route_plan
+from edgek.network.route_plan import Entry, How, Interface, Neighbour, Plan, Route, neighbours, plan
 
 CLUSTER = "10.42.0.0/16"
 LAN = Interface(2, "192.0.2.1/24")

@@ -7,7 +7,7 @@ import pytest
 from edgek.api.codec import structure
 from edgek.api.container import Container, ContainerPort
 from edgek.api.core import Namespace
-from edgek.api.machinery.decode import admit
+from edgek.api.decoding.decode import admit
 from edgek.api.machinery.dualstack import ipv6_block_of, ipv6_of
 from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.api.pod import Pod, PodSpec, PodStatus

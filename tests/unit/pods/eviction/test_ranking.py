@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from attrs import evolve
 
-from edgek.node.health import MEMORY, PIDS, Shortage
-from edgek.node.usage import Sample
+from edgek.host.facts.health import MEMORY, PIDS, Shortage
+from edgek.host.facts.usage import Sample
 from edgek.pods.eviction.ranking import by_memory, by_processes, choose
 from tests.support.podman_rig import make_pod
 

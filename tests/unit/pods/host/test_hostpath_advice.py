@@ -4,11 +4,11 @@ import os
 
 import pytest
 
-from edgek.mounts.prepare import Source
+from edgek.host.mounts.prepare import Source
+from edgek.host.runtime.ids import IdMap, Ids
+from edgek.host.runtime.model import Image
+from edgek.host.runtime.podman.security_context import user_of
 from edgek.pods.host.hostpath_advice import warnings
-from edgek.runtime.ids import IdMap, Ids
-from edgek.runtime.model import Image
-from edgek.runtime.podman.security_context import user_of
 from tests.support.podman_rig import make_pod
 
 

@@ -7,7 +7,7 @@ import re
 from attrs import evolve
 
 from edgek.api.pod import ContainerStatus
-from edgek.node.usage import Sample
+from edgek.host.facts.usage import Sample
 from edgek.server.native.prometheus import Family, agent, containers, process, render
 from tests.support.podman_rig import make_pod
 

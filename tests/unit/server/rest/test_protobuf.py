@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from edgek.api.machinery.limits import DEPTH_MAX
 from edgek.errors import BadRequest, TooLarge, Unsupported
 from edgek.server.rest import protobuf
+from edgek.util.limits import DEPTH_MAX
 from tests.support.protobuf import encode, envelope, field, varint
 
 MESSAGES, KINDS = protobuf.table()["messages"], protobuf.table()["kinds"]

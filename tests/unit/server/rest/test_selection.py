@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 
 from edgek.api.meta import ObjectKey
 from edgek.api.registry import KINDS
+from edgek.cluster.store.api import Event, EventType, Revision
 from edgek.errors import BadRequest, FieldError, Invalid, TooManyRequests, Unsupported
 from edgek.server import statuses
 from edgek.server.http.messages import Query, Request
@@ -16,7 +17,6 @@ from edgek.server.rest.bodies import read_body
 from edgek.server.rest.selection import Selection, continue_token, read_token
 from edgek.server.rest.write import DeleteOptions, grace_of
 from edgek.server.routes import Route
-from edgek.store.api import Event, EventType, Revision
 
 KEY = ObjectKey("Pod", "a", "x")
 OUT = {"metadata": {"name": "x", "labels": {}}}

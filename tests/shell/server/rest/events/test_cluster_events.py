@@ -8,12 +8,12 @@ import trio.testing
 
 from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.api.pod import Pod
+from edgek.cluster.store.api import Create
 from edgek.controllers.runtime.events import event_document, put_event
 from edgek.errors import PeerUnavailable
 from edgek.server.http.messages import Peer
 from edgek.server.rest.events import cluster_events
 from edgek.server.streams import forward
-from edgek.store.api import Create
 from tests.support.serverkit import Client, serving
 
 EVENTS = "/api/v1/namespaces/default/events"

@@ -4,8 +4,8 @@ import os
 
 import pytest
 
-from edgek.cli.failure import Failure
 from edgek.cli.objects.data.key_values import gather
+from edgek.client.failure import Failure
 
 
 def lines(tmp_path, data):

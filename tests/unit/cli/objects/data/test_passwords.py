@@ -8,8 +8,8 @@ import pytest
 from click.testing import CliRunner
 
 from edgek.cli.objects.create import create
-from edgek.routes.logins import password_file
-from tests.unit.routes.test_logins import APR1, FILE, USERS
+from edgek.network.routes.logins import password_file
+from tests.unit.network.routes.test_logins import APR1, FILE, USERS
 
 
 def run(*argv, stdin=""):

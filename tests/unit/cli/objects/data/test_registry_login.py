@@ -9,7 +9,7 @@ from click.testing import CliRunner
 
 from edgek.api.codec import structure
 from edgek.cli.objects.create import create
-from edgek.runtime.credentials import Credentials, credentials_for
+from edgek.host.runtime.credentials import Credentials, credentials_for
 
 
 def run(*argv: str, stdin: str = ""):

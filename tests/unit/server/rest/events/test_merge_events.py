@@ -8,10 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from edgek.api.registry import KINDS
-from edgek.behaviours.registry import behaviour_of
 from edgek.errors import PeerUnavailable
-from edgek.printers import tables
-from edgek.printers.texttable import Style, TextTable
 from edgek.server.rest.events import merge_events
 from edgek.server.rest.events.merge_events import (
     Gathered,
@@ -21,6 +18,9 @@ from edgek.server.rest.events.merge_events import (
     read_answer,
     read_line,
 )
+from edgek.status.behaviours.registry import behaviour_of
+from edgek.status.printers import tables
+from edgek.status.printers.texttable import Style, TextTable
 
 JSON = st.recursive(
     st.none() | st.booleans() | st.integers(-5, 10**12) | st.text(max_size=5),

@@ -1,0 +1,254 @@
+"""The issuer's side of a join: it verifies a token and creates the Member.
+
+The order of the steps makes a token single-use and a lost response harmless:
+
+    1. Check the proof, the network settings, the token, the name and the addresses.
+       Then a lone node takes the address at which it was reached as its own.
+    2. Record the token's use on disk. After a crash here, the same key may retry.
+    3. `Roster.admit` halves this node's address blocks and creates the Member in one synced commit.
+    4. Send the response. If it is lost, the same key gets it again.
+
+Joins are admitted one at a time. This module does not decide how blocks are split.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+from collections.abc import Callable, Mapping
+from typing import Any, Protocol
+
+import trio
+
+from edgek import __version__
+from edgek.agent.peers import frames, levels
+from edgek.agent.peers.directory import MEMBER, Directory, PeerIdentity
+from edgek.agent.peers.listener import TLSStream
+from edgek.api.meta import ObjectKey
+from edgek.cluster.membership import Membership, View
+from edgek.cluster.security import joining, nodekey, tokens
+from edgek.cluster.security.joining import CHALLENGE_BYTES, Ask, Seed, Welcome
+from edgek.cluster.security.trust import Trust
+from edgek.cluster.store.api import Document, Store
+from edgek.cluster.store.layout import node_id
+from edgek.errors import (
+    AlreadyExists,
+    EdgekError,
+    Forbidden,
+    PeerRefused,
+    PeerUnavailable,
+    Unavailable,
+)
+from edgek.host.facts.ranges import unusual
+from edgek.util.sockets import plain_address
+
+log = logging.getLogger(__name__)
+
+
+class Roster(Protocol):
+    """Creates and removes Members: `edgek.controllers.ipam.grant.MemberAdmission`."""
+
+    async def admit(
+        self, *, name: str, node_id: str, public_key: str, witness: bool = False
+    ) -> Document:
+        """Creates the Member and halves this node's address blocks in one synced commit. Raises
+        AlreadyExists, Conflict, Unavailable (no addresses left) or StoreUnavailable."""
+        ...
+
+    async def remove(self, name: str) -> None:
+        """Ends a membership; synced before it returns. Raises NotFound."""
+        ...
+
+
+class Admission:
+    """One per agent; `serve` is the handler of edgek-join/1."""
+
+    def __init__(
+        self,
+        trust: Trust,
+        store: Store,
+        membership: Membership,
+        directory: Directory,
+        *,
+        roster: Roster,
+        network: Mapping[str, str],
+        me: Callable[[], Seed],
+        addresses: Callable[[], tuple[str, ...]],
+        choose: Callable[[str], None],
+        now: Callable[[], float],
+    ) -> None:
+        """`network` is `joining.network_of(config)`. `me` returns this node's address, `addresses`
+        returns all that it could use, and `choose` durably makes one of them its address."""
+        self._trust = trust
+        self._store = store
+        self._membership = membership
+        self._directory = directory
+        self._network = network
+        self._roster = roster
+        self._me = me
+        self._addresses = addresses
+        self._choose = choose
+        self._now = now
+        self._one_at_a_time = trio.Lock()
+
+    async def serve(self, stream: TLSStream, peer: PeerIdentity) -> None:
+        """Handles one join request, and sends a Welcome or a refusal."""
+        local = plain_address(stream.transport_stream.socket.getsockname()[0])
+        challenge = os.urandom(CHALLENGE_BYTES)
+        level = levels.common(self._store, self._trust.node_name)
+        certificate, ranges = self._trust.authority.certificate, unusual(self._network)
+        hello = joining.Hello(certificate, challenge, __version__, level, ranges)
+        await frames.send(stream, hello.message())
+        try:
+            ask = joining.read_ask(await frames.receive(stream, joining.ASK_BYTES_MAX))
+            welcome = await self.admit(ask, challenge, local, peer.remote)
+        except PeerUnavailable:
+            raise  # The peer is gone, so no refusal can be sent.
+        except EdgekError as error:
+            log.info("join.refused remote=%s cause=%s", peer.remote, error)
+            await frames.send(stream, joining.refusal(error))
+            return
+        await frames.send(stream, welcome.message())
+
+    async def admit(self, ask: Ask, challenge: bytes, local: str, remote: str) -> Welcome:
+        """`local` and `remote` are the addresses of the connection. Raises TokenRefused, Forbidden,
+        BadRequest or Unavailable to refuse the join."""
+        async with self._one_at_a_time:
+            self._check_proof(ask, challenge)
+            self._check_network(ask)
+            self._count_use(ask, dry=True)  # First, so that names stay secret without a token.
+            self._check_level(ask)
+            known = self._known(ask)
+            self._check_address(ask, remote)
+            self._use_address(ask, local)
+            member = known if known is not None else await self._make_member(ask)
+            if levels.recorded(member) != ask.level:  # If this fails, the newcomer records it.
+                await levels.record(self._store, member, ask.level)
+        log.info("join.admitted node=%s id=%s", ask.node_name, ask.node_id)
+        ca = self._trust.authority
+        return Welcome(
+            cluster_id=self._trust.cluster_id,
+            ca_certificate=ca.certificate,
+            ca_key=ca.key,
+            keyring=self._trust.ring.document(),
+            peers=self._peers(),
+            member=member,
+            ranges=unusual(self._network),
+        )
+
+    # --- checks ------------------------------------------------------------------------------
+
+    def _check_proof(self, ask: Ask, challenge: bytes) -> None:
+        ours = self._trust.key.public
+        signed_data = joining.proof_of(challenge, ours, ask.node_name, ask.public_key)
+        if not nodekey.signed(ask.public_key, signed_data, ask.proof):
+            raise Forbidden(f"admit {ask.node_name}: its signature does not match its key")
+        if ask.node_id != node_id(nodekey.identity_of(ask.public_key)):
+            raise Forbidden(f"admit {ask.node_name}: its node id does not match its key")
+
+    def _check_network(self, ask: Ask) -> None:
+        if wrong := joining.differences(self._network, ask.network):
+            raise Forbidden(
+                f"admit {ask.node_name}: the settings of the two hosts differ: {'; '.join(wrong)}",
+                hint="give the joining host the cluster's settings (/etc/edgek/agent.toml), "
+                "restart it, and join again",
+            )
+
+    def _check_level(self, ask: Ask) -> None:
+        if ask.level < self._store.level:
+            raise Forbidden(
+                f"admit {ask.node_name}: its edgek is too old for this cluster, which uses feature "
+                f"level {self._store.level}; {ask.node_name} has level {ask.level}",
+                hint=f"upgrade edgek on {ask.node_name}, then join again with the same token",
+            )
+
+    def _check_address(self, ask: Ask, remote: str) -> None:
+        """An older edgek announces its default route's address, which hosts behind NAT share."""
+        claimed = next(iter(ask.addresses), remote)
+        if claimed != remote and claimed in self._addresses():
+            name = ask.node_name
+            raise Forbidden(
+                f"admit {name}: its address {claimed} is also one of {self._trust.node_name}",
+                hint=f'set node_ip = "{remote}" in /etc/edgek/agent.toml on {name}, restart its '
+                "agent, and join again with the same token",
+            )
+
+    def _use_address(self, ask: Ask, local: str) -> None:
+        """Makes `local` this node's address. Raises PeerRefused, upon which the newcomer tries the
+        token's next address, if other members depend on the current one."""
+        me = self._me()
+        if local == me.address or local not in self._addresses():
+            return
+        members = {doc["metadata"]["name"] for doc in self._store.list(MEMBER).docs}
+        if members - {me.name, ask.node_name}:
+            raise PeerRefused(
+                f"admit {ask.node_name}: it reached {me.name} at {local}, but the members use "
+                f"{me.address}",
+                hint=f"let {ask.node_name} reach {me.address}; or, if every member reaches "
+                f'{local}, set node_ip = "{local}" in /etc/edgek/agent.toml on {me.name}, and on '
+                "each other member its address in that network, and restart their agents",
+            )
+        self._choose(local)
+
+    def _count_use(self, ask: Ask, *, dry: bool) -> None:
+        """Raises TokenRefused. With `dry` nothing is counted."""
+        issued, now = self._trust.tokens.issued, self._now()
+        about: Any = {"public_key": ask.public_key, "node_name": ask.node_name, "now": now}
+        if dry:
+            tokens.redeem(issued, ask.token_id, ask.secret, **about)
+        else:
+            self._trust.tokens.redeem(ask.token_id, ask.secret, **about)
+
+    def _known(self, ask: Ask) -> Document | None:
+        """Its Member, if it was admitted before. Raises Forbidden if another node has the name."""
+        doc = self._store.get(ObjectKey(MEMBER, "", ask.node_name))
+        if doc is None:
+            return None
+        spec = doc.get("spec") or {}
+        if doc["metadata"].get("deletionTimestamp"):
+            raise Unavailable(f"admit {ask.node_name}: the member of that name is being removed")
+        if (spec.get("publicKey"), spec.get("nodeID")) == (ask.public_key, ask.node_id):
+            return doc
+        raise name_taken(ask.node_name, self._membership.view)
+
+    async def _make_member(self, ask: Ask) -> Document:
+        self._count_use(ask, dry=False)
+        try:
+            return await self._roster.admit(
+                name=ask.node_name,
+                node_id=ask.node_id,
+                public_key=ask.public_key,
+                witness=ask.witness,
+            )
+        except AlreadyExists:  # another member admitted one of that name just now
+            raise name_taken(ask.node_name, self._membership.view) from None
+
+    def _peers(self) -> tuple[Seed, ...]:
+        """This node first, then all live ones."""
+        return (self._me(), *live_seeds(self._membership.view, self._directory))
+
+
+def live_seeds(view: View, directory: Directory) -> tuple[Seed, ...]:
+    """The other live members, with their pinned keys as far as they are known."""
+    found = []
+    for peer in view.others():
+        pin = directory.pin(peer.name)
+        if peer.address and (pin is None or pin.node_id == peer.node_id):
+            key = pin.public_key if pin is not None else ""
+            found.append(
+                Seed(peer.name, peer.node_id, peer.address, peer.gossip_port, peer.peer_port, key)
+            )
+    return tuple(found)
+
+
+def name_taken(name: str, view: View) -> Forbidden:
+    if view.is_live(name):
+        return Forbidden(
+            f'admit {name}: a running node already has the name "{name}"',
+            hint="join with another name: edgek join TOKEN --name NAME",
+        )
+    return Forbidden(
+        f'admit {name}: an unreachable member already has the name "{name}"',
+        hint=f"if this host replaces it, run edgek node remove {name} first; otherwise join with "
+        "another name: edgek join TOKEN --name NAME",
+    )

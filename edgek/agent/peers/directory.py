@@ -1,0 +1,125 @@
+"""Checks a peer's certificate against the Members in the store and returns a `PeerIdentity`. Pure.
+
+OpenSSL has already verified the CA's signature and that the peer holds the key. The rules are:
+
+    different cluster id                refused
+    Member with this name, id and key   accepted even if expired, because the host may have been
+                                        off for a month or have booted with its clock in 1970
+    Member with this name, another key  refused, because two hosts have the same name
+    Member was removed                  refused
+    unknown name                        accepted while the certificate is valid, because the host
+                                        was just admitted elsewhere and will replicate its Member
+
+Deleting a Member therefore revokes its certificate, from the moment the deletion starts.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import Protocol
+
+from edgek.api.meta import ObjectKey
+from edgek.cluster.security.certificates import Certified
+from edgek.cluster.store.api import Store
+from edgek.errors import PeerRefused, Removed
+from edgek.util.classes import frozen
+
+MEMBER = "Member"
+
+
+@frozen
+class PeerIdentity:
+    """The peer of a mutual TLS stream. During a join, only `remote` is set."""
+
+    name: str = ""
+    node_id: str = ""
+    public_key: str = ""
+    remote: str = ""  # the source IP address, which does not prove identity
+
+
+@frozen
+class Pin:
+    """The name, node id and public key that a Member pins."""
+
+    name: str
+    node_id: str
+    public_key: str
+
+
+class Directory(Protocol):
+    def pin(self, name: str) -> Pin | None:
+        """The pin of the current Member with that name."""
+        ...
+
+    def is_deleted(self, name: str) -> bool:
+        """Whether a Member of that name was removed and has not been recreated."""
+        ...
+
+
+class StoreDirectory:
+    """Looks up members in the store's Member objects.
+
+    Until these have replicated, `known` supplies the peers that the issuer named, so that a new
+    node with a wrong clock can still authenticate them. While the node `is_joining`, those also
+    outrank its store, which replays history and may show a former host of the same name.
+    """
+
+    def __init__(
+        self,
+        store: Store,
+        known: Callable[[], Iterable[Pin]] = tuple,
+        is_joining: Callable[[], bool] = bool,
+    ) -> None:
+        self._store = store
+        self._known = known
+        self._is_joining = is_joining
+
+    def pin(self, name: str) -> Pin | None:
+        doc = self._store.get(ObjectKey(MEMBER, "", name))
+        if self._is_joining() or (doc is None and not self.is_deleted(name)):
+            named = next((p for p in self._known() if p.name == name and p.public_key), None)
+            if named is not None:
+                return named
+        if doc is None or doc["metadata"].get("deletionTimestamp"):
+            return None
+        spec = doc.get("spec") or {}
+        return Pin(name, str(spec.get("nodeID") or ""), str(spec.get("publicKey") or ""))
+
+    def is_deleted(self, name: str) -> bool:
+        key = ObjectKey(MEMBER, "", name)
+        return self._store.get(key) is not None or self._store.is_deleted(key)
+
+
+def authenticate(
+    cert: Certified, directory: Directory, *, cluster_id: str, now: float, remote: str = ""
+) -> PeerIdentity:
+    """Returns the peer's identity, or raises PeerRefused with the cause and a remedy."""
+    if cert.cluster_id != cluster_id:
+        raise PeerRefused(
+            f"talk to {cert.name}: it belongs to cluster {cert.cluster_id}, not to {cluster_id}",
+            hint="clusters cannot be merged; to move a host, run edgek join on it",
+        )
+    pin = directory.pin(cert.name)
+    if pin is None:
+        _check_unknown(cert, directory, now)
+    elif (pin.node_id, pin.public_key) != (cert.node_id, cert.public_key):
+        raise Removed(
+            f"talk to {cert.name}: its key does not match the member with that name",
+            hint="two hosts have the same name, or the host was reinstalled; run edgek node "
+            f"remove {cert.name}, then edgek join on it",
+        )
+    return PeerIdentity(cert.name, cert.node_id, cert.public_key, remote)
+
+
+def _check_unknown(cert: Certified, directory: Directory, now: float) -> None:
+    if directory.is_deleted(cert.name):
+        raise Removed(
+            f"talk to {cert.name}: it was removed from this cluster",
+            hint="to add it again, run edgek token create on a member, then edgek join on it",
+        )
+    if not cert.valid_at(now):
+        raise PeerRefused(
+            f"talk to {cert.name}: it is not a known member, and its certificate has expired or "
+            "is not valid yet",
+            hint="check the clocks of both hosts; if it has just joined, try again shortly",
+        )

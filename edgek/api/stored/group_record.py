@@ -1,0 +1,108 @@
+"""The part of an update's record (`updates.py`) that all members of a group have in common.
+
+One node writes it on every member in one commit, so it outlasts the policy and any one member.
+`projects/updates/leaders/group_leader.py` explains the phases.
+"""
+
+from __future__ import annotations
+
+from edgek.api import records, released_texts
+from edgek.api.duration import Duration
+from edgek.api.kinds import workloadpolicy
+from edgek.api.kinds.workloadpolicy import KEEP_SNAPSHOTS, PolicyRollback
+from edgek.util.classes import asdict, frozen
+
+PHASES = (
+    "Waiting",
+    "Fetching",
+    "Stopping",
+    "Switching",
+    "Probation",
+    "Reverting",
+    "RolledBack",
+    "Passed",
+)
+WAITING, FETCHING, STOPPING, SWITCHING, PROBATION, REVERTING, ROLLED_BACK, PASSED = PHASES
+# On a member: the number of a passed attempt to roll back. The leader may add why it refuses.
+UNDO = f"{records.PREFIX}undo"
+UNDONE = released_texts.UNDONE  # the fault of that rollback
+REQUESTED, FAILED = "Requested", "Failed"
+UPDATE, SNAPSHOT, RESTORE = "Update", "Snapshot", "Restore"  # the purposes of an attempt
+# These stand in for a policy's name: in an attempt of the whole project, and on the workloads that
+# a restore has put back although they are in no group.
+PROJECT, UNGROUPED = "(project)", "(none)"
+
+
+@frozen(kw_only=True)
+class Group:
+    policy: str  # its name
+    phase: str = WAITING
+    leader: str = ""  # the node that decides; "" in a record that one member has for itself
+    members: tuple[str, ...] = ()  # uids
+    judged: tuple[str, ...] = ()  # the uids of the members that must pass
+    claims: tuple[str, ...] = ()  # what a rollback restores. If there are none, nothing is stopped.
+    snapshot: str = ""  # the name of each claim's snapshot
+    jobs: tuple[str, ...] = ()  # the uids of the awaited Jobs that had ended before the snapshot
+    migrations: tuple[str, ...] = ()  # the names of the Jobs that a rollback runs again
+    replaced: tuple[str, ...] = ()  # the uids of the Jobs that were replaced to run new digests
+    probation: str = ""  # This and the next two are for the members that have no rule.
+    deadline: str = ""
+    keep: int = KEEP_SNAPSHOTS
+    cause: str = ""  # the uid of the member that failed last
+    fault: str = ""
+    reason: str = ""  # of `fault`: REQUESTED or FAILED. An older leader gives none.
+    earlier: tuple[str, ...] = ()  # once passed: "UID HASH" of each template that it replaced
+    # The remaining fields are only for an attempt that takes a restore point, named `snapshot`.
+    # Until that is taken, `claims` has all claims of the point.
+    purpose: str = ""
+    rewound: tuple[str, ...] = ()  # the claims that the restore or a rollback puts back
+    freezes: bool = False  # Unchanged members are only frozen for the point, and keep their pods.
+    request: str = ""  # the id of the request that it serves; "" for an update and its rollback
+    target: str = ""  # the point that a restore goes back to
+    discards: bool = False  # The restore does not save the present.
+    gaps: tuple[str, ...] = ()  # "SINCE UNTIL" of the spans that restores have cut out of the data
+    # What its point leaves out, as CLAIM or CLAIM/PATH: in an update after a failed snapshot, and
+    # in a restore because the folder was removed.
+    without: tuple[str, ...] = ()
+    why_without: str = ""  # that failure
+    lacks: tuple[str, ...] = ()  # the places of which an update has no copy, with no kept answer
+    ran: tuple[str, ...] = ()  # the names of members whose new version ran before a further edit
+    was_down: bool = False  # A member was deleted and created again after the switch.
+
+    def stored(self) -> dict[str, object]:
+        """Return the record as JSON values. One that a release could have written has no other
+        keys than that release's."""
+        doc = asdict(self)
+        names = list(doc)
+        added = ("reason", *names[names.index("earlier") + 1 :])
+        return {name: value for name, value in doc.items() if value or name not in added}
+
+    @property
+    def is_led(self) -> bool:
+        """Return whether only the leader may change the record."""
+        return self.phase != WAITING and not self.is_over
+
+    @property
+    def is_undone_by_hand(self) -> bool:
+        """Return whether it is rolled back because a person asked for it."""
+        if self.reason:
+            return self.reason == REQUESTED
+        return released_texts.is_undone_by_hand(self.fault)
+
+    @property
+    def is_over(self) -> bool:
+        return self.phase in (ROLLED_BACK, PASSED)
+
+    @property
+    def runs_new(self) -> bool:
+        return self.phase in (SWITCHING, PROBATION)
+
+    def point_with(self, claim: str) -> str:
+        """Return the point in which a restore has saved the claim's present data, or ""."""
+        return "" if self.discards or claim in self.without else self.snapshot
+
+    def rule(self) -> PolicyRollback:
+        probation, deadline = (
+            Duration.parse(t) if t else None for t in (self.probation, self.deadline)
+        )
+        return PolicyRollback(probation=probation, deadline=deadline, data=workloadpolicy.RESTORE)

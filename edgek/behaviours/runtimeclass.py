@@ -1,9 +1,0 @@
-"""How RuntimeClasses are shown."""
-
-from __future__ import annotations
-
-from edgek.api.kinds.runtimeclass import RuntimeClass
-from edgek.behaviours.base import Behaviour
-from edgek.printers.tables import AGE, NAME, Column, at
-
-RUNTIME_CLASS = Behaviour(kind=RuntimeClass, columns=(NAME, Column("Handler", at("handler")), AGE))

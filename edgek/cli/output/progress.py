@@ -1,0 +1,30 @@
+"""Shows on a terminal how far the agent is with a slow answer."""
+
+from __future__ import annotations
+
+import json
+import sys
+
+from edgek.cli.terminal import Verbatim
+from edgek.client.failure import printable
+from edgek.util.humanize import binary_size
+
+
+def show(text: str) -> None:
+    """Replace the line with the agent's latest report."""
+    report = json.loads(text)
+    line = report["phase"]
+    if report["total"]:
+        done_bytes = min(report["done"], report["total"])
+        line += f": {binary_size(done_bytes)} of {binary_size(report['total'])}"
+    _draw(printable(line))
+
+
+def clear() -> None:
+    _draw("")
+
+
+def _draw(line: str) -> None:
+    if sys.stderr.isatty():
+        sys.stderr.write(Verbatim(f"\r\033[K{line}"))
+        sys.stderr.flush()

@@ -1,0 +1,48 @@
+"""How a procedure or the client talks to a person. `cli/console.py` has the terminal's console."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Protocol
+
+from edgek.client.failure import Failure
+
+
+class Console(Protocol):
+    """Every text may quote other people's, so a console makes its control characters visible."""
+
+    @property
+    def can_ask(self) -> bool:
+        """Whether a person is there to answer."""
+
+    def say(self, text: str) -> None:
+        """Print a part of the result."""
+
+    def note(self, text: str) -> None:
+        """Print a warning or a remark, which is no part of the result."""
+
+    def progress(self, lines: Sequence[str]) -> None:
+        """Show these lines in place of the previous ones. No lines erase them."""
+
+    def confirm(self, question: str, *, default: bool = False) -> bool:
+        """Ask a question, and return whether the answer is yes."""
+
+    def prompt(
+        self,
+        question: str,
+        *,
+        default: str | None = None,
+        choices: Sequence[str] = (),
+        hidden: bool = False,
+    ) -> str:
+        """Ask for a text, or for one of the `choices`. A `hidden` answer is not echoed."""
+
+
+def require_consent(console: Console, question: str = "Go on?", *, yes: bool) -> None:
+    """Raises Failure unless the person agrees, or has agreed beforehand with --yes."""
+    if yes:
+        return
+    if not console.can_ask:
+        raise Failure("nothing was changed: there is no terminal to ask", "to agree, add --yes")
+    if not console.confirm(question):
+        raise Failure("nothing was changed")

@@ -1,0 +1,392 @@
+"""A minimal HTTP client for the agent's socket or TLS port. Libraries take too long to import.
+
+It uses one keep-alive connection for one request at a time, and skips the unread part of a response
+before the next request. It handles only what the agent sends: bodies with Content-Length, chunked
+bodies, 101 for WebSockets, and 102 with the progress of long work, which a terminal is shown.
+"""
+
+from __future__ import annotations
+
+import os
+import socket
+import struct
+import sys
+from collections.abc import Iterator
+from contextlib import suppress
+
+from edgek.api import released_texts
+from edgek.client import caller, destination
+from edgek.client.failure import Failure
+
+SOCKET_DEFAULT = "/run/edgek/edgek.sock"
+CONNECT_TIMEOUT_S = 5.0
+ANSWER_TIMEOUT_S = 60.0  # of silence; streams have no limit but the server's bookmarks
+PROGRESS_HEADER = "edgek-progress"  # as in `util/progress.py`, which is slow to import
+WAIT_S_MAX = 86_400.0  # the kernel counts milliseconds in 31 bits
+READ_BYTES = 65_536
+HEAD_BYTES_MAX = 65_536
+
+
+class Answer:
+    """A response. Read it once, with `body()`, `json()`, `chunks()` or `lines()`."""
+
+    def __init__(self, client: Client, status: int, headers: dict[str, str]) -> None:
+        self.status = status
+        self.headers = headers
+        self._client = client
+        self.endless = False  # A watch, which never ends by itself.
+        self.is_read = False  # The body was read to its end.
+        self._chunks: Iterator[bytes] | None = None
+
+    def body(self) -> bytes:
+        return b"".join(self.chunks())
+
+    def text(self) -> str:
+        return self.body().decode("utf-8", "replace")
+
+    def json(self) -> dict:  # type: ignore[type-arg]
+        import json
+
+        document: dict = json.loads(self.body())  # type: ignore[type-arg]
+        return document
+
+    def chunks(self) -> Iterator[bytes]:
+        """Iterate over the unread part of the body."""
+        if self._chunks is None:
+            self._chunks = self._read()
+        return self._chunks
+
+    def _read(self) -> Iterator[bytes]:
+        if "chunked" in self.headers.get("transfer-encoding", ""):
+            yield from self._client.read_chunked()
+        else:
+            yield from self._client.read_length(int(self.headers.get("content-length", "0")))
+        self.is_read = True
+
+    def lines(self) -> Iterator[bytes]:
+        rest = b""
+        for chunk in self.chunks():
+            *whole, rest = (rest + chunk).split(b"\n")
+            yield from whole
+        if rest:
+            yield rest
+
+
+class Client:
+    """Connects at the first request. Paths are given percent-encoded."""
+
+    def __init__(self, path: str = "") -> None:
+        self.remote = None if path else destination.remote()
+        local = path or os.environ.get("EDGEK_SOCKET") or SOCKET_DEFAULT
+        self.path = self.remote.url if self.remote else local
+        self._socket: socket.socket | None = None
+        self._buffer = b""
+        self._last: Answer | None = None
+
+    def request(
+        self,
+        method: str,
+        path: str,
+        body: bytes | None = None,
+        *,
+        kind: str = "application/json",
+        accept: str = "application/json",
+    ) -> Answer:
+        """Raises Failure for an unreachable agent and for answers of 400 and above."""
+        answer = self.send(method, path, body, {"content-type": kind, "accept": accept})
+        if answer.status >= 400:
+            raise failure_of(answer)
+        return answer
+
+    def get(self, path: str) -> dict:  # type: ignore[type-arg]
+        return self.request("GET", path).json()
+
+    def exists(self, path: str) -> bool:
+        try:
+            self.request("GET", path).body()
+        except Failure as failure:
+            if failure.reason != "NotFound":
+                raise
+            return False
+        return True
+
+    def stream(self, path: str, accept: str = "application/json") -> Answer:
+        """Send a GET whose body has no timeout."""
+        answer = self.request("GET", path, accept=accept)
+        answer.endless = True
+        self._connected().settimeout(None)
+        return answer
+
+    def send(self, method: str, path: str, body: bytes | None, headers: dict[str, str]) -> Answer:
+        """Return the response, whatever its status. Raises Failure if there is none."""
+        head = f"{self._head(method, path)}user-agent: {caller.current.name()}\r\n"
+        head += f"{PROGRESS_HEADER}: 1\r\n"
+        head += "".join(f"{k}: {v}\r\n" for k, v in headers.items())
+        if body is not None:
+            if b"\\udc" in body and headers.get("content-type", "").endswith("json"):
+                _require_text(body)
+            head += f"content-length: {len(body)}\r\n"
+        data = head.encode("latin-1") + b"\r\n" + (body or b"")
+        self._skip_unread()
+        connected = self._connected()
+        connected.settimeout(ANSWER_TIMEOUT_S)
+        try:
+            connected.sendall(data)
+        except self._refused_early():
+            pass  # The response says why.
+        except OSError as error:
+            raise self._lost(error) from error
+        self._last = self._read_head()
+        return self._last
+
+    def upload(self, path: str, chunks: Iterator[bytes]) -> Answer:
+        """POST a body of any size, and wait for the answer however long it takes. If `chunks`
+        raises, the agent sees a body without an end. Raises Failure as `request` does."""
+        head = f"{self._head('POST', path)}transfer-encoding: chunked\r\n"
+        head += "content-type: application/x-tar\r\n\r\n"
+        self._skip_unread()
+        try:
+            chunk = next(chunks, b"")  # The producer may take longer to start than the agent waits.
+            connected = self._connected()
+            connected.settimeout(None)
+            with suppress(ConnectionError, *self._refused_early()):  # The response says why.
+                connected.sendall(head.encode("latin-1"))
+                while chunk:
+                    connected.sendall(b"%x\r\n%b\r\n" % (len(chunk), chunk))
+                    chunk = next(chunks, b"")
+                connected.sendall(b"0\r\n\r\n")
+        except BaseException:
+            self.close()
+            raise
+        self._last = self._read_head()
+        if self._last.status >= 400:
+            raise failure_of(self._last)
+        return self._last
+
+    def require_socket(self, verb: str, hint: str) -> None:
+        """Raises Failure if a kubeconfig is in use."""
+        if self.remote:
+            raise Failure(f"edgek {verb} works only on a node, and not with a kubeconfig", hint)
+
+    def _head(self, method: str, path: str) -> str:
+        head = f"{method} {path} HTTP/1.1\r\nhost: edgek\r\n"
+        if self.remote and self.remote.token:
+            head += f"authorization: Bearer {self.remote.token}\r\n"
+        return head
+
+    def _refused_early(self) -> tuple[type[OSError], ...]:
+        """What sending raises when the agent has answered and closed the connection."""
+        if not self.remote:
+            return (BrokenPipeError,)
+        import ssl
+
+        return ConnectionError, ssl.SSLEOFError
+
+    def _skip_unread(self) -> None:
+        """Skip the rest of the previous response, or else close the connection.
+
+        After Ctrl-C or a timeout, what is left of a response would be taken for the next one.
+        """
+        last, self._last = self._last, None
+        if self._socket is None:
+            return
+        if last is None or last.endless:
+            self.close()
+            return
+        for _ in last.chunks():
+            pass
+        if not last.is_read:
+            self.close()
+
+    def raw(self) -> tuple[socket.socket, bytes]:
+        """After a 101 response, return the socket and the bytes already read from it."""
+        ahead, self._buffer = self._buffer, b""
+        if self.remote:
+            from edgek.client import tls
+
+            self._socket = tls.unwrapped(self._connected())
+        return self._connected(), ahead
+
+    def abort(self) -> None:
+        """Make a read in another thread raise Failure."""
+        if self._socket is not None:
+            socket.socket.shutdown(self._socket, socket.SHUT_RDWR)  # It leaves TLS state alone.
+
+    def wait_closed(self, seconds: float) -> bool:
+        """Whether the agent ends this idle connection in that time, as it does when it stops."""
+        if self._socket is None:
+            return True
+        self._socket.settimeout(min(seconds, WAIT_S_MAX))
+        try:
+            return not self._socket.recv(1)
+        except TimeoutError:
+            return False
+        except OSError:
+            return True
+        finally:
+            self.close()
+
+    def close(self) -> None:
+        if self._socket is not None:
+            self._socket.close()
+            self._socket = None
+            self._buffer = b""
+
+    # --- reading ---------------------------------------------------------------------------
+
+    def read_length(self, length: int) -> Iterator[bytes]:
+        while length:
+            if not self._buffer:
+                self._fill()
+            part, self._buffer = self._buffer[:length], self._buffer[length:]
+            length -= len(part)
+            yield part
+
+    def read_chunked(self) -> Iterator[bytes]:
+        while size := int(self._line().partition(b";")[0], 16):
+            yield from self.read_length(size)
+            self._line()
+        while self._line():
+            pass  # trailers
+
+    def _read_head(self) -> Answer:
+        """Read up to the head of the final response."""
+        answer = self._read_any_head()
+        if answer.status != 102:
+            return answer
+        try:
+            while answer.status == 102:
+                caller.current.show_progress(answer.headers[PROGRESS_HEADER])
+                answer = self._read_any_head()
+        finally:
+            caller.current.show_progress("")
+        return answer
+
+    def _read_any_head(self) -> Answer:
+        status = int(self._line().split(b" ", 2)[1])
+        headers: dict[str, str] = {}
+        while line := self._line():
+            name, _, value = line.decode("latin-1").partition(":")
+            headers[name.lower()] = value.strip()
+            if name.lower() == "warning":  # There may be several.
+                warn(value.strip())
+        if status == 100:
+            return self._read_any_head()
+        return Answer(self, status, headers)
+
+    def _line(self) -> bytes:
+        while b"\r\n" not in self._buffer:
+            if len(self._buffer) > HEAD_BYTES_MAX:
+                raise Failure(f"read answer: {self.path} does not speak HTTP")
+            self._fill()
+        line, _, self._buffer = self._buffer.partition(b"\r\n")
+        return line
+
+    def _fill(self) -> None:
+        try:
+            data = self._connected().recv(READ_BYTES)
+        except TimeoutError as error:
+            raise Failure(
+                f"read answer: the agent on {self.path} did not answer in {ANSWER_TIMEOUT_S:.0f} s",
+                "see its log: journalctl -u edgek",
+                reason="Timeout",
+            ) from error
+        except OSError as error:
+            raise self._lost(error) from error
+        if not data:
+            raise self._lost(None)
+        self._buffer += data
+
+    # --- connecting ------------------------------------------------------------------------
+
+    def _connected(self) -> socket.socket:
+        if self._socket is None:
+            self._socket = self._connect()
+        return self._socket
+
+    def _connect(self) -> socket.socket:
+        if self.remote:
+            from edgek.client import tls
+
+            return tls.connect(self.remote)
+        made = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+        # Not settimeout: a non-blocking connect does not wait for room among those that wait to
+        # be accepted, it fails at once.
+        _limit_sending(made, CONNECT_TIMEOUT_S)
+        try:
+            made.connect(self.path)
+            _limit_sending(made, 0)
+        except BlockingIOError as error:
+            made.close()
+            raise Failure(
+                f"connect to {self.path}: not accepted within {CONNECT_TIMEOUT_S:.0f} s",
+                "the agent is overloaded or stuck; see its log: journalctl -u edgek",
+                reason="Timeout",
+            ) from error
+        except PermissionError as error:
+            made.close()
+            raise Failure(
+                f"connect to {self.path}: permission denied",
+                "put sudo in front, or add yourself to group edgek: "
+                "sudo usermod -aG edgek $USER, then log in again",
+                reason="Forbidden",
+            ) from error
+        except OSError as error:
+            made.close()
+            raise Failure(
+                f"no agent answers on {self.path} ({error.strerror or error})",
+                "start it with systemctl start edgek (or: edgek agent), or set EDGEK_SOCKET; "
+                "on another machine, use --kubeconfig",
+                reason="ServiceUnavailable",
+            ) from error
+        return made
+
+    def _lost(self, error: OSError | None) -> Failure:
+        self.close()
+        if self.remote:
+            from edgek.client import tls
+
+            if refused := tls.refusal(self.remote, error):
+                return refused
+        why = f": {error.strerror}" if error is not None else ""
+        hint = "it may be restarting; try again, or see journalctl -u edgek"
+        if self.remote:
+            hint = "your credential or role may have ended, or the agent stopped; try again to see"
+        return Failure(
+            f"the agent on {self.path} closed the connection{why}",
+            hint,
+            reason="Disconnected",
+        )
+
+
+def warn(warning: str) -> None:
+    """Print an HTTP Warning header (299 - "text") on stderr, as kubectl does."""
+    sys.stderr.write(f"Warning: {warning.partition(' - ')[2].strip(chr(34)) or warning}\n")
+
+
+def _limit_sending(made: socket.socket, seconds: float) -> None:
+    """How long a blocking connect or send may wait; 0: for ever."""
+    made.setsockopt(socket.SOL_SOCKET, socket.SO_SNDTIMEO, struct.pack("ll", int(seconds), 0))
+
+
+def failure_of(answer: Answer) -> Failure:
+    """Turn the Status in an error response into a Failure."""
+    body = answer.text()
+    try:
+        import json
+
+        status = json.loads(body)
+        text, hint = released_texts.message_and_hint(status)
+        reason = str(status.get("reason", ""))
+    except (ValueError, KeyError, TypeError):
+        return Failure(f"the agent answered {answer.status}: {body[:200]}")
+    failure = Failure(text, hint, reason=reason)
+    failure.facts = released_texts.facts_of_status(status)
+    return failure
+
+
+def _require_text(body: bytes) -> None:
+    """Raise UnicodeError if the JSON has a lone surrogate, as from an argument that is not text."""
+    import json
+
+    json.dumps(json.loads(body), ensure_ascii=False).encode()

@@ -1,0 +1,28 @@
+"""Has a new BackupSchedule save folders, and leaves that choice of a stored one as it is."""
+
+from __future__ import annotations
+
+from attrs import evolve
+
+from edgek.api import levels
+from edgek.api.cluster import Member
+from edgek.api.kinds.backupschedule import FOLDERS, FOLDERS_LEVEL, BackupSchedule
+from edgek.api.stored.home import HOME
+from edgek.controllers.admission.request import Request
+
+
+def include_folders(request: Request) -> Request:
+    """A schedule that arrives with a home node is not new: a restore or a join has brought it."""
+    if request.doc["kind"] != BackupSchedule.KIND or request.delete or request.subresource:
+        return request
+    meta, value = request.doc["metadata"], None
+    stated = meta.get("annotations") or {}
+    if request.old is not None:
+        value = (request.old["metadata"].get("annotations") or {}).get(FOLDERS)
+    elif HOME not in stated and request.config is not None:
+        older = levels.lacking(FOLDERS_LEVEL, request.view.list(Member), request.config.node_name)
+        value = None if older else "true"
+    if value is None:
+        return request
+    meta = {**meta, "annotations": {FOLDERS: value, **stated}}
+    return evolve(request, doc={**request.doc, "metadata": meta})

@@ -1,0 +1,138 @@
+"""Lists every known copy of a claim's data, and words the advice for a claim in trouble.
+
+The functions are pure. The store knows the volumes and the replicas. Only their own hosts know
+snapshots, the trash and orphaned directories, and only a repository its backups, so the caller
+passes those in if it has asked.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from edgek.api.core import Node
+from edgek.api.kinds import persistentvolume as pv
+from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.machinery import times
+from edgek.api.meta import ObjectKey
+from edgek.cluster.cache import claims
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.controllers.claims import replicas
+from edgek.controllers.claims.space import report_on
+from edgek.util.classes import frozen
+
+BOUND, RELEASED, REPLICA = "bound", "released", "replica"
+SNAPSHOT, TRASH, ORPHAN, BACKUP = "snapshot", "trash", "orphan", "backup"
+NO_DISK = "its disk is not there or cannot be used"
+_WORDS = {BOUND: "volume", RELEASED: "released volume", TRASH: "trash entry"}
+
+
+@frozen(kw_only=True)
+class KnownCopy:
+    kind: str
+    name: str  # of the volume, the VolumeReplica, the snapshot or the entry; or SCHEDULE/ID
+    node: str  # "" for a shared volume
+    time: float | None  # of its data; None if that is unknown, or the volume is in use
+    epoch: int  # of the volume whose data it has
+    reachable: bool = True
+    problem: str = ""  # why its node cannot read it
+    taken: bool = False  # It is a backup, or a replica or a snapshot that is in the trash.
+    origin: tuple[str, int] = ("", 0)  # its claim's uid and its epoch, even if that claim is gone
+    cluster: str = ""  # the id of the cluster that made this backup, unless that is this one
+    foreign: bool = False  # This cluster was not restored from that one, so the data is not its.
+
+    def is_usable(self) -> bool:
+        return self.reachable and not self.problem
+
+
+def of(
+    claim: PersistentVolumeClaim, snapshot: Snapshot, on_disk: Iterable[KnownCopy] = ()
+) -> list[KnownCopy]:
+    """Return the copies, best first: the usable ones, then by epoch, then by time. Foreign
+    backups come last, even after the unusable copies."""
+    return ranked([*_volumes(claim, snapshot), *_replicas(claim, snapshot), *on_disk])
+
+
+def ranked(found: Iterable[KnownCopy]) -> list[KnownCopy]:
+    every = list(found)
+    return sorted(
+        every,
+        key=lambda c: (
+            c.foreign,
+            not c.is_usable(),
+            -c.epoch,
+            c.kind != BOUND,
+            is_covered(c, every),
+            -(c.time or 0),
+            c.name,
+        ),
+    )
+
+
+def is_covered(copy: KnownCopy, among: Iterable[KnownCopy]) -> bool:
+    """Return whether a `taken` copy is from one of these volumes, or from an earlier one.
+    Their times cannot tell, as a volume has that of its last write."""
+    uid, epoch = copy.origin
+    volumes = (each.origin for each in among if each.is_usable() and not each.taken)
+    return copy.taken and any(of_uid == uid and of_epoch >= epoch for of_uid, of_epoch in volumes)
+
+
+def advice(claim: PersistentVolumeClaim, snapshot: Snapshot) -> str:
+    """Return the end of a message about a lost, unusable or doubled volume."""
+    command = f"`{recover_command(claim.key)}` lists its copies and goes on from one"
+    found = [copy for copy in of(claim, snapshot) if copy.kind != BOUND]
+    others = [c for c in found if not c.problem] or [c for c in found if c.kind == REPLICA]
+    if not others:
+        return command
+    best = others[0]
+    where = f"on node {best.node}" + ("" if best.reachable else " (unreachable)")
+    when = "" if best.time is None else f", with the data of {times.epoch_to_wire(best.time)}"
+    when += f", but {NO_DISK}" if best.problem else ""
+    named = f"{_WORDS.get(best.kind, best.kind)} {best.name} {where}{when}"
+    return f"it has the {named}; a snapshot or the trash may have newer data; {command}"
+
+
+def recover_command(claim: ObjectKey) -> str:
+    return f"edgek volume recover {claim.namespace}/{claim.name}"
+
+
+def problem_of(volume: PersistentVolume, snapshot: Snapshot) -> str:
+    """Return what the node of a local volume has last reported to be wrong with it, or ""."""
+    node = snapshot.get(Node, "", volume.node())
+    report = report_on(node, volume) if node is not None else None
+    return report.problem or "" if report is not None else ""
+
+
+def _volumes(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Iterator[KnownCopy]:
+    bound, every = claims.volumes_of(claim, snapshot), claims.every_volume_of(claim, snapshot)
+    for volume in every:
+        time = volume.time(pv.WRITTEN_AT) or volume.time(pv.ACCOUNTED_UNTIL)
+        if pv.DISCARD in volume.metadata.annotations:  # It has been held since the switch.
+            later = (v.metadata.creation_timestamp for v in every if v.epoch() > volume.epoch())
+            time = min(map(times.to_epoch, filter(None, later)), default=None)
+        if volume in bound:
+            away = snapshot.presence.away.get(volume.node())
+            time = away.since if away is not None and not away.is_unseen else None
+        yield KnownCopy(
+            kind=BOUND if volume in bound else RELEASED,
+            name=volume.metadata.name,
+            node=volume.node(),
+            time=time,
+            epoch=volume.epoch(),
+            reachable=not (volume.node() and replicas.is_lost(volume.node(), snapshot)),
+            problem=problem_of(volume, snapshot),
+        )
+
+
+def _replicas(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Iterator[KnownCopy]:
+    for replica in replicas.replicas_of(claim.key, snapshot):
+        if (copy := replica.status.copy) is not None:
+            yield KnownCopy(
+                kind=REPLICA,
+                name=replica.metadata.name,
+                node=copy.node,
+                time=times.to_epoch(copy.time),
+                epoch=copy.epoch,
+                reachable=not replicas.is_lost(copy.node, snapshot),
+                problem=replicas.disk_problem(replica, copy.node, snapshot),
+            )

@@ -1,0 +1,265 @@
+"""The rules for VolumeReplicas: where a copy goes, how long it stays, and who waits for it.
+
+The volume's node chooses the target, stores that choice durably, and then sends the passes. Both it
+and the copy's node write the status, and each only moves `status.copy` forward. The functions are
+pure; `edgek/storage/replicas` applies them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from edgek.api import levels
+from edgek.api.cluster import Member
+from edgek.api.core import Node
+from edgek.api.kinds import persistentvolume as pv
+from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.kinds.volumereplica import ReplicaCopy, VolumeReplica
+from edgek.api.machinery import times
+from edgek.api.meta import ObjectKey
+from edgek.cluster.cache import claims
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.ownership import weight
+from edgek.cluster.replication.copies import Copies
+from edgek.controllers.claims import folders, matching
+from edgek.controllers.claims.protection import consumers
+from edgek.controllers.claims.space import data_bytes, report_on, storage_on
+from edgek.util.humanize import binary_size
+
+POINTS_LEVEL = 5  # With all members at this level, the replicas of a project pass together.
+NOBODY = Copies()
+PREFIX = "replica-"  # of a copy's name, which the VolumeReplica's uid follows
+
+
+def copy_name(replica: VolumeReplica, snapshot: Snapshot) -> str:
+    """The name includes the claim's uid, so that a new claim never replaces an old one's copy."""
+    claim = claim_of(replica, snapshot)
+    return f"{PREFIX}{replica.metadata.uid}-{((claim and claim.metadata.uid) or '')[:8]}"
+
+
+def replicas_of(claim: ObjectKey, snapshot: Snapshot) -> list[VolumeReplica]:
+    return list(snapshot.indexed(VolumeReplica, "claim", f"{claim.namespace}/{claim.name}"))
+
+
+def claim_of(replica: VolumeReplica, snapshot: Snapshot) -> PersistentVolumeClaim | None:
+    return snapshot.get(PersistentVolumeClaim, replica.key.namespace, replica.spec.claim_name)
+
+
+def volume_of(replica: VolumeReplica, snapshot: Snapshot) -> PersistentVolume | None:
+    claim = claim_of(replica, snapshot)
+    return claims.volume_of(claim, snapshot) if claim is not None else None
+
+
+def is_newer(one: ReplicaCopy, other: ReplicaCopy | None) -> bool:
+    return other is None or (one.epoch, one.time) > (other.epoch, other.time)
+
+
+def age_s(copy: ReplicaCopy, now: float) -> float:
+    """Return the copy's age, which is negative if this node's clock is behind."""
+    return now - times.to_epoch(copy.time)
+
+
+def is_removed(node: str, snapshot: Snapshot) -> bool:
+    """Return whether a person removed the node. One that is merely missing does not count."""
+    key = ObjectKey(Member.KIND, "", node)
+    member = snapshot.find(key)
+    return snapshot.is_deleted(key) if member is None else bool(member.metadata.deletion_timestamp)
+
+
+def is_lost(node: str, snapshot: Snapshot) -> bool:
+    return node in snapshot.presence.away or is_removed(node, snapshot)
+
+
+def disk_problem(replica: VolumeReplica, name: str, snapshot: Snapshot) -> str:
+    """Return what that node reports to be wrong with the disk for the replica's copy, or ""."""
+    node, claim = snapshot.get(Node, "", name), claim_of(replica, snapshot)
+    if node is None or claim is None:
+        return ""
+    storage = storage_on(node, folder_class(claim, snapshot) or claims.class_name(claim, snapshot))
+    return storage.problem or "" if storage is not None else ""
+
+
+def folder_class(claim: PersistentVolumeClaim, snapshot: Snapshot) -> str:
+    """Return the class for the copies of a claim that is or was on a folder, or else ""."""
+    known = claims.every_volume_of(claim, snapshot)
+    own = claims.storage_class(claims.class_name(claim, snapshot), snapshot)
+    has_left = claim.recorded_epoch() > 1 and not (own and own.provisions())
+    if not (claim.folder() or has_left or any(volume.is_folder() for volume in known)):
+        return ""
+    newest = max(known, key=PersistentVolume.epoch, default=None)
+    return claims.local_class((newest and newest.spec.storage_class_name) or "", snapshot)
+
+
+def why_unsupported(volume: PersistentVolume, snapshot: Snapshot) -> str:
+    name = volume.metadata.name
+    if volume.is_shared():
+        return f"volume {name} is on a file server, and only local volumes have replicas"
+    problem = folders.why_fixed(volume, snapshot)
+    return f"volume {name} cannot have a replica: {problem}" if problem else ""
+
+
+def pass_together(snapshot: Snapshot) -> bool:
+    """Return whether all members can keep a project's replicas as one restore point."""
+    every = snapshot.list(Member)
+    return bool(every) and not levels.lacking(POINTS_LEVEL, every)
+
+
+def siblings(
+    replica: VolumeReplica, volume: PersistentVolume, snapshot: Snapshot
+) -> list[tuple[VolumeReplica, PersistentVolume]]:
+    """Return the replicas and volumes of the project's other claims on the volume's node. There are
+    none beside an older member."""
+    if not pass_together(snapshot):
+        return []
+    found = []
+    for other in snapshot.list(VolumeReplica, replica.key.namespace):
+        source = volume_of(other, snapshot)
+        is_beside = source is not None and source.node() == volume.node() and source != volume
+        if source and is_beside and source.has_data() and not why_unsupported(source, snapshot):
+            found.append((other, source))
+    return found
+
+
+def target(
+    replica: VolumeReplica, volume: PersistentVolume, snapshot: Snapshot, now: float
+) -> tuple[str, str]:
+    """Return the node that should get the next pass, or "" and why there is none.
+
+    A chosen node is kept until it has been unreachable for so long that its copy is stale, because
+    another one needs the whole volume. It gives way to the node of the project's other replicas.
+    """
+    named, current = replica.spec.node_name, replica.status.node or ""
+    away = snapshot.presence.away
+    if named and named != volume.node():
+        node = snapshot.get(Node, "", named)
+        if node is None:
+            return "", f"there is no node {named}; correct or remove spec.nodeName"
+        if named in away:
+            return "", f"node {named} is unreachable"
+        problem = _why_unfit(node, volume, snapshot, has_copy=named == current)
+        return ("", f"node {named} {problem}") if problem else (named, "")
+    if current in away and away[current].for_s(now) < replica.spec.stale_after_s():
+        return "", f"node {current} is unreachable"
+    others = (r for r in replicas_of(claim_key(replica), snapshot) if r.key != replica.key)
+    # Of two replicas that chose one node at the same time, the one with the lower name keeps it.
+    taken = {
+        r.spec.node_name or r.status.node
+        for r in others
+        if r.spec.node_name or r.status.node != current or r.key < replica.key
+    }
+    beside = siblings(replica, volume, snapshot)
+    in_use = {current, *(other.status.node for other, _ in beside)}
+    fit, problems = [], []
+    for node in snapshot.list(Node):
+        name = node.metadata.name
+        if name == volume.node() or is_removed(name, snapshot):
+            continue
+        if name in away or name in taken:
+            problem = "is unreachable" if name in away else "has another replica of the claim"
+        elif node.spec.unschedulable and name not in in_use:
+            problem = "is cordoned"
+        else:
+            problem = _why_unfit(node, volume, snapshot, has_copy=name == current)
+        if problem:
+            problems.append(f"{name} {problem}")
+        else:
+            fit.append(node)
+    if not fit:
+        reasons = "; ".join(problems[:3]) or "the cluster has no other node"
+        return "", f"no node can keep the copy: {reasons}"
+    best = fit[0] if len(fit) == 1 else _best(fit, [(replica, volume), *beside], snapshot)
+    return best.metadata.name, ""
+
+
+def _best(
+    nodes: list[Node], project: list[tuple[VolumeReplica, PersistentVolume]], snapshot: Snapshot
+) -> Node:
+    """Return the node for the first of these replicas. Each of them gives the same order, so they
+    come together on one node."""
+    first, _ = project[0]
+    seed = first.key.namespace if pass_together(snapshot) else first.metadata.uid or ""
+    used = filter(None, (claim_of(replica, snapshot) for replica, _ in project))
+    selectors = [pod.spec.node_selector for claim in used for pod in consumers(claim, snapshot)]
+
+    def rank(node: Node) -> tuple[bool, bool, int, bool, int]:
+        name, labels = node.metadata.name, node.metadata.labels.items()
+        takes_all = not any(
+            _why_unfit(node, volume, snapshot, has_copy=replica.status.node == name)
+            for replica, volume in project
+        )
+        is_named = any(replica.spec.node_name == name for replica, _ in project)
+        present = sum(replica.status.node == name for replica, _ in project)
+        runs_pods = all(selector.items() <= labels for selector in selectors)
+        return takes_all, is_named, present, runs_pods, weight(seed, name)
+
+    return max(nodes, key=rank)
+
+
+def is_being_promoted(name: str, snapshot: Snapshot) -> bool:
+    every = snapshot.list(PersistentVolume)
+    return any(volume.metadata.annotations.get(pv.FROM_COPY) == name for volume in every)
+
+
+def is_unexpected(name: str, claim_uid: str, me: str, snapshot: Snapshot) -> bool:
+    """Return whether no further pass of that copy will come to this node."""
+    uid = name.removeprefix(PREFIX).rpartition("-")[0]
+    if snapshot.tombstoned(uid) or snapshot.tombstoned(claim_uid):
+        return True
+    found = (r.status for r in snapshot.list(VolumeReplica) if r.metadata.uid == uid)
+    return any(me not in (s.node, s.copy and s.copy.node) for s in found)
+
+
+def members(snapshot: Snapshot) -> set[str]:
+    return {m.metadata.name for m in snapshot.list(Member) if not m.metadata.deletion_timestamp}
+
+
+def is_intact(volume: PersistentVolume, snapshot: Snapshot) -> bool:
+    """Return whether the volume's node is reachable and finds nothing wrong with it."""
+    node = snapshot.get(Node, "", volume.node())
+    if node is None or is_lost(volume.node(), snapshot) or snapshot.presence.unheard:
+        return False
+    report = report_on(node, volume)
+    return report is None or not report.problem
+
+
+def holders(claim: ObjectKey, snapshot: Snapshot, me: str) -> frozenset[str]:
+    """Return the other nodes on which a copy of the claim could be promoted."""
+    found = (r.status for r in replicas_of(claim, snapshot))
+    names = (name for s in found for name in (s.node, s.copy.node if s.copy else None))
+    return frozenset(n for n in names if n and n != me and not is_removed(n, snapshot))
+
+
+def has_heard_enough(
+    holding: Collection[str], heard: Collection[str], copies: Copies, snapshot: Snapshot
+) -> bool:
+    """Return whether a node that has just started would know of a promotion by now.
+
+    `heard` are the peers whose writes it has read completely at some time since its start. In a
+    large cluster it has streams to a few members only, and these relay the writes of the rest.
+    """
+    names = members(snapshot)
+    if set(holding) <= set(heard) or 2 * (len(names.intersection(heard)) + 1) > len(names):
+        return True
+    presence = snapshot.presence
+    reachable = 2 * len(names.difference(presence.away)) > len(names)
+    is_sure = not (presence.unheard or presence.starting or copies.awaited or copies.unlinked)
+    return reachable and is_sure and len(copies.confirmed) > 1
+
+
+def claim_key(replica: VolumeReplica) -> ObjectKey:
+    return ObjectKey(PersistentVolumeClaim.KIND, replica.key.namespace, replica.spec.claim_name)
+
+
+def _why_unfit(node: Node, volume: PersistentVolume, snapshot: Snapshot, *, has_copy: bool) -> str:
+    class_name = claims.volume_class(volume, snapshot)
+    storage, of_class = storage_on(node, class_name), claims.storage_class(class_name, snapshot)
+    if of_class is not None and not matching.allows(of_class, node):
+        return f"is outside the allowedTopologies of storage class {class_name}"
+    if storage is None:
+        return f"has not reported on storage class {class_name}"
+    if storage.problem:
+        return f"cannot use storage class {class_name}: {storage.problem}"
+    if not has_copy and (storage.free_bytes or 0) < (needed := data_bytes(volume, snapshot)):
+        return f"has less than {binary_size(needed)} free"
+    return ""

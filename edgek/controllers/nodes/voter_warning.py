@@ -1,0 +1,122 @@
+"""Adds voters, or warns, when a single voter grants all fencing leases. The functions are pure.
+
+The node that creates the cluster is its only voter at first, so restarting its agent would stop
+fenced pods. Once something is fenced and two more members have been live for STAYED_S, this module
+requests that these three become the voters. It does so only for a list that has never changed.
+Later changes are left to users: they know which hosts fail together, and an automatic list would
+change just when membership is unstable.
+
+If there are too few members, a warning appears in an Event, `edgek why`, `edgek status` and `edgek
+voters list`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+
+from edgek.api.cluster import Member
+from edgek.api.machinery import times
+from edgek.api.meta import ObjectKey
+from edgek.api.pod import Pod
+from edgek.api.policies import WorkloadPolicy
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.controllers.ipam.delegation import is_leaving
+from edgek.controllers.partition.failover import Voters
+from edgek.controllers.policies import needs_lease
+from edgek.controllers.runtime.types import DONE, Controller, Notice, Result
+
+VOTERS_ADVISED = 3  # tolerates one failure; five tolerate two, but each renewal costs more
+# How long a host must be a member before it becomes a voter, in case it is removed again at once.
+# Until then, the fenced pods of a new cluster depend on one host.
+STAYED_S = 60.0
+NOTIFIED_MAX = 4096  # Events remembered to avoid repeats; the set is cleared when full
+
+
+def make(voters: Voters) -> Controller:
+    notified: set[tuple[str, str]] = set()  # pod uid, reason
+
+    def reconcile(snapshot: Snapshot, key: ObjectKey, now: float) -> Result:
+        pod = snapshot.get(Pod, key.namespace, key.name)
+        if pod is None or not needs_lease(pod, snapshot):
+            return DONE
+        known = voters.voters_known()
+        if not known:
+            voters.outlook()  # fetches the list; the pod's next change reconciles again
+        if len(known) != 1:
+            return DONE
+        names = candidates(_live(snapshot), known[0])
+        whole = len(names) == VOTERS_ADVISED and known[0] in names
+        if whole and voters.is_first_list():
+            wait_s = max(_stays_in_s(m, now) for m in _live(snapshot) if m.metadata.name in names)
+            if wait_s > 0:
+                return Result(requeue_after_s=wait_s)
+            voters.widen(names)
+            message = f"{', '.join(names)} become the voters; change them with `edgek voters set`"
+            reason, type_ = "VotersChosen", "Normal"
+        else:
+            message = advice(snapshot.list(Member), known)
+            reason, type_ = "OneVoter", "Warning"
+        if (mark := (pod.metadata.uid or "", reason)) in notified:
+            return DONE
+        if len(notified) >= NOTIFIED_MAX:
+            notified.clear()
+        notified.add(mark)
+        return Result(notices=(Notice(pod, type_, reason, message),))
+
+    return Controller(
+        name="advising",
+        reconcile=reconcile,
+        watches={Pod: _key_of_pod, WorkloadPolicy: _keys_of_policy, Member: _keys_of_member},
+    )
+
+
+def candidates(members: Iterable[Member], voter: str) -> list[str]:
+    """Return the recommended voters in order, at most VOTERS_ADVISED of them."""
+    names = [m.metadata.name for m in sorted(members, key=_rank(voter)) if not is_leaving(m)]
+    return sorted(names[:VOTERS_ADVISED])
+
+
+def advice(members: Iterable[Member], voters: Iterable[str]) -> str:
+    """Return advice, including the command to run, if `voters` has one name, and "" otherwise."""
+    voters = list(voters)
+    if len(voters) != 1:
+        return ""
+    problem = f"{voters[0]} is the only voter, so fenced pods stop when its agent restarts"
+    names = candidates(members, voters[0])
+    if len(names) < VOTERS_ADVISED:
+        missing = VOTERS_ADVISED - len(names)
+        more = "one more host" if missing == 1 else f"{missing} more hosts"
+        return f"{problem}. Add {more} (`edgek agent --witness` runs no pods), then set the voters"
+    return f"{problem}. Run: edgek voters set {' '.join(names)}"
+
+
+def _live(snapshot: Snapshot) -> list[Member]:
+    return [m for m in snapshot.list(Member) if m.metadata.name not in snapshot.presence.away]
+
+
+def _stays_in_s(member: Member, now: float) -> float:
+    """Return the seconds until it has been a member long enough, or 0 if the clock went back."""
+    at = member.metadata.creation_timestamp
+    age_s = now - times.to_epoch(at) if at is not None else STAYED_S
+    return STAYED_S - age_s if 0 <= age_s < STAYED_S else 0.0
+
+
+def _rank(voter: str) -> Callable[[Member], tuple[bool, bool, str]]:
+    """Sort current voters first, then witnesses, then by name."""
+    return lambda m: (m.metadata.name != voter, not m.spec.witness, m.metadata.name)
+
+
+def _key_of_pod(pod: Pod, snapshot: Snapshot) -> Iterator[ObjectKey]:
+    if needs_lease(pod, snapshot):
+        yield pod.key
+
+
+def _keys_of_policy(policy: WorkloadPolicy, snapshot: Snapshot) -> Iterator[ObjectKey]:
+    for pod in snapshot.list(Pod, policy.metadata.namespace):
+        yield from _key_of_pod(pod, snapshot)
+
+
+def _keys_of_member(_: Member, snapshot: Snapshot) -> Iterator[ObjectKey]:
+    """Reconcile on Member changes, since a new member may be the third voter."""
+    for pod in snapshot.list(Pod):
+        yield from _key_of_pod(pod, snapshot)

@@ -1,0 +1,184 @@
+"""Whether an object has reached the state that was asked for, and if not, why not.
+
+    Settled     It is as specified, and no change is in progress.
+    Settling    A change is in progress.
+    Unsettled   It will not get there by itself, keeps failing, oscillates, or took longer
+                than PATIENCE_S.
+
+This module has the rules for all kinds. Each kind adds its own in `edgek.status.behaviours`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from datetime import datetime
+from hashlib import blake2s
+from typing import Any
+
+from edgek.api.core import Namespace
+from edgek.api.machinery import times
+from edgek.api.meta import Object, ObjectKey, get_condition
+from edgek.api.pod import Pod
+from edgek.cluster.cache.history import Finding
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.controllers.claims.protection import why_protected
+from edgek.controllers.findings import evidence, findings_of
+from edgek.controllers.lifecycle.gc import gone_owners
+from edgek.controllers.lifecycle.namespace import REMAINING
+from edgek.util.classes import evolve, field, frozen
+
+SETTLED, SETTLING, UNSETTLED = "Settled", "Settling", "Unsettled"
+WARNING = "Warning"  # the state of a Cause only
+
+# An object that is not ready after this time is Unsettled (Kubernetes' progress deadline).
+PATIENCE_S = 600.0
+NAMED_MAX = 3  # a reason names at most this many objects, and otherwise gives their number
+
+
+@frozen
+class Caution:
+    """A warning about the future, such as a certificate that expires soon. It changes no state."""
+
+    text: str
+    remedy: str = ""
+    cause: ObjectKey | None = None  # the object whose warning this one passes on
+    successor: ObjectKey | None = None  # the new claim that has taken the warned claim's place
+
+
+@frozen
+class Settled:
+    state: str  # Settled, Settling, Unsettled
+    reason: str = ""  # shown to users; may be empty
+    since_s: float = 0.0  # seconds in this state, estimated from the object's timestamps
+    findings: tuple[Finding, ...] = ()  # the oscillations of this object itself
+    changes_in_s: float | None = None  # when time alone changes the state or a warning, if known
+    remedy: str = field(default="", kw_only=True)  # what a person can do, with the command
+    # The objects whose own verdicts explain this one. An owner names its parts in `quotes`.
+    causes: tuple[ObjectKey, ...] = field(default=(), kw_only=True)
+    # The objects whose problems the reason passes on. Unlike `causes`, they change no state.
+    quotes: tuple[ObjectKey, ...] = field(default=(), kw_only=True)
+    warnings: tuple[Caution, ...] = field(default=(), kw_only=True)
+    # Roots in one namespace that have the same topic, such as "image web:2", are one cause.
+    topic: str = field(default="", kw_only=True)
+    # The object that is missing or unusable. All roots that lack the same one are one cause.
+    about: ObjectKey | None = field(default=None, kw_only=True)
+    is_rolled_back: bool = field(default=False, kw_only=True)  # So waiting for it is in vain.
+
+
+@frozen
+class Cause:
+    """One problem, warning or change in progress. `edgek.status.explain.causes` finds them."""
+
+    key: ObjectKey  # the object that a person wrote
+    source: ObjectKey  # the object at fault: that one, or one that it owns
+    state: str  # Unsettled, Warning or Settling
+    reason: str
+    remedy: str = ""
+    since_s: float = 0.0
+    affects: tuple[ObjectKey, ...] = ()  # other objects that a person wrote
+    recurring: bool = False  # It is an oscillation.
+    topic: str = ""  # what tells it from every other cause
+    successor: ObjectKey | None = None  # as in Caution
+
+    @property
+    def id(self) -> str:
+        """It is the same on every host, for as long as the problem lasts."""
+        text = self.topic or f"{self.state} {self.key}"
+        return blake2s(text.encode(errors="replace"), digest_size=6).hexdigest()
+
+
+@frozen
+class Summary:
+    """The whole cluster: its worst state, and every object that is not settled, worst first."""
+
+    state: str
+    reason: str
+    objects: tuple[tuple[ObjectKey, Settled], ...]
+    causes: tuple[Cause, ...] = ()  # Unsettled, then Warning, then Settling
+
+
+Judge = Callable[[Any, Snapshot, float], Settled]
+
+
+def judge(obj: Object, snapshot: Snapshot, now: float, of_kind: Judge | None) -> Settled:
+    """Return the state of one object. `of_kind` decides unless the object is being deleted."""
+    if obj.metadata.deletion_timestamp is not None:
+        return _terminating(obj, snapshot, now)
+    owners = obj.metadata.owner_references
+    if owners and len(gone_owners(obj, snapshot)) == len(owners):
+        return Settled(SETTLING, f"its {owners[0].kind} was deleted, so it will be deleted too")
+    verdict = (of_kind or at_rest)(obj, snapshot, now)
+    found = findings_of(obj, snapshot, now)
+    if not found:
+        return verdict
+    remembered = oscillating((*verdict.findings, *found), now)
+    remembered = evolve(remembered, warnings=verdict.warnings)
+    if verdict.state == UNSETTLED and not verdict.findings:
+        remedy = "; ".join(filter(None, (remembered.remedy, verdict.remedy)))
+        reason = f"{remembered.reason}; {verdict.reason}"
+        return evolve(remembered, reason=reason, remedy=remedy, quotes=verdict.quotes)
+    return remembered
+
+
+def oscillating(findings: tuple[Finding, ...], now: float) -> Settled:
+    """Return the verdict for an object with these findings."""
+    more = f" (and {len(findings) - 1} more)" if len(findings) > 1 else ""
+    since_s = max(0.0, now - min(finding.since for finding in findings))
+    left_s = max(finding.until for finding in findings) - now
+    reason = evidence(findings[0]) + more
+    return Settled(UNSETTLED, reason, since_s, findings, left_s, remedy=findings[0].remedy)
+
+
+def summarise(answers: Iterable[tuple[ObjectKey, Settled]]) -> Summary:
+    """Keep the answers that are not Settled, in their order but with the Unsettled ones first."""
+    found = [item for item in answers if item[1].state != SETTLED]
+    found.sort(key=lambda item: item[1].state != UNSETTLED)
+    if not found:
+        return Summary(SETTLED, "all objects are in their desired state", ())
+    key, worst = found[0]
+    more = f", and {len(found) - 1} more" if len(found) > 1 else ""
+    return Summary(worst.state, f"{key}: {worst.reason}{more}", tuple(found))
+
+
+def _terminating(obj: Object, snapshot: Snapshot, now: float) -> Settled:
+    meta = obj.metadata
+    asked = meta.deletion_timestamp
+    grace_s = meta.deletion_grace_period_seconds or 0
+    since_s = _since_delete_s(asked, grace_s, now) if asked is not None else 0.0
+    if isinstance(obj, Namespace):
+        left = get_condition(obj.status.conditions, REMAINING)
+        reason = f"being deleted: {left.message}" if left is not None else "being deleted"
+    elif protected := why_protected(obj, snapshot):
+        reason = f"being deleted: {protected}"
+    elif meta.finalizers:
+        reason = f"being deleted: waiting for finalizer {', '.join(meta.finalizers)}"
+    elif isinstance(obj, Pod) and obj.spec.node_name:
+        reason = f"being deleted: waiting for node {obj.spec.node_name} to stop its containers"
+    else:
+        reason = "being deleted"
+    late_s = since_s - grace_s
+    if late_s > PATIENCE_S:
+        remedy = "remove what it waits for, or a finalizer that no program will remove"
+        return Settled(UNSETTLED, reason, since_s, remedy=remedy)
+    return Settled(SETTLING, reason, since_s, changes_in_s=PATIENCE_S - late_s)
+
+
+def _since_delete_s(deadline: datetime, grace_s: int, now: float) -> float:
+    """Return the seconds since the delete request. `deadline` is the end of the grace period."""
+    return max(0.0, now - (times.to_epoch(deadline) - grace_s))
+
+
+def at_rest(obj: Object, snapshot: Snapshot, now: float) -> Settled:
+    return Settled(SETTLED, "", seconds_since(obj.metadata.creation_timestamp, now))
+
+
+def named(what: str, names: list[str]) -> str:
+    """ "container a", "containers a, b", "5 containers"."""
+    if len(names) > NAMED_MAX:
+        return f"{len(names)} {what}s"
+    return f"{what}{'s' if len(names) > 1 else ''} {', '.join(names)}"
+
+
+def seconds_since(moment: datetime | None, now: float) -> float:
+    """Return the seconds since `moment`, or 0 if it is unknown or in the future."""
+    return max(0.0, now - times.to_epoch(moment)) if moment is not None else 0.0

@@ -1,1 +1,0 @@
-"""The live page: its files in `static/`, and the sessions of the browsers that show it."""

@@ -1,0 +1,1 @@
+../../../../fixtures/hello/hello.yaml

@@ -1,0 +1,210 @@
+"""The steps of `edgek install` and `edgek uninstall`, in order."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import pwd
+import sys
+import time
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+
+from edgek.host.install import (
+    environment,
+    independence,
+    limits,
+    packages,
+    storage_driver,
+    supervised,
+    units,
+)
+from edgek.host.install.grants import ledger
+from edgek.host.install.record import Record, refuse_mounts_below, remove
+from edgek.host.install.system import (
+    MANIFESTS,
+    PREFIX,
+    RUN,
+    STATE,
+    USER,
+    VENV,
+    InstallError,
+    exclusive,
+    has_systemd,
+    run,
+)
+
+COMMAND = Path("/usr/local/bin/edgek")
+PACKAGED_COMMAND = Path("/usr/bin/edgek")  # a link that the Debian package has
+SHARE = PREFIX / "share"
+_SUPERVISED = supervised.Host(state_dir=STATE, run_dir=RUN, manifests_dir=MANIFESTS)
+# How long a new agent must keep running. It is longer than the watchdog's time, and by then the
+# Node's conditions are no longer those of the previous agent.
+STEADY_S = 10.0
+
+Report = Callable[[str], None]
+Units = dict[Path, bytes]
+
+
+def write_files(root: Path, report: Report) -> None:
+    """Write the program and the units below `root`. Make no user and start nothing."""
+    os.umask(0o022)
+    root.mkdir(parents=True, exist_ok=True)
+    record, contents = Record(root), units.files()
+    _install_program(record, report)
+    environment.forget_previous(record)
+    units.write(record, contents)
+
+
+def install(
+    report: Report, ready: Callable[[], object], *, also_needed: tuple[packages.Package, ...] = ()
+) -> None:
+    """Install, upgrade or repair edgek on this host, and start it. No pod is restarted.
+
+    `ready` raises InstallError unless the node becomes ready. An upgrade is undone if it does."""
+    if packages.missing(also_needed):
+        absent = packages.missing((*also_needed, packages.CRUN))
+        raise InstallError(
+            f"This host lacks system packages that edgek needs. Nothing was changed. Run:\n"
+            f"  {packages.install_command(absent)}"
+        )
+    if packages.locate(packages.AGE) is None:
+        report(f"Backups need age. To make them, run: {packages.install_command([packages.AGE])}")
+    with exclusive():
+        record = Record()
+        contents = units.files()  # Now: the next step may replace the directory that we run from.
+        supervised.ensure_user(STATE)
+        STATE.chmod(0o711)
+        before = units.installed()
+        record.make_directory(MANIFESTS)
+        _doubt_unchecked(record, report, ready)
+        _install_program(record, report)
+        ledger.repair(report)
+        limits.raise_all(record)
+        independence.protect_packages(record)
+        independence.keep_runc(record)
+        if environment.has_previous(record):
+            _upgrade(record, contents, before, report, ready)
+        else:
+            _start(record, contents, report)
+
+
+def _start(record: Record, contents: Units, report: Report) -> None:
+    if has_systemd():
+        report("Starting edgek.service")
+        if (STATE / ".config").is_dir():  # `--root` and restored backups leave it to root.
+            run("chown", "-hR", f"{USER}:", STATE / ".config")
+        storage_driver.configure(STATE)
+        units.write(record, contents)
+        units.start(record)
+        units.set_up_watch(contents)
+    else:
+        report("Starting the agent. This host has no systemd, so it will not start at boot.")
+        if record.restart_needed:
+            supervised.stop_agent(_SUPERVISED)
+        supervised.launch(_SUPERVISED)
+    record.need_restart(False)
+
+
+def _upgrade(
+    record: Record, contents: Units, before: Units, report: Report, ready: Callable[[], object]
+) -> None:
+    """Keep the new version only if its agent works, or if the previous one does not work either."""
+    if error := _attempt(record, contents, report, ready):
+        report("The new agent did not become ready. Putting the previous version back")
+        environment.go_back(record)
+        if again := _attempt(record, before, report, ready):
+            environment.go_forward(record)  # Only it may be able to open the store by now.
+            with contextlib.suppress(InstallError):
+                _start(record, contents, report)
+            error += f"\nThe previous version failed too, so the new one stays installed. {again}"
+        else:
+            error += "\nThe upgrade was undone, and the previous version is running again."
+    environment.forget_previous(record)
+    if error:
+        raise InstallError(error)
+
+
+def _doubt_unchecked(record: Record, report: Report, ready: Callable[[], object]) -> None:
+    """After an interrupted check, keep the previous version unless the installed one works."""
+    if environment.has_previous(record) and not record.restart_needed:
+        record.need_restart(bool(_attempt(record, None, report, ready)))
+
+
+def _attempt(
+    record: Record, contents: Units | None, report: Report, ready: Callable[[], object]
+) -> str:
+    """Watch the installed version, started first with `contents`. Return why it fails, or ""."""
+    agent_pid = units.agent_pid if has_systemd() else partial(supervised.agent_pid, _SUPERVISED)
+    began = time.time()
+    try:
+        if contents is not None:
+            _start(record, contents, report)
+        report(f"Checking that the agent keeps running for {STEADY_S:g} seconds")
+        first = agent_pid()
+        time.sleep(STEADY_S)
+        if first is None or agent_pid() != first:
+            log = units.log_end(began) if has_systemd() else supervised.tail(_SUPERVISED.log)
+            return f"The agent ended soon after its start. The end of its log:\n{log}"
+        ready()
+    except (InstallError, OSError) as error:
+        return str(error)
+    return ""
+
+
+def uninstall(report: Report, *, purge: bool) -> None:
+    """Stop edgek and its pods and remove the program. With `purge`, delete its data and user."""
+    with exclusive():
+        record = Record()
+        if purge and not STATE.is_symlink():
+            refuse_mounts_below(STATE)
+        if environment.is_ours(record):
+            record.own(VENV)
+            units.claim(record)
+        report("Stopping the agent and its pods")
+        if has_systemd():
+            units.stop()
+        elif _user_exists():
+            supervised.stop_agent(_SUPERVISED)
+            supervised.kill_host(_SUPERVISED)
+        ledger.take_back_all(report)
+        _remove_network(report)
+        remove(RUN)
+        if purge:
+            report(f"Deleting {STATE} and the user {USER}")
+            remove(STATE)
+            if _user_exists():
+                run("userdel", USER)
+        report("Removing the program")
+        record.remove_all()
+        if has_systemd():
+            run("systemctl", "daemon-reload")
+
+
+def _install_program(record: Record, report: Report) -> None:
+    report(f"Installing the program in {record.at(VENV)}")
+    if not environment.ensure(record):
+        report("It is up to date.")
+    record.link(SHARE, VENV / "share")
+    packaged = record.at(PACKAGED_COMMAND)
+    if packaged.is_symlink() and packaged.readlink() == VENV / "bin" / "edgek":
+        return  # A link that an earlier version made stays, since scripts may name it.
+    if not record.link(COMMAND, VENV / "bin" / "edgek"):
+        report(f"{COMMAND} exists and was left alone. The installed command is {VENV}/bin/edgek.")
+
+
+def _remove_network(report: Report) -> None:
+    # In a process of its own, because its libraries may not load after an upgrade of Python.
+    done = run(sys.executable, "-m", "edgek.network.teardown", check=False, cwd="/")
+    if done.returncode != 0:
+        cause = done.stderr.strip().rpartition("\n")[2]
+        report(f"edgek's links and nftables table stay until the next boot: {cause}")
+
+
+def _user_exists() -> bool:
+    try:
+        pwd.getpwnam(USER)
+    except KeyError:
+        return False
+    return True

@@ -1,0 +1,107 @@
+"""The steps of `edgek image convert`, in order.
+
+The work on the store's files is done as the edgek user, by `runtime/podman/store/conversion.py`.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import json
+import pwd
+import shutil
+import subprocess
+import tomllib
+from collections.abc import Callable
+from pathlib import Path
+
+from edgek.host.install import packages, storage_driver, units
+from edgek.host.install.record import Record
+from edgek.host.install.system import STATE, USER, VENV, InstallError, exclusive, has_systemd, run
+from edgek.host.runtime.podman.store.records import CONVERSION
+from edgek.util.systemd import ENDING_PODS
+
+_STORE = STATE / storage_driver.STORE
+_FUSE = packages.Package("fuse-overlayfs", "fuse-overlayfs", ("fuse-overlayfs",))
+
+
+def convert(report: Callable[[str], None]) -> bool:
+    """Convert the store from vfs to overlay. Return False if there was nothing to do."""
+    with exclusive():
+        if not storage_driver.needs_conversion(STATE):
+            return False
+        if not has_systemd():
+            raise InstallError("Only a host with systemd can be converted. Nothing was changed.")
+        units.start(Record())  # An interrupted run may have left edgek stopped.
+        if _driver() == "vfs":
+            _replace_layers(report)
+        if _driver() != "overlay" or not (_STORE / CONVERSION).exists():
+            raise InstallError(
+                f"Podman does not use the converted store. The old one is in {_STORE}."
+            )
+        report("Deleting the old layers")
+        _step("finish")
+        return True
+
+
+def _replace_layers(report: Callable[[str], None]) -> None:
+    settings, conf = storage_driver.overlay_settings(STATE), STATE / storage_driver.CONF
+    if not settings:
+        raise InstallError(
+            f"The kernel cannot mount an overlay in {STATE}. Nothing was changed. If that disk has "
+            f"room and this host has /dev/fuse, first run:\n  {packages.install_command([_FUSE])}"
+        )
+    if conf.exists() and _as_user("cat", conf) != settings:
+        raise InstallError(f"{conf} has settings of your own. Move it away, and try again.")
+    options = tomllib.loads(settings)["storage"].get("options", {})
+    program = options.get("overlay", {}).get("mount_program", "")
+    _step("begin")
+    report("Copying the images. The pods keep running")
+    try:
+        _step("copy", program)
+    except InstallError:
+        _step("discard")
+        raise
+    try:
+        report("Stopping the pods")
+        _stop_agent_and_pods()
+        _step("copy", program)  # Images may have come meanwhile.
+        units.stop_user_manager()
+        storage_driver.write(STATE, settings)
+        _step("switch")
+    finally:
+        report("Starting the pods")
+        units.start(Record())
+
+
+def _stop_agent_and_pods() -> None:
+    ENDING_PODS.touch(mode=0o640)  # Whoever can read it can lock it.
+    shutil.chown(ENDING_PODS, group=USER)
+    with ENDING_PODS.open("w") as request:
+        fcntl.flock(request, fcntl.LOCK_EX)
+        run("systemctl", "stop", "edgek.service")
+    ENDING_PODS.unlink()
+
+
+def _driver() -> str:
+    """Ask Podman's service, which also makes it the one that creates Podman's namespaces."""
+    store = json.loads(_as_user("podman", "--remote", "info", "--format=json"))["store"]
+    if Path(store["graphRoot"]).resolve() != _STORE.resolve():
+        raise InstallError(f"Podman's store is {store['graphRoot']}. Only {_STORE} is converted.")
+    return str(store["graphDriverName"])
+
+
+def _step(name: str, *more: str) -> None:
+    program = (VENV / "bin/python", "-I", "-m", "edgek.host.runtime.podman.store.conversion")
+    _as_user(*program, name, _STORE, *more)
+
+
+def _as_user(*argv: str | Path) -> str:
+    env = {
+        "HOME": str(STATE),
+        "PATH": packages.PROGRAM_DIRECTORIES,
+        "XDG_RUNTIME_DIR": f"/run/user/{pwd.getpwnam(USER).pw_uid}",
+    }
+    done = storage_driver.run_as_user(*argv, check=False, env=env, stdin=subprocess.DEVNULL)
+    if done.returncode != 0:
+        raise InstallError(f"{done.stderr.strip()}\nNo image was lost. You can run this again.")
+    return done.stdout

@@ -1,0 +1,149 @@
+"""Turns a project's record into the files of a new home. The functions are pure.
+
+The last apply may have had -p, -f, --profile or variables of the shell, and the folder may get
+another name. Those go into the env file as Compose's own settings, so that a plain
+`edgek compose up -d` means the same project there. What no setting can say is in the command.
+"""
+
+from __future__ import annotations
+
+import posixpath
+import shlex
+from collections import ChainMap
+from collections.abc import Iterator, Mapping
+from typing import NamedTuple
+
+from edgek.api.machinery.places import FileSpot
+from edgek.api.stored import project_record
+from edgek.api.stored.project_record import ProjectRecord
+from edgek.projects.compose.names import VARIABLE_PREFIX, dns_name, files_in, project_name
+from edgek.projects.compose.reading.values import Report, Value
+from edgek.projects.compose.reading.variables import read_env, substitute
+
+DOTENV = ".env"
+_REMARK = "# Added by edgek, so that this folder means the project as it was last applied.\n"
+_OF_LOGINS = frozenset({"HOME", "USER", "LOGNAME", "PATH", "SHELL"})  # A shell's own values win.
+_WHY_LEFT_OUT = {
+    project_record.TOO_LARGE: "it was too large to record",
+    project_record.OUTSIDE: "it was outside the project's folder",
+    project_record.UNREADABLE: "it could not be read",
+    project_record.IN_OBJECT: "a Secret or ConfigMap of the project has its content",
+}
+
+
+class HomeFiles(NamedTuple):
+    files: dict[str, bytes]  # by their paths in the folder
+    command: str  # It applies the project from there.
+    notes: list[str]
+
+
+def at(record: ProjectRecord, path: str, written_name: str) -> HomeFiles:
+    """Return what a home at `path` gets. `written_name` is the `name` in the Compose files."""
+    files = dict(record.files)
+    env_files = list(record.options.get("env-file", ()))
+    holder = env_files[-1] if env_files and env_files[-1] in files else DOTENV
+    known = _variables(files, env_files or [DOTENV])
+    settings = _settings(record, path, written_name, known) if files else {}
+    notes = [] if files else ["The project's own files are not recorded, so bring them yourself."]
+    if settings:
+        files[holder] = _with_settings(files.get(holder, b""), settings)
+        notes.append(f"{holder} gains {', '.join(settings)}, to mean the same project.")
+        if env_files and holder not in env_files:
+            env_files.append(holder)
+    for name in sorted(_OF_LOGINS & record.variables.keys()):
+        notes.append(f"The files use ${name}, which was {record.variables[name]} before.")
+    for name, reason in sorted(record.left_out.items()):
+        notes.append(f"{name} is not written: {_WHY_LEFT_OUT.get(reason, reason)}.")
+    return HomeFiles(files, _command(record, path, env_files), notes)
+
+
+def compose_texts(record: ProjectRecord) -> list[str]:
+    """Return the texts of the Compose files that were merged, as far as they are recorded."""
+    return [_text(record.files.get(name, b"")) for name in record.options.get("filename", ())]
+
+
+def shown(files: Mapping[str, bytes]) -> Iterator[str]:
+    """Yield the files as lines for a person to check. An env file's values may be secrets, so only
+    those of Compose's own settings are shown."""
+    for name, content in sorted(files.items()):
+        yield f"{name}:"
+        report = Report()
+        entries = read_env(_text(content), name, ChainMap(), report)
+        if report.errors or "env" not in posixpath.basename(name) or name.endswith("ml"):
+            yield from (f"  | {line}" for line in _text(content).splitlines())
+            continue
+        for variable, value in entries.items():
+            yield f"  | {variable}={value.data if variable.startswith(VARIABLE_PREFIX) else '...'}"
+
+
+def _text(content: bytes) -> str:
+    return content.decode("utf-8-sig", errors="replace")
+
+
+def _variables(files: Mapping[str, bytes], env_files: list[str]) -> ChainMap[str, str]:
+    """Return the variables that the env files set."""
+    known = ChainMap[str, str]()
+    for name in env_files:
+        read_env(_text(files.get(name, b"")), name, known, Report())
+    return known
+
+
+def _settings(
+    record: ProjectRecord, path: str, written_name: str, known: ChainMap[str, str]
+) -> dict[str, str]:
+    """Return the variables that the env file must gain."""
+    settings = {
+        name: value
+        for name, value in sorted(record.variables.items())
+        if name not in {"PWD", *_OF_LOGINS} and not name.startswith(VARIABLE_PREFIX)
+        if known.get(name) != value
+    }
+    nowhere = Value(None, FileSpot((1, 1), ""))
+    name = known.get("COMPOSE_PROJECT_NAME")
+    name = name or substitute(written_name, known.new_child(settings), nowhere, Report())
+    if dns_name(project_name(name or posixpath.basename(path))) != record.project:
+        settings["COMPOSE_PROJECT_NAME"] = _name_of(record)
+    separator = known.get("COMPOSE_PATH_SEPARATOR") or ":"
+    chosen = list(record.options.get("filename", ()))
+    named = known.get("COMPOSE_FILE", "").split(separator)
+    implied = list(map(posixpath.normpath, filter(None, named))) or files_in(record.files)
+    if chosen and chosen != implied:
+        settings["COMPOSE_FILE"] = separator.join(chosen)
+    profiles = record.options.get("profile", ())
+    if {*profiles} != {*known.get("COMPOSE_PROFILES", "").replace(",", " ").split()}:
+        settings["COMPOSE_PROFILES"] = ",".join(profiles)
+    return settings
+
+
+def _name_of(record: ProjectRecord) -> str:
+    """Return the project's name as Compose had it, which its images and networks may carry."""
+    names = (record.variables.get("COMPOSE_PROJECT_NAME", ""), posixpath.basename(record.folder))
+    fitting = (name for name in map(project_name, names) if dns_name(name) == record.project)
+    return next(fitting, record.project)
+
+
+def _with_settings(content: bytes, settings: Mapping[str, str]) -> bytes:
+    """Return an env file with the settings. They come first, so that its lines can refer to them,
+    and also last if it has other values for them."""
+    content = content.removeprefix(b"\xef\xbb\xbf")
+    own = read_env(_text(content), "", ChainMap(), Report())
+    first = _lines(settings)
+    last = _lines({name: value for name, value in settings.items() if name in own})
+    return b"\n".join(filter(None, (first, content, last)))
+
+
+def _lines(settings: Mapping[str, str]) -> bytes:
+    escapes = str.maketrans({"\\": r"\\", '"': r"\"", "$": r"\$", "\n": r"\n", "\r": r"\r"})
+    lines = "".join(f'{name}="{value.translate(escapes)}"\n' for name, value in settings.items())
+    return (_REMARK + lines).encode(errors="surrogateescape") if lines else b""
+
+
+def _command(record: ProjectRecord, path: str, env_files: list[str]) -> str:
+    flags = [word for name in env_files for word in ("--env-file", name)]
+    if without := record.options.get("without"):
+        flags += [word for name in without for word in ("--without", name)]
+        words = ["edgek", "apply", "-f", ".", *flags]
+    else:
+        flags += ["--project-directory", "."] if record.options.get("project-directory") else []
+        words = ["edgek", "compose", *flags, "up", "-d"]
+    return f"cd {shlex.quote(path)} && {shlex.join(words)}"

@@ -1,0 +1,151 @@
+"""The writes that make a project's objects follow it to a new home. The functions are pure.
+
+Afterwards the objects are what an apply in the new folder would make of the same files, so that
+such an apply restarts nothing. `projects/recovery/moved_workloads.py` has the writes for the
+workloads.
+"""
+
+from __future__ import annotations
+
+import posixpath
+from collections.abc import Collection
+from pathlib import PurePosixPath
+
+from edgek.api.affinity import Affinity, NodeSelectorRequirement, NodeSelectorTerm
+from edgek.api.kinds import persistentvolumeclaim as pvc
+from edgek.api.kinds.cronjob import CronJob
+from edgek.api.kinds.persistentvolume import ONLY
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.podspec.spec import PodSpec, PodTemplateSpec
+from edgek.api.stored import project_record
+from edgek.api.volume import Volume
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Apply, Write
+from edgek.controllers.runtime.writes import edit, with_annotations
+from edgek.projects.compose.host import SOURCE
+from edgek.projects.project import AnyWorkload, Project
+from edgek.util.classes import evolve, frozen
+
+HOSTNAME = "kubernetes.io/hostname"
+
+
+@frozen(kw_only=True)
+class Change:
+    """Says where a project goes, and where it was."""
+
+    node: str
+    former_nodes: frozenset[str]  # never has `node`
+    path: str = ""  # the project's folder; "" if it has none
+    former_path: str = ""
+
+    def relocated(self, path: str) -> str:
+        """Return where a host path is afterwards. One outside the project's folder stays."""
+        if self.path == self.former_path or not self.former_path:
+            return path
+        if not PurePosixPath(path).is_relative_to(self.former_path):
+            return path
+        return posixpath.normpath(f"{self.path}/{posixpath.relpath(path, self.former_path)}")
+
+    def pinned(self, name: str) -> str:
+        """Return the node that stands for the named one afterwards."""
+        return self.node if name in self.former_nodes else name
+
+
+def folder_of(project: str, snapshot: Snapshot) -> str:
+    """Return the folder that holds the project's data folders, or else that of an administrator's
+    last apply."""
+    for claim in snapshot.list(PersistentVolumeClaim, project):
+        source = claim.metadata.annotations.get(SOURCE, "")
+        if source == "." and claim.folder():
+            return claim.folder()
+        if source and claim.folder().endswith(f"/{source}"):
+            return claim.folder().removesuffix(f"/{source}") or "/"
+    record = Project(project, snapshot).own_files()
+    return record.trusted_folder() if record else ""
+
+
+def template_of(workload: AnyWorkload) -> PodTemplateSpec:
+    if isinstance(workload, CronJob):
+        return workload.spec.job_template.spec.template
+    return workload.template()
+
+
+def pin_of(spec: PodSpec) -> str:
+    """Return the only node on which a pod of this template may run, or ""."""
+    return spec.node_name or spec.node_selector.get(HOSTNAME, "")
+
+
+def preference_of(spec: PodSpec) -> str:
+    """Return the node that a Compose service prefers because it was applied there, or ""."""
+    nodes = spec.affinity.node_affinity if spec.affinity else None
+    terms = nodes.preferred_during_scheduling_ignored_during_execution if nodes else ()
+    fields = terms[0].preference.match_fields if len(terms) == 1 else ()
+    is_one = len(fields) == 1 and fields[0].operator == "In" and len(fields[0].values) == 1
+    return fields[0].values[0] if is_one else ""
+
+
+def moved_spec(spec: PodSpec, change: Change) -> PodSpec:
+    """Return a pod's spec with the new home's node and paths in place of the former ones."""
+    selector = dict(spec.node_selector)
+    if HOSTNAME in selector:
+        selector[HOSTNAME] = change.pinned(selector[HOSTNAME])
+    affinity = spec.affinity
+    if affinity and preference_of(spec) in change.former_nodes:
+        affinity = _preferring(affinity, change.node)
+    return evolve(
+        spec,
+        node_name=spec.node_name and change.pinned(spec.node_name),
+        node_selector=selector,
+        affinity=affinity,
+        volumes=tuple(_moved_volume(volume, change) for volume in spec.volumes),
+    )
+
+
+def _preferring(affinity: Affinity, node: str) -> Affinity:
+    nodes = affinity.node_affinity
+    assert nodes is not None
+    name = NodeSelectorRequirement(key="metadata.name", operator="In", values=(node,))
+    (term,) = nodes.preferred_during_scheduling_ignored_during_execution
+    term = evolve(term, preference=NodeSelectorTerm(match_fields=(name,)))
+    nodes = evolve(nodes, preferred_during_scheduling_ignored_during_execution=(term,))
+    return evolve(affinity, node_affinity=nodes)
+
+
+def _moved_volume(volume: Volume, change: Change) -> Volume:
+    if volume.host_path is None:
+        return volume
+    path = change.relocated(volume.host_path.path)
+    return evolve(volume, host_path=evolve(volume.host_path, path=path))
+
+
+def left_behind(workload: AnyWorkload, change: Change, leaving: Collection[str]) -> list[str]:
+    """Return the workload's host paths whose files or devices do not follow it. `leaving` names
+    the claims that go to another node."""
+    spec = template_of(workload).spec
+    sources = filter(None, (volume.persistent_volume_claim for volume in spec.volumes))
+    follows_claim = any(source.claim_name in leaving for source in sources)
+    leaves = follows_claim or pin_of(spec) in change.former_nodes
+    paths = (volume.host_path.path for volume in spec.volumes if volume.host_path)
+    return sorted({path for path in paths if leaves or change.relocated(path) != path})
+
+
+def follow_claim(claim: PersistentVolumeClaim, change: Change) -> tuple[Write, ...]:
+    """Return the write that makes a folder's claim name its folder in the new home."""
+    marks: dict[str, str | None] = {pvc.FOLDER: directory_for(claim, change)}
+    marks[pvc.FOLDER_NODE] = change.node
+    return edit(claim, with_annotations(claim, marks))
+
+
+def directory_for(claim: PersistentVolumeClaim, change: Change) -> str:
+    """Return the directory that holds a folder's files, or its one file, in the new home."""
+    path = change.relocated(claim.folder())
+    return posixpath.dirname(path) if ONLY in claim.metadata.annotations else path
+
+
+def follow_record(project: str, change: Change, snapshot: Snapshot) -> tuple[Write, ...]:
+    """Return the write that names the new folder in the record of the project's own files."""
+    record = Project(project, snapshot).own_files()
+    if record is None or not change.path or record.folder in ("", change.path):
+        return ()
+    moved = project_record.document(evolve(record, folder=change.path))
+    return (Apply(project_record.key_of(project), moved),)

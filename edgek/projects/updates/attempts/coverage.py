@@ -1,0 +1,184 @@
+"""Says what a project's next restore point covers, and what it lacks. The functions are pure.
+
+The owner's answers are in the `restorePoints` of the namespace's WorkloadPolicies. They
+change nothing about backups, replicas or their warnings.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from pathlib import PurePosixPath
+
+from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.kinds.restorepoint import HISTORY, ProjectHistory, RestorePoint
+from edgek.api.kinds.workloadpolicy import PolicyRestorePoints, WorkloadPolicy
+from edgek.api.machinery import times
+from edgek.api.meta import ObjectKey
+from edgek.api.pod import PodSpec
+from edgek.api.stored import digests
+from edgek.cluster.cache import update_marks
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.controllers.runtime.naming import short_hash
+from edgek.controllers.storage import places
+from edgek.controllers.storage.places import Place
+from edgek.controllers.workloads import snapshots
+from edgek.projects.project import updatable
+from edgek.util.classes import frozen
+
+_WHY_NO_CLAIM = {
+    places.FOLDER: "it is not a claim",
+    places.SHARE: "it is on a file server",
+    places.IMAGE: "it ends with its container",
+}
+
+
+@frozen
+class Covered:
+    """A claim of which the point has a snapshot."""
+
+    place: Place
+    volume: PersistentVolume
+    left_out: tuple[str, ...] = ()  # sub-folders, relative to the volume's root
+
+    @property
+    def name(self) -> str:
+        return self.place.name
+
+
+@frozen
+class Lack:
+    """A place with data of which the point has nothing."""
+
+    place: Place
+    why: str
+    is_accepted: bool = False  # The owner has left it out or waived it.
+    is_once: bool = False  # That answer holds for this point alone.
+
+    @property
+    def name(self) -> str:
+        return self.place.name
+
+    def sentence(self) -> str:
+        """Return the place and the reason, to follow "the restore point lacks"."""
+        return f"{self.place.title()}, because {self.why}"
+
+
+@frozen
+class Coverage:
+    """What a restore point would have and lack if it were taken now."""
+
+    claims: tuple[Covered, ...]
+    lacks: tuple[Lack, ...]
+
+    def left_out(self, claim: str) -> tuple[str, ...]:
+        """Return the sub-folders that the claim's snapshot lacks."""
+        return next((covered.left_out for covered in self.claims if covered.name == claim), ())
+
+    def lack_names(self, taken: Collection[str] | None = None) -> tuple[str, ...]:
+        """Return the names of the places that the point lacks, if it has the claims `taken`.
+
+        By default it has every claim that it can cover."""
+        names = {lack.name for lack in self.lacks}
+        if taken is not None:
+            names.update(covered.name for covered in self.claims)
+            names.difference_update(taken)
+        return tuple(sorted(names))
+
+    def unanswered(self) -> list[Lack]:
+        """Return the lacks that the owner has not accepted."""
+        return [lack for lack in self.lacks if not lack.is_accepted]
+
+
+def of(namespace: str, snapshot: Snapshot) -> Coverage:
+    """Return the coverage of the project's next point, whether it runs, is stopped or is down.
+
+    A claim that is only read, or has no volume yet, is neither covered nor lacked."""
+    kept = left_out(namespace, snapshot)
+    once = _left_out_once(namespace, snapshot)
+    claims = []
+    lacks = []
+    for place in _written_places(namespace, snapshot):
+        volume = update_marks.volume_named(namespace, place.name, snapshot.find)
+        if place.claim is not None and volume is None:
+            continue
+        if place.waived:
+            lacks.append(Lack(place, "it is waived", is_accepted=True))
+        elif place.name in kept:
+            lacks.append(Lack(place, "it is left out", is_accepted=True))
+        elif volume is None:
+            lacks.append(Lack(place, _WHY_NO_CLAIM[place.kind]))
+        elif place.name in once:
+            lacks.append(Lack(place, "it is left out this once", is_accepted=True, is_once=True))
+        elif why := snapshots.why_fixed(volume, snapshot):
+            lacks.append(Lack(place, why))
+        else:
+            claims.append(Covered(place, volume, sub_folders(place.name, kept)))
+    return Coverage(tuple(claims), tuple(lacks))
+
+
+def left_out(namespace: str, snapshot: Snapshot) -> set[str]:
+    """Return the kept answers: the places, and the sub-folders as CLAIM/PATH, that points lack."""
+    return {name for answers in _answers(namespace, snapshot) for name in answers.leave_out}
+
+
+def sub_folders(claim: str, names: Collection[str]) -> tuple[str, ...]:
+    """Return the outermost sub-folders of the claim among the names, relative to its root."""
+    prefix = f"{claim}/"
+    paths = {PurePosixPath(name.removeprefix(prefix)) for name in names if name.startswith(prefix)}
+    return tuple(sorted(str(path) for path in paths if paths.isdisjoint(path.parents)))
+
+
+def occasion(namespace: str, snapshot: Snapshot) -> str:
+    """Return the id of the project's next point, to which an answer for one time is tied.
+
+    It changes when a point is taken, and when the project asks for other images."""
+    moments = (point.spec.taken_at for point in snapshot.list(RestorePoint, namespace))
+    newest = max((times.to_epoch(moment) for moment in moments if moment), default=0.0)
+    images = set[str]()
+    for workload in updatable(snapshot, namespace):
+        template = digests.stamped(workload).template()
+        images.update(container.image or "" for container in template.spec.every_container)
+        images.update(template.metadata.annotations.get(digests.STAMP, "").split())
+    return short_hash(newest, sorted(images), length=10)
+
+
+def _answers(namespace: str, snapshot: Snapshot) -> list[PolicyRestorePoints]:
+    """Return the `restorePoints` of the namespace's policies."""
+    policies = snapshot.list(WorkloadPolicy, namespace)
+    return [policy.spec.restore_points for policy in policies if policy.spec.restore_points]
+
+
+def _left_out_once(namespace: str, snapshot: Snapshot) -> set[str]:
+    """Return the claims that the owner has left out of the next point alone."""
+    names = set[str]()
+    for answers in _answers(namespace, snapshot):
+        if answers.leave_out_once and answers.occasion == occasion(namespace, snapshot):
+            names.update(answers.leave_out_once)
+    return names
+
+
+def _written_places(namespace: str, snapshot: Snapshot) -> list[Place]:
+    """Return the project's places, without the claims that it only reads.
+
+    For a project that is down, its history says how the places were mounted."""
+    specs = _specs_before_down(namespace, snapshot)
+    written = {p.name: p for spec in specs for p in places.written_by(namespace, spec)}
+    sources = (volume.persistent_volume_claim for spec in specs for volume in spec.volumes)
+    only_read = {source.claim_name for source in sources if source} - written.keys()
+    present = []
+    for place in places.of(snapshot, namespace=namespace):
+        written.pop(place.name, None)
+        is_only_read = place.read_only if place.users else place.name in only_read
+        if not is_only_read:
+            present.append(place)
+    return present + [place for place in written.values() if place.kind != places.CLAIM]
+
+
+def _specs_before_down(namespace: str, snapshot: Snapshot) -> list[PodSpec]:
+    """Return the pod specs that the project last ran, if none of those workloads exists now."""
+    history = snapshot.get(ProjectHistory, namespace, HISTORY)
+    versions = history.spec.workloads if history else ()
+    keys = (ObjectKey(version.kind, namespace, version.name) for version in versions)
+    if any(map(snapshot.find, keys)) or any(updatable(snapshot, namespace)):
+        return []
+    return [version.template.spec for version in versions]

@@ -1,0 +1,276 @@
+"""Says what keeps a group's attempt from its next phase. The functions are pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from shlex import quote
+from typing import NamedTuple
+
+from edgek.api.advice import command
+from edgek.api.apps import Deployment
+from edgek.api.core import Node
+from edgek.api.kinds import persistentvolume as pv
+from edgek.api.kinds import pod_state as podstate
+from edgek.api.kinds.job import Job
+from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.kinds.volumereplica import VolumeReplica
+from edgek.api.kinds.workloadpolicy import RESTORE
+from edgek.api.meta import Object
+from edgek.api.pod import Pod
+from edgek.api.stored.group_record import FETCHING, PROBATION, REVERTING, STOPPING, WAITING
+from edgek.cluster.cache import update_marks
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.controllers.partition import home
+from edgek.controllers.policies import rollback_of
+from edgek.controllers.storage import move, places
+from edgek.controllers.workloads import next_images, snapshots
+from edgek.projects import wording
+from edgek.projects.updates import history, probation
+from edgek.projects.updates.attempts import contents, coverage, groups, partial_points
+from edgek.projects.updates.attempts.groups import Attempt, Part
+
+_MOVE_FIRST = "apply this change with the images that run now first"
+
+
+class Wait(NamedTuple):
+    """Something that an attempt waits for."""
+
+    awaited: str
+    remedy: str  # It is "" unless a person must act.
+
+
+def waits(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
+    """Yield what keeps the attempt from its next phase, or in Probation from being rolled back."""
+    group = attempt.group
+    volumes = attempt.volumes(snapshot)
+    if group.is_over:
+        return
+    hosts = attempt.hosts(snapshot) if group.claims or group.phase in (WAITING, FETCHING) else ()
+    if group.phase not in (PROBATION, REVERTING):
+        skipped = groups.skipped_hosts(attempt, snapshot)
+        hosts = [name for name in hosts if name not in skipped]
+    for name in (group.leader, *hosts):
+        is_away = name in snapshot.presence.away and snapshot.get(Node, "", name)
+        if is_away and not attempt.goes_on_without(name, snapshot):
+            yield Wait(f"node {name} is unreachable", without_node(name))
+    yield from for_majority(attempt.namespace, snapshot)
+    for part in attempt.changed():
+        if isinstance(part.workload, Deployment) and part.workload.spec.paused:
+            yield Wait(
+                f"{part.title(snapshot)} is paused",
+                f"run `{command('rollout resume', part.workload.key)}`",
+            )
+        if group.phase == PROBATION and part.uid in group.judged and not part.workload.desired():
+            yield _stopped(part, snapshot)
+    if group.phase in (WAITING, FETCHING):
+        yield from _obstacles(attempt, volumes, snapshot)
+    if group.phase == PROBATION and group.purpose and _is_rewind_off(attempt, snapshot):
+        return  # No snapshot is needed, so `down -v` may have replaced a volume.
+    for name, volume in volumes.items():
+        claim = wording.claim_title(attempt.namespace, name, snapshot)
+        taken = groups.taken_of(volume, group)
+        if group.phase == STOPPING and not groups.is_saved(volume, group):
+            yield Wait(f"the snapshot of {claim} is being taken", "")
+        elif group.phase == PROBATION or (group.phase == REVERTING and taken and not group.purpose):
+            why = update_marks.why_not_restorable(name, volume, taken) or groups.problem_of(
+                volume, group
+            )
+            why = why or snapshots.why_fixed(volume, snapshot)
+            if why:
+                risk = "a rollback then starts the older version on the newer data"
+                yield Wait(f"it cannot be rolled back: {why}", f"{_waiver(attempt, name)}; {risk}")
+            elif group.phase == REVERTING:
+                yield Wait(f"{claim} is being restored", "")
+        elif group.phase == REVERTING and pv.FROM_COPY in volume.metadata.annotations:
+            state, is_stalled = move.state(volume, snapshot)
+            remedy = f"see `edgek why pvc/{name} -n {attempt.namespace}`" if is_stalled else ""
+            yield Wait(f"{claim} is being restored: {state}", remedy)
+    if group.claims and group.phase not in (WAITING, FETCHING, STOPPING, PROBATION):
+        for pod in (*attempt.replaced_pods(snapshot), *_job_pods(attempt, snapshot)):
+            if podstate.is_deleting(pod) or groups.has_run(pod):
+                yield Wait(f"{wording.title(pod, snapshot)} is stopping", "")
+
+
+def _is_rewind_off(attempt: Attempt, snapshot: Snapshot) -> bool:
+    """Return whether the project's history forbids a rewind to the attempt's point."""
+    own = history.of(attempt.namespace, snapshot)
+    note = own.metadata.annotations.get(history.NO_REWIND, "") if own else ""
+    return note.startswith(f"{attempt.group.snapshot} ")
+
+
+def may_lead(obj: Object, snapshot: Snapshot) -> bool:
+    """Return whether this node knows enough to advance the attempt that is recorded on `obj`.
+
+    One of two hosts goes on when it loses the other. In a project with a history it also does so
+    after it has started alone, unless the other may have promoted a replica."""
+    namespace = obj.key.namespace
+    may_act_alone = history.of(namespace, snapshot) and not snapshot.has(VolumeReplica, namespace)
+    if may_act_alone and home.is_tied(snapshot):
+        return True
+    return not home.may_be_stale(obj, snapshot)
+
+
+def for_majority(namespace: str, snapshot: Snapshot) -> Iterator[Wait]:
+    """Yield a Wait if too few members are reachable to lead a project that has a history."""
+    own = history.of(namespace, snapshot)
+    if own and home.lacks_majority(own, snapshot) and not may_lead(own, snapshot):
+        node = min(snapshot.presence.away, key=lambda name: (name in snapshot.presence.off, name))
+        awaited = f"node {node} is unreachable, and too few hosts are left to decide"
+        yield Wait(awaited, without_node(node))
+
+
+def without_node(node: str) -> str:
+    """Return the remedy for a node that does not answer."""
+    return (
+        f"bring it back, or go on without it: `edgek node failover {node}`; if it is gone for "
+        f"good, then run `edgek node remove {node}`"
+    )
+
+
+def _job_pods(attempt: Attempt, snapshot: Snapshot) -> Iterator[Pod]:
+    """Yield the pods of the Jobs that the leader has deleted or replaced."""
+    names = attempt.awaited_jobs()
+    group = attempt.group
+    if not names:
+        return
+    for pod in snapshot.list(Pod, attempt.namespace):
+        ref = pod.metadata.controller_ref()
+        if not (ref and ref.kind == Job.KIND and names & groups.containers(pod.spec)):
+            continue
+        is_undone = group.phase == REVERTING and ref.uid not in group.jobs
+        if (is_undone or ref.uid in group.replaced) and not podstate.is_terminal(pod):
+            yield pod
+
+
+def _obstacles(
+    attempt: Attempt, volumes: dict[str, PersistentVolume], snapshot: Snapshot
+) -> Iterator[Wait]:
+    """Yield what keeps the attempt from stopping or replacing its first pod."""
+    changed = attempt.changed()
+    if not groups.goes_ahead(attempt, snapshot):
+        yield from _lacks(attempt, snapshot)
+        yield from _unfit_members(attempt, snapshot)
+    for name, volume in volumes.items():
+        claim = wording.claim_title(attempt.namespace, name, snapshot)
+        if why := snapshots.why_fixed(volume, snapshot):
+            yield Wait(f"edgek could not restore {claim}, because {why}", _waiver(attempt, name))
+        elif volume.metadata.annotations.keys() & {pv.HOLD, pv.MOVE, pv.INTO_FOLDER, pv.FROM_COPY}:
+            yield Wait(f"{claim} is being moved or restored", "")
+        elif partial_points.awaits_room(attempt, volume, snapshot):
+            problem = groups.marks_of(volume, attempt.group).problem.partition(": ")[2]
+            remedy = partial_points.room_remedy(attempt, volume)
+            yield Wait(problem, f"it goes on by itself once there is room; {remedy}")
+    for part in changed:
+        for pod in part.pods(snapshot):
+            error = next_images.unanswered(pod)
+            fetching = f"the images of {part.title(snapshot)} are being fetched"
+            if error:
+                yield Wait(f"{fetching}: {error}", "correct the image, or wait for its registry")
+            elif error is not None:
+                yield Wait(fetching, "")
+
+
+def _unfit_members(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
+    """Yield a Wait for each member or Job that would keep the update from being judged."""
+    changed = attempt.changed()
+    jobs = attempt.jobs(snapshot)
+    due = _containers_of(job for job in jobs if not job.status.conditions)  # They run in it.
+    for part in attempt.parts:
+        key = part.workload.key
+        if part.changes and probation.to_update(part.workload) < part.workload.desired():
+            yield Wait(
+                f"{part.title(snapshot)} has a partition",
+                f"remove it with `{command('edit', key)}`",
+            )
+        if part.changes and probation.is_by_hand(part.workload):
+            yield Wait(
+                f"{part.title(snapshot)} has the strategy OnDelete", f"run `{command('edit', key)}`"
+            )
+        if _data_rule(attempt, part, snapshot) is None and probation.has_claims(part.workload):
+            remedy = "set its policy's rollback.data to Restore or Keep"
+            yield Wait(f"{part.title(snapshot)} has a claim", remedy)
+        if part.workload.desired() and (attempt.group.claims or part.changes):
+            yield from _unready_dependencies(attempt, part, due, snapshot)
+    if changed and not any(part.workload.desired() for part in changed):
+        yield _stopped(changed[0], snapshot)
+    for name in sorted(attempt.awaited_jobs() - _containers_of(jobs)):
+        awaited = f"the Job {name}, which must run first, does not exist"
+        yield Wait(awaited, "apply the project again")
+
+
+def _containers_of(jobs: Iterable[Job]) -> set[str]:
+    """Return the names of the Jobs' containers."""
+    return {name for job in jobs for name in groups.containers(job.template().spec)}
+
+
+def _data_rule(attempt: Attempt, part: Part, snapshot: Snapshot) -> str | None:
+    """Return what a rollback does to the member's data: Restore, Keep, or None if nobody says."""
+    return (rollback_of(part.workload, snapshot) or attempt.group.rule()).data
+
+
+def _lacks(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
+    """Yield a Wait for the members' data that a rollback could not restore, except for media."""
+    if groups.only_moves_data(attempt, snapshot):
+        return
+    restored = [part for part in attempt.parts if _data_rule(attempt, part, snapshot) == RESTORE]
+    if not history.of(attempt.namespace, snapshot):
+        for part in restored:
+            yield from _unrestorable_places(attempt, part, snapshot)
+        return
+    specs = {part.workload.key: part.new.spec for part in restored}
+    if restored:
+        specs |= {job.key: job.template().spec for job in attempt.jobs(snapshot)}
+    lacks = []
+    how = "see `edgek help protecting-data`"
+    for lack in coverage.of(attempt.namespace, snapshot).unanswered():
+        users = [specs[key] for key in lack.place.users if key in specs]
+        if not all(contents.is_media(lack.place, spec) for spec in users):
+            lacks.append(lack)
+            if all(places.is_left(lack.place, spec) for spec in users):
+                how = _MOVE_FIRST
+    if lacks:
+        leave_out = partial_points.leave_out_command(attempt.namespace, [it.name for it in lacks])
+        yield Wait(
+            f"its restore point would lack {'; and '.join(it.sentence() for it in lacks)}",
+            f"{how}; or, to go on without that, run `{leave_out}`",
+        )
+
+
+def _unrestorable_places(attempt: Attempt, part: Part, snapshot: Snapshot) -> Iterator[Wait]:
+    """Yield a Wait for each place of a member without restore points that needs a waiver."""
+    for place in places.of(snapshot, part.workload):
+        if place.claim is None and not (place.waived or contents.is_media(place, part.new.spec)):
+            how = "make it a claim (see `edgek help protecting-data`)"
+            if places.is_left(place, part.new.spec):
+                how = _MOVE_FIRST
+            remedy = f"{how}; or, {_waiver(attempt, place.name)}"
+            yield Wait(f"edgek could not restore {place.title()}", remedy)
+
+
+def _unready_dependencies(
+    attempt: Attempt, part: Part, due_jobs: set[str], snapshot: Snapshot
+) -> Iterator[Wait]:
+    """Yield a Wait for each stopped or unhealthy member without which `part` could not restart."""
+    for other in attempt.dependencies(part):
+        if not other.workload.desired():
+            yield _stopped(other, snapshot)
+            continue
+        may_be_up = other.changes or other.is_up(snapshot) or other.awaits("completed") & due_jobs
+        if not may_be_up and other in attempt.dependencies(part, "healthy"):
+            logs = wording.compose_command("logs", other.workload, snapshot)
+            remedy = f"see `{logs or command('why', other.workload.key)}`"
+            yield Wait(
+                f"{part.title(snapshot)} needs {other.title(snapshot)}, which is not ready", remedy
+            )
+
+
+def _stopped(part: Part, snapshot: Snapshot) -> Wait:
+    """Return the Wait for a stopped member, with the command that starts it."""
+    return Wait(
+        f"{part.title(snapshot)} is stopped", f"run `{wording.start(part.workload, snapshot)}`"
+    )
+
+
+def _waiver(attempt: Attempt, place: str) -> str:
+    """Return the advice on how to update without protecting this place."""
+    return f"to go on without it, run `edgek data -n {attempt.namespace} --waive {quote(place)}`"

@@ -1,0 +1,104 @@
+"""Decides what becomes of an update for which no whole restore point can be taken. It is pure.
+
+The update waits for its owner's answer, unless `groups.goes_ahead` says that it is a mere edit.
+That one leaves out as little as it can, and no failure rewinds it (`rewind_limits.py`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from shlex import quote
+
+from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.kinds.restorepoint import RestorePoint
+from edgek.api.stored.group_record import Group
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.controllers.runtime.naming import short_hash
+from edgek.controllers.storage import places
+from edgek.projects.updates import history
+from edgek.projects.updates.attempts import coverage, groups
+from edgek.projects.updates.attempts.groups import Attempt
+from edgek.util.classes import evolve
+
+
+def lacks(attempt: Attempt, snapshot: Snapshot) -> tuple[str, ...]:
+    """Return what the update's point will lack although no kept answer says so.
+
+    An image's volume does not count, because no version finds another's data there."""
+    group = attempt.group
+    if not history.of(attempt.namespace, snapshot) or attempt.keeps_images():
+        return ()
+    covered = coverage.of(attempt.namespace, snapshot)
+    names = {lack.name for lack in covered.lacks if lack.is_once}
+    if groups.goes_ahead(attempt, snapshot):
+        names.update(lack.name for lack in covered.unanswered() if lack.place.kind != places.IMAGE)
+    if group.purpose:
+        names.update(claim.name for claim in covered.claims if claim.name not in group.claims)
+    return tuple(sorted({*names, *group.without}))
+
+
+def after_failure(plan: Attempt, failed: Attempt, snapshot: Snapshot) -> Attempt | None:
+    """Return the attempt to begin after a node could not take its part of the point, or None if
+    the update must end. An attempt that lacks room then waits in Fetching, where all pods run."""
+    group = failed.group
+    volumes = {n: v for n, v in failed.volumes(snapshot).items() if groups.problem_of(v, group)}
+    marks = {name: groups.marks_of(volume, group) for name, volume in volumes.items()}
+    if not groups.goes_ahead(plan, snapshot):
+        return plan if all(own.lacks_room for own in marks.values()) else None
+    without = set(group.without)
+    for name, own in marks.items():
+        untried = set(own.fits_without or ()).difference(group.without)
+        without.update(untried or (name,))
+    why = groups.problem_of(next(iter(volumes.values())), group)
+    smaller = evolve(plan.group, without=tuple(sorted(without)), why_without=why)
+    return evolve(plan, group=groups.without_claims(smaller, without))
+
+
+def left_out(attempt: Attempt, snapshot: Snapshot) -> set[str]:
+    """Return the places and sub-folders that the attempt's point leaves out.
+
+    A restore does not touch the sub-folders that its target lacks, so it need not save them."""
+    names = coverage.left_out(attempt.namespace, snapshot).union(attempt.group.without)
+    if target := snapshot.get(RestorePoint, attempt.namespace, attempt.group.target):
+        for claim in target.spec.claims:
+            names.update(f"{claim.name}/{folder}" for folder in claim.left_out)
+    return names
+
+
+def scope(namespace: str, snapshot: Snapshot) -> str:
+    """Return an id of the project's next point and of what it covers.
+
+    A node notes it with a lack of room, which is void after an answer or for another update."""
+    claims = [(claim.name, claim.left_out) for claim in coverage.of(namespace, snapshot).claims]
+    return short_hash(coverage.occasion(namespace, snapshot), claims, length=10)
+
+
+def awaits_room(attempt: Attempt, volume: PersistentVolume, snapshot: Snapshot) -> bool:
+    """Return whether the update waits because the volume's node lacks the room for its point."""
+    marks = groups.marks_of(volume, attempt.group)
+    if not (marks.lacks_room and attempt.parts) or groups.goes_ahead(attempt, snapshot):
+        return False
+    return marks.scope == scope(attempt.namespace, snapshot)
+
+
+def room_remedy(attempt: Attempt, volume: PersistentVolume) -> str:
+    """Return how an update that lacks room goes on. Only a sub-folder is left out for good."""
+    names = groups.marks_of(volume, attempt.group).fits_without or attempt.group.claims
+    command = leave_out_command(attempt.namespace, names)
+    if all("/" in name for name in names):
+        return f"or, to leave the largest folder out of restore points, run `{command}`"
+    return f"or, to go on once with no way back for that data, run `{command} --once`"
+
+
+def unanswered(namespace: str, group: Group, snapshot: Snapshot) -> list[str]:
+    """Return what the update's point lacked, without what its owner has left out since."""
+    if not group.lacks:
+        return []
+    accepted = {lack.name for lack in coverage.of(namespace, snapshot).lacks if lack.is_accepted}
+    accepted |= coverage.left_out(namespace, snapshot)
+    return [name for name in group.lacks if name not in accepted]
+
+
+def leave_out_command(namespace: str, names: Iterable[str]) -> str:
+    """Return the command that leaves these places out of the project's points."""
+    return " ".join([f"edgek data -n {namespace}", *(f"--leave-out {quote(n)}" for n in names)])

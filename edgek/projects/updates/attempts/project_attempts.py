@@ -1,0 +1,200 @@
+"""Reads and records a project's attempt at a snapshot or a restore. The functions are pure.
+
+It has the record and the phases of a group's update, but the record is on the project's history.
+So it needs no workload and no policy. A project has one such attempt at a time.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from edgek.api.core import Node
+from edgek.api.kinds import persistentvolume as pv
+from edgek.api.kinds import pod_state as podstate
+from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.kinds.restorepoint import HISTORY, ProjectHistory
+from edgek.api.machinery import times
+from edgek.api.stored import point_requests, update_record
+from edgek.api.stored.group_record import PROJECT, RESTORE, REVERTING, STOPPING, Group
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Write
+from edgek.controllers.runtime.naming import short_hash
+from edgek.controllers.runtime.writes import edit, with_annotations
+from edgek.controllers.storage import move
+from edgek.projects import wording
+from edgek.projects.updates.attempts import coverage, group_waits, groups
+from edgek.projects.updates.attempts.group_waits import Wait
+from edgek.projects.updates.attempts.groups import Attempt
+from edgek.util.classes import evolve
+
+POINT_PREFIX = "point-"
+_IN_TRANSIT = {pv.HOLD, pv.MOVE, pv.INTO_FOLDER, pv.FROM_COPY}
+
+
+def last(namespace: str, snapshot: Snapshot) -> Attempt | None:
+    """Return the project's latest attempt at a snapshot or a restore, open or not."""
+    history = snapshot.get(ProjectHistory, namespace, HISTORY)
+    update = point_requests.attempt_of(history) if history else None
+    if update is None or update.group is None:
+        return None
+    return Attempt(namespace, update.group, (), update.number, update.since)
+
+
+def under_way(namespace: str, snapshot: Snapshot) -> Attempt | None:
+    """Return the project's open attempt at a snapshot or a restore, if it has one."""
+    attempt = last(namespace, snapshot)
+    return attempt if attempt and attempt.group.is_led else None
+
+
+def open_updates(namespace: str, snapshot: Snapshot) -> list[Attempt]:
+    """Return the open attempts of the project's groups."""
+    records = map(update_record.group_of, groups.workloads(namespace, snapshot))
+    policies = sorted({group.policy for group in records if group and group.is_led})
+    attempts = (groups.recorded(namespace, policy, snapshot) for policy in policies)
+    return [attempt for attempt in attempts if attempt and attempt.group.is_led]
+
+
+def following(namespace: str, group: Group, snapshot: Snapshot, now: float) -> Attempt:
+    """Return the attempt that follows the project's last one, with a name for its point."""
+    previous = last(namespace, snapshot)
+    number = previous.number + 1 if previous else 1
+    gaps = previous.group.gaps if previous else ()
+    group = evolve(group, snapshot=point_name(PROJECT, number, now), gaps=gaps)
+    return Attempt(namespace, group, (), number, now)
+
+
+def point_name(policy: str, number: int, now: float) -> str:
+    """Return the name of the point that an attempt takes. It has the time in UTC."""
+    suffix = short_hash(policy, number, now, length=4)
+    return f"{POINT_PREFIX}{times.from_epoch(now):%Y%m%d-%H%M%S}-{suffix}"
+
+
+def enter(
+    history: ProjectHistory, attempt: Attempt, phase: str, now: float, me: str
+) -> tuple[Write, ...]:
+    """Return the write that records the attempt in this phase, with this node as its leader."""
+    group = evolve(attempt.group, phase=phase, leader=me)
+    state = phase if group.is_over else update_record.PROBATION
+    update = update_record.Update(number=attempt.number, state=state, since=now, group=group)
+    key = update_record.PREFIX + short_hash(me, length=10)
+    return edit(history, with_annotations(history, {key: update.text()}))
+
+
+def restore_id(group: Group) -> str:
+    """Return what a volume's marks say once this attempt has restored the volume."""
+    return f"{group.snapshot} {group.target}"
+
+
+def is_restored(volume: PersistentVolume, group: Group) -> bool:
+    """Return whether the volume has been switched to the attempt's target."""
+    return groups.marks_of(volume, group).restored == restore_id(group)
+
+
+def waits(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
+    """Yield what keeps the attempt from its next phase."""
+    group = attempt.group
+    is_away = group.leader in snapshot.presence.away and snapshot.get(Node, "", group.leader)
+    if is_away and not attempt.goes_on_without(group.leader, snapshot):
+        yield unreachable(group.leader)
+    yield from group_waits.for_majority(attempt.namespace, snapshot)
+    for name, volume in attempt.volumes(snapshot).items():
+        awaited = _awaited_of(name, volume, attempt, snapshot)
+        if awaited and snapshot.get(Node, "", volume.node()) is None:
+            claim = wording.claim_title(attempt.namespace, name, snapshot)
+            yield Wait(f"the node of {claim} has been removed", _without(name, attempt))
+        elif awaited and volume.node() in snapshot.presence.away:
+            yield unreachable(volume.node())
+        elif awaited:
+            yield awaited
+    if group.phase == REVERTING:
+        for update in open_updates(attempt.namespace, snapshot):
+            for pod in filter(podstate.is_deleting, update.pods(snapshot)):
+                if pod.spec.node_name in snapshot.presence.away:
+                    yield unreachable(pod.spec.node_name or "")
+                yield Wait(f"{wording.title(pod, snapshot)} is stopping", "")
+
+
+def most_urgent(attempt: Attempt, snapshot: Snapshot) -> Wait | None:
+    """Return the first wait that needs a person, or else the first of all."""
+    return min(waits(attempt, snapshot), key=lambda wait: not wait.remedy, default=None)
+
+
+def stuck_rewind(namespace: str, snapshot: Snapshot) -> Attempt | None:
+    """Return the restore that has begun to rewind and waits for a person, if there is one."""
+    attempt = under_way(namespace, snapshot)
+    if attempt is None or attempt.group.phase != REVERTING:
+        return None
+    return attempt if any(wait.remedy for wait in waits(attempt, snapshot)) else None
+
+
+def for_data_hosts(namespace: str, snapshot: Snapshot) -> Wait | None:
+    """Return the Wait for an unreachable node with data of the project's next point, if any."""
+    for claim in coverage.of(namespace, snapshot).claims:
+        node = claim.volume.node()
+        if node in snapshot.presence.away and snapshot.get(Node, "", node):
+            return unreachable(node)
+    return None
+
+
+def unreachable(node: str) -> Wait:
+    """Return the Wait for a node that does not answer."""
+    return Wait(f"node {node} is unreachable", group_waits.without_node(node))
+
+
+def _awaited_of(
+    name: str, volume: PersistentVolume, attempt: Attempt, snapshot: Snapshot
+) -> Wait | None:
+    """Return what the volume's node has yet to do in this phase, or None."""
+    group = attempt.group
+    if group.phase == REVERTING and name not in group.rewound:
+        return None
+    if problem := groups.problem_of(volume, group):
+        return Wait(problem, _remedy(name, volume, attempt))
+    claim = wording.claim_title(attempt.namespace, name, snapshot)
+    if group.phase == STOPPING:
+        is_saved = groups.is_saved(volume, group)
+        return None if is_saved else Wait(f"{claim} is being saved", "")
+    state, is_stalled = move.state(volume, snapshot)
+    if is_stalled:
+        remedy = f"see `edgek why pvc/{name} -n {attempt.namespace}`"
+        if group.phase == REVERTING and not group.discards and group.target != group.snapshot:
+            undo = f"edgek project restore {attempt.namespace} {group.snapshot}"
+            remedy += f"; or, to return to the state before this restore, run `{undo}`"
+        return Wait(f"{claim}: {state}", remedy)
+    is_busy = bool(volume.metadata.annotations.keys() & _IN_TRANSIT)
+    if group.phase == REVERTING and (is_busy or not is_restored(volume, group)):
+        return Wait(f"{claim} is being restored", "")
+    return Wait(f"{claim} is being moved or restored", "") if is_busy else None
+
+
+def _remedy(name: str, volume: PersistentVolume, attempt: Attempt) -> str:
+    """Return what a person can do about the problem that the volume's node has reported."""
+    group = attempt.group
+    goes_on = group.phase == REVERTING or not group.request
+    remedy = "remove that cause, and " + ("edgek goes on" if goes_on else "try again")
+    if group.purpose != RESTORE:
+        return remedy
+    if groups.marks_of(volume, group).is_unsaved:
+        return f"{remedy}; or, {_without_saving(attempt)}"
+    return f"{remedy}; or restore another point; or, {_without(name, attempt)}"
+
+
+def _without_saving(attempt: Attempt) -> str:
+    """Return the advice on how to discard the present data, or to keep it on another disk."""
+    project = attempt.namespace
+    group = attempt.group
+    discard = f"edgek project restore {project} {group.target} --discard-present"
+    copies = (f"`edgek volume cp -n {project} {claim}:/ {claim}`" for claim in group.rewound)
+    return (
+        f"to lose the present data for good, run `{discard}`. To keep its files on another disk, "
+        f"go to an empty folder there and run `edgek stop -n {project} --all`, "
+        f"{', '.join(copies)}, then that restore, and `edgek start -n {project} --all`"
+    )
+
+
+def _without(name: str, attempt: Attempt) -> str:
+    """Return the advice on how to go on without one claim."""
+    leave_out = f"`edgek data -n {attempt.namespace} --leave-out {name}`"
+    if attempt.group.purpose != RESTORE:
+        return f"to go on without it, run {leave_out} and try again"
+    return f"to run the earlier versions on that claim as it is, run {leave_out}"

@@ -1,0 +1,156 @@
+"""Decides which failures on probation may rewind a project by themselves. The functions are pure.
+
+A rewind takes back what clients have written, so it needs evidence against the new version. These
+limits hold for a group whose project has a history. Any other failure leaves the probation open.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+
+from edgek.api.kinds import pod_state as podstate
+from edgek.api.kinds.restorepoint import HISTORY, ProjectHistory, RestorePoint
+from edgek.api.machinery import times
+from edgek.api.pod import ContainerStatus, Pod
+from edgek.api.stored import digests
+from edgek.api.stored.group_record import PROBATION
+from edgek.api.stored.update_record import as_run, group_of
+from edgek.api.workload import Workload
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Write
+from edgek.controllers.policies import policy_for
+from edgek.projects.updates import probation
+from edgek.projects.updates.attempts import groups
+from edgek.projects.updates.attempts.groups import Attempt, Part
+from edgek.projects.updates.history import NO_REWIND, forbid_rewind, is_edited_file, overtaken
+
+LATE_S = 1800.0  # This long after the deadline and the probation, nothing rewinds any more.
+KILLED = (130, 137, 143)  # the exit codes after SIGINT, SIGKILL and SIGTERM
+# The reasons of such an exit that show that no person caused it.
+NOT_BY_A_PERSON = (podstate.CUT_OFF, "ContainerStatusUnknown", "OOMKilled")
+
+
+def attempt_of(workload: Workload, snapshot: Snapshot) -> Attempt | None:
+    """Return the member's attempt if that is on probation and its project has a history."""
+    group = group_of(workload)
+    namespace = workload.key.namespace
+    if group and group.phase == PROBATION and snapshot.get(ProjectHistory, namespace, HISTORY):
+        return groups.recorded(namespace, group.policy, snapshot)
+    return None
+
+
+def needs_exits(attempt: Attempt, snapshot: Snapshot) -> bool:
+    """Return whether only exits rewind: neither a policy nor `edgek update` has asked for more."""
+    return all(
+        is_edited_file(part.workload, snapshot) or _is_plain_import(part, snapshot)
+        for part in attempt.changed()
+    )
+
+
+def _is_plain_import(part: Part, snapshot: Snapshot) -> bool:
+    """Return whether the member's new images were imported, and it has no rollback policy."""
+    record = digests.record_of(part.workload)
+    before = digests.run_by(part.good, record).values()
+    new = [own[0] for own in digests.run_by(part.new, record).values() if own not in before]
+    is_imported = bool(new) and all(map(record.is_import, new))
+    return is_imported and not policy_for(part.workload, "rollback", snapshot)
+
+
+def why_off(attempt: Attempt, snapshot: Snapshot, now: float) -> str:
+    """Return why no failure of this attempt on probation rewinds its data any more, or ""."""
+    history = snapshot.get(ProjectHistory, attempt.namespace, HISTORY)
+    if attempt.group.lacks:
+        return f"no restore point from before the update has {', '.join(attempt.group.lacks)}"
+    if history is None or not attempt.group.claims:
+        return ""
+    before = snapshot.get(RestorePoint, attempt.namespace, attempt.group.snapshot)
+    if before and overtaken(before):
+        return "a new image had already run on the data before the update's restore point"
+    point, _, reason = history.metadata.annotations.get(NO_REWIND, "").partition(" ")
+    if reason and point == attempt.group.snapshot:
+        return reason
+    if now > attempt.since + _allowed_s(attempt, snapshot) + LATE_S:
+        return "the update has been open for too long"
+    return next(_interruptions(attempt, snapshot), "")
+
+
+def keep_off(attempt: Attempt, snapshot: Snapshot, now: float, me: str) -> tuple[Write, ...]:
+    """Return the write that makes `why_off` outlast its evidence, such as a deleted pod, or that
+    tells of a reboot of this node."""
+    history = snapshot.get(ProjectHistory, attempt.namespace, HISTORY)
+    if history is None:
+        return ()
+    reason = why_off(attempt, snapshot, now)
+    if not reason and _has_rebooted(attempt, snapshot, me):
+        reason = f"node {me} restarted during the probation"
+    return forbid_rewind(history, attempt.group, reason) if reason else ()
+
+
+def keep_off_if_full(
+    workload: Workload, snapshot: Snapshot, me: str, is_full: Callable[[str], bool]
+) -> tuple[Write, ...]:
+    """Return the write that forbids a rewind, if the member fails while a disk with its group's
+    data on this node is full. A healthy version exits then too."""
+    attempt = attempt_of(workload, snapshot)
+    history = snapshot.get(ProjectHistory, workload.key.namespace, HISTORY)
+    if attempt is None or history is None:
+        return ()
+    for claim, volume in attempt.volumes(snapshot).items():
+        if volume.node() == me and not volume.is_shared() and is_full(volume.path()):
+            reason = f"the disk of the claim {claim} was full during the probation"
+            return forbid_rewind(history, attempt.group, reason)
+    return ()
+
+
+def _allowed_s(attempt: Attempt, snapshot: Snapshot) -> float:
+    """Return the longest sum of a member's deadline and its probation."""
+    sums = [0.0]
+    for part in attempt.parts:
+        rule = probation.rule_of(part.workload, snapshot) or attempt.group.rule()
+        probation_s = rule.probation.seconds if rule.probation else 0.0
+        sums.append(probation.deadline_s(part.workload, rule, snapshot) + probation_s)
+    return max(sums)
+
+
+def _interruptions(attempt: Attempt, snapshot: Snapshot) -> Iterator[str]:
+    """Yield how a person has stopped, deleted or killed a judged member during the probation."""
+    present = {workload.metadata.uid for workload in groups.workloads(attempt.namespace, snapshot)}
+    if attempt.group.was_down or not present.issuperset(attempt.group.judged):
+        yield "a service was taken down during the probation"
+    for part in attempt.parts:
+        if part.uid not in attempt.group.judged:
+            continue
+        pods = probation.pods_of(as_run(part.workload), snapshot).new
+        if not part.workload.desired() or any(map(podstate.is_deleting, pods)):
+            yield f"{part.title(snapshot)} was stopped during the probation"
+        containers = (c for pod in pods for c in podstate.container_statuses(pod))
+        if any(_was_killed(container, attempt.since) for container in containers):
+            yield f"{part.title(snapshot)} was killed during the probation"
+
+
+def _was_killed(container: ContainerStatus, since: float) -> bool:
+    """Return whether a person's signal ended the container's last run after `since`."""
+    end = container.state.terminated or container.last_state.terminated
+    if not (end and end.finished_at) or times.to_epoch(end.finished_at) < int(since):
+        return False
+    if end.reason == podstate.SIGNALLED:
+        return True
+    return end.exit_code in KILLED and end.reason not in NOT_BY_A_PERSON
+
+
+def _has_rebooted(attempt: Attempt, snapshot: Snapshot, me: str) -> bool:
+    """Return whether this agent started during the probation, and a pod here did not outlive that.
+
+    The pod's status does not tell, because a power cut can lose all trace of a young container."""
+    started = snapshot.presence.started
+    if started <= attempt.since:
+        return False
+    judged = (part for part in attempt.parts if part.uid in attempt.group.judged)
+    here = (pod for part in judged for pod in part.pods(snapshot) if pod.spec.node_name == me)
+    return not all(_runs_since(pod, started) for pod in here)
+
+
+def _runs_since(pod: Pod, moment: float) -> bool:
+    """Return whether one of the pod's containers has been running since before `moment`."""
+    runs = filter(None, (c.state.running for c in podstate.container_statuses(pod)))
+    return any(run.started_at and times.to_epoch(run.started_at) < int(moment) for run in runs)

@@ -1,0 +1,255 @@
+"""Reads and marks a ProjectHistory: which images have run on the data, and which were undone. Pure.
+
+Each started or undone image is an annotation of its own, so the sides of a partition lose none.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from functools import lru_cache
+from typing import Any
+
+import orjson
+
+from edgek.api import records
+from edgek.api.kinds.restorepoint import HISTORY, ImageVersion, ProjectHistory, WorkloadVersion
+from edgek.api.meta import Object, ObjectKey
+from edgek.api.pod import PodTemplateSpec
+from edgek.api.stored import digests
+from edgek.api.stored.digests import Digests
+from edgek.api.stored.group_record import PROBATION, Group
+from edgek.api.stored.update_record import OFF, as_run, update_of
+from edgek.api.workload import Workload
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Write
+from edgek.controllers import policies
+from edgek.controllers.runtime.naming import short_hash
+from edgek.controllers.runtime.writes import edit, with_annotations
+from edgek.util.classes import asdict, fields_dict, frozen
+
+# "POINT REASON", once no failure may rewind the project to that point.
+NO_REWIND = f"{records.PREFIX}no-rewind"
+STARTED = f"{records.PREFIX}started-"  # followed by a hash of the image's name
+UNDONE = f"{records.PREFIX}undone-"  # followed by a hash of the image
+OVERTAKEN = f"{records.PREFIX}overtaken-"  # followed by a hash of the service's name
+
+takes_points = policies.takes_points
+
+
+@frozen(kw_only=True)
+class Overtaken:
+    """Says that a service's next image has run on the data before the service was updated."""
+
+    service: str
+    old: ImageVersion
+    new: ImageVersion
+    point: str = ""  # the restore point from before that, if one was taken
+
+    @property
+    def key(self) -> str:
+        """The name of its annotation."""
+        return OVERTAKEN + short_hash(self.service, length=12)
+
+    def text(self) -> str:
+        """Return the value of its annotation."""
+        images = {"old": asdict(self.old), "new": asdict(self.new)}
+        return orjson.dumps({"service": self.service, "point": self.point, **images}).decode()
+
+
+def of(namespace: str, snapshot: Snapshot) -> ProjectHistory | None:
+    """Return the project's history, if it has one."""
+    return snapshot.get(ProjectHistory, namespace, HISTORY)
+
+
+def entry_of(key: ObjectKey, snapshot: Snapshot) -> WorkloadVersion | None:
+    """Return what the history remembers of a workload, which may have been deleted."""
+    history = of(key.namespace, snapshot)
+    entries = history.spec.workloads if history else ()
+    return next((entry for entry in entries if entry.key_in(key.namespace) == key), None)
+
+
+def is_edited_file(workload: Workload, snapshot: Snapshot) -> bool:
+    """Return whether a change of the workload is a mere edit of a Compose file, with no rollback
+    policy and no `edgek update`."""
+    is_asked = policies.policy_for(workload, "rollback", snapshot) or digests.is_taken(workload)
+    return takes_points(workload, snapshot) and not (is_asked or _wants_moved_tag(workload))
+
+
+def _wants_moved_tag(workload: Workload) -> bool:
+    """Return whether a tag's new digest has yet to pass, even if the file was edited since."""
+    update = update_of(workload)
+    if not (update and update.good):
+        return False
+    before = digests.run_by(update.good, digests.record_of(workload))
+    after = digests.every(workload)
+    common = before.keys() & after.keys() & set(digests.pullable(update.good))
+    return any(before[image] != after[image] for image in common)
+
+
+def running(workload: Workload, snapshot: Snapshot) -> PodTemplateSpec:
+    """Return the template that last had the data, whatever the spec has asked for since."""
+    update = update_of(workload)
+    if update and update.good and not update.is_open and takes_points(workload, snapshot):
+        return update.good
+    entry = entry_to_take_up(workload, snapshot)
+    return entry.template if entry else as_run(workload).template()
+
+
+def entry_to_take_up(workload: Workload, snapshot: Snapshot) -> WorkloadVersion | None:
+    """Return the history's entry for a service that has no good template of its own yet.
+
+    A service that was adopted again has run under Docker meanwhile, so its entry is void."""
+    update = update_of(workload)
+    has_own = update is not None and update.good is not None and update.state != OFF
+    if has_own or not takes_points(workload, snapshot):
+        return None
+    entry = entry_of(workload.key, snapshot)
+    is_adopted = digests.FIRST in workload.metadata.annotations
+    return None if entry and is_adopted and entry.uid != workload.metadata.uid else entry
+
+
+def images_in(template: PodTemplateSpec, record: Digests) -> tuple[ImageVersion, ...]:
+    """Return what the template's image names stand for, by this record of digests."""
+    pinned = digests.run_by(template, record)
+    images = []
+    for name in sorted(digests.names_in(template)):
+        own = pinned.get(name) or name.split("@")[1:]
+        ids = {}
+        for key, image_id in sorted(record.ids.items()):
+            architecture, _, digest = key.partition(" ")
+            if digest in own:
+                ids[architecture] = image_id
+        image = ImageVersion(
+            image=name,
+            digests=tuple(own),
+            ids=tuple(ids.values()),
+            architectures=tuple(ids),
+            version=next(filter(None, map(record.versions.get, own)), None),
+        )
+        images.append(image)
+    return tuple(images)
+
+
+def is_same(a: ImageVersion, b: ImageVersion) -> bool:
+    """Return whether two images share a digest or an id. If one has neither, the names decide."""
+    of_a = {*a.digests, *a.ids}
+    of_b = {*b.digests, *b.ids}
+    return bool(of_a & of_b) if of_a and of_b else a.image == b.image
+
+
+def is_among(image: ImageVersion, others: Iterable[ImageVersion]) -> bool:
+    """Return whether one of the others is the same image."""
+    return any(is_same(image, other) for other in others)
+
+
+def started(history: ProjectHistory) -> list[ImageVersion]:
+    """Return the image that nodes last started on the data under each name."""
+    return list(_marked(history, STARTED).values())
+
+
+def undone(history: ProjectHistory) -> list[ImageVersion]:
+    """Return the images that stay off the data until a person retries them."""
+    return list(_marked(history, UNDONE).values())
+
+
+def overtaken(holder: Object) -> list[Overtaken]:
+    """Return the marks of overtaken services that a history or a restore point has."""
+    annotations = sorted(holder.metadata.annotations.items())
+    docs = (orjson.loads(text) for key, text in annotations if key.startswith(OVERTAKEN))
+    return [
+        Overtaken(
+            service=doc["service"],
+            old=_image(doc["old"]),
+            new=_image(doc["new"]),
+            point=doc["point"],
+        )
+        for doc in docs
+    ]
+
+
+def has_run(history: ProjectHistory, image: ImageVersion) -> bool:
+    """Return whether the image has run on the present data."""
+    good = (each for entry in history.spec.workloads for each in entry.images)
+    return is_among(image, (*good, *started(history)))
+
+
+def is_undone(history: ProjectHistory, image: ImageVersion) -> bool:
+    """Return whether the image was undone, and nobody has retried it."""
+    return is_among(image, undone(history))
+
+
+def stand_in(history: ProjectHistory, name: str) -> ImageVersion | None:
+    """Return the image of the same repository that a service runs, if this name is undone."""
+    if not is_undone(history, ImageVersion(image=name)):
+        return None
+    good = (each for entry in history.spec.workloads for each in entry.images)
+    related = (each for each in good if _repository(each.image) == _repository(name))
+    return min(related, key=lambda each: each.image != name, default=None)
+
+
+def record_start(history: ProjectHistory, image: ImageVersion) -> tuple[Write, ...]:
+    """Return the write which notes that the image starts on the data."""
+    return edit(history, with_started(history, [image]))
+
+
+def forbid_rewind(history: ProjectHistory, group: Group | None, reason: str) -> tuple[Write, ...]:
+    """Return the write after which no failure rewinds the group, if its data is on probation."""
+    if not (group and group.claims and group.phase == PROBATION):
+        return ()
+    return edit(history, with_annotations(history, {NO_REWIND: f"{group.snapshot} {reason}"}))
+
+
+def with_started(history: ProjectHistory, images: Iterable[ImageVersion]) -> ProjectHistory:
+    """Return the history with these images in place of the started ones of the same names."""
+    for image in images:
+        key = STARTED + short_hash(image.image, length=12)
+        history = with_annotations(history, {key: _text(image)})
+    return history
+
+
+def with_undone(history: ProjectHistory, images: Iterable[ImageVersion]) -> ProjectHistory:
+    """Return the history with these images undone, and no longer among the started ones."""
+    for image in images:
+        key = UNDONE + short_hash(image.image, image.digests[:1] or image.ids[:1], length=12)
+        history = with_annotations(without(history, STARTED, [image]), {key: _text(image)})
+    return history
+
+
+def without(history: ProjectHistory, mark: str, images: Iterable[ImageVersion]) -> ProjectHistory:
+    """Return the history without the mark, STARTED or UNDONE, of these images."""
+    asked = list(images)
+    # A name leads to the marks that the same image has under its other names.
+    dropped = [image for image in _marked(history, mark).values() if is_among(image, asked)]
+    keys = (key for key, image in _marked(history, mark).items() if is_among(image, dropped))
+    changed: ProjectHistory = with_annotations(history, dict.fromkeys(keys))
+    return changed
+
+
+def _repository(name: str) -> str:
+    """Return an image's name without its tag and digest."""
+    path, slash, last = name.partition("@")[0].rpartition("/")
+    return path + slash + last.partition(":")[0]
+
+
+def _marked(history: ProjectHistory, mark: str) -> dict[str, ImageVersion]:
+    """Return the images with this mark, by the names of their annotations."""
+    annotations = sorted(history.metadata.annotations.items())
+    return {key: _read(text) for key, text in annotations if key.startswith(mark)}
+
+
+def _text(image: ImageVersion) -> str:
+    """Return the image as the value of an annotation."""
+    return orjson.dumps(asdict(image)).decode()
+
+
+@lru_cache(128)
+def _read(text: str) -> ImageVersion:
+    """Return the image in the value of an annotation."""
+    return _image(orjson.loads(text))
+
+
+def _image(doc: dict[str, Any]) -> ImageVersion:
+    """Return the image with the known ones of these fields."""
+    known = ((k, v) for k, v in doc.items() if k in fields_dict(ImageVersion))
+    fields: dict[str, Any] = {k: tuple(v) if isinstance(v, list) else v for k, v in known}
+    return ImageVersion(**fields)

@@ -1,0 +1,51 @@
+"""Says when a project's replicas must stay as they are. The functions are pure.
+
+They keep the point from before an update until that has passed or is undone, because a failover
+would otherwise have only data that the new version may have damaged. They also never take a project
+that is half restored. This holds for the projects that have a history.
+"""
+
+from __future__ import annotations
+
+from edgek.api.advice import command
+from edgek.api.stored.group_record import PROBATION, REVERTING, SWITCHING
+from edgek.api.stored.update_record import group_of
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.projects.updates import history
+from edgek.projects.updates.attempts import groups, project_attempts
+from edgek.projects.updates.records import overtaken
+from edgek.util.classes import frozen
+
+PATIENCE_S = 900.0  # An update or a restore that holds the replicas for longer is unusual.
+
+
+@frozen
+class Hold:
+    """Why no pass is made."""
+
+    until: str  # a clause, such as "the restore has ended"
+    remedy: str  # for a hold that lasts too long
+
+
+def of(namespace: str, snapshot: Snapshot) -> Hold | None:
+    """Return what keeps the project's replicas from being renewed, or None."""
+    own = history.of(namespace, snapshot)
+    if own is None:
+        return None
+    look = f"see what it waits for: edgek status -n {namespace}"
+    restore = project_attempts.under_way(namespace, snapshot)
+    if restore and restore.group.phase == REVERTING:
+        return Hold("the restore has ended", look)
+    for workload in groups.workloads(namespace, snapshot):
+        group = group_of(workload)
+        if group is None or not group.claims:
+            continue
+        if group.phase == REVERTING:
+            return Hold("the rollback has ended", look)
+        if group.phase in (SWITCHING, PROBATION):
+            accept = command("rollout accept", workload.key)
+            return Hold("the update has passed", f"if the new version works, run: {accept}")
+    if overtaken.pending(own, snapshot):
+        finish = "finish the update in the project's folder: edgek compose up -d"
+        return Hold("the update that `run` began has passed", finish)
+    return None

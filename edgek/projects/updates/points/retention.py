@@ -1,0 +1,125 @@
+"""Decides which of the restore points and snapshots that edgek took by itself may be removed.
+
+The functions are pure. `storage/volumes/point_room.py` removes them when a disk lacks room.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from edgek.api.kinds.persistentvolume import UPDATES_PREFIX, PersistentVolume
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.kinds.restorepoint import (
+    BEFORE_RESTORE,
+    BEFORE_UPDATE,
+    FROM_BACKUP,
+    FROM_OTHER_CLUSTER,
+    FROM_REPLICA,
+    HISTORY,
+    ProjectHistory,
+    RestorePoint,
+)
+from edgek.api.kinds.workloadpolicy import WorkloadPolicy
+from edgek.api.stored.update_record import update_of
+from edgek.cluster.cache import update_marks
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.cache.update_marks import Taken
+from edgek.controllers.storage import losses
+from edgek.projects.updates import history
+from edgek.projects.updates.attempts import coverage, groups
+from edgek.projects.updates.points import point_requests
+from edgek.projects.updates.points.new_points import taken_at
+from edgek.projects.updates.records import last_update
+
+NEWEST_KEPT = 10  # unless a policy has keepSnapshots
+DAYS_KEPT = 14  # before the newest point; the first point of each is kept too
+DAY_S = 24 * 3600
+
+
+def expendable(namespace: str, snapshot: Snapshot) -> list[RestorePoint]:
+    """Return the project's points that may give way when room is short, oldest first."""
+    points = sorted(snapshot.list(RestorePoint, namespace), key=taken_at)
+    needed = {point.key.name for point in (*points[-1:], *_before_last_change(points, snapshot))}
+    needed |= point_requests.points_in_use(namespace, snapshot)
+    needed |= _last_whole(namespace, points, snapshot)
+    for claim in snapshot.list(PersistentVolumeClaim, namespace):
+        needed |= {loss.point for loss in losses.of(claim)}
+    return [point for point in points if _is_automatic(point) and point.key.name not in needed]
+
+
+def surplus(namespace: str, snapshot: Snapshot) -> list[RestorePoint]:
+    """Return the points that exceed the number which a project keeps, oldest first."""
+    points = sorted(filter(_is_automatic, snapshot.list(RestorePoint, namespace)), key=taken_at)
+    rules = (policy.spec.rollback for policy in snapshot.list(WorkloadPolicy, namespace))
+    limits = [rule.keep_snapshots for rule in rules if rule and rule.keep_snapshots]
+    kept = points[-max(limits) :] if limits else [*points[-NEWEST_KEPT:], *_daily(points)]
+    keys = {point.key for point in kept}
+    return [point for point in expendable(namespace, snapshot) if point.key not in keys]
+
+
+def update_snapshots(
+    volume: PersistentVolume, snapshot: Snapshot, *, with_newest: bool = False
+) -> Iterator[Taken]:
+    """Yield the volume's snapshots from before updates that belong to no point and may give way.
+
+    The newest one stays until a later update has a snapshot or a point, unless `with_newest`.
+    """
+    claim = volume.claim_key()
+    if claim is None:
+        return
+    points = snapshot.list(RestorePoint, claim.namespace)
+    needed = {point.key.name for point in points}
+    needed |= point_requests.points_in_use(claim.namespace, snapshot)
+    for workload in groups.workloads(claim.namespace, snapshot):
+        if update := update_of(workload):
+            marks = update_marks.marks_of(volume, workload.metadata.uid or "")
+            ordered = update_marks.ordered(workload, update, marks)
+            needed |= {taken.name for taken in ordered if marks.has_left(taken)}
+    covering = (p for p in points if any(c.uid == volume.claim_uid() for c in p.spec.claims))
+    last_point_at = max((taken_at(p) for p in covering if p.spec.next_images), default=0.0)
+    for key in volume.metadata.annotations:
+        every = update_marks.marks_of(volume, key.removeprefix(UPDATES_PREFIX)).snapshots
+        for taken in every:
+            is_newest = taken == every[-1] and taken.at >= last_point_at
+            if taken.name not in needed and (with_newest or not is_newest):
+                yield taken
+
+
+def _last_whole(namespace: str, points: Sequence[RestorePoint], snapshot: Snapshot) -> set[str]:
+    """Return the name of the newest point that lacks no claim's data without a kept answer."""
+    covered = coverage.of(namespace, snapshot)
+    wanted = {claim.name for claim in covered.claims}
+    wanted |= {lack.name for lack in covered.lacks if lack.is_once}
+    for point in reversed(points):
+        parts = (claim for claim in point.spec.claims if claim.name in wanted)
+        has_folders = all(set(it.left_out) <= set(covered.left_out(it.name)) for it in parts)
+        if has_folders and wanted.isdisjoint(point.spec.lacks):
+            return {point.key.name}
+    return set()
+
+
+def _is_automatic(point: RestorePoint) -> bool:
+    fetched = (FROM_REPLICA, FROM_BACKUP, FROM_OTHER_CLUSTER)
+    return point.spec.reason in (BEFORE_UPDATE, BEFORE_RESTORE, *fetched)
+
+
+def _before_last_change(points: Sequence[RestorePoint], snapshot: Snapshot) -> list[RestorePoint]:
+    """Return the point before the last change of version, and that before the last one which was
+    not undone. They differ after a failed update."""
+    lasting = [point for point in points if not _was_undone(point, snapshot)]
+    before = (last_update.point_before(among, snapshot) for among in (points, lasting))
+    return list(filter(None, before))
+
+
+def _daily(points: Sequence[RestorePoint]) -> list[RestorePoint]:
+    """Return the first point of each of the last days. They count from the newest point, so that
+    the mere passing of time removes nothing."""
+    first_by_day = {taken_at(point) // DAY_S: point for point in reversed(points)}
+    newest_day = max(first_by_day, default=0.0)
+    return [point for day, point in first_by_day.items() if day > newest_day - DAYS_KEPT]
+
+
+def _was_undone(point: RestorePoint, snapshot: Snapshot) -> bool:
+    """Return whether an image that started after the point has been undone."""
+    past = snapshot.get(ProjectHistory, point.key.namespace, HISTORY)
+    return past is not None and any(history.is_undone(past, i) for i in point.spec.next_images)

@@ -1,0 +1,112 @@
+"""Keeps a service's image off data on which its successor has run before their update. Pure.
+
+That happens in `edgek compose run`, which may have migrated the data. The history then has a mark
+until the service's update has passed. The mark describes the data, so each restore point has a
+copy of the marks of its instant, and a restore puts those back.
+"""
+
+from __future__ import annotations
+
+from edgek.api.kinds.job import Job
+from edgek.api.kinds.restorepoint import ImageVersion, ProjectHistory, RestorePoint, WorkloadVersion
+from edgek.api.pod import Pod
+from edgek.api.podspec.options import COMPOSE_RUN
+from edgek.api.stored import digests
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Write
+from edgek.controllers.runtime.writes import edit, with_annotations
+from edgek.projects.updates import history
+from edgek.projects.updates.history import Overtaken
+from edgek.projects.updates.records import empty_points, pulled, versions
+from edgek.util.classes import evolve
+
+
+def pending(own: ProjectHistory, snapshot: Snapshot) -> list[Overtaken]:
+    """Return the marks of the services that still have their old images."""
+    marks = history.overtaken(own)
+    present = versions.present(own.key.namespace, snapshot).values() if marks else ()
+    return [mark for mark in marks if any(_has_old_image(version, mark) for version in present)]
+
+
+def caused_by(
+    pod: Pod, image: ImageVersion, own: ProjectHistory, snapshot: Snapshot
+) -> Overtaken | None:
+    """Return the mark that is due when the pod starts this image, unless the history has it."""
+    if any(history.is_same(image, mark.new) for mark in pending(own, snapshot)):
+        return None
+    namespace = own.key.namespace
+    service = pod.metadata.labels.get(COMPOSE_RUN, "")
+    pull = pulled.latest(namespace, image.image, snapshot)
+    if not (service or (pull and history.is_same(pull, image))):
+        return None
+    images = dict[str, ImageVersion]()
+    for version in versions.present(namespace, snapshot).values():
+        images |= _images_by_service(version)
+    if service in images:
+        images = {service: images[service]}
+    else:  # A service for migrations shares its image with the one that it serves.
+        job = snapshot.get(Job, namespace, service)
+        names = {image.image, *(digests.names_in(job.template()) if job else ())}
+        images = {name: old for name, old in images.items() if old.image in names}
+    if history.is_among(image, images.values()):
+        return None
+    for name, old in images.items():
+        if old.digests or old.ids:
+            return Overtaken(service=name, old=old, new=image)
+    return None
+
+
+def record(own: ProjectHistory, mark: Overtaken, point: str) -> tuple[Write, ...]:
+    """Return the write that stores the mark. A further new image keeps the first one's point."""
+    for earlier in history.overtaken(own):
+        if history.is_same(earlier.old, mark.old):
+            point = earlier.point
+    return edit(own, with_annotations(own, {mark.key: evolve(mark, point=point).text()}))
+
+
+def put_back(own: ProjectHistory, point: RestorePoint) -> tuple[Write, ...]:
+    """Return the write that gives the history the marks of the point's data."""
+    changes: dict[str, str | None] = {mark.key: None for mark in history.overtaken(own)}
+    changes |= {mark.key: mark.text() for mark in history.overtaken(point)}
+    return edit(own, with_annotations(own, changes))
+
+
+def forget_finished(own: ProjectHistory, snapshot: Snapshot) -> tuple[Write, ...]:
+    """Return the write that removes the marks of services which no rollback takes back."""
+    still_old = pending(own, snapshot)
+    finished = [
+        mark.key
+        for mark in history.overtaken(own)
+        if mark not in still_old and not any(_has_old_image(it, mark) for it in own.spec.workloads)
+    ]
+    return edit(own, with_annotations(own, dict.fromkeys(finished))) if finished else ()
+
+
+def problem(mark: Overtaken) -> str:
+    """Return the sentence that says what the mark means."""
+    return (
+        f'the new image "{mark.new.image}" has run on the data, '
+        f"so the old version of {mark.service} does not start again"
+    )
+
+
+def remedy(mark: Overtaken, namespace: str, snapshot: Snapshot) -> str:
+    """Return the commands that lead forward and, if the mark's point exists, back."""
+    forward = "finish the update with `edgek compose up -d`"
+    if snapshot.get(RestorePoint, namespace, mark.point) is None:
+        return forward
+    restore = f"edgek project restore {namespace} {mark.point}"
+    caveat = empty_points.caveat(namespace, mark.point, snapshot)
+    return f"{forward}, or take back all writes since that run with `{restore}`{caveat}"
+
+
+def _has_old_image(version: WorkloadVersion, mark: Overtaken) -> bool:
+    """Return whether the version has the mark's service with its old image."""
+    image = _images_by_service(version).get(mark.service)
+    return image is not None and history.is_same(image, mark.old)
+
+
+def _images_by_service(version: WorkloadVersion) -> dict[str, ImageVersion]:
+    """Return the image of each of the version's containers, which are named after services."""
+    images = {image.image: image for image in version.images}
+    return {c.name: images[c.image] for c in version.template.spec.containers if c.image in images}

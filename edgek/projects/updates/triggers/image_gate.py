@@ -1,0 +1,237 @@
+"""Decides whether an image may start on a Compose project's data. The functions are pure.
+
+A group's update takes its restore point before the new pods exist. This check catches every other
+way in which an image arrives: an added service, a Job or CronJob, or a bare pod on the claims.
+`pods/versions/gate.py` makes it before each container is created.
+"""
+
+from __future__ import annotations
+
+from shlex import quote
+
+from edgek.api.kinds import pod_state as podstate
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.kinds.restorepoint import ImageVersion, ProjectHistory, RestorePoint
+from edgek.api.kinds.workloadpolicy import WorkloadPolicy
+from edgek.api.machinery import times
+from edgek.api.pod import Pod
+from edgek.api.podspec.options import COMPOSE_SERVICE
+from edgek.api.stored.group_record import PROBATION
+from edgek.api.stored.point_requests import DONE, REFUSED, open_requests, requests_of
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Write
+from edgek.controllers.runtime.naming import short_hash
+from edgek.controllers.runtime.writes import edit
+from edgek.projects.project import compose_name
+from edgek.projects.updates import history
+from edgek.projects.updates.attempts import coverage, groups, project_attempts
+from edgek.projects.updates.points import point_requests
+from edgek.projects.updates.records import overtaken, pulled
+from edgek.util.classes import evolve, frozen
+
+ASK_AGAIN_S = 60.0  # after a point was refused
+SHARED_S = 600.0  # Pods that came together share a point this long, since their pulls differ.
+
+
+@frozen(kw_only=True)
+class Decision:
+    """Says whether the image starts. The writes are committed first, in either case."""
+
+    writes: tuple[Write, ...] = ()
+    reason: str = ""  # the container's waiting reason, or "" if it may start
+    message: str = ""  # why it waits, or a warning about its start
+    remedy: str = ""  # if a person must act
+
+
+def guarding_history(pod: Pod, container: str, snapshot: Snapshot) -> ProjectHistory | None:
+    """Return the project's history if the container can change a Compose project's data.
+
+    A service without volumes can too, since it may migrate another service's database."""
+    spec = next((c for c in pod.spec.every_container if c.name == container), None)
+    if spec is None:
+        return None
+    written = {mount.name for mount in spec.volume_mounts if not mount.read_only}
+    sources = (v.persistent_volume_claim for v in pod.spec.volumes if v.name in written)
+    names = (source.claim_name for source in sources if source and not source.read_only)
+    claims = (snapshot.get(PersistentVolumeClaim, pod.key.namespace, name) for name in names)
+    is_service = (
+        COMPOSE_SERVICE in pod.metadata.labels and spec not in pod.spec.ephemeral_containers
+    )
+    if is_service or any(claim and compose_name(claim) for claim in claims):
+        return history.of(pod.key.namespace, snapshot)
+    return None
+
+
+def decide(
+    pod: Pod, image: ImageVersion, project: ProjectHistory, snapshot: Snapshot, now: float
+) -> Decision:
+    """Return whether the pod may start the image, with the request or the record that is due."""
+    namespace = pod.key.namespace
+    if history.is_undone(project, image):
+        # Under a new name, only the node can tell. The mark lets the controllers see it too.
+        names = {other.image for other in history.undone(project)}
+        marked = project if image.image in names else history.with_undone(project, [image])
+        return Decision(
+            writes=edit(project, marked),
+            reason=podstate.IMAGE_UNDONE,
+            message=f'the image "{image.image}" was undone, and stays off the data',
+            remedy=f"name another image; `edgek project history {namespace}` shows what ran",
+        )
+    for held in overtaken.pending(project, snapshot):
+        if history.is_same(image, held.old):
+            remedy = overtaken.remedy(held, namespace, snapshot)
+            return Decision(
+                reason=podstate.OVERTAKEN, message=overtaken.problem(held), remedy=remedy
+            )
+    start = Decision(writes=history.record_start(project, image))
+    mark = overtaken.caused_by(pod, image, project, snapshot)
+    if mark is None:
+        if ImageVersion(image=image.image) in history.started(project):
+            return start  # A new project's first start. Unrecorded, it would let any image pass.
+        if history.is_among(image, _known_to_data(project, snapshot)):
+            return Decision()
+    covered = coverage.of(namespace, snapshot)
+    if not covered.claims:
+        return start
+    point = _point_for(pod, image, project, snapshot, now)
+    marking = overtaken.record(project, mark, point or "") if mark else ()
+    if point is not None:
+        return Decision(writes=start.writes + marking)
+    goes_ahead = _is_edited_file(image, project, snapshot)
+    if covered.unanswered() and not goes_ahead:
+        lack = covered.unanswered()[0]
+        leave_out = f"edgek data -n {namespace} --leave-out {quote(lack.name)}"
+        problem = f"it would lack {lack.sentence()}"
+        return _wait(image, problem, f"to go on without that, run `{leave_out}`")
+    decision = _await_point(pod, image, project, snapshot, now, goes_ahead=goes_ahead)
+    return decision if decision.reason else evolve(decision, writes=decision.writes + marking)
+
+
+def stand_in(image: ImageVersion, project: ProjectHistory, *, is_job: bool) -> ImageVersion | None:
+    """Return the data's own image of the same name, if the one that the name now means is undone.
+
+    A Job may also get a service's image with another tag, as a migration must after a rollback."""
+    if not history.is_undone(project, image):
+        return None
+    of_service = history.stand_in(project, image.image) if is_job else None
+    namesakes = (other for other in _identified(project) if other.image == image.image)
+    candidates = filter(None, (*namesakes, of_service))
+    return next((other for other in candidates if not history.is_undone(project, other)), None)
+
+
+def note_running(
+    image: ImageVersion, project: ProjectHistory, snapshot: Snapshot
+) -> tuple[Write, ...]:
+    """Return the write that records a running image which started before the history began."""
+    known = _identified(project)
+    has_name = any(other.image == image.image for other in history.started(project) if other.ids)
+    if has_name or history.is_among(image, known) or history.is_undone(project, image):
+        return ()
+    if project_attempts.under_way(project.key.namespace, snapshot):
+        return ()  # A restore may just have taken it off the data.
+    return history.record_start(project, image)
+
+
+def _identified(project: ProjectHistory) -> list[ImageVersion]:
+    """Return the images that have run on the data, without those of which only a name is known."""
+    of_services = (image for entry in project.spec.workloads for image in entry.images)
+    ran = (*history.started(project), *of_services)
+    return [image for image in ran if image.digests or image.ids]
+
+
+def _known_to_data(project: ProjectHistory, snapshot: Snapshot) -> list[ImageVersion]:
+    """Return the identified images, without those that were only pulled for an added service.
+
+    Such a service records its digest before its first start, and its image's id only after it."""
+
+    def is_only_pulled(image: ImageVersion) -> bool:
+        pull = None if image.ids else pulled.latest(project.key.namespace, image.image, snapshot)
+        return pull is not None and history.is_same(pull, image)
+
+    return [image for image in _identified(project) if not is_only_pulled(image)]
+
+
+def _point_for(
+    pod: Pod, image: ImageVersion, project: ProjectHistory, snapshot: Snapshot, now: float
+) -> str | None:
+    """Return the name of the point taken for this image or for others that came with it."""
+    namespace = pod.key.namespace
+    if update := _update_with(image, namespace, snapshot):
+        return update.group.snapshot
+    for request in requests_of(project):
+        if request.outcome != DONE or not request.next_images:
+            continue
+        if request.id == _request_id(pod, image):
+            return request.point
+        point = snapshot.get(RestorePoint, namespace, request.point)
+        created = pod.metadata.creation_timestamp
+        if point and point.spec.taken_at and created and not groups.has_run(pod):
+            is_fresh = now - times.to_epoch(point.spec.taken_at) < SHARED_S
+            if is_fresh and created < point.spec.taken_at:
+                return request.point
+    return None
+
+
+def _update_with(image: ImageVersion, namespace: str, snapshot: Snapshot) -> groups.Attempt | None:
+    """Return the update on probation that brings this image for a member or an awaited Job."""
+    for attempt in project_attempts.open_updates(namespace, snapshot):
+        templates = [part.new for part in attempt.changed()]
+        templates += (job.template() for job in attempt.jobs(snapshot))
+        names = {c.image for template in templates for c in template.spec.every_container}
+        if attempt.group.phase == PROBATION and image.image in names:
+            return attempt
+    return None
+
+
+def _is_edited_file(image: ImageVersion, project: ProjectHistory, snapshot: Snapshot) -> bool:
+    """Return whether a person has newly named the image, in a project without a rollback policy.
+    Such an image starts even if no point can be taken."""
+    policies = snapshot.list(WorkloadPolicy, project.key.namespace)
+    is_new_name = all(other.image != image.image for other in _known_to_data(project, snapshot))
+    return is_new_name and not any(policy.spec.rollback for policy in policies)
+
+
+def _await_point(
+    pod: Pod,
+    image: ImageVersion,
+    project: ProjectHistory,
+    snapshot: Snapshot,
+    now: float,
+    *,
+    goes_ahead: bool,
+) -> Decision:
+    """Ask for a point or wait for it. With `goes_ahead`, the image starts if none can be taken."""
+    own_id = _request_id(pod, image)
+    awaited_id = next((r.id for r in open_requests(project) if r.next_images), own_id)
+    state = point_requests.state_of(pod.key.namespace, awaited_id, snapshot)
+    request = point_requests.ask_snapshot(project, own_id, now, [image])
+    if state is None:
+        return evolve(_wait(image), writes=request)
+    is_refused = state.request.outcome == REFUSED
+    if not (is_refused or state.remedy):
+        return _wait(image, state.awaited)
+    problem = state.request.problem if is_refused else state.awaited
+    if goes_ahead:
+        writes = history.record_start(project, image)
+        if awaited_id == own_id and not is_refused:
+            writes += point_requests.cancel(project, own_id)
+        warning = f'The image "{image.image}" starts without a restore point: {problem}'
+        return Decision(writes=writes, message=warning)
+    remedy = state.remedy or state.request.remedy or "edgek tries again every minute"
+    is_due = is_refused and abs(now - state.request.asked_at) >= ASK_AGAIN_S
+    return evolve(_wait(image, problem, remedy), writes=request if is_due else ())
+
+
+def _wait(image: ImageVersion, detail: str = "", remedy: str = "") -> Decision:
+    """Return the decision that the image waits for its point."""
+    message = f'the image "{image.image}" is new to the data, so a restore point comes first'
+    return Decision(
+        reason=podstate.NO_POINT if remedy else podstate.AWAITS_POINT,
+        message=f"{message}: {detail}" if detail else message,
+        remedy=remedy,
+    )
+
+
+def _request_id(pod: Pod, image: ImageVersion) -> str:
+    """Return the id of the pod's request, which is the same after a restart of its agent."""
+    return short_hash(pod.metadata.uid, image.ids, length=12)

@@ -1,0 +1,193 @@
+"""What an apply adds for the histories of its Compose projects. The functions are pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Sequence
+
+from edgek.api import levels
+from edgek.api.advice import command
+from edgek.api.cluster import Member
+from edgek.api.codec import structure_lenient
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.kinds.restorepoint import (
+    BEFORE_RESTORE,
+    LEVEL,
+    ImageVersion,
+    ProjectHistory,
+    RestorePoint,
+)
+from edgek.api.machinery import times
+from edgek.api.meta import ObjectKey
+from edgek.api.stored import digests, project_record, update_record
+from edgek.api.workload import WORKLOADS, Workload
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Apply, Write
+from edgek.config import Config
+from edgek.projects.membership import compose_project
+from edgek.projects.project import Project
+from edgek.projects.updates import history, probation
+from edgek.projects.updates.attempts import rewind_limits
+from edgek.projects.updates.points import tried_versions
+from edgek.projects.updates.records import empty_points, saved_files, versions
+from edgek.util.classes import evolve
+
+
+def writes(
+    applied: Sequence[Write],
+    snapshot: Snapshot,
+    config: Config,
+    *,
+    by_hand: bool,
+    first_images: Collection[str] = (),
+) -> list[Write]:
+    """Return the writes to commit together with an apply's own.
+
+    A person's apply creates a project's history. A source does so only for a new project, and only
+    once another project has one, since a source also applies after a mere upgrade.
+
+    A project without data needs no point for the images of its applied services, nor for
+    `first_images`, which are those of the services that `compose run` does not apply yet. Nor does
+    one that comes from Docker, where the same images have run on the data, which is still there."""
+    if not keeps_histories(snapshot, config):
+        return []
+    services = list(_services(applied))
+    added = list[Write]()
+    projects = {service.key.namespace for service in services}
+    if first_images:
+        applies = (write for write in applied if isinstance(write, Apply))
+        claims = (write for write in applies if write.key.kind == PersistentVolumeClaim.KIND)
+        projects |= {claim.key.namespace for claim in claims if compose_project(claim.doc)}
+    for project in sorted(projects):
+        has_data = snapshot.has(PersistentVolumeClaim, project)
+        is_new = not (has_data or Project(project, snapshot).workloads())
+        may_begin = by_hand or (is_new and snapshot.has(ProjectHistory))
+        if not (may_begin or history.of(project, snapshot)):
+            continue
+        own = (service.template() for service in services if service.key.namespace == project)
+        first = {name for template in own for name in digests.names_in(template)}
+        first.update(first_images)
+        needs_point = has_data and not _is_taken_over(project, applied)
+        added += versions.begin(project, snapshot, () if needs_point else sorted(first))
+        if any(write.key == project_record.key_of(project) for write in applied):
+            added += saved_files.before_change(project, snapshot)
+    return added
+
+
+def _is_taken_over(project: str, applied: Sequence[Write]) -> bool:
+    """Return whether an apply is the one with which `edgek adopt` starts a project."""
+    return any(
+        project_record.ADOPTION in (write.doc["metadata"].get("annotations") or ())
+        for write in applied
+        if isinstance(write, Apply) and write.key == ObjectKey("Namespace", "", project)
+    )
+
+
+def keeps_histories(snapshot: Snapshot, config: Config) -> bool:
+    """Return whether every member is known to have the feature level of a ProjectHistory."""
+    is_unlisted = config.joined and snapshot.get(Member, "", config.node_name) is None
+    return not (is_unlisted or levels.lacking(LEVEL, snapshot.list(Member), config.node_name))
+
+
+def warnings(
+    applied: Sequence[Write], snapshot: Snapshot, now: float, updated: Collection[ObjectKey] = ()
+) -> Iterator[str]:
+    """Yield a warning for each undone or earlier version that the applied services name, and for
+    settings that stay undone. The services in `updated` get a new image with this apply."""
+    for service in _services(applied):
+        own = history.of(service.key.namespace, snapshot)
+        entry = versions.present(service.key.namespace, snapshot).get(service.key)
+        if own is None or entry is None:
+            continue
+        if point_name := _point_rewound_to(service, snapshot, now):
+            caveat = empty_points.caveat(service.key.namespace, point_name, snapshot)
+            yield (
+                f"{service.key.name}: the old version is back during the probation of the new one, "
+                f"so the data is rewound to {point_name}{caveat}; the present is saved first, and "
+                "`edgek status` then says how to return to it"
+            )
+            continue
+        running = {c.name: c.image for c in entry.template.spec.every_container}
+        unstarted = {image.image for image in entry.images if not history.has_run(own, image)}
+        names = digests.names_in(service.template())
+        is_updated = service.key in updated
+        keeps_images = names == digests.names_in(entry.template) and not is_updated
+        if keeps_images and stays_undone(service, snapshot):
+            yield (
+                f"{service.key.name}: what this file asks for was undone, so the earlier image and "
+                "settings keep running; edit the service, or try the file again with "
+                f"`{command('rollout retry', service.key)}`"
+            )
+        for container in service.template().spec.every_container:
+            name = container.image or ""
+            runs = running.get(container.name)
+            if runs in (None, name):
+                continue
+            if not is_updated and history.is_undone(own, ImageVersion(image=name)):
+                yield (
+                    f"{container.name}: the file names {name}, which was undone, so {runs} runs, "
+                    "and further edits apply to it; put that back, or try the undone one again "
+                    f"with `{command('rollout retry', service.key)}`"
+                )
+            elif runs in unstarted:
+                continue
+            elif point := _last_point_with(name, service, snapshot):
+                caveat = empty_points.caveat(point.key.namespace, point.key.name, snapshot)
+                yield (
+                    f"{container.name}: {name} is an earlier version, and may not understand the "
+                    f"data of {runs}; to take the data back too, run "
+                    f"`edgek project restore {point.key.namespace} {point.key.name}`{caveat}"
+                )
+
+
+def stays_undone(service: Workload, snapshot: Snapshot) -> bool:
+    """Return whether the service asks for the very template that a restore or rollback undid."""
+    stored = snapshot.find(service.key)
+    entry = history.entry_of(service.key, snapshot)
+    remembered = entry.records if entry else {}
+    records = stored.metadata.annotations if stored else remembered
+    update = update_record.merged(records)
+    if update is None or update.state != update_record.ROLLED_BACK:
+        return False
+    asked = evolve(service, metadata=evolve(service.metadata, annotations=records))
+    return probation.is_current(update, asked)
+
+
+def _point_rewound_to(service: Workload, snapshot: Snapshot, now: float) -> str:
+    """Return the name of the point to which applying the service rolls its project back, or ""."""
+    stored = snapshot.get(type(service), service.key.namespace, service.key.name)
+    attempt = rewind_limits.attempt_of(stored, snapshot) if stored else None
+    if not (attempt and attempt.group.purpose and attempt.group.claims):
+        return ""
+    part = next((it for it in attempt.parts if it.workload.key == service.key), None)
+    if part is None or not part.is_tag_put_back(service.template()):
+        return ""
+    if tried_versions.keeps_data(part, attempt, snapshot, now):
+        return ""
+    return attempt.group.snapshot if tried_versions.may_have_run(part, attempt, snapshot) else ""
+
+
+def _services(applied: Iterable[Write]) -> Iterator[Workload]:
+    """Yield the Compose services among an apply's writes."""
+    for write in applied:
+        if isinstance(write, Apply) and write.key.kind in WORKLOADS and compose_project(write.doc):
+            service = structure_lenient(write.doc)
+            if isinstance(service, Workload):
+                yield service
+
+
+def _last_point_with(image: str, service: Workload, snapshot: Snapshot) -> RestorePoint | None:
+    """Return the newest point at which the service ran the image, of data that was kept."""
+    namespace = service.key.namespace
+    points = [
+        point
+        for point in snapshot.list(RestorePoint, namespace)
+        if point.spec.reason != BEFORE_RESTORE
+        for version in point.spec.workloads
+        if version.key_in(namespace) == service.key and image in digests.names_in(version.template)
+    ]
+    return max(points, key=_taken_at, default=None)
+
+
+def _taken_at(point: RestorePoint) -> float:
+    """Return the point's time in seconds since the epoch."""
+    return times.to_epoch(point.spec.taken_at) if point.spec.taken_at else 0.0

@@ -1,0 +1,1 @@
+"""The parts of `edgek.sources.applications.params`."""

@@ -1,0 +1,103 @@
+"""How IPAddressPools and L2Advertisements are judged and shown."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterator
+
+from edgek.api.advice import command
+from edgek.api.cluster import Member
+from edgek.api.core import Node, Service
+from edgek.api.kinds.addresspool import INTERFACES_IGNORED, IPAddressPool, L2Advertisement
+from edgek.api.kinds.service import held_addresses
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Document
+from edgek.controllers.settled import UNSETTLED, Caution, Settled, named, seconds_since
+from edgek.network.external import announcers
+from edgek.network.pools import Pool, covered, selected_nodes, spans_of
+from edgek.status.behaviours.base import Behaviour
+from edgek.status.explain.policies import judged_by
+from edgek.status.printers.describe import Reader, plain
+from edgek.status.printers.describe_pods import Page
+from edgek.status.printers.tables import AGE, NAME, NONE, Column, at
+
+
+def _hosts_inside(pool: IPAddressPool, snapshot: Snapshot) -> Iterator[Caution]:
+    """edgek skips its hosts' addresses, but does not know those of the LAN's other machines."""
+    addresses, nodes = Pool(spans_of(pool)), snapshot.list(Node)
+    if hosts := [
+        n.key.name for n in nodes if any(a.address in addresses for a in n.status.addresses)
+    ]:
+        yield Caution(
+            f"it contains the address of {named('host', hosts)}, so others may be in use too",
+            f"list only unused addresses: {command('edit', pool.key)}",
+        )
+
+
+def _why_pool(pool: IPAddressPool, snapshot: Snapshot, _now: float) -> Iterator[str]:
+    addresses = Pool(spans_of(pool))
+    if not pool.spec.auto_assign:
+        yield "autoAssign is false: a Service must name this pool or one of its addresses"
+    for service in snapshot.list(Service):
+        for ip in (ip for ip in held_addresses(service) if ip in addresses):
+            yield f"{ip} belongs to {service.key}"
+
+
+def _missing_pools(advertisement: L2Advertisement, snapshot: Snapshot) -> Iterator[Caution]:
+    for name in advertisement.spec.ip_address_pools:
+        if snapshot.get(IPAddressPool, "", name) is None:
+            remedy = f"create it, or correct the name: {command('edit', advertisement.key)}"
+            yield Caution(f"there is no IPAddressPool {name!a}", remedy)
+
+
+def _settled(advertisement: L2Advertisement, snapshot: Snapshot, now: float) -> Settled:
+    members = {member.key.name: member for member in snapshot.list(Member)}
+    able = announcers(snapshot.list(Node), members, None)
+    if advertisement.spec.node_selectors and not able & selected_nodes(advertisement, snapshot):
+        return Settled(
+            UNSETTLED,
+            "its nodeSelectors match no node that can announce addresses",
+            seconds_since(advertisement.metadata.creation_timestamp, now),
+            remedy=f"label a node, or change them: {command('edit', advertisement.key)}",
+        )
+    return judged_by(_missing_pools)(advertisement, snapshot, now)
+
+
+def _why(advertisement: L2Advertisement, snapshot: Snapshot, _now: float) -> Iterator[str]:
+    pools = ", ".join(pool.key.name for pool in covered(advertisement, snapshot))
+    yield f"pools: {pools or 'none'}"
+    yield f"nodes: {', '.join(sorted(selected_nodes(advertisement, snapshot))) or 'none'}"
+    if advertisement.spec.interfaces:
+        yield INTERFACES_IGNORED
+
+
+def _describe(page: Page, doc: Document, reader: Reader, now: float) -> None:
+    plain(page, doc, reader, now)
+    for name, value in (doc.get("spec") or {}).items():
+        page.field(name[:1].upper() + name[1:], json.dumps(value))
+
+
+def _listed(field: str) -> Callable[[Document, float], str]:
+    return lambda doc, _: ",".join((doc.get("spec") or {}).get(field) or ()) or NONE
+
+
+ADDRESS_POOL = Behaviour(
+    kind=IPAddressPool,
+    settled=judged_by(_hosts_inside),
+    why=_why_pool,
+    describe=_describe,
+    columns=(
+        NAME,
+        Column("Auto Assign", at("spec", "autoAssign", default=True)),
+        Column("Avoid Buggy IPs", at("spec", "avoidBuggyIPs", default=False)),
+        Column("Addresses", _listed("addresses")),
+        AGE,
+    ),
+)
+L2_ADVERTISEMENT = Behaviour(
+    kind=L2Advertisement,
+    settled=_settled,
+    why=_why,
+    describe=_describe,
+    columns=(NAME, Column("IPAddressPools", _listed("ipAddressPools")), AGE),
+)

@@ -1,0 +1,136 @@
+"""BackupSchedules. `edgek.storage.backup.schedules` writes the status on the home node."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator
+
+from edgek.api.advice import command
+from edgek.api.kinds.backupschedule import (
+    FOLDERS,
+    KIT_REPOSITORY,
+    NO_FILES,
+    REMEDY,
+    RUN,
+    RUNNING,
+    BackupSchedule,
+)
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.machinery import times
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.controllers.partition import home
+from edgek.controllers.settled import PATIENCE_S, SETTLED, SETTLING, UNSETTLED, Caution, Settled
+from edgek.status.behaviours.base import Behaviour
+from edgek.status.explain import remedies
+from edgek.status.explain.loops import Action, ControlLoop
+from edgek.status.printers.tables import AGE, NAME, Column, at
+
+
+def _settled(schedule: BackupSchedule, snapshot: Snapshot, now: float) -> Settled:
+    status, waiting = schedule.status, home.waiting(schedule, snapshot)
+    again = command("annotate", schedule.key, f"{RUN}=$(date +%s) --overwrite")
+    if schedule.spec.suspend:
+        resume = command("patch", schedule.key, """-p '{"spec": {"suspend": false}}'""")
+        return Settled(SETTLED, warnings=(Caution("it is suspended, and saves nothing", resume),))
+    if schedule.is_requested() and not waiting:
+        return Settled(SETTLING, "a run is starting")
+    if status.problems:
+        more = f" (and {len(status.problems) - 1} more)" if status.problems[1:] else ""
+        remedy = f"remove the cause; the run is tried again by itself, or at once with: {again}"
+        remedy = status.facts.get(REMEDY) or remedy
+        return Settled(UNSETTLED, f"the backup failed: {status.problems[0]}{more}", remedy=remedy)
+    due = schedule.next_run(now)
+    if is_stopped := bool(waiting and status.phase == RUNNING):
+        due = times.to_epoch(status.start_time) if status.start_time else due
+    if (left_s := due + PATIENCE_S - now) <= 0:
+        cause = "the one before has not ended" if status.phase == RUNNING else "no node began it"
+        reason = f"the run of {times.epoch_to_wire(due)} was missed: {waiting or cause}"
+        remedy = _way_on(schedule, snapshot) if waiting else "run it less often, or save less"
+        return Settled(UNSETTLED, reason, -left_s, remedy=remedy)
+    if is_stopped or schedule.is_requested() or (status.phase == RUNNING and status.requested):
+        return Settled(SETTLING, waiting or "a run is in progress", changes_in_s=left_s)
+    if (selector := schedule.spec.selector) is not None and not any(
+        snapshot.list(PersistentVolumeClaim, namespace, selector)
+        for namespace in schedule.spec.namespaces or (None,)
+    ):
+        remedy = "label the claims that `edgek get pvc -A` lists, or correct or remove the selector"
+        reason = "no claim matches spec.selector, so it saves no volume"
+        return Settled(UNSETTLED, reason, remedy=remedy)
+    remedy = "mount its disk; if it is meant to be empty, create any file in it"
+    cautions = [Caution(f"path {path} {NO_FILES}", remedy) for path in status.empty_paths()]
+    cautions += _outdated_kit(schedule, snapshot)
+    if waiting:
+        cautions.append(Caution(f"its next run is {waiting}", _way_on(schedule, snapshot)))
+    if FOLDERS not in schedule.metadata.annotations:
+        cautions += _without_folders(schedule, snapshot)
+    return Settled(SETTLED, changes_in_s=left_s, warnings=tuple(cautions))
+
+
+def _way_on(schedule: BackupSchedule, snapshot: Snapshot) -> str:
+    """Return the remedy for a schedule whose runs no node can lead."""
+    node = home.home_of(schedule, snapshot)
+    if node in snapshot.presence.away:
+        return remedies.of_absence(node, snapshot)
+    return "bring its home node back"
+
+
+def _outdated_kit(schedule: BackupSchedule, snapshot: Snapshot) -> Iterator[Caution]:
+    """Warn if the repository was changed after its kit was written."""
+    secret = snapshot.find(schedule.spec.secret())
+    named = secret.metadata.annotations.get(KIT_REPOSITORY) if secret else None
+    repository = schedule.spec.repository
+    if named not in (None, repository):
+        file = f"edgek-kit-{schedule.key.name}-{schedule.metadata.generation}.txt"
+        yield Caution(
+            f"its recovery kit names {named}, and so finds none of the backups at {repository}",
+            f"write a new kit: edgek protect --to {shlex.quote(repository)} --kit ~/{file}",
+        )
+
+
+def _without_folders(schedule: BackupSchedule, snapshot: Snapshot) -> Iterator[Caution]:
+    from edgek.controllers.storage import places
+
+    gaps = (place for place, as_path in places.gaps_of(schedule, snapshot) if not as_path)
+    if lacking := [p for p in gaps if p.is_data() and places.inclusion(p, schedule)]:
+        more = f" and {len(lacking) - 1} more" if lacking[1:] else ""
+        text = f"it saves no folders, and so lacks {lacking[0].title()}{more}"
+        yield Caution(text, schedule.folders_command())
+
+
+def _why(schedule: BackupSchedule, snapshot: Snapshot, now: float) -> Iterator[str]:
+    from edgek.controllers.storage import places
+
+    spec, status = schedule.spec, schedule.status
+    if not spec.suspend:
+        node, due = home.home_of(schedule, snapshot), times.epoch_to_wire(schedule.next_run(now))
+        yield f"node {node} leads the runs to {spec.repository}; the next is due at {due}"
+    success, check = status.last_success_time, status.last_check_time
+    yield f"last successful backup: {times.to_wire(success) if success else 'none'}"
+    yield f"data last read back: {times.to_wire(check) if check else 'never'}"
+    gaps = (places.lack(schedule, *gap) for gap in places.gaps_of(schedule, snapshot))
+    yield from dict.fromkeys((*status.problems[1:], *gaps, *status.warnings))
+
+
+def _loop(schedule: BackupSchedule, _snapshot: Snapshot, _now: float) -> ControlLoop:
+    spec, phase, last = schedule.spec, schedule.status.phase, schedule.status.last_success_time
+    desired = "suspended" if spec.suspend else f"a backup at {spec.schedule}"
+    action = Action("Made a backup", times.to_epoch(last)) if last else None
+    return ControlLoop(desired, f"last run: {(phase or 'none').lower()}", spec.repository, action)
+
+
+BACKUP_SCHEDULE = Behaviour(
+    kind=BackupSchedule,
+    settled=_settled,
+    why=_why,
+    loop=_loop,
+    controllers=lambda host: [home.controller(BackupSchedule, host.config.node_name)],
+    columns=(
+        NAME,
+        Column("Schedule", at("spec", "schedule")),
+        Column("Repository", at("spec", "repository")),
+        Column("Suspend", lambda doc, _: str(bool(doc.get("spec", {}).get("suspend")))),
+        Column("Last Run", at("status", "phase")),
+        Column("Last Success", at("status", "lastSuccessTime")),
+        AGE,
+    ),
+)

@@ -1,0 +1,123 @@
+"""GitSources. `edgek.sources.gitsource` writes the status on the home node; a controller replaces
+that."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from edgek.api.advice import command
+from edgek.api.kinds.gitsource import PENDING, REACHABLE, READY, SYNC, GitSource
+from edgek.api.machinery import times
+from edgek.api.meta import get_condition
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Document
+from edgek.controllers import settled
+from edgek.controllers.partition import home
+from edgek.controllers.settled import PATIENCE_S, SETTLED, SETTLING, UNSETTLED, Caution, Settled
+from edgek.status.behaviours.base import Behaviour
+from edgek.status.printers.describe import Reader
+from edgek.status.printers.describe_pods import Page, labels
+from edgek.status.printers.tables import AGE, NAME, NONE, Column
+
+OFFLINE_S = 86400.0  # A server that is unreachable for longer is a warning.
+HOME_AWAY = "HomeUnreachable"
+
+
+def _settled(source: GitSource, snapshot: Snapshot, now: float) -> Settled:
+    meta, status, sync = source.metadata, source.status, f"edgek sync {source.key.name}"
+    ready, online = (get_condition(status.conditions, name) for name in (READY, REACHABLE))
+    since_s = settled.seconds_since(ready.last_transition_time if ready else None, now)
+    if source.spec.suspend:
+        return Settled(SETTLED, "it is suspended", since_s)
+    if waiting := home.waiting(source, snapshot):
+        away = snapshot.presence.away.get(home.home_of(source, snapshot))
+        return Settled(SETTLING, waiting, max(now - away.since, 0.0) if away else 0.0)
+    answered = status.observed_generation, status.last_handled_sync
+    if ready is None or answered != (meta.generation, meta.annotations.get(SYNC)):
+        return Settled(SETTLING, "fetching the repository")
+    if ready.reason == PENDING and since_s < PATIENCE_S:
+        return Settled(SETTLING, ready.message or "", since_s, changes_in_s=PATIENCE_S - since_s)
+    if ready.status != "True":
+        remedy = f"push a commit that corrects or reverts it, or remove the cause and run: {sync}"
+        if ready.reason != "Invalid":
+            remedy = f"check the server, the spec and the Secret, then run: {sync} --wait"
+        return Settled(UNSETTLED, ready.message or "", since_s, remedy=remedy)
+    warnings, left_s = [], 0.0
+    if status.drift:
+        more = "; and more" if status.drift[3:] else ""
+        text = f"the cluster has drifted from git: {'; '.join(status.drift[:3])}{more}"
+        warnings.append(Caution(text, f"commit the change, or undo it with: {sync}"))
+    if online is not None and online.status != "True":
+        left_s = OFFLINE_S - settled.seconds_since(online.last_transition_time, now)
+        if left_s <= 0:
+            text = f"its server has been unreachable for more than a day: {online.message}"
+            warnings.append(Caution(text, f"check the site's connection, then run: {sync} --wait"))
+    return Settled(SETTLED, "", since_s, (), max(left_s, 0) or None, warnings=tuple(warnings))
+
+
+def _why(source: GitSource, snapshot: Snapshot, _now: float) -> Iterator[str]:
+    spec, status = source.spec, source.status
+    if spec.suspend:
+        resume = command("patch", source.key, """-p '{"spec": {"suspend": false}}'""")
+        yield f"it is suspended; to resume: {resume}"
+    yield f"node {home.home_of(source, snapshot)} looks at {spec.url} every {spec.interval}"
+    if status.commit:
+        yield f"commit {status.commit} is applied; objects: {status.objects}"
+    if (online := get_condition(status.conditions, REACHABLE)) and online.message:
+        yield f"the server is unreachable: {online.message}"
+    yield from (*status.drift, *status.kept, *status.warnings)
+
+
+def presented(doc: Document, snapshot: Snapshot) -> Document:
+    """A home node that is away cannot say so in the status. The result is never stored."""
+    source = snapshot.get(GitSource, "", doc["metadata"]["name"])
+    if source is None or not (away := snapshot.presence.away.get(home.home_of(source, snapshot))):
+        return doc
+    ready = {
+        "type": READY,
+        "status": "Unknown",
+        "reason": HOME_AWAY,
+        "message": home.waiting(source, snapshot),
+        "lastTransitionTime": times.epoch_to_wire(away.since),
+    }
+    return {**doc, "status": {**doc.get("status", {}), "conditions": [ready]}}
+
+
+def _spec(doc: Document, name: str) -> str:
+    return str(doc.get("spec", {}).get(name) or "")
+
+
+def _state(doc: Document, _now: float) -> str:
+    if _spec(doc, "suspend"):
+        return "Suspended"
+    status = doc.get("status", {})
+    failed = [c["reason"] for c in status.get("conditions", ()) if c["status"] != "True"]
+    if failed or status.get("drift"):
+        return str(failed[0]) if failed else "Drifted"
+    return "Applied" if status.get("commit") else PENDING
+
+
+def _describe(page: Page, doc: Document, _reader: Reader, now: float) -> None:
+    labels(page, doc["metadata"])
+    for column in GIT_SOURCE.columns[1:-1]:
+        page.field(column.name, column.cell(doc, now))
+    page.field("Path", _spec(doc, "path") or ".")
+    for condition in doc.get("status", {}).get("conditions", ()):
+        page.field(condition["type"], condition.get("message") or condition["status"])
+
+
+GIT_SOURCE: Behaviour = Behaviour(
+    kind=GitSource,
+    settled=_settled,
+    why=_why,
+    describe=_describe,
+    controllers=lambda host: [home.controller(GitSource, host.config.node_name)],
+    columns=(
+        NAME,
+        Column("URL", lambda doc, _: _spec(doc, "url")),
+        Column("Ref", lambda doc, _: _spec(doc, "branch") or _spec(doc, "tag") or "HEAD"),
+        Column("Commit", lambda doc, _: doc.get("status", {}).get("commit", NONE)[:12]),
+        Column("Status", _state),
+        AGE,
+    ),
+)

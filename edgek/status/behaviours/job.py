@@ -1,0 +1,212 @@
+"""Jobs. One that is running as it should is Settled, because it may run for days."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from attrs import evolve
+
+from edgek.api.advice import command
+from edgek.api.kinds import pod_state as podstate
+from edgek.api.kinds.job import Job
+from edgek.api.pod import Pod
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Document
+from edgek.controllers.jobs import job as controller
+from edgek.controllers.jobs.records import CronRecord, JobRecord
+from edgek.controllers.partition import home
+from edgek.controllers.policies import is_lost
+from edgek.controllers.settled import SETTLED, SETTLING, UNSETTLED, Settled, seconds_since
+from edgek.status.behaviours.base import Behaviour
+from edgek.status.behaviours.pod import last_exit, refused, waited_for, worst_pod
+from edgek.status.explain.dry_run import PodSet, active_pods, pod_set, uid_of
+from edgek.status.explain.loops import ControlLoop
+from edgek.status.printers.ages import human, seconds_of
+from edgek.status.printers.describe import Reader, controlled_by
+from edgek.status.printers.describe_pods import Page, conditions, labels, pod_template
+from edgek.status.printers.tables import AGE, NAME, TEMPLATE, Column, selector_text
+from edgek.util.humanize import counted
+
+_SETTINGS = {
+    "parallelism": "Parallelism",
+    "completions": "Completions",
+    "completionMode": "Completion Mode",
+    "backoffLimit": "Backoff Limit",
+    "backoffLimitPerIndex": "Backoff Limit Per Index",
+    "activeDeadlineSeconds": "Active Deadline Seconds",
+    "ttlSecondsAfterFinished": "TTL Seconds After Finished",
+}
+
+
+def _settled(job: Job, snapshot: Snapshot, now: float) -> Settled:
+    record = JobRecord.of(job)
+    if record.verdict is not None:
+        since_s = max(0.0, now - record.verdict.at)
+        if not record.verdict.succeeded:
+            reason = f"failed: {record.verdict.message}"
+            cron = controller.cron_job_of(job, snapshot)
+            last = CronRecord.of(cron).last if cron is not None else None
+            if record.finished_at is not None and last is not None and not last.failure:
+                return Settled(SETTLED, f"{reason}; a later run succeeded", since_s)
+            look, delete = command("why", job.key), command("delete", job.key)
+            remedy = f"see the cause with `{look}`; then run: {delete}"
+            return Settled(UNSETTLED, reason, since_s, remedy=remedy)
+        if record.finished_at is None:
+            return Settled(SETTLING, "succeeded; waiting for its other pods to stop", since_s)
+        return Settled(SETTLED, "completed", since_s)
+    since_s = seconds_since(job.status.start_time or job.metadata.creation_timestamp, now)
+    pods = active_pods(job, snapshot)
+    if job.spec.suspend:
+        return Settled(SETTLING if pods else SETTLED, "suspended", since_s)
+    if job.replaces_lost_pods():
+        pods = [pod for pod in pods if not is_lost(pod, snapshot, now)]
+    if (bad := worst_pod(pods, snapshot, now)) is not None:
+        return evolve(bad[1], reason=f"{bad[0]}: {bad[1].reason}", topic="", quotes=(bad[0],))
+    if len(pods) >= controller.wanted(job, record):
+        return Settled(SETTLED, f"running, {_progress(job)}", since_s)
+    if why := controller.refusal(job, snapshot):
+        return refused(job.key, why.message, why.quota, since_s)
+    reason = home.waiting(job, snapshot) or _retry(record, now) or "waiting to create pods"
+    return Settled(SETTLING, reason, since_s)
+
+
+def _progress(job: Job) -> str:
+    return f"{job.status.succeeded or 0} of {counted(job.spec.completions or 1, 'completion')}"
+
+
+def _retry(record: JobRecord, now: float) -> str:
+    left_s = controller.retry_in_s(record, now)
+    return f"a pod failed; the next one starts in {left_s:.0f}s" if left_s else ""
+
+
+def _why(job: Job, snapshot: Snapshot, now: float) -> Iterator[str]:
+    record, spec, pods = JobRecord.of(job), job.spec, controller.pods_of(job, snapshot)
+    active = counted(job.status.active or 0, "pod")
+    yield f"{_progress(job)}, {active} active, {record.failed} failed"
+    if record.verdict is not None:
+        yield f"{record.verdict.reason}: {record.verdict.message}"
+        if not record.verdict.succeeded:
+            yield "a failed Job is not retried; delete it, and create it again if it should run"
+    elif spec.suspend:
+        yield "suspended; set spec.suspend to false to run it"
+    else:
+        lacks_pods = (job.status.active or 0) < controller.wanted(job, record)
+        refusal = controller.refusal(job, snapshot) if lacks_pods else None
+        causes = (
+            home.waiting(job, snapshot),
+            refusal.message if refusal else "",
+            _retry(record, now),
+        )
+        yield from filter(None, causes)
+    failed = [pod for pod in pods if pod.status.phase == podstate.FAILED]
+    if failed:
+        yield from _last_failure(max(failed, key=podstate.ended_at))
+    if record.finished_at is not None and spec.ttl_seconds_after_finished is not None:
+        left_s = record.finished_at + spec.ttl_seconds_after_finished - now
+        yield f"it is deleted with its pods in {human(max(0.0, left_s))}"
+    yield from waited_for(tuple(p for p in pods if not podstate.is_terminal(p)), snapshot, now)
+
+
+def _last_failure(pod: Pod) -> Iterator[str]:
+    ended = (c for c in podstate.container_statuses(pod) if c.state.terminated is not None)
+    exits = ", ".join(f"container {c.name}: {last_exit(c)}" for c in ended)
+    yield f"Pod {pod.key.name} failed: {pod.status.message or exits or pod.status.reason}"
+    yield f"to see its log: {command('logs', pod.key)}"
+
+
+def describe_settings(page: Page, spec: Document, titles: Mapping[str, str] = _SETTINGS) -> None:
+    for wire, title in titles.items():
+        if wire in spec:
+            page.field(title, spec[wire])
+
+
+def _loop(job: Job, _snapshot: Snapshot, _now: float) -> ControlLoop:
+    wanted, status = job.spec.completions, job.status
+    desired = counted(1 if wanted is None else wanted, "completion")
+    counts = f"{status.succeeded or 0} succeeded, {status.active or 0} active"
+    failed = f", {status.failed} failed" if status.failed else ""
+    return ControlLoop("suspended" if job.spec.suspend else desired, counts + failed, "its pods")
+
+
+def _describe(page: Page, doc: Document, _reader: Reader, now: float) -> None:
+    spec, status = doc.get("spec") or {}, doc.get("status") or {}
+    page.field("Selector", selector_text(spec.get("selector")))
+    labels(page, doc["metadata"])
+    controlled_by(page, doc)
+    describe_settings(page, spec)
+    page.field("Suspend", bool(spec.get("suspend")))
+    for title, value in (
+        ("Start Time", status.get("startTime")),
+        ("Completed At", status.get("completionTime")),
+        ("Duration", _duration(doc, now)),
+        ("Completed Indexes", status.get("completedIndexes")),
+        ("Failed Indexes", status.get("failedIndexes")),
+    ):
+        if value:
+            page.field(title, value)
+    counts = [status.get(name, 0) for name in ("active", "ready", "succeeded", "failed")]
+    page.field("Pods Statuses", "{} Active ({} Ready) / {} Succeeded / {} Failed".format(*counts))
+    pod_template(page, spec.get("template") or {})
+    conditions(page, status.get("conditions"), ("Type", "Status", "Reason"))
+
+
+def _true_conditions(doc: Document) -> dict[str, Document]:
+    found = (doc.get("status") or {}).get("conditions") or ()
+    return {c["type"]: c for c in found if c["status"] == "True"}
+
+
+def _state(doc: Document, _: float) -> str:
+    states = {*_true_conditions(doc)}
+    if doc["metadata"].get("deletionTimestamp"):
+        states.add("Terminating")
+    order = (
+        "Complete",
+        "Failed",
+        "Terminating",
+        "Suspended",
+        "FailureTarget",
+        "SuccessCriteriaMet",
+    )
+    return next((state for state in order if state in states), "Running")
+
+
+def _completions(doc: Document, _: float) -> str:
+    spec, succeeded = doc.get("spec") or {}, (doc.get("status") or {}).get("succeeded", 0)
+    if "completions" in spec:
+        return f"{succeeded}/{spec['completions']}"
+    parallelism = spec.get("parallelism", 1)
+    return f"{succeeded}/1 of {parallelism}" if parallelism > 1 else f"{succeeded}/1"
+
+
+def _duration(doc: Document, now: float) -> str:
+    started, found = seconds_of((doc.get("status") or {}).get("startTime")), _true_conditions(doc)
+    end = found.get("Complete") or found.get("Failed") or {}
+    ended = seconds_of(end.get("lastTransitionTime")) or now
+    return "" if started is None else human(ended - started)
+
+
+def _dry_run(job: Job, snapshot: Snapshot) -> PodSet:
+    stored = snapshot.find(job.key)
+    record = JobRecord.of(stored) if isinstance(stored, Job) else JobRecord()
+    active, count = active_pods(job, snapshot), controller.wanted(job, record)
+    owner = evolve(job, metadata=evolve(job.metadata, uid=uid_of(job)))
+    return pod_set(job, job.template(), owner, active[:count], active[count:], count)
+
+
+JOB = Behaviour(
+    kind=Job,
+    controllers=lambda host: [controller.make(host.config.node_name)],
+    settled=_settled,
+    why=_why,
+    loop=_loop,
+    describe=_describe,
+    dry_run=_dry_run,
+    columns=(
+        NAME,
+        Column("Status", _state),
+        Column("Completions", _completions),
+        Column("Duration", _duration),
+        AGE,
+        *TEMPLATE,
+    ),
+)

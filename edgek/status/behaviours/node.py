@@ -1,0 +1,372 @@
+"""Nodes, and the Members that hold their address ranges."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator
+
+from attrs import evolve
+
+from edgek.api.cluster import Member
+from edgek.api.core import Node
+from edgek.api.kinds import pod_state as podstate
+from edgek.api.kinds.node import (
+    API_PORT_OPEN,
+    BACKED_UP,
+    DISKS_HAVE_ROOM,
+    IMAGES_IMPORTED,
+    MANIFEST_PENDING,
+    MANIFESTS_APPLIED,
+    NAMES_RESOLVE,
+    OLD_CONTAINERS_STOPPED,
+    PATH,
+    PROJECTS,
+    STORES_EQUAL,
+)
+from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.meta import get_condition
+from edgek.api.pod import LIMITS_ENFORCED
+from edgek.api.podspec.options import COMPOSE_PROJECT
+from edgek.cluster.cache import claims, node_liveness
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Document
+from edgek.controllers.claims import known_copies
+from edgek.controllers.claims.known_copies import recover_command
+from edgek.controllers.claims.space import room_bytes
+from edgek.controllers.ipam import member
+from edgek.controllers.nodes import disk_pressure
+from edgek.controllers.nodes.node import make
+from edgek.controllers.partition import switched_off
+from edgek.controllers.runtime.types import Controller
+from edgek.controllers.scheduler import older_members
+from edgek.controllers.scheduling.demand import NodeUsage, demand, room
+from edgek.controllers.settled import (
+    NAMED_MAX,
+    PATIENCE_S,
+    SETTLED,
+    SETTLING,
+    UNSETTLED,
+    Caution,
+    Settled,
+    seconds_since,
+)
+from edgek.host.facts.health import HIDES_LAN, NEARLY_FULL, NEARLY_FULL_BYTES
+from edgek.status.behaviours.base import Behaviour, Host
+from edgek.status.explain import shortages
+from edgek.status.explain.why import ago
+from edgek.status.printers.ages import age
+from edgek.status.printers.describe import Reader, created
+from edgek.status.printers.describe_pods import Page, conditions, labels
+from edgek.status.printers.pod_summary import pod_status
+from edgek.status.printers.tables import AGE, NAME, NONE, Cell, Column, at
+from edgek.util.humanize import binary_size, cores, counted
+
+_PROBLEMS = {  # conditions that a Node has only while they are False, with their remedies
+    STORES_EQUAL: ("the hosts disagree", "run the command that merges the versions"),
+    API_PORT_OPEN: ("remote clients cannot connect", "run `sudo edgek doctor` on that host"),
+    BACKED_UP: (
+        "the scheduled backup failed",
+        "remove that obstacle; this ends when the next backup succeeds",
+    ),
+    IMAGES_IMPORTED: ("an image archive is not imported", "replace or remove the archive"),
+}
+_DOCTOR = _PROBLEMS[API_PORT_OPEN][1]
+_PRESSURES = {
+    "DiskPressure": "disk space",
+    "MemoryPressure": "memory",
+    "PIDPressure": "process IDs",
+}
+
+
+def _controllers(host: Host) -> Iterator[Controller]:
+    yield make(
+        host.config,
+        host.facts,
+        host.health,
+        host.address,
+        host.me,
+        host.allocations,
+        devices=host.devices,
+        ipv6=host.ipv6,
+        attached=host.attached,
+        grants=host.grants,
+    )
+    yield disk_pressure.make(host.config.node_name)
+
+
+def _member_controllers(host: Host) -> Iterator[Controller]:
+    yield switched_off.make(host.config.node_name)
+    yield older_members.make(host.config.node_name)
+    if host.me is not None and host.allocations is not None:
+        yield member.make(host.config, host.me, host.allocations, host.advertised_key)
+
+
+def _settled(node: Node, snapshot: Snapshot, now: float) -> Settled:
+    ready, name = get_condition(node.status.conditions, "Ready"), node.metadata.name
+    if ready is None:
+        since_s = seconds_since(node.metadata.creation_timestamp, now)
+        return Settled(SETTLING, "the node has not reported yet", since_s)
+    if (away := snapshot.presence.away.get(name)) is not None:
+        since_s = max(0.0, now - away.since)
+        if snapshot.presence.removed:
+            reason = "this host was removed from the cluster, so it hears of no other node"
+            remedy = "stop this host's agent, or rejoin: edgek join --discard TOKEN"
+            return Settled(UNSETTLED, reason, since_s, remedy=remedy, topic="removed")
+        message = node_liveness.away_message(name, away) + _consequences(name, snapshot)
+        return Settled(UNSETTLED, message, since_s, remedy=_without(name, snapshot))
+    if (full := get_condition(node.status.conditions, DISKS_HAVE_ROOM)) is not None:
+        since_s = seconds_since(full.last_transition_time, now)
+        reason = f"a disk is full: {full.message}"
+        if ready.status != "True":
+            reason += f". The node is not ready ({ready.reason})"
+        warnings = tuple(_warnings(node, snapshot))
+        return Settled(UNSETTLED, reason, since_s, remedy=shortages.remedy(full), warnings=warnings)
+    since_s = seconds_since(ready.last_transition_time, now)
+    if ready.status == "True":
+        verdict = _problem(node, snapshot, now)
+        if verdict is None and ready.reason == "AgentDegraded":
+            verdict = Settled(UNSETTLED, f"degraded: {ready.message}", since_s, remedy=_DOCTOR)
+        verdict = verdict or Settled(SETTLED, ready.message or "ready", since_s)
+        return evolve(verdict, warnings=tuple(_warnings(node, snapshot)))
+    reason = f"{ready.reason}: {ready.message}"
+    if ready.reason == "AgentStarting" and since_s <= PATIENCE_S:
+        return Settled(SETTLING, reason, since_s)
+    is_full = disk_pressure.pressure_since(node) is not None
+    return Settled(UNSETTLED, reason, since_s, remedy=shortages.FREE_SPACE if is_full else _DOCTOR)
+
+
+def _consequences(node: str, snapshot: Snapshot) -> str:
+    """Return the clauses that say what a node's absence means for the projects."""
+    from edgek.status.explain import failovers  # An idle agent does not need its memory.
+
+    text = ", and the cluster goes on without it" if node in snapshot.presence.off else ""
+    if projects := _projects_on(node, snapshot):
+        text += f"; it has the data of {', '.join(projects)}"
+    if waiting := ", ".join(failovers.waiting_for(node, snapshot)):
+        text += f"; {waiting} cannot start after a boot until it is back or you run the failover"
+    return text
+
+
+def _projects_on(node: str, snapshot: Snapshot) -> list[str]:
+    """Return the Compose projects that have a claim's present volume on the node."""
+    here = snapshot.indexed(PersistentVolume, "node", node)
+    bound = filter(None, (claims.claim_of(volume, snapshot) for volume in here))
+    return sorted({c.key.namespace for c in bound if COMPOSE_PROJECT in c.metadata.labels})
+
+
+def _without(node: str, snapshot: Snapshot) -> str:
+    """Return the remedy for an absent node."""
+    remedy = "bring it back: check its power, its network and its agent"
+    if node not in snapshot.presence.off:
+        remedy += f"; to go on without it, switch it off and run `edgek node failover {node}`"
+    if recover := _recover_commands(node, snapshot):
+        remedy += f"; for the data that a replica does not have, see {recover}"
+    replace = f"edgek node add USER@HOST --replace {node}"
+    return f"{remedy}; if it is gone for good, run `{replace}` or `edgek node remove {node}`"
+
+
+def _recover_commands(node: str, snapshot: Snapshot) -> str:
+    """Its claims are listed only as what an absent node affects, so its remedy names theirs.
+
+    A failover sees to those whose best copy is a replica."""
+    here = (volume for volume in snapshot.list(PersistentVolume) if volume.node() == node)
+    keys = []
+    for claim in filter(None, (claims.claim_of(volume, snapshot) for volume in here)):
+        best = known_copies.of(claim, snapshot)[0]
+        if node in snapshot.presence.off or best.kind != known_copies.REPLICA:
+            keys.append(claim.key)
+    keys = sorted(set(keys))
+    more = " and likewise for its other claims" if len(keys) > NAMED_MAX else ""
+    return ", ".join(f"`{recover_command(key)}`" for key in keys[:NAMED_MAX]) + more
+
+
+def _problem(node: Node, snapshot: Snapshot, now: float) -> Settled | None:
+    """Return what a ready node does not deliver."""
+    if twice := get_condition(node.status.conditions, OLD_CONTAINERS_STOPPED):
+        reason = f"Docker runs what edgek has adopted, which can ruin its data: {twice.message}"
+        stop = f"sudo edgek adopt {shlex.join(twice.facts.get(PROJECTS, '').split())}"
+        remedy = f"to stop that and see which job may have started it, run on that host: {stop}"
+        since_s = seconds_since(twice.last_transition_time, now)
+        return Settled(UNSETTLED, reason, since_s, remedy=remedy)
+    files = get_condition(node.status.conditions, MANIFESTS_APPLIED)
+    if files is not None and files.status == "False":
+        since_s = seconds_since(files.last_transition_time, now)
+        remedy = f"correct or remove that file in the manifests folder of {node.metadata.name}"
+        if files.reason != MANIFEST_PENDING:
+            reason = f"a manifest file is refused (correct or remove it): {files.message}"
+            return Settled(UNSETTLED, reason, since_s, remedy=remedy)
+        reason = f"a manifest file is waiting: {files.message}"
+        if since_s <= PATIENCE_S:
+            return Settled(SETTLING, reason, since_s)
+        return Settled(UNSETTLED, reason, since_s, remedy=f"create what it needs, or {remedy}")
+    for type_, (what, remedy) in _PROBLEMS.items():
+        if (problem := get_condition(node.status.conditions, type_)) is not None:
+            since_s = seconds_since(problem.last_transition_time, now)
+            return Settled(UNSETTLED, f"{what}: {problem.message}", since_s, remedy=remedy)
+    if devices := [name for name in node.status.allocatable if "/" in name]:
+        used = room(node, snapshot.on_node(node.metadata.name))
+        for name in (name for name in devices if used.left(name) < 0):
+            held = counted(used.used[name], "device")
+            reason = f"a device is gone: its pods hold {held} of {name}, and it has"
+            remedy = "attach it again"
+            return Settled(UNSETTLED, f"{reason} {used.capacity(name)}", remedy=remedy)
+    return None
+
+
+def _warnings(node: Node, snapshot: Snapshot) -> Iterator[Caution]:
+    full = get_condition(node.status.conditions, DISKS_HAVE_ROOM)
+    for condition in node.status.conditions:
+        if full is not None and condition.facts.get(PATH) == full.facts.get(PATH):
+            continue  # The verdict names that disk.
+        if condition.type in _PRESSURES and condition.status == "True":
+            text = f"short of {_PRESSURES[condition.type]}: {condition.message}"
+            yield Caution(text, shortages.remedy(condition))
+        elif condition.reason == HIDES_LAN:
+            yield Caution(f"part of its LAN is hidden: {condition.message}", _DOCTOR)
+        elif condition.type == NAMES_RESOLVE:
+            remedy = "start that host's name server, or name a working one in its /etc/resolv.conf"
+            yield Caution(f"its pods cannot resolve outside names: {condition.message}", remedy)
+        elif condition.reason == NEARLY_FULL:
+            yield Caution(f"its disk is nearly full: {condition.message}", shortages.FREE_SPACE)
+    short = {c.facts.get(PATH) for c in node.status.conditions if c.reason != NEARLY_FULL} - {None}
+    for storage in {s.file_system: s for s in node.status.storage if not s.problem}.values():
+        if any(storage.path.startswith(f"{path}/") for path in short):
+            continue  # That disk has been named.
+        free = storage.free_bytes or 0
+        if free < NEARLY_FULL_BYTES and room_bytes(node, storage, snapshot) < 0:
+            text = f"its volumes cannot grow to their size: {binary_size(free)} are free"
+            yield Caution(f"{text} in {storage.path}", shortages.FREE_SPACE)
+    pods = filter(podstate.is_active, snapshot.on_node(node.metadata.name))
+    if any(get_condition(pod.status.conditions, LIMITS_ENFORCED) for pod in pods):
+        remedy = f"{_DOCTOR}, and then create those pods again"
+        yield Caution("limits of its pods are not enforced", remedy)
+
+
+def _why(node: Node, snapshot: Snapshot, now: float) -> Iterator[str]:
+    for condition in node.status.conditions:
+        detail = ": ".join(w for w in (condition.reason, condition.message) if w)
+        since = ago(condition.last_transition_time, now)
+        yield f"{condition.type} is {condition.status}: {detail}{since}"
+    pressure = disk_pressure.pressure_message(node, snapshot)
+    if pressure is not None:
+        yield pressure
+    if node.spec.unschedulable:
+        yield "cordoned: no new pods are scheduled here"
+    used = room(node, snapshot.on_node(node.metadata.name))
+    for resource in ("cpu", "memory", "pods"):
+        yield f"{resource}: {_usage(used, resource)}"
+    largest = sorted(used.pods, key=lambda p: -demand(p).get("memory", 0))[:3]
+    if largest and demand(largest[0]).get("memory"):
+        yield f"largest memory requests: {', '.join(p.metadata.name for p in largest)}"
+    yield f"pod CIDR: {node.spec.pod_cidr or 'not assigned yet'}"
+
+
+def _usage(used: NodeUsage, resource: str) -> str:
+    have, taken = used.capacity(resource), used.used.get(resource, 0)
+    if resource == "cpu":
+        return f"{cores(taken)} of {cores(have)} cores requested"
+    if resource == "memory":
+        return f"{binary_size(taken)} of {binary_size(have)} requested"
+    return f"{taken} of {have} in use"
+
+
+def _describe(page: Page, doc: Document, reader: Reader, now: float) -> None:
+    spec, status = doc.get("spec") or {}, doc.get("status") or {}
+    labels(page, doc["metadata"])
+    created(page, doc)
+    page.field("Status", node_state(doc))
+    taints = [
+        f"{t['key']}{'=' + t['value'] if t.get('value') else ''}:{t['effect']}"
+        for t in spec.get("taints") or ()
+    ]
+    page.field("Taints", ", ".join(taints) or NONE)
+    page.field("Unschedulable", str(bool(spec.get("unschedulable"))).lower())
+    page.field("PodCIDR", spec.get("podCIDR") or NONE)
+    page.field("PodCIDRs", ",".join(spec.get("podCIDRs") or ()) or NONE)
+    conditions(page, status.get("conditions"), ("Type", "Status", "Reason", "Message"))
+    page.heading("Addresses")
+    for address in status.get("addresses") or ():
+        page.line(f"  {address['type']}:  {address['address']}")
+    for title, field in (("Capacity", "capacity"), ("Allocatable", "allocatable")):
+        page.heading(title)
+        for name, amount in sorted((status.get(field) or {}).items()):
+            page.line(f"  {name}:  {amount}")
+    if grants := [(g["type"], g.get("name", "")) for g in status.get("grants") or ()]:
+        page.table("Grants", ("Type", "Name"), grants)
+    page.heading("System Info")
+    for name, value in (status.get("nodeInfo") or {}).items():
+        page.line(f"  {name}:  {value}")
+    _node_pods(page, doc, reader, now)
+
+
+def _node_pods(page: Page, doc: Document, reader: Reader, now: float) -> None:
+    rows = []
+    for other in reader.list("Pod").docs:
+        if (other.get("spec") or {}).get("nodeName") == doc["metadata"]["name"]:
+            meta = other["metadata"]
+            rows.append(
+                (
+                    meta.get("namespace", ""),
+                    meta["name"],
+                    pod_status(other),
+                    age(meta.get("creationTimestamp"), now),
+                )
+            )
+    page.table(f"Pods ({len(rows)} in total)", ("Namespace", "Name", "Status", "Age"), rows)
+
+
+def node_state(doc: Document) -> str:
+    """ "Ready", "NotReady,DiskPressure", "NotReady,SchedulingDisabled"."""
+    conditions = {c["type"]: c["status"] for c in doc.get("status", {}).get("conditions") or ()}
+    state = {"True": "Ready", "False": "NotReady"}.get(conditions.get("Ready", ""), "Unknown")
+    if conditions.get("DiskPressure") == "True":
+        state += ",DiskPressure"
+    return f"{state},SchedulingDisabled" if doc.get("spec", {}).get("unschedulable") else state
+
+
+def _roles(doc: Document, _: float) -> str:
+    prefix = "node-role.kubernetes.io/"
+    labels = doc["metadata"].get("labels") or {}
+    return ",".join(sorted(k[len(prefix) :] for k in labels if k.startswith(prefix))) or NONE
+
+
+def _node_address(type_: str) -> Cell:
+    def cell(doc: Document, _: float) -> str:
+        for address in doc.get("status", {}).get("addresses") or ():
+            if address["type"] == type_:
+                return str(address["address"])
+        return NONE
+
+    return cell
+
+
+def _node_info(field: str) -> Cell:
+    return at("status", "nodeInfo", field, default="<unknown>")
+
+
+NODE = Behaviour(
+    kind=Node,
+    controllers=_controllers,
+    settled=_settled,
+    why=_why,
+    describe=_describe,
+    columns=(
+        NAME,
+        Column("Status", lambda d, _: node_state(d)),
+        Column("Roles", _roles),
+        AGE,
+        Column("Version", _node_info("kubeletVersion")),
+        Column("Internal-IP", _node_address("InternalIP"), priority=1),
+        Column("External-IP", _node_address("ExternalIP"), priority=1),
+        Column("OS-Image", _node_info("osImage"), priority=1),
+        Column("Kernel-Version", _node_info("kernelVersion"), priority=1),
+        Column("Container-Runtime", _node_info("containerRuntimeVersion"), priority=1),
+    ),
+)
+
+
+MEMBER = Behaviour(
+    kind=Member,
+    controllers=_member_controllers,
+    columns=(NAME, AGE),
+)

@@ -1,0 +1,58 @@
+"""ReplicaPolicies. Each VolumeReplica has its own verdict on its copy."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from edgek.api.advice import namespace_flag
+from edgek.api.core import Node
+from edgek.api.kinds.replicapolicy import ReplicaPolicy
+from edgek.api.kinds.volumereplica import VolumeReplica
+from edgek.api.meta import ObjectKey
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.controllers import replica_policy
+from edgek.controllers.claims import replicas
+from edgek.controllers.settled import SETTLED, SETTLING, UNSETTLED, Caution, Settled
+from edgek.status.behaviours.base import Behaviour
+from edgek.status.printers.tables import AGE, NAME, Column, at
+from edgek.util.humanize import counted
+
+
+def _settled(policy: ReplicaPolicy, snapshot: Snapshot, now: float) -> Settled:
+    if not replica_policy.has_second_host(snapshot):
+        text = "it copies nothing, because there is no second host"
+        return Settled(SETTLED, warnings=(Caution(text, "add one: edgek node add USER@HOST"),))
+    namespaces = filter(policy.covers, replica_policy.bare_namespaces(snapshot))
+    lacks = [lack for name in namespaces for lack in replica_policy.lacks(snapshot, name)]
+    for lack in lacks:
+        key = lack.claim.key
+        reason = f"the claim {key.namespace}/{key.name} has no replica"
+        if lack.obstacle:
+            remedy = f"accept that with `edgek data --waive {key.name}{namespace_flag(key)}`"
+            return Settled(UNSETTLED, f"{reason}: {lack.obstacle}", remedy=remedy)
+        if replicas.is_lost(lack.node, snapshot):
+            return Settled(
+                UNSETTLED,
+                f"{reason}, and its node {lack.node} is lost",
+                remedy="bring that host back",
+                causes=(ObjectKey(Node.KIND, "", lack.node),),
+            )
+    if lacks:
+        return Settled(SETTLING, f"creating {counted(len(lacks), 'VolumeReplica')}")
+    return Settled(SETTLED)
+
+
+def _why(policy: ReplicaPolicy, snapshot: Snapshot, now: float) -> Iterator[str]:
+    where = ", ".join(policy.spec.namespaces) or "every namespace"
+    yield f"gives the claims of {where} a replica that is renewed every {policy.spec.interval}"
+    count = sum(policy.covers(replica.key.namespace) for replica in snapshot.list(VolumeReplica))
+    yield f"they have {counted(count, 'VolumeReplica')}; `edgek data -A` shows their ages"
+
+
+REPLICA_POLICY = Behaviour(
+    kind=ReplicaPolicy,
+    settled=_settled,
+    why=_why,
+    controllers=lambda host: [replica_policy.make(host.config.node_name)],
+    columns=(NAME, Column("Interval", at("spec", "interval")), AGE),
+)

@@ -1,0 +1,393 @@
+"""Claims, volumes and storage classes: their controllers, and how their state is explained."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from attrs import evolve
+
+from edgek.api import levels
+from edgek.api.advice import command
+from edgek.api.cluster import Member
+from edgek.api.core import Node
+from edgek.api.kinds import restorepoint
+from edgek.api.kinds.node import DISKS_HAVE_ROOM, PATH
+from edgek.api.kinds.persistentvolume import DISCARD, FROM_COPY, MOVE_FAILED, PersistentVolume
+from edgek.api.kinds.persistentvolumeclaim import ANY_SIZE, PersistentVolumeClaim
+from edgek.api.kinds.restorepoint import RestorePoint
+from edgek.api.kinds.storageclass import StorageClass
+from edgek.api.kinds.volumereplica import VolumeReplica
+from edgek.api.meta import Object, ObjectKey, get_condition
+from edgek.api.stored import holds
+from edgek.cluster.cache import claims
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.controllers.claims import folder_claims, known_copies, matching, problems
+from edgek.controllers.claims.folders import is_abandoned, is_home, is_removed, stale
+from edgek.controllers.claims.planner import VolumePlanner
+from edgek.controllers.claims.protection import consumers
+from edgek.controllers.claims.replicas import is_lost
+from edgek.controllers.claims.space import storage_on
+from edgek.controllers.findings import top_workload
+from edgek.controllers.partition import home
+from edgek.controllers.scheduler.controller import SCHEDULED
+from edgek.controllers.settled import (
+    SETTLED,
+    SETTLING,
+    UNSETTLED,
+    Caution,
+    Settled,
+    at_rest,
+    named,
+    seconds_since,
+)
+from edgek.controllers.storage import claim as claim_controller
+from edgek.controllers.storage import losses, move
+from edgek.controllers.storage import volume as volume_controller
+from edgek.status.behaviours.base import Behaviour
+from edgek.status.explain import renames, shortages
+from edgek.status.printers import describe_storage
+from edgek.status.printers.describe_storage import facts, reports_of
+from edgek.util.humanize import binary_size
+
+_REPAIR = "make its directory usable on the hosts; edgek checks it again by itself"
+
+
+def _claim_state(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled:
+    verdict = _binding_state(claim, snapshot)
+    said = verdict.reason if verdict.state == UNSETTLED else ""
+    if not (lost := losses.describe(claim, snapshot, said)):
+        return verdict
+    from edgek.status.explain import failovers, group_updates, rewinds
+
+    shared = failovers.of_claim(claim, snapshot)
+    volume = claims.volume_of(claim, snapshot)
+    if shared and volume and volume.node() in snapshot.presence.away:
+        # The loss stays one problem of the project. The absence is the node's, with its remedy.
+        absence = f"its data is now on node {volume.node()}, which is unreachable"
+        return evolve(shared, reason=f"{shared.reason}; {absence}")
+    if said:
+        return evolve(verdict, reason=f"{said}; earlier, {lost}", causes=(), topic="")
+    dismiss = f"edgek dismiss pvc/{claim.key.name} -n {claim.key.namespace}"
+    remedy = f"{_recover(claim)}, or accept the loss with `{dismiss}`"
+    if shared:
+        shared = evolve(shared, warnings=verdict.warnings)  # The project may lack its folder.
+    shared = shared or rewinds.of_claim(claim, snapshot)
+    verdict = shared or Settled(UNSETTLED, lost, remedy=remedy)
+    return evolve(verdict, causes=group_updates.restored_by(claim, snapshot))
+
+
+def _recover(claim: PersistentVolumeClaim) -> str:
+    return f"choose among its copies with `{known_copies.recover_command(claim.key)}`"
+
+
+def _away(volume: PersistentVolume, snapshot: Snapshot) -> tuple[ObjectKey, ...]:
+    moving = move.move_of(volume)
+    nodes = (volume.node(), moving.node if moving else "")
+    return tuple(ObjectKey(Node.KIND, "", n) for n in nodes if n in snapshot.presence.away)
+
+
+def _being_replaced(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled | None:
+    """Return the verdict of a lost claim that its host's replacement has yet to give its data."""
+    from edgek.status.explain import remedies
+
+    nodes = [volume.node() for volume in claims.volumes_of(claim, snapshot)]
+    if len(nodes) != 1 or not (remedy := remedies.of_replacement(nodes[0], snapshot)):
+        return None
+    reason = f"its volume was on node {nodes[0]}, whose replacement has not finished"
+    return Settled(UNSETTLED, reason, remedy=remedy, topic=f"replacing {nodes[0]}")
+
+
+def _binding_state(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled:
+    if problem := problems.why_unusable(claim, snapshot):
+        unusable = Settled(UNSETTLED, problem, remedy=_recover(claim))
+        return _being_replaced(claim, snapshot) or unusable
+    volume = claims.volume_of(claim, snapshot)
+    if volume is None:
+        return _unbound_state(claim, snapshot)
+    moving, stalled = move.state(volume, snapshot)
+    if moving and stalled:
+        remedy = f"remove that obstacle, or see what else helps: {command('why', claim.key)}"
+        return Settled(UNSETTLED, moving, remedy=remedy, causes=_away(volume, snapshot))
+    if moving:
+        return Settled(SETTLING, moving)
+    if is_abandoned(claim, snapshot):
+        remedy = f"if you removed it on purpose, run `{command('delete', claim.key)}`"
+        if restore := _restore_remedy(claim, snapshot):
+            remedy = f"{restore}; {remedy}"
+        return Settled(UNSETTLED, f"{claim.folder()} is gone, and nothing mounts it", remedy=remedy)
+    if full := _full_disk(claim, volume, snapshot):
+        return full
+    if problem := _why_unreachable(volume, snapshot):
+        from edgek.host.mounts import folders  # An idle agent does not need its memory.
+
+        users = (top_workload(pod, snapshot) for pod in claims.users_of(claim, snapshot))
+        grant = folders.remedy(volume, users) if _is_denied(volume, snapshot) else ""
+        if grant:
+            return Settled(UNSETTLED, problem, remedy=grant)
+        if is_removed(claim, snapshot) and (restore := _restore_remedy(claim, snapshot)):
+            return Settled(UNSETTLED, problem, remedy=restore)
+        advice = f"; {known_copies.advice(claim, snapshot)}" if volume.node() else ""
+        remedy = f"bring its host or disk back, or {_recover(claim)}" if advice else _REPAIR
+        if volume.node() in snapshot.presence.away.keys() - snapshot.presence.off:
+            remedy = f"bring its host back, or run `edgek node failover {volume.node()}`"
+        return Settled(UNSETTLED, problem + advice, remedy=remedy, causes=_away(volume, snapshot))
+    if reason := holds.of(volume).message():
+        return Settled(SETTLING, f"on hold: {reason}")
+    if problem := problems.why_not_expanded(claim, volume, snapshot):
+        remedy = f"ask for its earlier size again: {command('edit', claim.key)}"
+        return Settled(UNSETTLED, f"cannot be expanded: {problem}", remedy=remedy)
+    if claim.requested_bytes() > volume.capacity_bytes():
+        return Settled(SETTLING, home.waiting(claim, snapshot) or "being expanded")
+    reports = reports_of(volume, snapshot.list(Node)).values()
+    used = max((report.used_bytes or 0 for report in reports), default=0)
+    if used > volume.capacity_bytes() and claim.metadata.annotations.get(ANY_SIZE) != "true":
+        size = volume.spec.capacity["storage"]
+        more = f"spec.resources.requests.storage: {command('edit', claim.key)}"
+        if not volume.is_provisioned():
+            more = f"its capacity: {command('edit', volume.key)}"
+        reason = f"its volume holds {binary_size(used)}, more than {size}"
+        remedy = f"remove files with `edgek volume rm`, or raise {more}"
+        return Settled(UNSETTLED, reason, remedy=remedy)
+    where = f" on node {volume.node()}" if volume.node() else ""
+    if left := [old for old in stale(claim, snapshot) if is_home(old, claim)]:
+        from edgek.status.explain import failovers
+
+        if shared := failovers.left_folders(claim, snapshot):
+            return Settled(SETTLED, f"bound to volume {volume.key.name}{where}", warnings=(shared,))
+        return Settled(
+            SETTLED,
+            f"bound to volume {volume.key.name}{where}",
+            warnings=tuple(
+                Caution(
+                    f"its folder {each.data_path()} on node {each.node()} is stale: "
+                    "pods do not use it",
+                    _how_to_return(volume, each, snapshot),
+                )
+                for each in left
+            ),
+        )
+    return Settled(SETTLED, f"bound to volume {volume.metadata.name}{where}")
+
+
+def _restore_remedy(claim: PersistentVolumeClaim, snapshot: Snapshot) -> str:
+    """Say how a restore point brings a removed folder back, or return "" if none has it."""
+    project = claim.key.namespace
+    points = snapshot.list(RestorePoint, project)
+    if all(part.uid != claim.metadata.uid for point in points for part in point.spec.claims):
+        return ""
+    restore = f"edgek project restore {project} --at now"
+    return f"put it back, or rewind the whole project with `{restore}`, or {_recover(claim)}"
+
+
+def _how_to_return(now: PersistentVolume, old: PersistentVolume, snapshot: Snapshot) -> str:
+    from edgek.controllers.storage import move_checks
+
+    move = move_checks.command(move_checks.with_companions([now], snapshot), old.node())
+    forget = f"give it up for good with `{command('delete', old.key)}`, which keeps its files"
+    claim = claims.claim_of(now, snapshot)
+    if claim and claim.folder() and not levels.lacking(restorepoint.LEVEL, snapshot.list(Member)):
+        move = f"edgek project move {claim.key.namespace}"
+        back = f"bring the data back into it with `{move} {old.node()}`"
+        stay = f"give the project a folder on {now.node()} with `{move} {now.node()}`"
+        return back if now.node() == old.node() else f"{stay}, or {back}"
+    return f"bring the data back into it with `{move}`, or {forget}"
+
+
+def _unbound_state(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled:
+    if problem := matching.why_unmatched(claim, snapshot):
+        remedy = "create what it lacks, or delete the claim and apply a corrected one"
+        if folder_claims.may_be_stale(claim, snapshot):  # The problem names the choices.
+            remedy = "decide which data counts, and take that one of the steps above"
+        return Settled(UNSETTLED, problem, remedy=remedy)
+    asked = snapshot.get(PersistentVolume, "", claim.spec.volume_name or "")
+    if asked is not None and claim in volume_controller.applicants(asked, snapshot):
+        state = home.waiting(asked, snapshot) or "about to be bound"
+        return Settled(SETTLING, f"volume {asked.metadata.name} is {state}")
+    pods = consumers(claim, snapshot)
+    if not pods and claim_controller.immediate_choice(claim, snapshot) is None:
+        return Settled(SETTLED, "waits for its first pod")
+    if waiting := home.waiting(claim, snapshot):
+        return Settled(SETTLING, waiting)
+    for pod in pods:
+        name, node = pod.metadata.name, snapshot.get(Node, "", pod.spec.node_name or "")
+        chosen = VolumePlanner(snapshot).choose((claim,), node) if node is not None else ()
+        if isinstance(chosen, str):
+            reason = f"pod {name} is tied to node {pod.spec.node_name}, but {chosen}"
+            remedy = f"make room on that node, or place the pod anew: {command('delete', pod.key)}"
+            return Settled(UNSETTLED, reason, remedy=remedy)
+        condition = get_condition(pod.status.conditions, SCHEDULED)
+        if condition is not None and condition.status == "False":
+            reason = f"pod {name} cannot be scheduled: {condition.message}"
+            remedy = f"see why each node rejects it: {command('why', pod.key)}"
+            return Settled(UNSETTLED, reason, remedy=remedy, causes=(pod.key,))
+    return Settled(SETTLING, "waiting for a volume")
+
+
+def _volume_state(volume: PersistentVolume, snapshot: Snapshot) -> Settled:
+    """The problems of a bound volume are its claim's, so that each is reported once."""
+    key = volume.claim_key()
+    if claims.claim_of(volume, snapshot) is not None:
+        return Settled(SETTLED, f"bound to {key}")
+    if volume.is_deleted_with_claim() and snapshot.tombstoned(volume.claim_uid()):
+        return Settled(SETTLING, "its claim was deleted, so it will be deleted too")
+    if claims.is_superseded(volume, snapshot):
+        if DISCARD in volume.metadata.annotations and not is_lost(volume.node(), snapshot):
+            return Settled(
+                SETTLING, f"it goes to the trash once the new volume of {key} has the data"
+            )
+        if volume.is_folder():
+            return Settled(SETTLED, f"{key} has a newer volume, so {volume.data_path()} is stale")
+        return Settled(SETTLED, f"{key} has a newer volume; this one is kept until you delete it")
+    if volume.claim_uid():
+        return Settled(
+            SETTLED, f"released by {key}, and its data is kept; {matching.how_to_reuse(volume)}"
+        )
+    if volume_controller.applicants(volume, snapshot):
+        return Settled(SETTLING, home.waiting(volume, snapshot) or "about to be bound")
+    if volume.is_shared() and (problem := _why_unreachable(volume, snapshot)):
+        return Settled(UNSETTLED, problem, remedy=_REPAIR)
+    return Settled(SETTLED, f"reserved for {key}" if key else "available")
+
+
+def _is_denied(volume: PersistentVolume, snapshot: Snapshot) -> bool:
+    """Return whether the volume's node is in reach, and reports that it may not open the path."""
+    node = snapshot.get(Node, "", volume.node())
+    if node is None or volume.node() in snapshot.presence.away:
+        return False
+    return any(report.reason() == "PathDenied" for report in reports_of(volume, [node]).values())
+
+
+def _full_disk(
+    claim: PersistentVolumeClaim, volume: PersistentVolume, snapshot: Snapshot
+) -> Settled | None:
+    """Return the verdict on a claim whose volume is in reach, but on a full disk."""
+    nodes = [n for n in snapshot.list(Node) if n.key.name not in snapshot.presence.away]
+    reports = reports_of(volume, nodes)
+    if not reports or any(report.reason() != "DiskFull" for report in reports.values()):
+        return None
+    name, report = next(iter(reports.items()))
+    node = next(node for node in nodes if node.key.name == name)
+    full = get_condition(node.status.conditions, DISKS_HAVE_ROOM)
+    is_told = full is not None and f"{report.path}/".startswith(f"{full.facts.get(PATH)}/")
+    return Settled(
+        UNSETTLED,
+        _why_unreachable(volume, snapshot),
+        remedy=f"free space on that disk: {shortages.of_claim(claim.key)}",
+        causes=(node.key,) if is_told else (),
+    )
+
+
+def _why_unreachable(volume: PersistentVolume, snapshot: Snapshot) -> str:
+    """Explain why no pod can mount the volume, or return ""."""
+    if volume.node() in snapshot.presence.away:
+        return f"its volume is on node {volume.node()}, which is unreachable; its pods wait for it"
+    nodes = (n for n in snapshot.list(Node) if n.metadata.name not in snapshot.presence.away)
+    reports = reports_of(volume, nodes)
+    if not reports or not all(report.problem for report in reports.values()):
+        return ""
+    node, report = next(iter(reports.items()))
+    return f"node {node} cannot use volume {volume.metadata.name}: {report.problem}"
+
+
+def _settled(state: Settled, obj: Object, now: float) -> Settled:
+    return evolve(state, since_s=seconds_since(obj.metadata.creation_timestamp, now))
+
+
+def _claim_settled(claim: PersistentVolumeClaim, snapshot: Snapshot, now: float) -> Settled:
+    state, volume = _claim_state(claim, snapshot), claims.volume_of(claim, snapshot)
+    if volume is not None and (away := snapshot.presence.away.get(volume.node() or "")):
+        return evolve(state, since_s=max(0.0, now - away.since))
+    if volume is not None and (moving := move.move_of(volume)):
+        return evolve(state, since_s=max(0.0, now - moving.asked_at))
+    if volume is not None and FROM_COPY in volume.metadata.annotations:
+        return _settled(state, volume, now)
+    if volume is not None and _why_unreachable(volume, snapshot):
+        found = (each.problem_since for each in reports_of(volume, snapshot.list(Node)).values())
+        since = max(filter(None, found), default=None)  # An older node does not report it.
+        return evolve(state, since_s=seconds_since(since, now) if since else 0.0)
+    if lost := losses.of(claim):
+        return evolve(state, since_s=max(0.0, now - max(loss.until for loss in lost)))
+    if volume is not None and state.state == SETTLED:
+        state = evolve(state, warnings=(*state.warnings, *renames.cautions(claim, snapshot)))
+    return _settled(state, claim, now)
+
+
+def _why_claim(claim: PersistentVolumeClaim, snapshot: Snapshot, now: float) -> Iterator[str]:
+    bound = claims.volumes_of(claim, snapshot)
+    size, of_class = claim.spec.resources.requests["storage"], claims.class_name(claim, snapshot)
+    yield f"requests {size}" + (f" of storage class {of_class}" if of_class else "")
+    for volume in bound:
+        if len(bound) > 1:
+            yield f"volume {volume.metadata.name}:"
+        yield from _facts(volume, snapshot)
+        if volume.node() and not claim.is_single_node():
+            modes = ", ".join(claim.spec.access_modes)
+            yield f"it is {modes} on a local volume, so all its pods run on node {volume.node()}"
+        if failed := move.move_of(volume, MOVE_FAILED):
+            yield f"its last move, to node {failed.node}, was given up: {failed.failure}"
+        yield _reclaim(volume)
+    for loss in losses.of(claim):
+        yield losses.sentence(loss, snapshot)
+    if pods := [pod.metadata.name for pod in consumers(claim, snapshot)]:
+        yield f"used by {named('pod', pods)}"
+    if snapshot.list(VolumeReplica, claim.key.namespace):
+        from edgek.status.behaviours.volumereplica import lines_for_claim
+
+        yield from lines_for_claim(claim, snapshot, now)
+
+
+def _why_volume(volume: PersistentVolume, snapshot: Snapshot, now: float) -> Iterator[str]:
+    yield from _facts(volume, snapshot)
+    if claims.claim_of(volume, snapshot) is not None:
+        yield _reclaim(volume)
+    elif not volume.claim_key() and not volume.spec.storage_class_name:
+        yield (
+            'it has no class, so a claim needs `storageClassName: ""`, a selector or '
+            f"`volumeName: {volume.metadata.name}` to bind it, or it gets a new volume"
+        )
+
+
+def _facts(volume: PersistentVolume, snapshot: Snapshot) -> Iterator[str]:
+    for name, value in facts(volume, snapshot.list(Node)):
+        yield f"{name[0].lower()}{name[1:]}: {value}"
+
+
+def _reclaim(volume: PersistentVolume) -> str:
+    if volume.is_deleted_with_claim():
+        return "deleting the claim deletes the volume and moves its data to the trash"
+    return "deleting the claim keeps the volume and its data"
+
+
+def _class_settled(it: StorageClass, snapshot: Snapshot, now: float) -> Settled:
+    """A class may be meant for a few hosts, so one that can use it is enough."""
+    verdict = at_rest(it, snapshot, now)
+    reports = [storage_on(node, it.metadata.name) for node in snapshot.list(Node)]
+    found = [report.problem for report in reports if report is not None]
+    if not found or not all(found):
+        return verdict
+    remedy = f"prepare its directory on a host, or run: {command('delete', it.key)}"
+    return evolve(verdict, warnings=(Caution(f"no node can make its volumes: {found[0]}", remedy),))
+
+
+CLAIM = Behaviour(
+    kind=PersistentVolumeClaim,
+    columns=describe_storage.CLAIM_COLUMNS,
+    controllers=lambda host: [claim_controller.make(host.config.node_name)],
+    settled=_claim_settled,
+    why=_why_claim,
+    describe=describe_storage.claim,
+)
+VOLUME = Behaviour(
+    kind=PersistentVolume,
+    columns=describe_storage.VOLUME_COLUMNS,
+    controllers=lambda host: [volume_controller.make(host.config.node_name)],
+    settled=lambda volume, snapshot, now: _settled(_volume_state(volume, snapshot), volume, now),
+    why=_why_volume,
+    describe=describe_storage.volume,
+)
+STORAGE_CLASS = Behaviour(
+    kind=StorageClass,
+    columns=describe_storage.CLASS_COLUMNS,
+    settled=_class_settled,
+    describe=describe_storage.storage_class,
+)

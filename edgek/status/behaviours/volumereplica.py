@@ -1,0 +1,258 @@
+"""VolumeReplicas. One is Unsettled while its passes fail or its copy is too old.
+
+A project's replicas pass together, so it also names the claim or the update that holds it up.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from edgek.api.advice import command
+from edgek.api.core import Node
+from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.kinds.volumereplica import RESTORED, VolumeReplica
+from edgek.api.meta import ObjectKey
+from edgek.api.podspec.options import COMPOSE_PROJECT
+from edgek.cluster.cache import claims
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Document
+from edgek.controllers.claims import known_copies, replicas
+from edgek.controllers.claims.problems import why_unusable
+from edgek.controllers.settled import SETTLED, SETTLING, UNSETTLED, Settled, seconds_since
+from edgek.controllers.storage import promotion, replica_points, stops
+from edgek.projects.updates.points import replica_holds
+from edgek.status.behaviours.base import Behaviour
+from edgek.status.printers.ages import age, human
+from edgek.status.printers.describe import Reader
+from edgek.status.printers.describe_pods import Page, labels
+from edgek.status.printers.tables import AGE, NAME, NONE, Column, at
+from edgek.util.humanize import binary_size
+
+
+def _copy_line(replica: VolumeReplica, snapshot: Snapshot, now: float) -> str:
+    copy = replica.status.copy
+    if copy is None:
+        return "there is no complete copy yet"
+    volume = replicas.volume_of(replica, snapshot)
+    if volume is not None and volume.node() == copy.node and volume.epoch() > copy.epoch:
+        return "there is no complete copy on another node yet"  # This one was promoted.
+    line = f"the copy on node {copy.node} is {human(max(0.0, replicas.age_s(copy, now)))} old"
+    is_missing = replicas.disk_problem(replica, copy.node, snapshot)
+    return f"{line} ({known_copies.NO_DISK})" if is_missing else line
+
+
+def lines_for_claim(claim: PersistentVolumeClaim, snapshot: Snapshot, now: float) -> Iterator[str]:
+    """Yield what `why` says about a claim's replicas."""
+    every, volume = replicas.replicas_of(claim.key, snapshot), claims.volume_of(claim, snapshot)
+    for replica in every:
+        yield f"replica {replica.key.name}: {_copy_line(replica, snapshot, now)}"
+    if _why_no_source(claim, volume, snapshot) and any(r.status.copy for r in every):
+        yield known_copies.advice(claim, snapshot)
+
+
+def _why_no_source(
+    claim: PersistentVolumeClaim, volume: PersistentVolume | None, snapshot: Snapshot
+) -> str:
+    """Say why the claim's volume cannot be copied because it is lost, or return ""."""
+    if volume is None:
+        return "the claim has no usable volume" if why_unusable(claim, snapshot) else ""
+    node, stop = volume.node(), stops.of(volume)
+    if stop is not None and stop.problem:
+        return f"node {node} cannot use the volume, and has stopped its pods"
+    if replicas.is_lost(node, snapshot):
+        return f"the volume's node {node} {'is lost' if stop is None else 'has shut down'}"
+    return ""
+
+
+def _settled(replica: VolumeReplica, snapshot: Snapshot, now: float) -> Settled:
+    spec, copy, line = replica.spec, replica.status.copy, _copy_line(replica, snapshot, now)
+    made_s = seconds_since(replica.metadata.creation_timestamp, now)
+    claim, volume = replicas.claim_of(replica, snapshot), replicas.volume_of(replica, snapshot)
+    delete, edit = command("delete", replica.key), command("edit", replica.key)
+    if claim is None:
+        left_s = 60 - made_s  # A StatefulSet that was applied with it creates its claims first.
+        reason = f"the claim {spec.claim_name} does not exist"
+        if left_s > 0:
+            return Settled(SETTLING, reason, made_s, changes_in_s=left_s)
+        return Settled(UNSETTLED, reason, made_s, remedy=f"create the claim, or run: {delete}")
+    if volume is not None and (problem := replicas.why_unsupported(volume, snapshot)):
+        return Settled(UNSETTLED, problem, made_s, remedy=f"remove it: {delete}")
+    since_s = seconds_since(copy.time, now) if copy else made_s
+    is_used = volume is None or volume.has_data()
+    if is_used and (lost := _why_no_source(claim, volume, snapshot)):
+        advice = f"`{known_copies.recover_command(claim.key)}` lists the claim's copies"
+        reason, remedy = f"{lost}; {line}; {advice}", "bring the volume back, or go on from a copy"
+        return Settled(UNSETTLED, reason, since_s, remedy=remedy, causes=(claim.key,))
+    if volume is None or not is_used:
+        return Settled(SETTLED, f"waits until a pod uses the claim {spec.claim_name}", made_s)
+    epochs = {volume.epoch(), volume.epoch() - volume.is_folder()}  # Filling a folder adds one.
+    restored = replica.metadata.annotations.get(RESTORED, "") in map(str, epochs)
+    if restored and not replica.status.node and len(snapshot.list(Node)) == 1:
+        return Settled(SETTLED, "it was restored, and has no copy until a host joins", made_s)
+    failure = _failure(replica, volume, snapshot, now)
+    if failure:
+        nodes = {volume.node(), replica.status.node or ""} & snapshot.presence.away.keys()
+        has_target = replica.status.node and failure == replica.status.problem
+        if not (nodes or has_target):  # After a failover, it waits for the old host.
+            nodes = set(snapshot.presence.away)
+        causes = tuple(ObjectKey(Node.KIND, "", node) for node in sorted(nodes))
+        remedy = f"give it a second host with room for the copy, or change it: {edit}"
+        if failure == replica.status.problem:
+            remedy = f"remove the cause, and the pass is repeated by itself; or change it: {edit}"
+        if not (causes or replicas.target(replica, volume, snapshot, now)[0]):
+            remedy = _awaited_host(snapshot) or remedy
+        return Settled(UNSETTLED, f"{failure}; {line}", since_s, remedy=remedy, causes=causes)
+    waiting = _waiting(replica, volume, snapshot, now, since_s)
+    if waiting:
+        return waiting
+    if copy is None or copy.epoch < volume.epoch():
+        which = " of the claim's new volume" if copy else ""
+        return Settled(SETTLING, f"making the first copy{which}", since_s)
+    left_s = spec.stale_after_s() - since_s
+    if left_s <= 0:
+        limit = human(spec.stale_after_s())
+        reason = f"{line}, more than its staleAfter of {limit}"
+        remedy = f"check the link between the two hosts, or allow it more time: {edit}"
+        return Settled(UNSETTLED, reason, -left_s, remedy=remedy)
+    if replicas.disk_problem(replica, copy.node, snapshot):
+        reason = f"making a copy on another node; {line}"
+        return Settled(SETTLING, reason, since_s, changes_in_s=left_s)
+    return Settled(SETTLED, line, made_s, changes_in_s=left_s)
+
+
+def _awaited_host(snapshot: Snapshot) -> str:
+    """Return the remedy if an unfinished replacement has removed a host, or ""."""
+    from edgek.status.explain import remedies  # An idle agent does not need its memory.
+
+    nodes = remedies.being_replaced(snapshot)
+    return remedies.of_replacement(nodes[0], snapshot) if nodes else ""
+
+
+def _failure(
+    replica: VolumeReplica, volume: PersistentVolume, snapshot: Snapshot, now: float
+) -> str:
+    """Say why the replica has no target or its last pass failed, or return ""."""
+    _, problem = replicas.target(replica, volume, snapshot, now)
+    return problem or replica.status.problem or ""
+
+
+def _waiting(
+    replica: VolumeReplica, volume: PersistentVolume, snapshot: Snapshot, now: float, since_s: float
+) -> Settled | None:
+    """Return the verdict of a replica whose passes wait for an update, a restore or another claim
+    of its project, or None. `since_s` is the age of its copy."""
+    line = _copy_line(replica, snapshot, now)
+    left_s = replica.spec.stale_after_s() - since_s
+    hold = replica_holds.of(replica.key.namespace, snapshot)
+    if hold and replicas.pass_together(snapshot):
+        reason = f"{line}, and no pass is made until {hold.until}"
+        left_s += replica_holds.PATIENCE_S
+        if left_s > 0 and replica.status.copy:
+            return Settled(SETTLED, reason, since_s, changes_in_s=left_s)
+        if left_s > 0:
+            return Settled(SETTLING, reason, since_s, changes_in_s=left_s)
+        reason += "; a failover would lose all later writes"
+        return Settled(UNSETTLED, reason, -left_s, remedy=hold.remedy)
+    for other, source in replicas.siblings(replica, volume, snapshot):
+        # A first copy is made apart from the others, unless the agent has restarted during it.
+        is_awaited = other.status.copy is not None or left_s <= 0
+        if not (is_awaited and replica.status.node and other.status.node == replica.status.node):
+            continue
+        stop = stops.of(source)
+        failure = (stop.problem if stop else "") or _failure(other, source, snapshot, now)
+        if failure:
+            claim = other.spec.claim_name
+            reason = f"{line}, and is only renewed together with the claim {claim}: {failure}"
+            remedy = f"mend that, or go on without a copy of it: {command('delete', other.key)}"
+            return Settled(UNSETTLED, reason, since_s, remedy=remedy, causes=(other.key,))
+    return None
+
+
+def _why(replica: VolumeReplica, snapshot: Snapshot, now: float) -> Iterator[str]:
+    spec, copy, volume = replica.spec, replica.status.copy, replicas.volume_of(replica, snapshot)
+    where = f" from node {volume.node()}" if volume is not None and volume.node() else ""
+    yield f"copies the claim {spec.claim_name}{where} every {spec.interval}"
+    if copy is None:
+        return
+    yield f"{_copy_line(replica, snapshot, now)} and holds {binary_size(copy.size_bytes)}"
+    yield from _point_lines(replica, snapshot)
+    if (written := replica.status.written_bytes_per_day) is not None:
+        yield f"its passes write {binary_size(written)} a day"
+    if replica.status.longest_freeze is not None:
+        yield f"its longest freeze of the last day took {replica.status.longest_freeze}"
+    claim = replicas.claim_of(replica, snapshot)
+    if claim is None or not _why_no_source(claim, volume, snapshot):
+        return
+    if promotion.is_final(replica, copy, snapshot):
+        yield "the copy is final: it was taken after the pods had ended"
+    if spec.auto_promote is not None:
+        due = promotion.automatic_in_s(replica, copy, snapshot, now, 0.0)
+        if isinstance(due, str):
+            yield f"it is not promoted automatically: {due}"
+        elif due > promotion.SETTLE_S:
+            yield f"it is promoted in {human(due)} at the earliest, unless the node returns"
+        else:
+            yield "it is promoted as soon as no pod can run on the old volume"
+        if COMPOSE_PROJECT in claim.metadata.labels:
+            yield "its project's claims are promoted together, once that is possible for each"
+    yield known_copies.advice(claim, snapshot)
+
+
+def _point_lines(replica: VolumeReplica, snapshot: Snapshot) -> Iterator[str]:
+    """Yield what the project's copies on the replica's node have in common, and what they lack."""
+    for point in replica_points.of(replica.key.namespace, snapshot):
+        if replica.status.copy is None or point.node != replica.status.copy.node:
+            continue
+        if len(point.parts) > 1:
+            moment = "one instant" if point.is_one_instant else "different moments"
+            yield f"the copies of {', '.join(point.claims)} there are from {moment}"
+        if point.spans_hosts:
+            yield "the project's volumes are on several hosts, whose copies share no instant"
+        if point.lacks:
+            yield f"node {point.node} has no copy of {', '.join(point.lacks)}"
+
+
+def _copy(doc: Document) -> Document:
+    return (doc.get("status") or {}).get("copy") or {}
+
+
+def _node(doc: Document, _now: float) -> str:
+    return _copy(doc).get("node") or (doc.get("status") or {}).get("node") or NONE
+
+
+def _copy_age(doc: Document, now: float) -> str:
+    return age(_copy(doc)["time"], now) if _copy(doc) else NONE
+
+
+def _describe(page: Page, doc: Document, _reader: Reader, now: float) -> None:
+    spec = doc.get("spec", {})
+    labels(page, doc["metadata"])
+    page.field("Claim", spec.get("claimName", NONE))
+    page.field("Node", _node(doc, now))
+    page.field("Interval", spec.get("interval", NONE))
+    page.field("Freeze Limit", spec.get("freezeLimit", NONE))
+    policy = spec.get("autoPromote")
+    page.field("Auto Promote", f"up to an age of {policy['maxAge']}" if policy else "no")
+    page.field("Copy Age", _copy_age(doc, now))
+    status = doc.get("status") or {}
+    written = status.get("writtenBytesPerDay")
+    page.field("Written a Day", NONE if written is None else binary_size(written))
+    page.field("Longest Freeze", status.get("longestFreeze", NONE))
+    page.field("Problem", status.get("problem") or NONE)
+
+
+VOLUME_REPLICA = Behaviour(
+    kind=VolumeReplica,
+    settled=_settled,
+    why=_why,
+    describe=_describe,
+    columns=(
+        NAME,
+        Column("Claim", at("spec", "claimName")),
+        Column("Node", _node),
+        Column("Interval", at("spec", "interval")),
+        Column("Copy Age", _copy_age),
+        AGE,
+    ),
+)

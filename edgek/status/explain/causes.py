@@ -1,0 +1,189 @@
+"""Reduces the verdicts to their root causes, each under the object that a person wrote.
+
+The verdicts form a graph. One leads to the objects in its `causes`, and an owner's leads to the
+owned objects in its `quotes`, if those are at least as bad. A verdict that leads nowhere is
+a root, and all that lead to it are what it affects. The functions are pure.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+
+from attrs import evolve
+
+from edgek.api import released_texts
+from edgek.api.autoscalers import AUTOSCALERS
+from edgek.api.kinds.restorepoint import ProjectHistory
+from edgek.api.meta import ObjectKey
+from edgek.api.pod import Pod
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.controllers.lifecycle.gc import owner_key
+from edgek.controllers.settled import (
+    SETTLED,
+    SETTLING,
+    UNSETTLED,
+    WARNING,
+    Settled,
+    Summary,
+    summarise,
+)
+from edgek.controllers.settled import Cause as Cause
+
+OWNERS_MAX = 4  # Owners can form a ring.
+_ORDER = (UNSETTLED, WARNING, SETTLING)
+
+
+def summary_of(answers: Iterable[tuple[ObjectKey, Settled]], snapshot: Snapshot) -> Summary:
+    """Summarise the answers, with their causes. Those of one rank keep the answers' order."""
+    verdicts = {key: v for key, v in answers if v.state != SETTLED or v.warnings}
+    graph = _Graph(verdicts, snapshot)
+    problems = (_with_rollback(cause, snapshot) for cause in graph.causes())
+    causes = sorted((*problems, *graph.warnings()), key=lambda cause: _rank(cause, snapshot))
+    summary = evolve(summarise(verdicts.items()), causes=tuple(causes))
+    if snapshot.presence.behind and summary.state == SETTLED:
+        return evolve(summary, state=SETTLING, reason="this host is catching up")
+    return summary
+
+
+def _rank(cause: Cause, snapshot: Snapshot) -> tuple[int, bool]:
+    """An absent node comes first, since its remedy may end the other problems too."""
+    is_absent = cause.key.kind == "Node" and cause.key.name in snapshot.presence.away
+    return _ORDER.index(cause.state), not is_absent
+
+
+def _with_rollback(cause: Cause, snapshot: Snapshot) -> Cause:
+    """Return the cause with the advice that suits its project's rollback, if one is under way."""
+    if not (cause.recurring and snapshot.has(ProjectHistory, cause.key.namespace)):
+        return cause
+    from edgek.status.explain import rewinds  # An idle agent does not need its memory.
+
+    return rewinds.during_rollback(cause, snapshot)
+
+
+class _Graph:
+    def __init__(self, verdicts: Mapping[ObjectKey, Settled], snapshot: Snapshot) -> None:
+        self._verdicts = verdicts
+        self._written: dict[ObjectKey, ObjectKey] = {}  # the topmost owner, or the object itself
+        self._edges: dict[ObjectKey, list[ObjectKey]] = {
+            key: [] for key, verdict in verdicts.items() if verdict.state != SETTLED
+        }
+        self._roots: dict[ObjectKey, tuple[ObjectKey, ...]] = {}
+        for key, verdict in verdicts.items():
+            owners = _owners(key, snapshot)
+            self._written[key] = owners[-1] if owners else key
+            for cause in verdict.causes:
+                self._link(key, cause)
+            for owner in owners:
+                if owner in verdicts and self._passes_on(verdicts[owner], verdict):
+                    self._link(owner, key)
+            if verdict.findings and isinstance(obj := snapshot.find(key), AUTOSCALERS):
+                target = verdicts.get(obj.target_key())  # It shares the autoscaler's history.
+                if target is not None and target.findings == verdict.findings:
+                    self._link(obj.target_key(), key)
+
+    def _passes_on(self, owner: Settled, owned: Settled) -> bool:
+        """Return whether the owner only passes on the owned object's problem, or an equal one."""
+        if {f.type for f in owner.findings} - {f.type for f in owned.findings}:
+            return False
+        quoted = [self._verdicts[key] for key in owner.quotes if key in self._verdicts]
+        return any(owned.reason == verdict.reason for verdict in (owner, *quoted))
+
+    def _link(self, effect: ObjectKey, cause: ObjectKey) -> None:
+        both = effect in self._edges and cause in self._edges
+        if both and (self._is_unsettled(cause) or not self._is_unsettled(effect)):
+            self._edges[effect].append(cause)
+
+    def _is_unsettled(self, key: ObjectKey) -> bool:
+        return self._verdicts[key].state == UNSETTLED
+
+    def _roots_of(self, key: ObjectKey) -> tuple[ObjectKey, ...]:
+        if key not in self._roots:
+            self._roots[key] = ()  # In a ring, the last one to be reached is the root.
+            found = (root for cause in self._edges.get(key, ()) for root in self._roots_of(cause))
+            self._roots[key] = tuple(dict.fromkeys(found)) or (key,)
+        return self._roots[key]
+
+    def causes(self) -> Iterator[Cause]:
+        roots: dict[str, list[ObjectKey]] = {}  # by topic
+        reached: dict[ObjectKey, list[ObjectKey]] = {}  # root -> the written objects that it holds
+        for key in self._edges:
+            for root in self._roots_of(key):
+                # A part that is on its way shares the fate of the whole.
+                whole = self._written[root]
+                follows = not self._is_unsettled(root) and whole in self._edges
+                for each in self._roots_of(whole) if follows else (root,):
+                    reached.setdefault(each, []).append(self._written[key])
+        for root in self._edges:
+            if root in reached:
+                roots.setdefault(self._topic(root), []).append(root)
+        for topic, same in roots.items():
+            yield self._cause(topic, same, {key for root in same for key in reached[root]})
+
+    def _topic(self, root: ObjectKey) -> str:
+        """What tells this problem from all others. The parts of one object have one problem."""
+        verdict, key = self._verdicts[root], self._written[root]
+        if verdict.state == SETTLING:
+            return f"{SETTLING} {key}"
+        if verdict.about:
+            return f"without {verdict.about}"
+        if verdict.topic and not verdict.findings:
+            return f"{key.namespace} {verdict.topic}"
+        if root != key or key.kind == Pod.KIND:
+            return str(key)
+        if verdict.findings:
+            return f"{key} {verdict.findings[0].type}"
+        if any(quoted.kind == Pod.KIND for quoted in verdict.quotes):
+            return str(key)  # The id stays when that pod becomes the root.
+        return f"{key} {released_texts.reason_in_id(verdict.reason)}"
+
+    def _cause(self, topic: str, roots: list[ObjectKey], reached: set[ObjectKey]) -> Cause:
+        key = min(self._written[root] for root in roots)
+        own = [root for root in roots if self._written[root] == key]
+        quoted = [root for root in own if root in self._roots_of(key)]
+        source = (quoted or own)[0]
+        if key in self._edges and not self._is_unsettled(source):
+            source = key  # It has the progress of the whole rollout.
+        verdict = self._verdicts[source]
+        remedies = [verdict.remedy, *(finding.remedy for finding in verdict.findings[:1])]
+        if quoted and key in self._edges:  # Only a pod knows better than its owner what helps.
+            remedies.insert(len(remedies) * (source.kind == Pod.KIND), self._verdicts[key].remedy)
+        return Cause(
+            key,
+            source,
+            verdict.state,
+            verdict.reason,
+            next(filter(None, remedies), ""),
+            max(self._verdicts[each].since_s for each in (source, *roots)),
+            tuple(sorted(reached - {key})),
+            bool(verdict.findings),
+            topic,
+        )
+
+    def warnings(self) -> Iterable[Cause]:
+        found: dict[str, Cause] = {}
+        affected: dict[str, set[ObjectKey]] = {}
+        for warned, verdict in self._verdicts.items():
+            for it in verdict.warnings:
+                source = it.cause or warned
+                key = self._written.get(source, source)
+                # The remedy tells two of a kind apart, such as the certificates of one Ingress.
+                about = released_texts.remedy_in_id(it.remedy) if source == key else ""
+                topic = f"{WARNING} {key} {released_texts.reason_in_id(it.text)} {about}"
+                cause = Cause(
+                    key, source, WARNING, it.text, it.remedy, topic=topic, successor=it.successor
+                )
+                found.setdefault(topic, cause)
+                affected.setdefault(topic, set()).update({self._written[warned]} - {key})
+        return (evolve(c, affects=tuple(sorted(affected[topic]))) for topic, c in found.items())
+
+
+def _owners(key: ObjectKey, snapshot: Snapshot) -> list[ObjectKey]:
+    """Return the object's controller, that one's controller, and so on."""
+    found: list[ObjectKey] = []
+    obj = snapshot.find(key)
+    while obj is not None and len(found) < OWNERS_MAX and (ref := obj.metadata.controller_ref()):
+        obj = snapshot.find(owner_key(ref, obj))
+        if obj is None or obj.metadata.uid != ref.uid:
+            break
+        found.append(obj.key)
+    return found

@@ -1,0 +1,109 @@
+"""What a group's update adds to the verdicts of its members and their claims."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from attrs import evolve
+
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.meta import ObjectKey
+from edgek.api.stored.group_record import PROBATION, REVERTING, WAITING
+from edgek.api.stored.update_record import ROLLED_BACK, Update, update_of
+from edgek.api.workload import Workload
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.controllers.settled import SETTLING, UNSETTLED, Caution, Settled
+from edgek.controllers.storage import losses
+from edgek.projects.updates.attempts import group_state, groups, partial_points
+from edgek.status.explain import rewinds
+
+
+def verdict(
+    workload: Workload, update: Update, own: Settled, snapshot: Snapshot, now: float
+) -> Settled:
+    """`own` is the verdict that the member would have alone."""
+    own = evolve(own, warnings=(*own.warnings, *_lack_warnings(workload, update, snapshot)))
+    left_s = group_state.stuck_in_s(workload, snapshot, now)
+    if left_s == 0:
+        reason, remedy = group_state.STUCK
+        return Settled(UNSETTLED, reason, max(0.0, now - update.since), remedy=remedy)
+    if left_s:
+        own = evolve(own, changes_in_s=min(left_s, own.changes_in_s or left_s))
+    state = (
+        group_state.state_of(workload, snapshot)
+        if update.group and not update.group.is_over
+        else None
+    )
+    if state is None or state.is_over:
+        first = rolled_back(workload.key.namespace, update, snapshot)[:1]
+        if update.state == ROLLED_BACK and workload.key not in first:
+            return evolve(own, causes=first)
+        of_data = rewinds.remedy(workload.key.namespace, snapshot)
+        if of_data and own.is_rolled_back:
+            return evolve(own, remedy=f"{own.remedy}; its data was rewound too: {of_data}")
+        claims = (
+            snapshot.list(PersistentVolumeClaim, workload.key.namespace)
+            if first == (workload.key,) and not of_data
+            else ()
+        )
+        names = " ".join(c.key.name for c in claims if losses.of(c) and restored_by(c, snapshot))
+        kept = f"; what was written to {names.replace(' ', ', ')} meanwhile is in the trash"
+        return evolve(own, remedy=own.remedy + kept) if names else own
+    topic, since_s = f"group {state.policy}", max(0.0, now - state.since)
+    rollback = f"rollback ({state.fault})" if state.fault else "restore"
+    doing = rollback if state.phase == REVERTING else "update"
+    reason = f"its group's {doing} {'waits' if state.remedy else 'is under way'}"
+    reason += f": {state.awaited}" * bool(state.awaited)
+    if state.remedy:
+        return Settled(UNSETTLED, reason, since_s, remedy=state.remedy, topic=topic)
+    if state.phase == PROBATION or (state.phase == WAITING and own.state == UNSETTLED):
+        return own
+    return Settled(SETTLING, reason, since_s, warnings=own.warnings, changes_in_s=left_s)
+
+
+def _lack_warnings(workload: Workload, update: Update, snapshot: Snapshot) -> Iterator[Caution]:
+    """Yield, for one member of the group, the warning that its update had no whole point."""
+    group = update.group
+    namespace = workload.key.namespace
+    if not group or group.fault or workload.metadata.uid not in (group.judged or group.members)[:1]:
+        return
+    if names := partial_points.unanswered(namespace, group, snapshot):
+        text = f"the last update of {namespace} went ahead with no copy of {', '.join(names)}"
+        if group.why_without:
+            text += f" ({group.why_without})"
+        remedy = "see `edgek help updates`"
+        claims = {claim.key.name for claim in snapshot.list(PersistentVolumeClaim, namespace)}
+        if claims.isdisjoint(names):
+            leave_out = partial_points.leave_out_command(namespace, names)
+            remedy += f"; if no database is there, accept that with `{leave_out}`"
+        yield Caution(text, remedy)
+
+
+def rolled_back(namespace: str, update: Update, snapshot: Snapshot) -> tuple[ObjectKey, ...]:
+    """Return the members that were rolled back in that attempt, beginning with its cause.
+
+    A person's restore is no fault, so it has none."""
+    if rewinds.is_by_hand(update):
+        return ()
+    found = ((w, update_of(w)) for w in groups.workloads(namespace, snapshot))
+    same = [w for w, u in found if u and u.state == ROLLED_BACK and u.group == update.group]
+    cause = update.group.cause if update.group else ""
+    return tuple(w.key for w in sorted(same, key=lambda w: w.metadata.uid != cause))
+
+
+def restored_by(claim: PersistentVolumeClaim, snapshot: Snapshot) -> tuple[ObjectKey, ...]:
+    """Return the member whose rollback restored the claim, while it is rolled back."""
+    namespace, is_all = (
+        claim.key.namespace,
+        {loss.is_rollback() for loss in losses.of(claim)} == {True},
+    )
+    for update in map(update_of, groups.workloads(namespace, snapshot) if is_all else ()):
+        if update and update.group and update.group.fault and claim.key.name in update.group.claims:
+            return rolled_back(namespace, update, snapshot)[:1]
+    return ()
+
+
+def lines(workload: Workload, snapshot: Snapshot) -> Iterator[str]:
+    if state := group_state.state_of(workload, snapshot):
+        others = ", ".join(key.name for key in state.members if key != workload.key)
+        yield f"it updates together with {others or 'no other'}; the phase is {state.phase}"

@@ -1,0 +1,142 @@
+"""The verdict on a workload whose new version is on probation."""
+
+from __future__ import annotations
+
+from attrs import evolve
+
+from edgek.api.advice import command
+from edgek.api.kinds import pod_state as podstate
+from edgek.api.machinery import times
+from edgek.api.pod import Pod
+from edgek.api.stored import digests
+from edgek.api.stored.group_record import PROBATION, RESTORE
+from edgek.api.stored.update_record import Update, as_run
+from edgek.api.workload import Workload
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.controllers.settled import SETTLED, SETTLING, UNSETTLED, Caution, Settled
+from edgek.projects import wording
+from edgek.projects.updates import port_check, probation
+from edgek.projects.updates.attempts import project_attempts, rewind_limits
+from edgek.projects.updates.attempts.groups import Attempt, has_run
+from edgek.projects.updates.records import empty_points
+
+EARLY_S = 30.0  # A port that is missing for this long is Unsettled, unless a person set a deadline.
+READY_S = 3.0  # Without a health check, even a program that exits at once is ready for a moment.
+
+
+def verdict(
+    workload: Workload, attempt: Attempt, running: Settled, snapshot: Snapshot, now: float
+) -> Settled:
+    """Return the verdict on a member of a project with a history. `running` is the one that it
+    would have without the update."""
+    pods = list(filter(podstate.is_active, probation.pods_of(as_run(workload), snapshot).new))
+    if not pods or workload.metadata.uid not in attempt.group.judged:
+        return running
+    why_off = rewind_limits.why_off(attempt, snapshot, now)
+    is_left_alone = is_left_to_owner(attempt, snapshot, now)
+    available = (pod for pod in pods if podstate.is_available(pod, 0, now))
+    faults = (port_check.fault(workload, pod, snapshot) for pod in available)
+    closed = next(filter(None, faults), "")
+    since_s = max(0.0, now - attempt.since)
+    if not closed and running.state == SETTLED:
+        return _ready(pods, evolve(running, since_s=since_s), now, settles=is_left_alone)
+    if not closed and (running.state == SETTLING or running.causes or not is_left_alone):
+        return running
+    if running.state != UNSETTLED or not is_left_alone:
+        starting = Settled(SETTLING, f"the update is on probation: {closed}", since_s)
+        if not is_left_alone:
+            return starting
+        started = max(attempt.since, *map(_ready_at, pods))
+        left_s = times.left_s(started, _patience_s(workload, attempt, snapshot), now)
+        if left_s:
+            return evolve(starting, changes_in_s=left_s)
+    reason = f"it does not work since the update: {closed or running.reason}"
+    if why_off:
+        reason += f"; nothing is rewound, because {why_off}"
+    remedy = _remedy(workload, attempt, snapshot)
+    return Settled(UNSETTLED, reason, since_s, remedy=remedy, topic=f"update {attempt.number}")
+
+
+def with_outage_warning(
+    workload: Workload, update: Update, own: Settled, snapshot: Snapshot, now: float
+) -> Settled:
+    """Return the verdict `own`, with a warning if a new version has not come up for a while.
+
+    A slow start is no fault, so the state stays. Whoever has set a deadline expects one."""
+    group = update.group
+    is_tried = (group.phase == PROBATION and update.new) if group else digests.is_taken(workload)
+    rule = probation.rule_of(workload, snapshot)
+    if not (is_tried and rule and update.is_open and update.good):
+        return own
+    restore = project_attempts.under_way(workload.key.namespace, snapshot)
+    if restore and restore.group.purpose == RESTORE:  # It is being undone already.
+        return own
+    if probation.deadline_s(workload, rule, snapshot) != probation.DEADLINE_S:
+        return own
+    pods = list(filter(podstate.is_active, probation.pods_of(as_run(workload), snapshot).new))
+    ready = filter(podstate.is_ready, pods)
+    works = any(not port_check.fault(workload, pod, snapshot) for pod in ready)
+    if works or not any(map(has_run, pods)):
+        return own
+    if left_s := times.left_s(update.since, EARLY_S, now):
+        return evolve(own, changes_in_s=min(left_s, own.changes_in_s or left_s))
+    undo = command("rollout undo", workload.key)
+    has_snapshot = group.claims if group else update.data
+    if has_snapshot:
+        undo += " --with-data"
+    caveat = empty_points.caveat(workload.key.namespace, group.snapshot, snapshot) if group else ""
+    caution = Caution(
+        "its new version has not come up yet, and will be undone unless it does so within "
+        f"{probation.DEADLINE_S / 60:.0f} minutes of its start",
+        f"to go back now, run `{undo}`{caveat}; "
+        f"to give it more time, run `{command('rollout extend', workload.key)}`",
+    )
+    return evolve(own, warnings=(*own.warnings, caution))
+
+
+def is_left_to_owner(attempt: Attempt, snapshot: Snapshot, now: float) -> bool:
+    """Return whether a missed deadline does not roll the attempt back."""
+    is_off = bool(rewind_limits.why_off(attempt, snapshot, now))
+    return is_off or rewind_limits.needs_exits(attempt, snapshot)
+
+
+def _ready(pods: list[Pod], running: Settled, now: float, *, settles: bool) -> Settled:
+    """Return the verdict on a member that works. It `settles` unless a rule asks for more."""
+    ready = evolve(running, reason=f"{running.reason}; the new template is on probation")
+    if not settles:
+        return evolve(ready, state=SETTLING)
+    left_s = times.left_s(max(map(_ready_at, pods)), READY_S, now)
+    return evolve(ready, state=SETTLING, changes_in_s=left_s) if left_s else ready
+
+
+def _ready_at(pod: Pod) -> float:
+    """Return when the pod's readiness last changed, or 0."""
+    ready = podstate.ready_condition(pod)
+    moment = ready.last_transition_time if ready else None
+    return times.to_epoch(moment) if moment else 0.0
+
+
+def _patience_s(workload: Workload, attempt: Attempt, snapshot: Snapshot) -> float:
+    """Return for how long a port may be missing before the member is Unsettled."""
+    rule = probation.rule_of(workload, snapshot) or attempt.group.rule()
+    deadline_s = probation.deadline_s(workload, rule, snapshot)
+    return EARLY_S if deadline_s == probation.DEADLINE_S else deadline_s
+
+
+def _remedy(workload: Workload, attempt: Attempt, snapshot: Snapshot) -> str:
+    """Return a person's choices about an update that does not work and is not rolled back."""
+    back = f"edgek project restore {attempt.namespace} --before-update"
+    if not attempt.group.claims:
+        changed = [part.workload for part in attempt.changed()] or [workload]
+        back = command("rollout undo", changed[0].key)
+    caveat = empty_points.caveat(attempt.namespace, attempt.group.snapshot, snapshot)
+    if attempt.group.lacks:
+        caveat += f", which runs the old version on the newer {', '.join(attempt.group.lacks)}"
+    logs = f"edgek logs {workload.KIND.lower()}/{workload.key.name} -n {attempt.namespace}"
+    logs = wording.compose_command("logs", workload, snapshot) or logs
+    accept = command("rollout accept", workload.key)
+    return (
+        f"to go back, run `{back}`{caveat}; "
+        f"if it is still starting (see `{logs}`), it passes by itself; "
+        f"to keep it as it is, run `{accept}`"
+    )

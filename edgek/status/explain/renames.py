@@ -1,0 +1,125 @@
+"""Warns of a claim that nothing uses any more while a newer one has its role, as after a Compose
+project or a volume was renamed. The functions are pure.
+
+The old claim has the warning, so a claim in use costs no search, and a role that covers only the
+new namespace learns nothing of the old one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import PurePosixPath
+
+from edgek.api.advice import command
+from edgek.api.apps import Deployment, ReplicaSet
+from edgek.api.kinds.cronjob import CronJob
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.machinery import times
+from edgek.api.meta import DISMISSED, Object
+from edgek.api.podspec.spec import PodSpec
+from edgek.api.workload import WORKLOADS
+from edgek.cluster.cache import claims
+from edgek.cluster.cache.snapshot import Snapshot, workload_of
+from edgek.controllers.settled import Caution
+from edgek.projects.project import compose_name
+
+
+def cautions(old: PersistentVolumeClaim, snapshot: Snapshot) -> Iterator[Caution]:
+    """Call it for a claim whose volume is usable."""
+    if _is_used(old, snapshot):
+        return
+    at_its_mounts = list(_at_its_mounts(old, snapshot))
+    found = (*at_its_mounts, *_namesakes(old, snapshot))
+    for new in {each.key: each for each in found}.values():
+        if _is_same_place(old, new):
+            continue
+        if _created(new) > _created(old) and _dismissed_at(old) < _created(new) - times.SKEW_S:
+            source, target = ("/".join(each.key[1:]) for each in (old, new))
+            done = command("dismiss", old.key)
+            copy = f"edgek volume export {source} - | edgek volume import {target} - --replace"
+            if new in at_its_mounts:
+                finding = "has taken its place"
+                condition = "that should have this data"
+            else:
+                finding = "has the same name, so this project may have been renamed"
+                condition = f"{new.key.namespace} is the same project and should have this data"
+            yield Caution(
+                f"nothing uses its data, and the new claim {target} {finding}",
+                f"if {condition}, replace what it holds: `{copy} && {done}`; "
+                f"or leave both as they are: `{done}`",
+                successor=new.key,
+            )
+
+
+def _is_same_place(*pair: PersistentVolumeClaim) -> bool:
+    """Return whether one's folder is in the other's, so that the files are still in use."""
+    outer, inner = sorted(PurePosixPath(claim.folder()) for claim in pair)
+    return all(claim.folder() for claim in pair) and inner.is_relative_to(outer)
+
+
+def _is_used(claim: PersistentVolumeClaim, snapshot: Snapshot) -> bool:
+    """A pod that is ending, or that its Deployment is about to replace, does not count."""
+    namespace, name = claim.key[1:]
+    for pod in (p for p in claims.users_of(claim, snapshot) if not p.metadata.deletion_timestamp):
+        owner = workload_of(pod, snapshot)
+        top = owner and workload_of(owner, snapshot)
+        if top is None or name in _mounts(top.template().spec).values():
+            return True
+    workloads = (each for cls in WORKLOADS.values() for each in snapshot.list(cls, namespace))
+    specs = [each.template().spec for each in workloads if not each.metadata.controller_ref()]
+    specs += (c.spec.job_template.spec.template.spec for c in snapshot.list(CronJob, namespace))
+    return any(name in _mounts(spec).values() for spec in specs)
+
+
+def _at_its_mounts(
+    old: PersistentVolumeClaim, snapshot: Snapshot
+) -> Iterator[PersistentVolumeClaim]:
+    """Yield the claims that a Deployment mounts where an earlier revision mounted this one."""
+    for revision in snapshot.list(ReplicaSet, old.key.namespace):
+        if isinstance(owner := workload_of(revision, snapshot), Deployment):
+            before, now = (_mounts(each.template().spec) for each in (revision, owner))
+            names = (now.get(at, "") for at, name in before.items() if name == old.key.name)
+            found = (snapshot.get(PersistentVolumeClaim, old.key.namespace, n) for n in names)
+            yield from filter(None, found)
+
+
+def _namesakes(old: PersistentVolumeClaim, snapshot: Snapshot) -> Iterator[PersistentVolumeClaim]:
+    """Yield the claims of its name in other Compose projects, if its own has no service left and
+    they have all its volumes. A folder's files move with its project, and need no warning."""
+    namespace, name = old.key[1:]
+    if not _is_volume(old, snapshot) or snapshot.list(Deployment, namespace):
+        return
+    beside = snapshot.list(PersistentVolumeClaim, namespace)
+    names = [claim.key.name for claim in beside if _is_volume(claim, snapshot)]
+    for new in snapshot.list(PersistentVolumeClaim):
+        if new.key.name == name and _is_volume(new, snapshot) and _is_used(new, snapshot):
+            there = (snapshot.get(PersistentVolumeClaim, new.key.namespace, n) for n in names)
+            yield from [new] * all(there)
+
+
+def _is_volume(claim: PersistentVolumeClaim, snapshot: Snapshot) -> bool:
+    is_folder = any(volume.is_folder() for volume in claims.volumes_of(claim, snapshot))
+    return bool(compose_name(claim)) and not is_folder
+
+
+def _mounts(spec: PodSpec) -> dict[tuple[str, str], str]:
+    """Return the names of the mounted claims, by container and path."""
+    sources = {volume.name: volume.persistent_volume_claim for volume in spec.volumes}
+    return {
+        (container.name, mount.mount_path): source.claim_name
+        for container in spec.every_container
+        for mount in container.volume_mounts
+        if (source := sources.get(mount.name))
+    }
+
+
+def _created(obj: Object) -> float:
+    created = obj.metadata.creation_timestamp
+    return times.to_epoch(created) if created else 0.0
+
+
+def _dismissed_at(claim: PersistentVolumeClaim) -> float:
+    with suppress(ValueError):
+        return times.to_epoch(times.from_wire(claim.metadata.annotations.get(DISMISSED, "")))
+    return float("-inf")

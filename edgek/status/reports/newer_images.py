@@ -1,0 +1,153 @@
+"""What `edgek update` and the dashboard say about a workload's images. The functions are pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from edgek.api.advice import LOGIN, command, login_for
+from edgek.api.document import Document
+from edgek.api.kinds import pod_state as podstate
+from edgek.api.kinds.job import Job
+from edgek.api.meta import ObjectKey
+from edgek.api.pod import Pod
+from edgek.api.podspec.options import HEALTHCHECK
+from edgek.api.stored import digests, offers
+from edgek.api.stored.update_record import ROLLED_BACK, as_run, update_of
+from edgek.api.workload import Workload
+from edgek.cluster.accounts import pull_secret_names
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.controllers.settled import SETTLED
+from edgek.controllers.storage import places
+from edgek.controllers.workloads import snapshots
+from edgek.errors import EdgekError
+from edgek.host.runtime import image_names
+from edgek.projects.updates import port_check, probation
+from edgek.projects.updates.attempts import group_state, migrations
+from edgek.projects.updates.triggers import start_update
+from edgek.status.behaviours.registry import settled
+from edgek.status.printers.ages import human
+from edgek.util.humanize import binary_size
+
+RETURN_S = 120.0  # For this long, a rollback counts as under way until an old pod is ready.
+Problems = Mapping[tuple[ObjectKey, str], EdgekError]  # why the check of a workload's image failed
+
+
+def item(
+    workload: Workload,
+    snapshot: Snapshot,
+    now: float,
+    problems: Problems | None,
+    *,
+    named: bool = False,
+) -> Document:
+    """Without `problems`, those of the last scheduled check are shown. `named` is as for `take`."""
+    key, known, newer = workload.key, offers.known(workload), offers.of(workload, failed=True)
+    record, due = digests.record_of(workload), offers.of(workload, failed=named)
+    runs = digests.run_by(as_run(workload).template(), record)
+    failed = {i: d for i, d in digests.of(workload).items() if d not in runs.get(i, ())}
+    images, notes = [], list[str]()
+    for image in digests.pullable(digests.with_stand_ins(workload)):
+        offer = known.get(image, offers.Offer())
+        if problems is not None:
+            offer = offer.with_problem(problems.get((key, image)))
+        if problem := offer.problem if workload.desired() else "":
+            notes.append(f"{image} could not be checked: {problem}")
+        if problem and offer.needs_login():
+            pod = Pod(metadata=workload.metadata, spec=workload.template().spec)
+            hint = LOGIN.format(image_names.full(image).partition("/")[0])
+            notes.append(login_for(hint, pod.metadata, pull_secret_names(pod, snapshot)))
+        own = runs.get(image) or [offer.over]
+        versions = {offer.over: offer.was, offer.digest: offer.version}
+        versions = {digest: text for digest, text in versions.items() if text} | record.versions
+        running = next(filter(None, map(versions.get, own)), _short(own[0]))
+        entry: dict[str, object] = {"image": image, "running": running, "problem": problem}
+        if image in newer or (image in failed and failed[image] == offer.digest):
+            entry |= {
+                "offered": offer.version or _short(offer.digest),
+                "digest": offer.digest,
+                "age": human(max(0, int(now - offer.seen))),
+                "seen": offer.seen,
+                "size": binary_size(offer.size) if offer.size else "",
+                "sizeBytes": offer.size,
+            }
+        images.append(entry)
+    state, message = _progress(workload, snapshot, now)
+    update = update_of(workload)
+    if not state and newer:
+        if not due:
+            retry = command("update", key)
+            message = f"that image was rolled back; to try it again, run `{retry}`"
+        message = message or ("" if named else start_update.spared(workload))
+        message = message or start_update.hindrance(workload, snapshot)
+        state = "Skipped" if message else "Offered"
+        notes += () if message else _cautions(workload, snapshot)
+        ran = {key.partition(" ")[2] for key in record.ids}
+        again = (image for image, offer in due.items() if offer.digest in ran)
+        notes += (f"it has run this {image} before, and went back" for image in again)
+    elif not state and update and update.state == ROLLED_BACK and digests.is_taken(workload):
+        state, message = "RolledBack", f"it was rolled back: {update.fault}"
+        retry = command("rollout retry", key)
+        notes.append(f"that image is not tried again until its tag moves, or you run `{retry}`")
+        if update.data or (update.group and update.group.claims):
+            notes.append(f"`{command('why', key)}` says what became of the data")
+    return {
+        "namespace": key.namespace,
+        "kind": key.kind,
+        "name": key.name,
+        "state": state or "Current",
+        "message": message,
+        "notes": notes,
+        "images": images,
+        "checked": problems is not None,
+    }
+
+
+def _progress(workload: Workload, snapshot: Snapshot, now: float) -> tuple[str, str]:
+    """Return Updating, or Waiting if a person must act, and a sentence. Otherwise return ""s."""
+    if not digests.is_taken(workload):
+        return "", ""
+    update, state = update_of(workload), start_update.under_way(workload, snapshot)
+    if update and update.group and update.group.is_led:
+        if update.new is None and probation.is_current(update, workload):
+            return "", ""  # The update is another member's.
+        state = state or "it is being rolled back"
+    if state:
+        group = group_state.state_of(workload, snapshot)
+        if group and group.remedy:
+            return "Waiting", f"{group.awaited}; {group.remedy}"
+        if not group and (problem := snapshots.problem(workload, snapshot)):
+            return "Waiting", "; ".join(problem)
+        if group and group.fault and not group.is_over:
+            return "Updating", f"the update has failed, and is undone: {group.awaited or state}"
+        verdict = settled(workload, snapshot, now)
+        told = verdict.reason if verdict.state != SETTLED else ""
+        return "Updating", (group and group.awaited) or told or state
+    if update and update.state == ROLLED_BACK and now < update.since + RETURN_S:
+        old = probation.pods_of(workload, snapshot)[1]
+        if not any(podstate.is_active(pod) and podstate.is_ready(pod) for pod in old):
+            return "Updating", "the update has failed, and the last good version is starting"
+    return "", ""
+
+
+def _cautions(workload: Workload, snapshot: Snapshot) -> Iterator[str]:
+    """Yield what an update of this workload cannot notice or undo."""
+    template = workload.template()
+    containers = template.spec.containers
+    if not any(c.readiness_probe or c.liveness_probe or c.startup_probe for c in containers):
+        unless = "unless its image has one, " * (HEALTHCHECK in template.metadata.annotations)
+        ports = " and its published TCP ports" if port_check.probed(template) else ""
+        if port_check.recorded(workload, snapshot):
+            ports = " and the TCP ports on which it listens"
+        yield f"{unless}it has no health check, so an update is judged only by its exits{ports}"
+    for job in snapshot.list(Job, workload.key.namespace):
+        if migrations.is_awaited(job, template) and not migrations.shared(job, template):
+            yield f"the Job {job.key.name} has another image, so an update does not run it again"
+    for place in places.of(snapshot, workload):
+        if place.claim is not None and place.waived:
+            yield f"{place.title()} is waived, so a rollback does not restore it"
+        elif place.claim is None and not place.waived:
+            yield f"a rollback cannot restore {place.title()}; see `edgek help protecting-data`"
+
+
+def _short(digest: str) -> str:
+    return digest.partition(":")[2][:12]

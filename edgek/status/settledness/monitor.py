@@ -1,0 +1,198 @@
+"""Follows the cluster's verdict, records Events about it, and tells listeners of its causes.
+
+The task sleeps until an object changes or time alone can change a verdict. It then judges only the
+objects whose verdicts read what has changed, and those that are Unsettled or have a warning.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+import time
+from collections.abc import Callable, Hashable
+from typing import Any
+
+import trio
+
+from edgek.api.core import Event, Node
+from edgek.api.meta import Object, ObjectKey
+from edgek.cluster.cache.cache import Cache
+from edgek.cluster.store.api import Store
+from edgek.controllers.runtime import events
+from edgek.controllers.runtime.types import Notice
+from edgek.controllers.settled import PATIENCE_S, SETTLED, SETTLING, UNSETTLED, Settled, Summary
+from edgek.errors import EdgekError
+from edgek.status.behaviours import registry as behaviours
+from edgek.status.explain.causes import summary_of
+from edgek.status.settledness.reads import Reads, marks_of
+from edgek.status.settledness.recorder import Recorder
+from edgek.util.timeslice import TimeSlice, pause_after
+
+log = logging.getLogger(__name__)
+
+OVER = "NoLongerUnsettled"  # the reason of an Event
+COLLECT_S = 1.0  # Changes are collected for this long, so a burst is judged once.
+REST_MAX_S = 5.0  # the longest pause after a costly pass
+WAIT_MAX_S = 3600.0  # A longer wait is cut short, because the wall clock may be set meanwhile.
+EVENTS_MAX = 20  # for one pass, so that a lost host does not displace all other Events
+_RANK = {kind: rank for rank, kind in enumerate(behaviours.BEHAVIOURS)}
+
+Listener = Callable[[Summary], None]
+
+
+class Monitor:
+    """Create it once the cache has started. It records the history from then on."""
+
+    def __init__(self, cache: Cache, store: Store, node: str, clock: Callable[[], float]) -> None:
+        self.summary = summary_of((), cache.snapshot)  # that of the latest pass
+        self._cache, self._snapshot = cache, cache.snapshot
+        self._store, self._node, self._clock = store, node, clock
+        self._recorder = Recorder(node, cache.snapshot)
+        self._events = events.Recorder(node)
+        self._listeners: list[Listener] = []
+        self._wake = trio.Event()
+        self._all_wanted = True
+        self._changed: set[ObjectKey] = set()
+        self._marks: set[Hashable] = set()  # of those changes
+        self._reads: dict[ObjectKey, tuple[Hashable, ...]] = {}  # the marks of each verdict
+        self._open: dict[ObjectKey, Settled] = {}  # not Settled, or with a warning
+        self._bad: dict[ObjectKey, Object] = {}  # the Unsettled objects
+        self._due: dict[ObjectKey, float] = {}  # when time alone can change a verdict
+        self._notices: list[Notice] = []
+        cache.observe(self._observe)
+
+    def listen(self, listener: Listener) -> None:
+        """Call `listener` whenever an Unsettled cause or a warning begins or ends.
+
+        It is called at once if there is one now. It must be quick and must not raise.
+        """
+        self._listeners.append(listener)
+        if _alarms(self.summary):
+            listener(self.summary)
+
+    async def run(self) -> None:
+        with self._cache.attending(self._observe_liveness):
+            await self._follow()
+
+    async def _follow(self) -> None:
+        while True:
+            await trio.sleep(COLLECT_S)
+            self._wake, began_s = trio.Event(), time.thread_time()
+            try:
+                await self._judge()
+            except Exception:  # A bug must not stop the agent.
+                log.exception("settledness.bug")
+            rest_s = pause_after(began_s, COLLECT_S, REST_MAX_S)
+            await self._record_events()
+            await trio.sleep(rest_s - COLLECT_S)
+            with trio.move_on_at(min(self._due.values(), default=math.inf)):
+                await self._wake.wait()
+
+    def _observe_liveness(self, _: frozenset[str]) -> None:
+        self._recorder.absences.look(self._clock())
+        self._all_wanted = True
+        self._wake.set()
+
+    def _observe(self, obj: Object, prev: Object | None) -> None:
+        try:
+            self._recorder.observe(obj, prev, self._cache.event, self._clock())
+        except Exception:  # An observer must not raise.
+            log.exception("settledness.bug key=%s", obj.key)
+        if obj.KIND != Event.KIND:
+            self._changed.add(obj.key)
+            self._marks.update(marks_of(obj, prev))
+            self._wake.set()
+
+    async def _judge(self) -> None:
+        now, turn = trio.current_time(), TimeSlice()
+        for key in [key for key, at in self._due.items() if at <= now]:
+            self._changed.add(key)
+            if (obj := self._snapshot.find(key)) is not None:  # Other verdicts follow this one.
+                self._marks.update(marks_of(obj, obj))
+        # These also depend on the history, and their reasons state ages.
+        alarming = (k for k, v in self._open.items() if v.state == UNSETTLED or v.warnings)
+        for key in self._take_stale().union(alarming):
+            self._judge_one(key)
+            await turn.rest()
+        for key in self._take_stale():  # Without a pause, so that all verdicts fit together.
+            self._judge_one(key)
+        answers = sorted(self._open.items(), key=lambda item: (_RANK[item[0].kind], item[0]))
+        before, self.summary = self.summary, summary_of(answers, self._snapshot)
+        if _alarms(before) != _alarms(self.summary):
+            state, reason = self.summary.state, self.summary.reason
+            log.info("settledness.changed state=%s reason=%r", state, reason)
+            for listener in self._listeners:
+                listener(self.summary)
+
+    def _take_stale(self) -> set[ObjectKey]:
+        """Return the objects whose verdicts may have changed since the last call."""
+        keys, marks, self._changed, self._marks = self._changed, self._marks, set(), set()
+        if self._all_wanted:
+            self._all_wanted = False
+            keys.update(obj.key for obj in behaviours.candidates(self._snapshot))
+        elif marks:
+            keys.update(key for key, read in self._reads.items() if not marks.isdisjoint(read))
+        return keys
+
+    def _judge_one(self, key: ObjectKey) -> None:
+        for table in (self._due, self._reads, self._open):
+            table.pop(key, None)
+        obj = self._snapshot.find(key)
+        if obj is None:
+            if key in self._bad:
+                self._tell(self._bad.pop(key), "Normal", OVER, "it was deleted")
+            return
+        verdict = Settled(SETTLED)
+        if behaviours.can_be_unsettled(obj, self._snapshot):
+            reads: Any = Reads(self._snapshot)
+            try:
+                verdict = behaviours.settled(obj, reads, self._clock())
+            except Exception:  # A bug in one kind's verdict must not hide the others.
+                log.exception("settledness.bug key=%s", key)
+            if reads.marks:
+                self._reads[key] = tuple(reads.marks)
+        self._note(obj, verdict)
+
+    def _note(self, obj: Object, verdict: Settled) -> None:
+        key = obj.key
+        waits_s = [] if verdict.changes_in_s is None else [verdict.changes_in_s, WAIT_MAX_S]
+        if verdict.state == SETTLING and verdict.since_s <= PATIENCE_S:
+            waits_s.append(PATIENCE_S - verdict.since_s)
+        if waits_s:
+            self._due[key] = trio.current_time() + min(waits_s)
+        if verdict.state != SETTLED or verdict.warnings:
+            self._open[key] = verdict
+        if (verdict.state == UNSETTLED) == (key in self._bad):
+            return
+        if verdict.state == UNSETTLED:
+            self._bad[key] = obj
+            self._tell(obj, "Warning", UNSETTLED, verdict.reason)
+        else:
+            del self._bad[key]
+            self._tell(obj, "Normal", OVER, f"it is {verdict.state} now")
+
+    def _tell(self, obj: Object, type_: str, reason: str, message: str) -> None:
+        if obj.metadata.controller_ref() is None:  # An owner's verdict names its pod.
+            self._notices.append(Notice(obj, type_, reason, message))
+
+    async def _record_events(self) -> None:
+        """Every node reaches the same verdicts, so only the first reachable one records them."""
+        notices, self._notices = self._notices, []
+        presence = self._snapshot.presence
+        names = (node.metadata.name for node in self._snapshot.list(Node))
+        present = (n for n in names if n not in presence.away and n not in presence.restarting)
+        if not notices or next(present, None) != self._node:
+            return
+        notices.sort(key=lambda notice: not isinstance(notice.about, Node))  # Causes come first.
+        now, mono = self._clock(), trio.current_time()
+        made = (
+            self._events.record(n, "edgek-settledness", now, mono) for n in notices[:EVENTS_MAX]
+        )
+        try:
+            await self._store.commit([event for event in made if event is not None])
+        except EdgekError as error:
+            log.warning("event.lost controller=settledness error=%s", error)
+
+
+def _alarms(summary: Summary) -> set[str]:
+    return {cause.id for cause in summary.causes if cause.state != SETTLING}

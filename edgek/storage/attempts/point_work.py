@@ -1,0 +1,232 @@
+"""Does this node's part of an attempt with a restore point: it saves or rewinds the claims."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+
+import trio
+
+from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.pod import Pod
+from edgek.api.stored.group_record import FETCHING, RESTORE, STOPPING, UPDATE
+from edgek.api.stored.point_requests import PROGRESS_PREFIX, open_requests
+from edgek.cluster.cache.update_marks import Taken
+from edgek.cluster.store.api import Write
+from edgek.controllers.runtime.naming import short_hash
+from edgek.controllers.runtime.writes import edit, with_annotations
+from edgek.errors import Conflict, EdgekError, Unavailable
+from edgek.projects.updates import history
+from edgek.projects.updates.attempts import coverage, groups, partial_points
+from edgek.projects.updates.attempts.groups import Attempt
+from edgek.projects.updates.points import point_steps
+from edgek.storage.context import Context
+from edgek.storage.copies.interface import Copy, Progress
+from edgek.storage.operations import point_size
+from edgek.storage.volumes.volumes import NodeVolumes
+from edgek.util.classes import evolve
+from edgek.util.nursery import tasks
+
+PROGRESS_S = 3.0  # Shorter work reports no progress, since each report is a commit.
+
+
+class PointWork:
+    """One try at a step. `volumes` are by claim, and `is_due` says whether the step still is."""
+
+    def __init__(
+        self,
+        context: Context,
+        local: NodeVolumes,
+        attempt: Attempt,
+        volumes: Mapping[str, PersistentVolume],
+        is_due: Callable[[], bool],
+    ) -> None:
+        self._context = context
+        self._local = local
+        self._attempt = attempt
+        self._group = attempt.group
+        self._volumes = volumes
+        self._is_due = is_due
+        self._present = dict(volumes)  # without the folders that a restore finds removed
+        self._copied_bytes = 0
+        answers = partial_points.left_out(attempt, context.snapshot)
+        self._left_out = {
+            volume.claim_uid(): coverage.sub_folders(claim, answers)
+            for claim, volume in volumes.items()
+        }
+        self.is_saving_present = False  # A discard would avoid a failure from now on.
+        self.scope = partial_points.scope(attempt.namespace, context.snapshot)
+
+    async def run(self) -> None:
+        """Save the claims in Stopping, or begin their rewind in Reverting."""
+        group = self._group
+        if group.phase == FETCHING:
+            await self._check_room_again()
+            return
+        if group.phase != STOPPING:
+            await self._rewind()
+            return
+        await self._require_room()
+        if group.discards or not self._present:
+            await self._local.snapshots.commit(lambda: self._saved({}))
+            return
+        if self._local.renew_replicas and self._precedes_new_images():
+            await self._local.renew_replicas(self._attempt.namespace)
+        async with tasks() as nursery:
+            nursery.start_soon(self._report_progress)
+            try:
+                await self._take()
+            except OSError as error:  # The nursery would wrap it in a group.
+                raise Unavailable(str(error)) from error
+
+    async def fits_without(self) -> list[str] | None:
+        """Return the sub-folders without a database, or else the claims, that an update's point
+        must leave out to fit. Return None if that is not known."""
+        if (self._group.purpose, self._group.phase) != (UPDATE, STOPPING):
+            return None
+        snapshot = self._context.snapshot
+        covered = coverage.of(self._attempt.namespace, snapshot).claims
+        claims = [claim for claim in covered if claim.name in self._volumes]
+        try:
+            size = await point_size.measure(self._local, claims, snapshot)
+        except (EdgekError, OSError):
+            return None
+        offers = size["leaveOut"]
+        if offers and all("/" in offer["name"] and not offer["isDatabase"] for offer in offers):
+            return [offer["name"] for offer in offers]
+        return list(size["once"])
+
+    async def _check_room_again(self) -> None:
+        """End the update's wait for room. Raises Unavailable while the point still does not fit."""
+        for shortage in await self._local.room.shortages([*self._volumes.values()], self._left_out):
+            raise Unavailable(shortage.describe())
+
+        def without_problem() -> Sequence[Write]:
+            """Return the commit that takes the lack of room off the volumes' marks."""
+            self._check_due()
+            writes = list[Write]()
+            for volume in map(self._local.snapshots.current, self._volumes.values()):
+                marks = groups.marks_of(volume, self._group).without_problem()
+                writes += edit(volume, groups.with_marks(volume, self._group, marks), expected=True)
+            return writes
+
+        await self._local.snapshots.commit(without_problem)
+
+    async def _take(self) -> None:
+        """Take the snapshots at one instant, and record them."""
+        group = self._group
+        self._local.room.leftovers.expect_point(self._present.values(), group.snapshot)
+        await self._local.points.take(
+            [*self._present.values()],
+            group.snapshot,
+            self._saved,
+            stops=self._is_replaced if group.freezes else None,
+            left_out=self._left_out,
+            progress=self._note_progress,
+        )
+        for part in self._attempt.changed()[:1]:
+            message = f"Took the snapshot {group.snapshot} of {', '.join(self._volumes)}"
+            self._context.emit(part.workload, "Normal", "SnapshotTaken", message)
+
+    async def _report_progress(self) -> None:
+        """Tell whoever has asked for the attempt how much is copied, until cancelled."""
+        while self._group.request:
+            await trio.sleep(PROGRESS_S)
+            with suppress(EdgekError):
+                await self._local.snapshots.commit(self._progress_writes)
+
+    async def _require_room(self) -> None:
+        """Raise an error unless there is room for the point, and a restore can rewind every claim
+        here. Nothing has been copied or stopped yet."""
+        group = self._group
+        room = self._local.room
+        if group.purpose != RESTORE:
+            await room.require_for_point([*self._volumes.values()], self._left_out)
+            return
+        rewound = [volume for claim, volume in self._volumes.items() if claim in group.rewound]
+        growth = await room.require_for_restore(rewound, group.target, self._left_out)
+        if not group.discards:
+            await self._pass_over_removed()
+            self.is_saving_present = True
+            await room.require_for_present([*self._present.values()], self._left_out, growth)
+
+    async def _pass_over_removed(self) -> None:
+        """Take the folders that were removed out of what is to be saved. Raises Unavailable."""
+        for claim, volume in self._volumes.items():
+            must_return = claim in self._group.rewound
+            if await self._local.folder_restore.is_removed(volume, must_return=must_return):
+                del self._present[claim]
+
+    async def _rewind(self) -> None:
+        """Switch the claims to the target. The volumes' mover then writes the files."""
+        group = self._group
+
+        def switched(successors: Sequence[PersistentVolume]) -> Sequence[Write]:
+            """Return the commit of the switch."""
+            self._check_due()
+            return point_steps.restored(group, successors, self._context.snapshot)
+
+        saved = {}
+        for claim, volume in self._volumes.items():
+            # A removed folder may have been put back since. With the target as its saved state,
+            # the rewind stops at any file that it would lose.
+            is_removed = claim in group.without
+            saved[volume.claim_uid()] = group.target if is_removed else group.point_with(claim)
+        await self._local.points.restore(
+            [*self._volumes.values()],
+            group.target,
+            switched,
+            saved=saved,
+            left_out=self._left_out,
+        )
+
+    def _saved(self, copies: Mapping[str, Copy]) -> Sequence[Write]:
+        """Return the commit that marks the claims as saved. A discard has no `copies`."""
+        self._check_due()
+        by_claim = {}
+        for claim, volume in self._volumes.items():
+            taken = Taken(
+                name=self._group.snapshot, epoch=volume.epoch(), at=time.time(), attempt=1
+            )
+            if claim not in self._present:
+                taken = evolve(taken, is_removed=True)
+            if copy := copies.get(volume.claim_uid()):
+                taken = evolve(
+                    taken,
+                    at=copy.taken_at,
+                    size_bytes=copy.size_bytes,
+                    written_bytes=copy.written_bytes,
+                    left_out=copy.left_out,
+                )
+            by_claim[claim] = taken
+        return point_steps.saved(self._attempt, by_claim, self._context.snapshot)
+
+    def _precedes_new_images(self) -> bool:
+        """Return whether the point is for an update, or for a `run` that begins one."""
+        own = history.of(self._attempt.namespace, self._context.snapshot)
+        requests = open_requests(own) if own else []
+        return self._group.purpose == UPDATE or any(request.next_images for request in requests)
+
+    def _is_replaced(self, pod: Pod) -> bool:
+        """Return whether the update replaces the pod, which therefore stops for the point."""
+        replaced = self._attempt.replaced_pods(self._context.snapshot)
+        return any(other.key == pod.key for other in replaced)
+
+    def _check_due(self) -> None:
+        """Raise Conflict if the attempt has been given up or replaced."""
+        if not self._is_due():
+            raise Conflict("the attempt has changed meanwhile")
+
+    def _note_progress(self, progress: Progress) -> None:
+        self._copied_bytes = max(self._copied_bytes, progress.done_bytes)
+
+    def _progress_writes(self) -> Sequence[Write]:
+        """Return the write of this node's progress on the project's history."""
+        own = history.of(self._attempt.namespace, self._context.snapshot)
+        if own is None or not self._copied_bytes or not self._is_due():
+            return ()
+        key = PROGRESS_PREFIX + short_hash(self._context.config.node_name, length=10)
+        return edit(
+            own, with_annotations(own, {key: f"{self._attempt.number} {self._copied_bytes}"})
+        )

@@ -1,0 +1,93 @@
+"""Keeps one transfer of a run from holding up the others, or the report of its own failure."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Awaitable, Callable, Sequence
+from typing import TypeVar
+
+import trio
+
+from edgek.errors import EdgekError, PeerUnavailable, Unavailable
+from edgek.storage.backup import projects
+from edgek.storage.backup.run import Source
+from edgek.storage.offsite import sender
+
+T = TypeVar("T")
+
+TURN_S = 3600.0  # after which a transfer lets the other projects and paths go first
+STALL_S = 60.0  # If a failure took so long, the repository may have stopped answering.
+RESUMABLE_S = 600.0  # restic records so often what it has sent, and sends only the rest again.
+POSTPONED = "Postponed"  # the `cause` of the error of a source that is left for later
+
+
+class RepositoryLost(Exception):
+    """The repository no longer answers, so no other source is worth trying."""
+
+    def __init__(self, error: EdgekError) -> None:
+        super().__init__(error.message)
+        self.error = error
+
+
+class Turns:
+    """Supervises the transfers of one attempt."""
+
+    def __init__(
+        self,
+        large: set[str],
+        tell: Callable[[Source, EdgekError], Awaitable[None]],
+        probe: Callable[[], Awaitable[object]],
+    ) -> None:
+        """`large` has the `Source.unit` of those that have taken too much time or room, and is
+        added to. `tell` gets each failure at once. `probe` raises if the repository is unusable."""
+        self._large = large
+        self._tell = tell
+        self._probe = probe
+        self._silent = dict[str, EdgekError]()  # by node
+        self.is_limited = False  # Large sources are postponed.
+        self.has_left_data = False  # The repository has data that an unfinished transfer can use.
+
+    async def take(self, sources: Sequence[Source], transfer: Callable[[], Awaitable[T]]) -> T:
+        """Make one node's transfer of these sources. Raises its EdgekError, or RepositoryLost."""
+        unit = sources[0].unit()
+        if error := self._silent.get(sources[0].item["node"]):
+            raise error
+        if not (self.is_limited and unit in self._large):
+            began = trio.current_time()
+            with trio.move_on_after(TURN_S if self.is_limited else math.inf):
+                try:
+                    return await self._noting_leftovers(transfer)
+                except EdgekError as failure:
+                    error = failure
+            if error:
+                await self._failed(sources, error, trio.current_time() - began)
+                raise error
+            self._large.add(unit)
+        raise Unavailable("it is large, and is sent after the others").with_facts(cause=POSTPONED)
+
+    async def _noting_leftovers(self, transfer: Callable[[], Awaitable[T]]) -> T:
+        """Make the transfer, and note if it fails or is cancelled after a long time."""
+        began = trio.current_time()
+        try:
+            return await transfer()
+        except BaseException:
+            self.has_left_data |= trio.current_time() - began >= RESUMABLE_S
+            raise
+
+    async def _failed(self, sources: Sequence[Source], error: EdgekError, took_s: float) -> None:
+        """Tell the failure, and spare the other sources the same wait. Raises RepositoryLost."""
+        if error.facts.get("cause") == projects.CHANGED:
+            return
+        blamed = (each for each in sources if each.job.volume == error.facts.get("volume"))
+        source = next(blamed, sources[0])
+        await self._tell(source, error)
+        if sender.is_full(error):
+            if not self._large:  # Those that follow only find it full.
+                self._large.add(source.unit())
+        elif took_s >= STALL_S and isinstance(error, PeerUnavailable):
+            self._silent[source.item["node"]] = error
+        elif took_s >= STALL_S:
+            try:
+                await self._probe()
+            except EdgekError as lost:
+                raise RepositoryLost(lost) from error

@@ -1,0 +1,372 @@
+"""Takes this node's snapshots of a restore point at one instant, and rewinds volumes to them.
+
+These snapshots share files, which agents below feature level 5 would not respect. So they are taken
+only for a project with a ProjectHistory, which keeps such agents from opening the store.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Any
+
+import trio
+
+from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.pod import Pod
+from edgek.api.stored import holds
+from edgek.cluster.store.api import Write
+from edgek.controllers.storage import rewinds
+from edgek.controllers.storage.rewinds import Rewind
+from edgek.errors import Conflict, EdgekError, NotFound, Unavailable
+from edgek.storage.context import Context
+from edgek.storage.copies import together
+from edgek.storage.copies.folder_restore import FolderRestore, advising_grant
+from edgek.storage.copies.freeze import freeze_project
+from edgek.storage.copies.interface import Copy, Estimate, Located, Pause, Progress
+from edgek.storage.copies.node import NodeCopies
+from edgek.storage.copies.snapshots import Snapshots, copy_name
+from edgek.storage.copies.together import LastPasses
+from edgek.storage.local.directories import STOPPED_POLL_S, Directories
+from edgek.storage.worker.folders.sub_folders import Folder
+from edgek.util.classes import field, frozen
+
+log = logging.getLogger(__name__)
+
+FREEZE_S = 10.0  # If the last passes take longer, the pods are stopped instead.
+
+Record = Callable[[Mapping[str, Copy]], Sequence[Write]]  # gets the snapshots by claim uid
+
+
+@frozen(kw_only=True)
+class _Taking:
+    """The state of one call of `Points.take`. The mappings are by claim uid."""
+
+    volumes: Sequence[PersistentVolume]
+    name: str
+    record: Record
+    left_out: Mapping[str, Sequence[str]]
+    show: Callable[[Progress], None]
+    copies: dict[str, Copy] = field(factory=dict)
+    progress: dict[str, Progress] = field(factory=dict)
+
+    def advance(self, uid: str, progress: Progress) -> None:
+        """Note the progress of one volume, and show the sum of all."""
+        self.progress[uid] = progress
+        done = sum(part.done_bytes for part in self.progress.values())
+        total = sum(part.total_bytes for part in self.progress.values())
+        self.show(Progress(phase=progress.phase, done_bytes=done, total_bytes=total))
+
+
+class Points:
+    def __init__(
+        self,
+        context: Context,
+        volumes: Directories,
+        copies: NodeCopies,
+        snapshots: Snapshots,
+        folders: FolderRestore,
+    ) -> None:
+        self._context = context
+        self._volumes = volumes
+        self._copies = copies
+        self._snapshots = snapshots
+        self._folders = folders
+
+    # --- taking --------------------------------------------------------------------------------
+
+    async def take(
+        self,
+        volumes: Sequence[PersistentVolume],
+        name: str,
+        record: Record,
+        *,
+        stops: Callable[[Pod], bool] | None = None,
+        left_out: Mapping[str, Sequence[str]] = {},
+        progress: Callable[[Progress], None] = lambda _: None,
+    ) -> None:
+        """Take or renew the snapshot `name` of some volumes of one project, all at one instant.
+
+        The pods that `stops` selects are stopped for it, and the project's others are frozen. If
+        that fails, or without `stops`, all pods of the volumes are stopped. `record` is committed
+        before pods start again. It may raise to give up, and is also called without snapshots
+        before anything stops. `left_out` has sub-folders by claim uid.
+        """
+        snapshots = self._snapshots
+        taking = _Taking(
+            volumes=volumes, name=name, record=record, left_out=left_out, show=progress
+        )
+        keys = {volume.claim_uid(): copy_name(volume.claim_uid(), name) for volume in volumes}
+        with snapshots.using(*keys.values()):
+            async with snapshots.holding(volumes, holds.Cause.SNAPSHOT) as stop_all:
+                try:
+                    for key in keys.values():
+                        await snapshots.note(key, "")
+                    await self._copy_at_one_instant(taking, stops, stop_all)
+                    for uid, key in keys.items():
+                        await snapshots.note(key, uid)
+                    await snapshots.commit(lambda: record(taking.copies))
+                except EdgekError:
+                    for key in keys.values():
+                        await snapshots.discard(key)
+                    raise
+                finally:
+                    self._volumes.stopped_for_point.pop(_namespace(volumes), None)
+                    self._context.pods.wake()
+
+    async def _copy_at_one_instant(
+        self,
+        taking: _Taking,
+        stops: Callable[[Pod], bool] | None,
+        stop_all: Callable[[], Awaitable[None]],
+    ) -> None:
+        """Copy the volumes in rounds, until nothing has written during a round's last passes."""
+        may_postpone = True
+        has_stopped_all = False
+
+        async def pause(passes: LastPasses) -> bool:
+            """Run the last passes in the mildest pause that has not failed yet."""
+            nonlocal stops, has_stopped_all
+            if may_postpone and passes.is_stale():
+                return False
+            taking.record({})
+            if stops is not None:
+                await self._stop(_namespace(taking.volumes), stops)
+                stops = None
+                return await self._run_frozen(taking.volumes, passes)
+            has_stopped_all = True
+            await stop_all()
+            await passes.run()
+            self._snapshots.check_held(taking.volumes)
+            return True
+
+        transfers = [partial(self._send, taking, volume) for volume in taking.volumes]
+        while not has_stopped_all:
+            was_still = await together.copy(transfers, pause)
+            if was_still and all(copy.atomic for copy in taking.copies.values()):
+                return
+            may_postpone = False
+        hint = "stop what else writes there, or leave that sub-folder out"
+        raise Conflict("its files changed although its pods were stopped", hint=hint)
+
+    async def _send(self, taking: _Taking, volume: PersistentVolume, pause: Pause) -> None:
+        """Make or renew the snapshot of one volume."""
+        uid = volume.claim_uid()
+        basis = await self._basis(volume)
+        copy = await self._copies.send(
+            volume,
+            self._context.config.node_name,
+            copy_name(uid, taking.name),
+            pause=pause,
+            progress=partial(taking.advance, uid),
+            basis=basis.copy.name if basis else "",
+            left_out=taking.left_out.get(uid, ()),
+        )
+        taking.copies[uid] = together.after(taking.copies.get(uid), copy)
+
+    async def _basis(self, volume: PersistentVolume) -> Located | None:
+        """Return the claim's newest snapshot that a new one can link to, if there is one.
+
+        After a rewind, the snapshot that was restored is more like the volume than the newest.
+        One that was fetched from elsewhere has no epoch, and its listing is not of this volume.
+        """
+        nearby = await self._copies.located(self._volumes.directory_for(volume))
+        uid = volume.claim_uid()
+        copies = (located.copy for located in nearby.values() if located.copy.epoch)
+        kept = [copy for copy in copies if copy.claim_uid == uid and self._snapshots.is_kept(copy)]
+        newest = max(kept, key=lambda copy: (copy.epoch, copy.taken_at), default=None)
+        if newest is None:
+            return None
+        restored = copy_name(uid, rewinds.last_target(volume))
+        if newest.epoch < volume.epoch() and any(copy.name == restored for copy in kept):
+            return nearby[restored]
+        return nearby[newest.name]
+
+    async def _stop(self, namespace: str, stops: Callable[[Pod], bool]) -> None:
+        """Stop the selected pods of a project until the end of `take`, and wait for that."""
+        pods = self._context.pods
+        self._volumes.stopped_for_point[namespace] = stops
+        await pods.adopted.wait()
+        pods.wake()
+        while any(map(stops, pods.active_in(namespace))):  # noqa: ASYNC110
+            await trio.sleep(STOPPED_POLL_S)
+
+    async def _run_frozen(self, volumes: Sequence[PersistentVolume], passes: LastPasses) -> bool:
+        """Run the last passes with the project frozen, and return whether the freeze lasted."""
+        namespace = _namespace(volumes)
+        try:
+            async with freeze_project(self._context, namespace, FREEZE_S):
+                await passes.run()
+        except Unavailable as error:
+            log.info("volumes.freeze_given_up project=%s error=%s", namespace, error.message)
+            return False
+        return True
+
+    async def bytes_to_take(
+        self, volume: PersistentVolume, left_out: Sequence[str] = ()
+    ) -> Estimate:
+        """Estimate what the volume's snapshot in a new restore point would write."""
+        await self._volumes.ensure(volume)
+        basis = await self._basis(volume)
+        cost = await self._copies.query(
+            f"measure the volume {volume.key.name}",
+            "snapshot_cost",
+            folder=await self._directory(volume),
+            only=volume.only(),
+            basis=basis.generation if basis else "",
+            left_out=left_out,
+        )
+        return Estimate(**cost)
+
+    async def sub_folders(self, volume: PersistentVolume, left_out: Sequence[str]) -> list[Folder]:
+        """Return the volume's largest folders, without those that are left out."""
+        what = f"measure the volume {volume.key.name}"
+        folder = await self._directory(volume)
+        return list(await self._copies.query(what, "sub_folders", folder=folder, left_out=left_out))
+
+    # --- rewinding -----------------------------------------------------------------------------
+
+    async def bytes_to_restore(
+        self, volume: PersistentVolume, name: str, left_out: Sequence[str] = ()
+    ) -> Estimate:
+        """Estimate what a rewind to the snapshot `name` would write. Raises if it is impossible."""
+        await self._folders.writable_disk(volume)
+        stored = await self._find(volume, name)
+        job = await self._job(volume, await self._plan(volume, name, "", left_out, stored), stored)
+        with advising_grant(volume, volume.path()):
+            cost = await self._copies.query(f"restore {volume.data_path()}", "rewind_cost", **job)
+        return Estimate(**cost)
+
+    async def restore(
+        self,
+        volumes: Sequence[PersistentVolume],
+        name: str,
+        finish: Callable[[Sequence[PersistentVolume]], Sequence[Write]],
+        *,
+        saved: Mapping[str, str],
+        left_out: Mapping[str, Sequence[str]] = {},
+    ) -> None:
+        """Begin to rewind all the volumes or none to their snapshot `name`.
+
+        `saved` names, by claim uid, the snapshot that must have the present files, which are
+        discarded if it is "". The sub-folders that either snapshot lacks stay as they are, and so
+        do those in `left_out`.
+        `finish` returns the commit that switches to the successors. The mover then calls `write`.
+        Ask `bytes_to_restore` first whether the rewind is possible. It takes the place of an
+        unfinished one, whose pods are waiting already.
+        """
+        snapshots = self._snapshots
+        keys = [copy_name(uid, used) for uid in saved for used in (name, saved[uid])]
+        plans = dict[str, Rewind]()
+        in_use = [volume for volume in volumes if rewinds.of(volume) is None]
+
+        def begin() -> Sequence[Write]:
+            """Return the commit that obliges this node to rewind the volumes."""
+            snapshot = self._context.snapshot
+            now = time.time()
+            latest = map(snapshots.current, volumes)
+            return finish([rewinds.successor(v, plans[v.key.name], snapshot, now) for v in latest])
+
+        with snapshots.using(*keys):
+            async with snapshots.holding(in_use, holds.Cause.REPLACEMENT) as stop:
+                for volume in volumes:
+                    present = saved[volume.claim_uid()]
+                    unsaved = left_out.get(volume.claim_uid(), ())
+                    stored = await self._find(volume, name, present)
+                    plan = await self._plan(volume, name, present, unsaved, stored)
+                    plans[volume.key.name] = plan
+                await stop()
+                await snapshots.commit(begin)
+
+    async def write(
+        self, volume: PersistentVolume, progress: Callable[[Progress], Awaitable[None]]
+    ) -> None:
+        """Write the files of a volume whose rewind has begun. It can be repeated after a crash."""
+        plan = rewinds.of(volume)
+        if plan is None:
+            raise Unavailable("the record of its restore is damaged", hint=rewinds.give_up(volume))
+        await self._volumes.wait_stopped(volume)
+        is_remote = (await self._folders.writable_disk(volume)).mount.is_remote
+        stored = await self._find(volume, plan.target, plan.saved)
+        job = await self._job(volume, plan, stored)
+        job |= {"saved": stored[plan.saved].generation if plan.saved else "", "own": plan.own}
+        job["abandoned"] = []
+        for name in plan.abandoned:
+            with suppress(NotFound):  # That may be why it was abandoned.
+                job["abandoned"].append((await self._find(volume, name))[name].generation)
+        with advising_grant(volume, volume.path()):
+            await self._copies.follow(
+                f"write {volume.data_path()}", "rewind", progress, is_remote=is_remote, **job
+            )
+        self._volumes.note_shrunk(volume)
+
+    async def _find(self, volume: PersistentVolume, *names: str) -> dict[str, Located]:
+        """Return the named snapshots of the volume's claim, ignoring "". Raises NotFound."""
+        uid = volume.claim_uid()
+        keys = {name: copy_name(uid, name) for name in names if name}
+        stored = await self._copies.located(self._volumes.directory_for(volume))
+        if not all(key in stored for key in keys.values()):
+            stored = await self._copies.located()
+        for name, key in keys.items():
+            self._snapshots.check_not_removing(uid, name)
+            if key not in stored:
+                hint = "check that its disk is mounted; `edgek volume snapshots` lists them"
+                raise NotFound(
+                    f"the claim has no snapshot {name} on node {volume.node()}", hint=hint
+                )
+        return {name: stored[key] for name, key in keys.items()}
+
+    async def _plan(
+        self,
+        volume: PersistentVolume,
+        name: str,
+        saved: str,
+        left_out: Sequence[str],
+        stored: Mapping[str, Located],
+    ) -> Rewind:
+        """Decide which paths of a volume a rewind replaces. `stored` has its snapshots by name."""
+        lacking = set(left_out)
+        for located in stored.values():
+            lacking.update(located.copy.left_out)
+        source = f"{stored[name].generation}/data"
+        directory = await self._directory(volume)
+        saved_epoch = stored[saved].copy.epoch if saved else volume.epoch()
+        abandoned = rewinds.targets_since(volume, saved_epoch)
+        scope = await self._folders.rewound_scope(volume, directory, (name, saved, *abandoned))
+        return Rewind(
+            target=name,
+            saved=saved,
+            abandoned=abandoned,
+            parts=scope.parts,
+            own=scope.own,
+            spared=scope.spared,
+            left_out=sorted(lacking),
+            note=await self._folders.spared_note(volume.path(), directory, source, scope),
+        )
+
+    async def _job(
+        self, volume: PersistentVolume, plan: Rewind, stored: Mapping[str, Located]
+    ) -> dict[str, Any]:
+        """Return the arguments that a rewind's worker and that of its estimate have in common."""
+        return {
+            "folder": await self._directory(volume),
+            "only": volume.only(),
+            "target": stored[plan.target].generation,
+            "parts": plan.parts,
+            "spared": plan.spared,
+            "left_out": plan.left_out,
+        }
+
+    async def _directory(self, volume: PersistentVolume) -> str:
+        """Return where the volume's files have the owners that its pods see."""
+        path = self._volumes.locate(volume)
+        return await self._volumes.as_pods_see(path) if volume.is_folder() else path
+
+
+def _namespace(volumes: Sequence[PersistentVolume]) -> str:
+    """Return the project whose claims the volumes belong to."""
+    key = volumes[0].claim_key()
+    return key.namespace if key else ""

@@ -1,0 +1,366 @@
+"""The worker's jobs that rewind a volume in place to a snapshot, and that estimate the cost.
+
+A rewind removes the files that differ, and copies their older versions through synced drafts. After
+a power cut every file is therefore whole or absent, and the job is simply repeated. The snapshots
+are only read, and the volume never gets a link to one of their files.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import signal
+import stat
+import time
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from typing import TypedDict
+
+from edgek.storage.worker import attributes, blocks, host, listing
+from edgek.storage.worker.folders import in_place, open_files
+from edgek.storage.worker.folders.differences import listed, shortened
+from edgek.storage.worker.folders.late_edits import DRAFT
+from edgek.storage.worker.folders.rewind_plan import (
+    Generation,
+    Plan,
+    Row,
+    Scope,
+    has_same_content,
+    is_unchanged,
+    looks_unchanged,
+    parent_of,
+    rows,
+)
+from edgek.storage.worker.listing import ROOT, Entry, lstat, path_of
+from edgek.storage.worker.wire import Failed, Wire
+
+BATCH_BYTES = 256 << 20  # are synced and renamed together, so that a power cut loses little work
+PROGRESS_S = 1.0
+_DRAFT = os.fsencode(f"/{DRAFT}-")
+
+
+class Cost(TypedDict):
+    """The answer of an estimate. See `interface.Estimate`."""
+
+    written_bytes: int
+    size_bytes: int
+    growth_bytes: int
+    open_bytes: int
+
+
+def snapshot_cost(folder: str, only: str, basis: str, left_out: Sequence[str]) -> Cost:
+    """Estimate a snapshot that shares files with the generation `basis`, which may be ""."""
+    _enter(folder, basis=basis)
+    before = Generation("basis").entries() if basis else iter(())
+    present = listing.walk(only=os.fsencode(only), left_out=set(map(path_of, left_out)))
+    size = _Total()
+    written = _Total()
+    active = _Total()
+    for old, live in listing.pairs(before, present):
+        size.add(live)
+        if not looks_unchanged(live, old):
+            written.add(live)
+        if live and live.unstable:
+            active.add(live)
+    return Cost(
+        written_bytes=written.bytes,
+        size_bytes=size.bytes,
+        growth_bytes=written.bytes + size.directories * blocks.PAGE,
+        open_bytes=active.bytes,
+    )
+
+
+def rewind_cost(
+    folder: str,
+    only: str,
+    target: str,
+    parts: Sequence[str],
+    spared: Sequence[str],
+    left_out: Sequence[str],
+) -> Cost:
+    """Estimate a rewind. Raises Failed if a file may not be replaced, or the target has lost it."""
+    _enter(folder, target=target)
+    scope = Scope(parts, spared, left_out)
+    size = _Total()
+    written = _Total()
+    freed = 0
+    wanted = Generation("target")
+    for row in rows(scope, only, wanted, None):
+        size.add(row.wanted)
+        if row.path in scope.mount_points:
+            _check_disk_was_there(row, wanted)
+        if not looks_unchanged(row.live, row.wanted):
+            _check_replaceable(row, scope)
+            if row.wanted:
+                _check_stored(row.path, wanted)
+            written.add(row.wanted)
+            if row.live and not row.live.linked:
+                freed += row.live.used
+    return Cost(
+        written_bytes=written.bytes,
+        size_bytes=size.bytes,
+        growth_bytes=max(0, written.bytes - freed),
+        open_bytes=0,
+    )
+
+
+def rewind(
+    wire: Wire,
+    folder: str,
+    only: str,
+    target: str,
+    saved: str,
+    abandoned: Sequence[str],
+    parts: Sequence[str],
+    spared: Sequence[str],
+    left_out: Sequence[str],
+    own: Sequence[str],
+    is_remote: bool,
+) -> None:
+    """Make the parts of a folder equal to the generation `target`.
+
+    Raises Failed at a file whose content is in none of the generations `target`, `saved` and
+    `abandoned`, unless `saved` is "". The project's `own` files are never absent, even briefly.
+    """
+    os.makedirs(folder, exist_ok=True)
+    former = {f"abandoned-{number}": path for number, path in enumerate(abandoned)}
+    _enter(folder, target=target, saved=saved, **former)
+    scope = Scope(parts, spared, left_out)
+    wanted = Generation("target")
+    present = Generation("saved") if saved else None
+    plan = Plan(scope, only, wanted, present)
+    copies = [present, wanted, *map(Generation, former)] if present else []
+    writer = _Writer(wire, plan, wanted, copies)
+    for entry in plan.to_create:
+        _check_stored(entry.path, wanted)
+    for row in plan.to_remove:
+        _check_replaceable(row, scope)
+        writer.check_saved(row.path, row.saved)
+    if not is_remote:  # On a file server, every file may look open.
+        _check_closed(plan.to_remove)
+    writer.remove(set(map(path_of, own)))
+    writer.create()
+    writer.describe(scope)
+    host.sync_file_system(ROOT.decode())
+    wire.send("done")
+
+
+class _Writer:
+    """Carries out a plan. If there are `copies`, it removes only content that one of them has."""
+
+    def __init__(
+        self, wire: Wire, plan: Plan, target: Generation, copies: Sequence[Generation]
+    ) -> None:
+        self._wire = wire
+        self._plan = plan
+        self._target = target
+        self._copies = copies
+        self._drafted = list[bytes]()  # the paths whose drafts have yet to be renamed
+        self._total = _Total(plan.to_create).bytes
+        self._done = 0
+        self._synced = 0
+        self._shown_at = time.monotonic()
+
+    def check_saved(self, path: bytes, listed_entry: Entry | None) -> None:
+        """Raise Failed if a file of the volume has content that exists nowhere else."""
+        status = lstat(path)
+        if not self._copies or status is None or _DRAFT in path:
+            return
+        has_content = stat.S_ISREG(status.st_mode) or stat.S_ISLNK(status.st_mode)
+        if not has_content or is_unchanged(listing.entry(path, status), listed_entry):
+            return
+        if not any(has_same_content(path, copy.file(path)) for copy in self._copies):
+            raise Failed(
+                f"{_name(path)!r} was changed meanwhile, and no restore point has that version",
+                "move that file out of the folder, and edgek goes on",
+            )
+
+    def remove(self, own: set[bytes]) -> None:
+        """Remove what differs, except those of the `own` files that a rename will replace."""
+        for row in reversed(self._plan.to_remove):
+            assert row.live is not None
+            is_renamed_over = row.path in own and row.wanted and not stat.S_ISDIR(row.wanted.mode)
+            if stat.S_ISDIR(row.live.mode):
+                os.rmdir(row.path)
+            elif not is_renamed_over:
+                self.check_saved(row.path, row.saved)
+                os.unlink(row.path)
+
+    def create(self) -> None:
+        """Create the missing directories and files, and then the further names of linked files."""
+        first_names = dict(self._plan.kept_names)
+        links = dict[bytes, bytes]()
+        for entry in self._plan.to_create:
+            first = entry.path
+            if entry.linked:
+                inode = os.lstat(self._target.file(entry.path)).st_ino
+                first = first_names.setdefault(inode, entry.path)
+            if stat.S_ISDIR(entry.mode):
+                os.mkdir(entry.path)
+                self._copy_attributes(entry.path, entry.path)
+                self._plan.to_describe.add(entry.path)
+            elif first != entry.path:
+                links[entry.path] = first
+            else:
+                self._draft(entry)
+        self._rename_drafts()
+        for path, first in links.items():
+            os.link(first, _new_draft(path), follow_symlinks=False)
+            self._drafted.append(path)
+        self._rename_drafts()
+
+    def describe(self, scope: Scope) -> None:
+        """Give the kept files and the changed directories the snapshot's attributes."""
+        for path in self._plan.to_describe:
+            if lstat(path) and lstat(self._target.file(path)):
+                try:
+                    self._copy_attributes(path, path)
+                except PermissionError:
+                    if path not in scope.parts:  # The folder itself may be another user's.
+                        raise
+
+    def _draft(self, entry: Entry) -> None:
+        """Copy a file of the snapshot to a draft beside its path."""
+        stored = self._target.file(entry.path)
+        draft = _new_draft(entry.path)
+        if stat.S_ISREG(entry.mode):
+            with open(stored, "rb") as source, open(draft, "xb") as copy:
+                self._copy_content(entry, source.fileno(), copy.fileno())
+        elif stat.S_ISLNK(entry.mode):
+            os.symlink(os.readlink(stored), draft)
+        else:
+            os.mknod(draft, entry.mode, os.lstat(stored).st_rdev)
+        self._copy_attributes(entry.path, draft)
+        self._drafted.append(entry.path)
+        if self._done - self._synced >= BATCH_BYTES:
+            self._rename_drafts()
+
+    def _copy_content(self, entry: Entry, source: int, copy: int) -> None:
+        """Fill an empty file. A snapshot stores all zeros as holes, so a file that had no holes
+        gets its space reserved again."""
+        if blocks.clone(source, copy):
+            self._advance(entry.used)
+            return
+        status = os.fstat(source)
+        if status.st_blocks * 512 < entry.used == status.st_size:
+            os.posix_fallocate(copy, 0, status.st_size)
+        os.ftruncate(copy, status.st_size)
+        for piece in blocks.differences(source, status, {}):
+            self._advance(blocks.write(copy, piece))
+
+    def _copy_attributes(self, path: bytes, file: bytes) -> None:
+        """Give a file the attributes that `path` has in the snapshot."""
+        stored = self._target.file(path)
+        attributes.apply(file, listing.entry(path, os.lstat(stored)), attributes.extended(stored))
+
+    def _rename_drafts(self) -> None:
+        """Sync the drafts, and give them their names."""
+        if self._drafted:
+            host.sync_file_system(ROOT.decode())
+        for path in self._drafted:
+            self.check_saved(path, None)
+            os.rename(_draft_of(path), path)
+        self._drafted.clear()
+        self._synced = self._done
+
+    def _advance(self, size: int) -> None:
+        """Count written bytes, and report the progress now and then."""
+        self._done += size
+        if time.monotonic() - self._shown_at >= PROGRESS_S:
+            self._shown_at = time.monotonic()
+            self._wire.send("progress", done=min(self._done, self._total), total=self._total)
+
+
+class _Total:
+    """The size of some files, in which one with several names counts once."""
+
+    def __init__(self, entries: Iterable[Entry] = ()) -> None:
+        self.bytes = 0
+        self.directories = 0
+        self._linked = set[int]()
+        for entry in entries:
+            self.add(entry)
+
+    def add(self, entry: Entry | None) -> None:
+        """Count a file, if there is one."""
+        if entry is None or entry.inode in self._linked:
+            return
+        if entry.linked:
+            self._linked.add(entry.inode)
+        if stat.S_ISDIR(entry.mode):
+            self.directories += 1
+        self.bytes += entry.used
+
+
+def _enter(folder: str, **generations: str) -> None:
+    """Enter a directory that has the volume as ROOT, and each given generation under its name.
+    A missing volume looks empty."""
+    trees = {name: path for name, path in generations.items() if path}
+    if os.path.exists(folder):
+        trees[ROOT.decode()] = folder
+    host.confine(**trees)
+    os.chdir(host.SCRATCH)
+    with suppress(FileExistsError):
+        os.mkdir(ROOT)
+
+
+def _check_replaceable(row: Row, scope: Scope) -> None:
+    """Raise Failed unless this process can put the snapshot's version at a path."""
+    name = _name(row.path)
+    if row.path in scope.above_untouched and row.wanted and not stat.S_ISDIR(row.wanted.mode):
+        raise Failed(f"{name!r} was a file, and now has files that are left out", "move it away")
+    status = lstat(row.path)
+    if status and stat.S_ISDIR(status.st_mode) and row.path in scope.parts:
+        return
+    if row.path in scope.mount_points and not (row.wanted and stat.S_ISDIR(row.wanted.mode)):
+        hint = "leave it out with `edgek data --leave-out`, or restore another point"
+        raise Failed(f"{name!r} is a mount point, which the restore would have to remove", hint)
+    parent = lstat(parent_of(row.path))
+    is_closed = (
+        parent and stat.S_ISDIR(parent.st_mode) and not os.access(parent_of(row.path), os.W_OK)
+    )
+    if is_closed or (status and not in_place.may_replace(os.fsdecode(row.path), status)):
+        raise in_place.Denied(f"edgek may not replace {name!r}", "")
+
+
+def _check_disk_was_there(row: Row, target: Generation) -> None:
+    """Raise Failed if a snapshot has only the empty mount point of a disk that is there now."""
+    if row.live and row.wanted and row.live.inode != row.wanted.inode:
+        is_directory = stat.S_ISDIR(row.live.mode) and stat.S_ISDIR(row.wanted.mode)
+        if is_directory and not os.listdir(target.file(row.path)) and os.listdir(row.path):
+            hint = "leave it out with `edgek data --leave-out`, or restore a later point"
+            raise Failed(f"the restore would empty the disk mounted at {_name(row.path)!r}", hint)
+
+
+def _check_stored(path: bytes, target: Generation) -> None:
+    """Raise Failed if a snapshot lacks a file that it lists, before that costs the present one."""
+    if lstat(target.file(path)) is None:
+        raise Failed(f"the snapshot has lost {_name(path)!r}", "restore another point")
+
+
+def _check_closed(replaced: Iterable[Row]) -> None:
+    """Raise Failed if a program could go on writing to one of the files after its removal."""
+    signal.signal(signal.SIGIO, signal.SIG_IGN)  # It is sent if a program opens a leased file.
+    files = (row.path for row in replaced if row.live and stat.S_ISREG(row.live.mode))
+    names = [_name(path) for path in files if open_files.has_writer(os.fsdecode(path))]
+    if names:
+        raise Failed(
+            f"a program has files open for writing: {listed(shortened(names))}",
+            "close them or move them out of the folder, and edgek goes on",
+        )
+
+
+def _new_draft(path: bytes) -> bytes:
+    """Return the name of a file's draft, after removing what an earlier attempt left there."""
+    listing.delete(_draft_of(path))
+    return _draft_of(path)
+
+
+def _draft_of(path: bytes) -> bytes:
+    """Return the name under which a file is written before it gets its own."""
+    return parent_of(path) + _DRAFT + hashlib.sha256(path).hexdigest()[:24].encode()
+
+
+def _name(path: bytes) -> str:
+    """Return a path relative to the volume, for a message."""
+    return os.fsdecode(path.removeprefix(ROOT + b"/"))

@@ -1,0 +1,204 @@
+"""Compares a volume with its snapshots, to find what a rewind or a new snapshot must write.
+
+It runs in a worker whose working directory has the volume under `listing.ROOT`.
+"""
+
+from __future__ import annotations
+
+import os
+import stat
+from collections.abc import Iterator, Sequence
+from itertools import zip_longest
+from typing import NamedTuple
+
+from edgek.storage.worker import attributes, host, listing
+from edgek.storage.worker.blocks import LARGE
+from edgek.storage.worker.listing import ROOT, Entry, lstat, path_of
+from edgek.storage.worker.transfer.build import LISTING, read_unsure
+
+
+class Generation:
+    """The files of a complete snapshot, and the listing of the volume that they came from."""
+
+    def __init__(self, directory: str) -> None:
+        self._directory = directory
+        self._unsure = read_unsure(directory)
+
+    def entries(self) -> Iterator[Entry]:
+        """Yield the listing. A file that changed while it was copied is described as stored."""
+        for entry in listing.read(f"{self._directory}/{LISTING}"):
+            if entry.path not in self._unsure:
+                yield entry
+            elif status := lstat(self.file(entry.path)):
+                yield listing.entry(entry.path, status, unstable=True)
+
+    def file(self, path: bytes) -> bytes:
+        """Return where the snapshot has its version of a path of the volume."""
+        return os.fsencode(self._directory) + b"/" + path
+
+
+class Scope:
+    """The paths that a rewind replaces: the `parts`, without the `spared` and `left_out` ones.
+
+    A part can lie in a spared path, but not in one that is left out.
+    """
+
+    def __init__(
+        self, parts: Sequence[str], spared: Sequence[str], left_out: Sequence[str]
+    ) -> None:
+        self.left_out = {path_of(name) for name in left_out}
+        self.parts = {
+            path
+            for path in map(path_of, parts)
+            if self.left_out.isdisjoint((path, *_ancestors(path)))
+        }
+        untouched = {*self.left_out, *map(path_of, spared)}
+        untouched.update(part + b"/lost+found" for part in self.parts)
+        self._is_replaced = dict.fromkeys(self.parts, True) | dict.fromkeys(untouched, False)
+        below = host.mounts_below(ROOT.decode())
+        self.mount_points = {os.fsencode(os.path.relpath(point)) for point in below}
+        self.above_parts = {above for part in self.parts for above in _ancestors(part)}
+        self.above_untouched = {
+            above for path in untouched if lstat(path) for above in _ancestors(path)
+        }
+
+    def __contains__(self, path: bytes) -> bool:
+        while path and path not in self._is_replaced:
+            path = parent_of(path)
+        return self._is_replaced.get(path, False)
+
+
+class Row(NamedTuple):
+    """One path as the volume has it, and as two snapshots have listed it. None means absent."""
+
+    path: bytes
+    live: Entry | None
+    wanted: Entry | None  # in the snapshot that is restored
+    saved: Entry | None  # in the snapshot of the present
+
+
+def rows(scope: Scope, only: str, target: Generation, saved: Generation | None) -> Iterator[Row]:
+    """Yield each path in the scope that the volume or the target has, parents first."""
+    present = listing.walk(only=os.fsencode(only), left_out=scope.left_out)
+    saved_entries = saved.entries() if saved else iter(())
+    ahead = next(saved_entries, None)
+    for live, wanted in listing.pairs(present, target.entries()):
+        entry = live or wanted
+        assert entry is not None
+        path = entry.path
+        while ahead and listing.sort_key(ahead) < listing.sort_key(entry):
+            ahead = next(saved_entries, None)
+        is_missing_parent = live is None and path in scope.above_parts
+        if path in scope or is_missing_parent:
+            yield Row(path, live, wanted, ahead if ahead and ahead.path == path else None)
+
+
+class Plan:
+    """The changes that make a volume equal to a snapshot."""
+
+    def __init__(
+        self, scope: Scope, only: str, target: Generation, saved: Generation | None
+    ) -> None:
+        self._scope = scope
+        self._target = target
+        self._saved = saved
+        self.to_remove = list[Row]()  # parents first
+        self.to_create = list[Entry]()  # parents first
+        self.to_describe = set[bytes]()  # the paths that need only the snapshot's attributes
+        # For files with several names: one name that stays, by the inode in the snapshot.
+        self.kept_names = dict[int, bytes]()
+        self._kept_inodes = dict[int, int]()  # from the volume's inode to the snapshot's
+        for row in rows(scope, only, target, saved):
+            self._add(row)
+
+    def _add(self, row: Row) -> None:
+        """Decide whether a path stays, is removed, is created, or both."""
+        if row.live and row.wanted and self._keeps(row, row.live, row.wanted):
+            return
+        if row.live and stat.S_ISDIR(row.live.mode):
+            is_mount_source = row.path in self._scope.parts and not row.wanted
+            if is_mount_source or (row.path in self._scope.above_untouched and not row.wanted):
+                return
+        if row.live:
+            self.to_remove.append(row)
+        if row.wanted:
+            self.to_create.append(row.wanted)
+        if parent_of(row.path) in self._scope:
+            self.to_describe.add(parent_of(row.path))
+
+    def _keeps(self, row: Row, live: Entry, wanted: Entry) -> bool:
+        """Return whether the volume's file stays, and note it if only its attributes differ."""
+        stored = self._target.file(row.path)
+        is_described = True
+        if not is_unchanged(live, wanted) and not self._is_shared(row, live):
+            has_lost_holes = is_sparse(wanted) and not is_sparse(live)
+            if has_lost_holes or not has_same_content(row.path, stored):
+                return False
+            is_described = attributes.match(os.lstat(row.path), wanted, attributes.extended(stored))
+        if live.linked or wanted.linked:  # New attributes would also reach its other names.
+            return is_described and self._keeps_name(live, os.lstat(stored).st_ino)
+        if not is_described:
+            self.to_describe.add(row.path)
+        return True
+
+    def _is_shared(self, row: Row, live: Entry) -> bool:
+        """Return whether the file is as it was saved, and both snapshots share that version."""
+        if self._saved is None or not is_unchanged(live, row.saved):
+            return False
+        saved = os.lstat(self._saved.file(row.path))
+        return os.path.samestat(saved, os.lstat(self._target.file(row.path)))
+
+    def _keeps_name(self, live: Entry, stored_inode: int) -> bool:
+        """Return whether a name is linked to the same kept names as in the snapshot."""
+        if live.inode not in self._kept_inodes and stored_inode not in self.kept_names:
+            self._kept_inodes[live.inode] = stored_inode
+            self.kept_names[stored_inode] = live.path
+        return self._kept_inodes.get(live.inode) == stored_inode
+
+
+def is_unchanged(live: Entry, listed: Entry | None) -> bool:
+    """Return whether a file is certain to be as it was listed, without reading it."""
+    if listed is None or listed.unstable or live.unstable:
+        return False
+    return live.is_same_version(listed)
+
+
+def looks_unchanged(live: Entry | None, listed: Entry | None) -> bool:
+    """Return whether a file is probably as it was listed. This is only good for estimates."""
+    if live is None or listed is None or live.unstable:
+        return False
+    has_same_access = (live.mode, live.uid, live.gid) == (listed.mode, listed.uid, listed.gid)
+    return has_same_access and (live.size, live.mtime_ns) == (listed.size, listed.mtime_ns)
+
+
+def is_sparse(entry: Entry) -> bool:
+    """Return whether a regular file has holes of a size that matters."""
+    return stat.S_ISREG(entry.mode) and entry.size - entry.used >= LARGE
+
+
+def has_same_content(one: bytes, other: bytes) -> bool:
+    """Return whether two paths have the same type, and the same bytes, target or device."""
+    first = lstat(one)
+    second = lstat(other)
+    if not first or not second or stat.S_IFMT(first.st_mode) != stat.S_IFMT(second.st_mode):
+        return False
+    if stat.S_ISLNK(first.st_mode):
+        return os.readlink(one) == os.readlink(other)
+    if not stat.S_ISREG(first.st_mode):
+        return first.st_rdev == second.st_rdev
+    if first.st_size != second.st_size:
+        return False
+    with open(one, "rb") as left, open(other, "rb") as right:
+        chunks = zip_longest(listing.chunks_of(left), listing.chunks_of(right))
+        return all(ours == theirs for ours, theirs in chunks)
+
+
+def parent_of(path: bytes) -> bytes:
+    return path.rpartition(b"/")[0]
+
+
+def _ancestors(path: bytes) -> Iterator[bytes]:
+    """Yield the directories above a path, up to the volume's root."""
+    while path != ROOT:
+        path = parent_of(path)
+        yield path

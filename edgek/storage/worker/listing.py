@@ -1,0 +1,270 @@
+"""Lists a tree with enough detail to tell later, without reading them, which files have changed.
+
+Any change of a file sets its ctime, which no program can set back, with two exceptions. A second
+change in the same tick of the clock leaves it as it is, and so do writes through a shared mapping.
+Files that have just changed or are open for writing are therefore listed as `unstable`.
+
+Listings are streamed in the order of the walk, so their size does not matter.
+"""
+
+from __future__ import annotations
+
+import errno
+import gzip
+import io
+import os
+import shutil
+import stat
+import struct
+import time
+import zlib
+from collections.abc import Collection, Iterable, Iterator
+from contextlib import suppress
+from typing import IO, Any, NamedTuple
+
+from edgek.storage.worker import host
+from edgek.storage.worker.wire import Failed
+
+ROOT = b"data"  # the first part of every path
+SNAPSHOTS = ".edgek-snapshots"  # At the top of a folder that is a whole disk, it has the copies.
+PATH_BYTES_MAX = 4060  # below ROOT; the rest of PATH_MAX is for the generation's directory
+HEAD = struct.Struct(">HIIIQqqQ??Q")
+_SECOND_NS = 10**9
+_TICK_NS = _SECOND_NS // 20
+_ROUNDING_NS_MAX = 2 * _SECOND_NS
+_TIME_NS_MIN, _TIME_NS_MAX = -(2**63), 2**63 - 1
+_new_tuple = tuple.__new__  # Pods are frozen during a walk, and `Entry(...)` takes twice as long.
+
+
+class Entry(NamedTuple):
+    path: bytes
+    mode: int
+    uid: int
+    gid: int
+    size: int
+    mtime_ns: int
+    ctime_ns: int
+    inode: int
+    linked: bool  # it has other names
+    unstable: bool
+    used: int  # the bytes of a regular file without its holes
+
+    def is_same_version(self, other: Entry) -> bool:
+        """Return whether both entries have the same path, attributes, times and inode."""
+        return self[:8] == other[:8]
+
+    def describes(self, status: os.stat_result) -> bool:
+        """Return whether a copy of this file has its attributes."""
+        if (status.st_mode, status.st_uid, status.st_gid) != (self.mode, self.uid, self.gid):
+            return False
+        return not stat.S_ISREG(self.mode) or (
+            status.st_size == self.size
+            and abs(status.st_mtime_ns - self.mtime_ns) <= _rounding_ns(status.st_mtime_ns)
+        )
+
+
+def walk(
+    root: bytes = ROOT, only: bytes = b"", left_out: Collection[bytes] = ()
+) -> Iterator[Entry]:
+    """List a tree whose files may be changing, parents first and in the order of `sort_key`.
+    `only` limits it to one name in its root, and the paths in `left_out` are not entered."""
+    skipped = {*left_out, root + b"/" + SNAPSHOTS.encode()}
+    began = time.time_ns()
+    long_ago = began - _TICK_NS - _ROUNDING_NS_MAX
+    writable = _open_for_writing()
+    waiting = [root]
+    while waiting:
+        path = waiting.pop()
+        if path in skipped:
+            continue
+        try:
+            status = os.lstat(path)
+            if stat.S_ISDIR(status.st_mode):
+                names = [only] if only and path == root else os.listdir(path)
+                prefix = path + b"/"
+                waiting += [prefix + name for name in sorted(names, reverse=True)]
+        except OSError as error:
+            if path != root and (is_gone(error) or path == root + b"/lost+found"):
+                continue
+            raise
+        ctime = status.st_ctime_ns
+        recent = ctime >= long_ago and _is_recent(ctime, began)
+        yield entry(path, status, recent or status.st_ino in writable)
+
+
+def _is_recent(ctime_ns: int, began_ns: int) -> bool:
+    """Return whether a change since `began_ns` could have left this ctime as it is."""
+    margin = _TICK_NS + _rounding_ns(ctime_ns)
+    return began_ns - margin <= ctime_ns <= time.time_ns() + margin
+
+
+def entry(path: bytes, status: os.stat_result, unstable: bool = False) -> Entry:
+    """Return the listing's entry for a file with this status."""
+    mode = status.st_mode
+    size = status.st_size
+    mtime_ns = status.st_mtime_ns
+    if not _TIME_NS_MIN <= mtime_ns <= _TIME_NS_MAX:
+        mtime_ns = _TIME_NS_MAX if mtime_ns > 0 else _TIME_NS_MIN
+    allocated = status.st_blocks * 512 if stat.S_ISREG(mode) else 0
+    fields = (
+        path,
+        mode,
+        status.st_uid,
+        status.st_gid,
+        size,
+        mtime_ns,
+        status.st_ctime_ns,
+        status.st_ino,
+        status.st_nlink > 1 and not stat.S_ISDIR(mode),
+        unstable,
+        size if size < allocated else allocated,
+    )
+    return _new_tuple(Entry, fields)
+
+
+def path_of(name: str) -> bytes:
+    """Return the listing's path for a path relative to the volume, where "" is its root."""
+    return (ROOT + os.fsencode(os.path.normpath("/" + name.lstrip("/")))).rstrip(b"/")
+
+
+def check(path: bytes) -> None:
+    """Refuse a path from the other side that could leave the tree, or that later passes could not
+    name."""
+    first, *parts = path.split(b"/")
+    if first != ROOT or b"\0" in path or not {b"", b".", b".."}.isdisjoint(parts):
+        raise Failed(f"the other side named the invalid path {path!r}", "")
+    inner = path.removeprefix(ROOT)
+    if len(inner) > PATH_BYTES_MAX:
+        what = f"a path that starts with {os.fsdecode(inner[:100])!r}"
+        raise Failed(f"{what} is longer than {PATH_BYTES_MAX:,} bytes", "shorten or remove it")
+
+
+def lstat(path: bytes | str) -> os.stat_result | None:
+    """Return a file's status without following a symlink, or None if the file is gone."""
+    try:
+        return os.lstat(path)
+    except OSError as error:
+        if is_gone(error):
+            return None
+        raise
+
+
+def delete(path: bytes) -> None:
+    """Remove a file or a whole tree, if it exists."""
+    if status := lstat(path):
+        try:
+            if stat.S_ISDIR(status.st_mode):
+                shutil.rmtree(path)
+            else:
+                os.unlink(path)
+        except RecursionError:
+            host.remove(os.fsdecode(path))
+
+
+def is_gone(error: OSError) -> bool:
+    """Return whether the path is missing, or a part of it has become a file or a symlink."""
+    return error.errno in (errno.ENOENT, errno.ENOTDIR, errno.ELOOP)
+
+
+def write(entries: Iterable[Entry], sink: Any) -> None:
+    """Write the entries as a compressed listing to a path or a file object."""
+    with gzip.open(sink, "wb", compresslevel=1) as raw, io.BufferedWriter(raw, 1 << 16) as file:
+        file.writelines(map(pack, entries))
+
+
+def read(path: str) -> Iterator[Entry]:
+    """Yield the entries of the listing in a file."""
+    with open(path, "rb") as file:
+        yield from decompress(chunks_of(file))
+
+
+def chunks_of(file: IO[bytes]) -> Iterator[bytes]:
+    """Return an iterator over a file's content from its start."""
+    file.seek(0)
+    return iter(lambda: file.read(1 << 16), b"")
+
+
+def decompress(chunks: Iterable[bytes]) -> Iterator[Entry]:
+    """Yield the entries of a compressed listing. Raises Failed if that is incomplete."""
+    stream = zlib.decompressobj(16 + zlib.MAX_WBITS)  # gzip
+    yield from unpack(map(stream.decompress, chunks))
+    if not stream.eof:
+        raise Failed("a listing of the volume is incomplete", "")
+
+
+def pack(entry: Entry) -> bytes:
+    """Encode an entry as it is stored and sent."""
+    path, mode, uid, gid, size, mtime, ctime, inode, linked, unstable, used = entry
+    head = HEAD.pack(len(path), mode, uid, gid, size, mtime, ctime, inode, linked, unstable, used)
+    return head + path
+
+
+def unpack(chunks: Iterable[bytes]) -> Iterator[Entry]:
+    """Decode the entries that `pack` has encoded, from chunks that may end anywhere."""
+    data = b""
+    at = 0
+    head_size = HEAD.size
+    for chunk in chunks:
+        data = data[at:] + chunk
+        at = 0
+        size = len(data)
+        while at + head_size <= size:
+            head = HEAD.unpack_from(data, at)
+            start = at + head_size
+            end = start + head[0]
+            if end > size:
+                break
+            at = end
+            yield _new_tuple(Entry, (data[start:end],) + head[1:])  # noqa: RUF005
+
+
+def pairs(
+    before: Iterator[Entry], after: Iterator[Entry]
+) -> Iterator[tuple[Entry | None, Entry | None]]:
+    """Match the entries of two listings by their paths."""
+    old, new = next(before, None), next(after, None)
+    while old or new:
+        if old and new and old.path == new.path:
+            yield old, new
+            old, new = next(before, None), next(after, None)
+        elif old and (not new or sort_key(old) < sort_key(new)):
+            yield old, None
+            old = next(before, None)
+        else:
+            yield None, new
+            new = next(after, None)
+
+
+def sort_key(entry: Entry) -> bytes:
+    """Return the sort key that puts a directory's content directly after the directory."""
+    return entry.path.replace(b"/", b"\0")
+
+
+def _rounding_ns(time_ns: int) -> int:
+    """Return how far a file system that keeps no nanoseconds may have rounded this time."""
+    return 0 if time_ns % 100_000 else _ROUNDING_NS_MAX
+
+
+def _open_for_writing() -> set[int]:
+    """Return the inodes that a process has open for writing or in a shared mapping. Devices are
+    ignored, because /proc and stat(2) disagree about them on btrfs."""
+    inodes = set[int]()
+    for pid in filter(str.isdigit, os.listdir("/proc")):
+        with suppress(OSError):
+            with open(f"/proc/{pid}/maps", "rb") as file:
+                rows = (line.split(None, 5) for line in file)
+                inodes.update(int(row[4]) for row in rows if row[1].endswith(b"s"))
+            for fd in os.listdir(f"/proc/{pid}/fd"):
+                with suppress(OSError):
+                    link = f"/proc/{pid}/fd/{fd}"  # That of a socket or a pipe is no path.
+                    if os.readlink(link)[0] == "/" and os.lstat(link).st_mode & stat.S_IWUSR:
+                        inodes.add(_inode(pid, fd))
+    return inodes
+
+
+def _inode(pid: str, fd: str) -> int:
+    """Return the inode of a file that a process has open. fdinfo (Linux 5.14) is preferred, because
+    stat(2) would wait for a file server that is down."""
+    with open(f"/proc/{pid}/fdinfo/{fd}", "rb") as file:
+        number = next((line[4:] for line in file if line.startswith(b"ino:")), None)
+    return int(number) if number else os.stat(f"/proc/{pid}/fd/{fd}").st_ino

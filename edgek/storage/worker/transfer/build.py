@@ -1,0 +1,272 @@
+"""The generation of a copy that is being built, and what it lacks of the source's listing.
+
+The working directory is the complete generation until `branch`, and nothing may be written before
+that. Afterwards the two share their unchanged files, so a file with a second name is never written.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import stat
+import tempfile
+import time
+from collections.abc import Iterator, Mapping
+from typing import IO, TYPE_CHECKING, Any
+
+from edgek.storage.layout import on_disk
+from edgek.storage.layout.on_disk import FREE_SPACE, SPARE_BYTES, TO_TRASH
+from edgek.storage.worker import blocks, host, listing
+from edgek.storage.worker.host import PLACE
+from edgek.storage.worker.listing import ROOT, Entry
+from edgek.storage.worker.transfer import emptying, spare, stored
+from edgek.storage.worker.wire import Failed, Wire
+from edgek.util.humanize import binary_size
+
+if TYPE_CHECKING:
+    from concurrent.futures import Future
+
+PROGRESS_S = 0.25
+# In a generation: its listing, and the paths that may not match that.
+LISTING, UNSURE = "listing", "unsure"
+
+
+class Entries:
+    """Entries in a temporary file, because there may be millions."""
+
+    def __init__(self) -> None:
+        self.file = _spooled()
+        self.count = 0
+
+    def add(self, entry: Entry) -> None:
+        """Append the entry to the file, and count it."""
+        self.file.write(listing.pack(entry))
+        self.count += 1
+
+    def __iter__(self) -> Iterator[Entry]:
+        return listing.unpack(listing.chunks_of(self.file))
+
+
+class Build:
+    def __init__(self, wire: Wire, previous: int, compare_all: bool, is_seeded: bool) -> None:
+        """Enter the unfinished generation if there is one, or else the complete one, `previous`. A
+        copy without either gets an empty generation. If that `is_seeded`, it has just got the files
+        and the listing of another snapshot, or was staged by an earlier pass."""
+        self._wire = wire
+        self._previous = previous
+        self.generation = previous
+        self._compare_all = compare_all
+        self._size = 0
+        self._phase = ""
+        self._done = 0
+        self._total = 0
+        self._shown = 0.0
+        self.written = 0  # bytes
+        self._syncing: Future[None] | None = None
+        self.unsure = set[bytes]()
+        self.parted = set[bytes]()  # names whose file may have other names than at the source
+        self.large = dict[bytes, bool]()  # the large files, and whether they are unstable
+        self._listing = _spooled()
+        kept = (str(previous), *spare.NAMES) if previous else ()
+        stored.keep_only(PLACE, previous + 1, *kept)
+        if previous:
+            os.chdir(f"{PLACE}/{previous}")
+            self.unsure = read_unsure(".")
+        if is_seeded:
+            self.generation += 1
+            os.chdir(f"{PLACE}/{self.generation}")
+            self.unsure = read_unsure(".")
+            self._listing = open(LISTING, "rb")  # noqa: SIM115
+        elif os.path.isdir(f"{PLACE}/{previous + 1}") or not previous:
+            self.generation += 1
+            os.makedirs(f"{PLACE}/{self.generation}", exist_ok=True)
+            os.chdir(f"{PLACE}/{self.generation}")
+            listing.write(self._unfinished(), self._listing)
+        else:
+            self._listing = open(LISTING, "rb")  # noqa: SIM115
+
+    @property
+    def is_new(self) -> bool:
+        """Whether a new generation has been started."""
+        return self.generation != self._previous
+
+    def _unfinished(self) -> Iterator[Entry]:
+        """List what an earlier pass has left. A power cut may have left any content in a file, so
+        only those that it shares with the complete generation are trusted."""
+        old = f"{PLACE}/{self._previous}/"
+        before = listing.read(old + LISTING) if self._previous else iter(())
+        after = listing.walk() if os.path.lexists(ROOT) else iter(())
+        for known, entry in listing.pairs(before, after):
+            twin = listing.lstat(os.fsencode(old) + known.path) if known else None
+            if known and entry and twin and twin.st_ino == entry.inode:
+                yield known
+            elif entry:
+                yield entry._replace(inode=0, unstable=True)
+
+    def branch(self) -> None:
+        """Start the new generation. Its name marks it as unfinished, and is synced first."""
+        if not self.is_new:
+            spare.mirror(self._previous)
+            new = f"{PLACE}/{self._previous + 1}"
+            on_disk.move(spare.TREE, new)
+            os.chdir(new)
+            self.generation += 1
+
+    def compare(self, *, last: bool) -> tuple[Entries, Entries]:
+        """Get a new listing. Return what is gone, and what is new or may have changed."""
+        self._phase = "Finishing" if last else "Copying"
+        self._total = self._done
+        self._wire.send("list", last=last)
+        before = self._listing
+        self._listing = _spooled()
+        # It is compared as it arrives, while the sender is still walking.
+        after = listing.decompress(self._receive_listing())
+        gone = Entries()
+        wanted = Entries()
+        differs = bool(self.unsure)
+        linked = dict[int, list[Entry]]()
+        changed = set[int]()
+        self._size = 0
+        self.large = {}
+        self.parted = set(self.unsure)
+        for old, new in listing.pairs(listing.decompress(listing.chunks_of(before)), after):
+            # The last field, `used`, can change while the file does not.
+            is_same = old is not None and new is not None and old[:-1] == new[:-1]
+            differs = differs or not is_same
+            if new is None:
+                assert old is not None
+                gone.add(old)
+                continue
+            is_counted = new.linked and new.inode in linked
+            if not is_counted:
+                self._size += new.used
+            if new.size >= blocks.LARGE and stat.S_ISREG(new.mode):
+                self.large[new.path] = new.unstable
+            if old is not None and old.linked and old.inode != new.inode:
+                self.parted.add(new.path)
+            if new.linked:
+                linked.setdefault(new.inode, []).append(new)
+            if not is_same or new.unstable or self._compare_all or new.path in self.unsure:
+                listing.check(new.path)
+                if new.linked:
+                    changed.add(new.inode)
+                else:
+                    wanted.add(new)
+        for inode in changed:
+            for entry in linked[inode]:
+                wanted.add(entry)  # Only names that are fetched together are linked.
+        before.close()
+        self.unsure = set()
+        self._compare_all = False
+        if differs:
+            self.branch()
+        return gone, wanted
+
+    def _receive_listing(self) -> Iterator[bytes]:
+        """Yield the chunks of the sender's listing, and keep them as the current listing."""
+        for data in self._wire.chunks():
+            self._listing.write(data)
+            yield data
+
+    def expect(self, total: int, needed: int) -> None:
+        """Announce the bytes to be compared, and require room for those that are new."""
+        self._total += total
+        _require_room("the copy", needed)
+        self._show()
+
+    def advance(self, size: int | None = None) -> None:
+        """Count bytes that have arrived, or without a size all that were expected."""
+        self._done = self._total if size is None else min(self._done + size, self._total)
+        if size is None or time.monotonic() - self._shown >= PROGRESS_S:
+            self._show()
+
+    def _show(self) -> None:
+        """Send the progress to the sender."""
+        self._shown = time.monotonic()
+        self._wire.send("progress", phase=self._phase, done=self._done, total=self._total)
+
+    def start_sync(self) -> None:
+        """Start syncing the new generation in the background, while more files arrive."""
+        from concurrent.futures import ThreadPoolExecutor  # It is slow to import.
+
+        if self.is_new and (self._syncing is None or self._syncing.done()):
+            self._check_sync()
+            self._syncing = ThreadPoolExecutor(1).submit(host.sync_file_system, PLACE)
+
+    def sync(self) -> None:
+        """Wait until all that was written is on the disk."""
+        self._check_sync()
+        host.sync_file_system(PLACE)
+
+    def _check_sync(self) -> None:
+        """Wait for the background sync, and raise its error.
+
+        The kernel reports a failed write to only one sync, so the result of each counts.
+        """
+        if self._syncing:
+            self._syncing.result()
+
+    def guard(
+        self, previous: Mapping[str, Any], record: Mapping[str, Any], moved: str, is_inbox: bool
+    ) -> None:
+        """Mark the previous generation for the trash if it may be better than the new one. An
+        inbox may lose any share of its files."""
+        old = f"{PLACE}/{self._previous}"
+        host.remove(f"{old}/{TO_TRASH}")  # A crash may have come before the commit.
+        if not self.is_new:
+            return
+        before = listing.read(f"{old}/{LISTING}")
+        after = listing.decompress(listing.chunks_of(self._listing))
+        counts = () if is_inbox else emptying.counts(before, after)
+        kept = stored.record_if_kept(previous, record, moved, counts)
+        if kept is None:
+            return
+        # Either generation may become a volume, whose pods would then write into shared files.
+        if not on_disk.probe(PLACE).get("reflinks"):
+            _require_room("to keep the previous generation, the copy", self._size)
+            self.written += self._size
+        data = ROOT.decode()
+        draft = f"{PLACE}/draft"
+        stored.duplicate(data, draft)
+        host.remove(data)
+        os.rename(draft, data)
+        self.sync()
+        on_disk.write(f"{old}/{TO_TRASH}", kept)
+
+    def commit(self, record: Mapping[str, Any]) -> dict[str, Any]:
+        """Sync the generation, and write and return its record. That makes it complete, unless
+        it is part of a point and so is only staged."""
+        if self.is_new:
+            self._listing.seek(0)
+            with open(LISTING, "wb") as file:
+                shutil.copyfileobj(self._listing, file)
+                self.written += file.tell()
+            with open(UNSURE, "wb") as file:
+                file.writelines(path + b"\0" for path in self.unsure)
+            self.sync()
+        record = {**record, "size_bytes": self._size, "generation": self.generation}
+        record["written_bytes"] = self.written
+        name = on_disk.STAGED_RECORD if "point" in record else on_disk.COPY_RECORD
+        on_disk.write(f"{PLACE}/{name}", record)
+        return record
+
+
+def read_unsure(generation: str) -> set[bytes]:
+    """Return the paths in a generation's directory that may not match its listing."""
+    with open(f"{generation}/{UNSURE}", "rb") as file:
+        return set(file.read().split(b"\0")[:-1])
+
+
+def _spooled() -> IO[bytes]:
+    """Return a temporary file that stays in memory while it is small."""
+    return tempfile.SpooledTemporaryFile(4 << 20, dir=PLACE)
+
+
+def _require_room(what: str, needed: int) -> None:
+    """Raise Failed unless `needed` bytes are free, after removing spare versions if necessary."""
+    if needed and needed + SPARE_BYTES > shutil.disk_usage(PLACE).free:
+        spare.prune(())
+        free = shutil.disk_usage(PLACE).free
+        if needed + SPARE_BYTES > free:
+            sizes = f"{binary_size(needed + SPARE_BYTES)}, and {binary_size(free)}"
+            raise Failed(f"{what} needs {sizes} are free", FREE_SPACE)

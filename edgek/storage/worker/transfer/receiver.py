@@ -1,0 +1,153 @@
+"""The worker on the node that gets the copy. It decides what is copied, and where to.
+
+Each pass compares the source's listing with the one before (`build.py`), and fetches what differs
+(`patcher.py`, or `rsync.py` from a sender of 2026.12.1).
+"""
+
+from __future__ import annotations
+
+import errno
+import fcntl
+import os
+import time
+from collections.abc import Mapping
+from typing import Any
+
+from edgek.storage.layout import on_disk
+from edgek.storage.layout.on_disk import FREE_SPACE
+from edgek.storage.worker import host
+from edgek.storage.worker.host import PLACE
+from edgek.storage.worker.listing import ROOT
+from edgek.storage.worker.transfer import sharing, spare, stored
+from edgek.storage.worker.transfer.build import Build
+from edgek.storage.worker.transfer.patcher import Patcher
+from edgek.storage.worker.transfer.rsync import BASIS, Rsync
+from edgek.storage.worker.wire import Failed, Wire
+
+PASSES_AHEAD_MAX = 3
+SHORT_PASS_S = 2.0  # After a pass that copied for no longer, the rest is left to the last one.
+
+
+def receive(
+    wire: Wire,
+    directory: str,
+    name: str,
+    record: Mapping[str, Any],
+    pauses: bool,
+    verify: bool,
+    source: str,
+    guarded: bool,
+    moved: str,
+    version: int,
+    basis: str = "",
+    is_inbox: bool = False,
+) -> None:
+    """Make or renew the copy `name` in a class directory from what the sender has.
+
+    `source` is the volume's path if it is on this node, and `moved` its annotation MOVED. If the
+    copy is `guarded`, it is a replica: it keeps a spare, and a previous generation that may be
+    better than the new one goes to the trash. `version` is that of the sender's stream. A new copy
+    shares its unchanged files with the copy `basis` in the same directory.
+
+    If the record names a point, the first message has that point's spec, and the copy is only
+    staged. The generation that it replaces is then cleared away by the next pass.
+    """
+    is_staged = "point" in record
+    spec = {"spec": wire.receive()["spec"]} if is_staged else {}
+    place, lock = stored.lock_with_descriptor(directory, name)
+    is_seeded = False
+    if basis and on_disk.read_copy(place) is None:
+        host.remove(f"{place}/{on_disk.COPY_RECORD}")  # It must not vouch for the seeded files.
+        is_seeded = sharing.seed(place, f"{directory}/{on_disk.COPIES}/{basis}")
+    # A rename cannot leave the mount that `confine` makes, which may also hide the directory.
+    unconfined = f"/proc/self/fd/{os.open(directory, os.O_PATH | os.O_DIRECTORY)}"
+    trees = {"copy": place}
+    if source:
+        trees["data"] = source
+    host.confine(**trees)
+    previous = _previous(place, record)
+    replaced = previous["generation"] if previous else 0
+    is_resumed = stored.unstage(PLACE) == replaced + 1
+    if guarded and replaced:
+        spare.renew_if_due(replaced)
+    build = Build(wire, replaced, verify, is_seeded or is_resumed)
+    fetcher = Patcher(wire, build, bool(source)) if version > 1 else Rsync(wire, build)
+    try:
+        taken_at = _copy(wire, build, fetcher, pauses)
+        if verify and build.unsure:
+            path = os.fsdecode(min(build.unsure).removeprefix(ROOT)) or "/"
+            hint = "stop whatever writes to the volume outside of its pods, and try again"
+            raise Failed(f"the copy of {path} differs from the volume", hint)
+        record = {**record, "taken_at": taken_at, "atomic": pauses and not build.unsure}
+        if guarded and previous is not None:
+            build.guard(previous, record, moved, is_inbox)
+        host.remove(BASIS.decode())  # An older sender's unfinished pass may have left it.
+        record = build.commit({**record, **spec})
+        record.pop("spec", None)
+        if not is_staged:
+            on_disk.trash_replaced(unconfined, name)
+            if guarded and build.is_new:
+                spare.renew(replaced, build.generation)
+            stored.keep_only(PLACE, build.generation, *(spare.NAMES if guarded else ()))
+        spare.prune(build.large)
+    except (OSError, Failed) as error:
+        if not _is_disk_full(error):
+            raise
+        if isinstance(fetcher, Patcher):
+            fetcher.abandon()
+        kept = on_disk.read_copy(PLACE)
+        stored.keep_only(PLACE, kept["generation"] if kept else 0)
+        raise Failed(f"the disk of {directory} is full", FREE_SPACE) from None
+    # The switch may come before this process has ended, and needs the lock to fill the trash.
+    fcntl.flock(lock, fcntl.LOCK_UN)
+    wire.send("done", copy=record)
+
+
+def _previous(place: str, record: Mapping[str, Any]) -> dict[str, Any] | None:
+    """Return the record of the complete copy, if there is one. Raises Failed if a copy with the new
+    `record` must not replace it."""
+    previous = on_disk.read_copy(PLACE)
+    if previous is None:
+        host.remove(f"{PLACE}/{on_disk.COPY_RECORD}")
+    elif previous["claim_uid"] != record["claim_uid"]:
+        raise Failed(f"{place} is a copy of another claim", "remove it, or use another name")
+    elif previous["epoch"] > record["epoch"]:
+        raise Failed(f"{place} was taken from a newer volume of the claim", "")
+    return previous
+
+
+def _copy(wire: Wire, build: Build, fetcher: Patcher | Rsync, pauses: bool) -> float:
+    """Make all passes, and return when the last one began."""
+
+    def run_pass(*, last: bool) -> float:
+        """Compare the listings and fetch what differs. Return the seconds that fetching took."""
+        gone, wanted = build.compare(last=last)
+        began = time.monotonic()
+        with gone.file, wanted.file:
+            fetcher.fetch(gone, wanted, last=last, paused=last and pauses)
+        return time.monotonic() - began
+
+    for _ in range(PASSES_AHEAD_MAX if pauses else 0):
+        took_s = run_pass(last=False)
+        fetcher.finish(last=False)
+        build.advance()
+        if build.is_new:
+            build.sync()  # so that little is left to sync at the end
+        if took_s <= SHORT_PASS_S:
+            break
+    run_pass(last=True)
+    wire.send("commit")  # This ends the pause.
+    taken_at = float(wire.receive()["taken_at"])
+    fetcher.finish(last=True)
+    build.advance()
+    return taken_at
+
+
+def _is_disk_full(error: OSError | Failed) -> bool:
+    """Return whether a write found no room. cp and rsync say so only in their error output."""
+    codes = (errno.ENOSPC, errno.EDQUOT)
+    if isinstance(error, OSError):
+        return error.errno in codes
+    return isinstance(error, host.ProgramFailed) and any(
+        os.strerror(code) in str(error) for code in codes
+    )

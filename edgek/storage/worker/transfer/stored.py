@@ -1,0 +1,155 @@
+"""One copy on a disk. Every step can be repeated after a crash.
+
+    .edgek/copies/NAME/record.json    names the generation that is complete
+    .edgek/copies/NAME/7/data         the files
+    .edgek/copies/NAME/7/listing      what the source looked like when they were copied
+    .edgek/copies/NAME/8/             an unfinished pass, which shares unchanged files with 7
+    .edgek/copies/NAME/staged.json    says that 8 is whole, and awaits the switch: see `staged.py`
+    .edgek/copies/NAME/spare/, versions/    what a replica's next pass starts from: see `spare.py`
+
+Renaming the record switches from one generation to the next. A replaced generation is removed,
+unless it has a `trash.json`. It then shares no file with its successor, and goes to the trash.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from typing import Any
+
+from edgek.storage.layout import on_disk
+from edgek.storage.layout.on_disk import COPIES, COPY_RECORD, STAGED_RECORD
+from edgek.storage.worker import host
+from edgek.storage.worker.wire import Failed
+
+
+def lock(directory: str, name: str) -> str:
+    """Create a copy's directory, lock it until this process ends, and return its path."""
+    place, _ = lock_with_descriptor(directory, name)
+    return place
+
+
+def lock_with_descriptor(directory: str, name: str) -> tuple[str, int]:
+    """Lock a copy as `lock` does, and also return the descriptor that can unlock it earlier."""
+    on_disk.make_directories(f"{directory}/{COPIES}", 0o700)
+    place = f"{directory}/{COPIES}/{name}"
+    on_disk.make_directories(place, 0o700)
+    fd = os.open(place, os.O_RDONLY | os.O_DIRECTORY)
+    fcntl.flock(fd, fcntl.LOCK_EX)
+    on_disk.trash_replaced(directory, name)
+    return place, fd
+
+
+def unstage(place: str) -> int:
+    """Withdraw a copy's staged record for good, before its generation changes. Return that
+    generation, or 0."""
+    staged = on_disk.read_copy(place, STAGED_RECORD)
+    with suppress(FileNotFoundError):
+        os.unlink(f"{place}/{STAGED_RECORD}")
+        on_disk.sync(place)
+    return int(staged["generation"]) if staged else 0
+
+
+def keep_only(place: str, *generations: int | str) -> None:
+    """Remove all of a copy but its record, these generations and those marked for the trash."""
+    kept = {COPY_RECORD, *map(str, generations), *on_disk.to_trash(place)}
+    host.remove(*(f"{place}/{name}" for name in os.listdir(place) if name not in kept))
+
+
+def remove(directory: str, name: str) -> None:
+    """Lock a copy and remove it for good."""
+    _remove(lock(directory, name))
+
+
+def discard(directory: str, name: str, owner: Mapping[str, Any]) -> None:
+    """Move the copy into the trash if it is complete, and remove the rest."""
+    place = lock(directory, name)
+    copy = on_disk.read_copy(place)
+    if copy is not None:
+        keep_only(place, copy["generation"])
+        on_disk.trash_copy(directory, trash_record(copy, owner))
+    _remove(place)
+
+
+def trash_record(copy: Mapping[str, Any], owner: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a copy's record for the trash: its volume's record, with its own under "copy"."""
+    own = {key: value for key, value in copy.items() if key not in ("owner", "spec")}
+    return {**owner, "copy": own}
+
+
+def record_if_kept(
+    previous: Mapping[str, Any],
+    record: Mapping[str, Any],
+    moved: str,
+    counts: Iterable[tuple[int, int]],
+) -> dict[str, Any] | None:
+    """Return the trash's record for a replica's previous generation if the new one is from a volume
+    that may have older data, or if one of its `counts` (new, previous) is less than half."""
+    kept = trash_record(previous, previous.get("owner", record["owner"]))
+    # Both sides of a partition may have a volume of one epoch.
+    same_node = previous.get("sender") in (None, record["sender"])
+    is_same = same_node and previous["epoch"] == record["epoch"]
+    if is_same or moved == f"{previous['epoch']}-{record['epoch']}":
+        if all(2 * new >= old for new, old in counts):
+            return None
+        kept["copy"]["unreported"] = record["taken_at"]
+    return kept
+
+
+def activate(
+    directory: str, name: str, target: str, record: Mapping[str, Any], keep: bool, in_use: bool
+) -> None:
+    """Make the copy the volume at `target`. `in_use` says that a PersistentVolume names that."""
+    place = lock(directory, name)
+    home, volume = os.path.split(target)
+    copy = on_disk.read_copy(place)
+    taken_at = copy["taken_at"] if copy is not None else None
+    # The mark shows, after a crash, that the target is a duplicate of this very copy.
+    mark = f"{place}/activated-{volume}-{taken_at}"
+    if copy is not None and not (os.path.lexists(target) and os.path.exists(mark)):
+        if os.path.lexists(target):
+            if in_use:
+                raise Failed(f"{target} is already the directory of a volume", "")
+            on_disk.move(target, f"{target}-{os.urandom(3).hex()}")  # It is kept as an orphan.
+        # A spare or an unfinished pass shares files with the copy, and must not outlive it.
+        keep_only(place, copy["generation"])
+        source = f"{place}/{copy['generation']}/data"
+        if keep or not os.path.samefile(home, directory) or _is_shared_snapshot(name, source):
+            draft = f"{home}/{on_disk.MARKER}/.draft-{volume}"
+            duplicate(source, draft)
+            source = draft
+            on_disk.write(mark, {})
+        host.sync_file_system(place)
+        on_disk.write_record(home, volume, record)
+        on_disk.move(source, target)
+    if not os.path.isdir(target):
+        raise Failed("the copy is incomplete", "make it again")
+    on_disk.sync(home)
+    if not keep:
+        _remove(place)
+
+
+def _is_shared_snapshot(name: str, data: str) -> bool:
+    """Return whether a copy is a snapshot with files that another snapshot has too."""
+    return name.startswith("snapshot-") and on_disk.shares_files(data)
+
+
+def duplicate(source: str, draft: str) -> None:
+    """Replace `draft` with a synced copy of a tree. A failure leaves no draft."""
+    host.remove(draft)
+    try:
+        host.run("cp", "--archive", "--reflink=auto", "--", source, draft)
+        host.sync_file_system(draft)
+    except Failed:
+        host.remove(draft)
+        raise
+
+
+def _remove(place: str) -> None:
+    """Remove a copy's directory, the record first, so that no remainder counts as complete."""
+    with suppress(FileNotFoundError):
+        os.unlink(f"{place}/{COPY_RECORD}")
+    on_disk.sync(place)
+    host.remove(place)

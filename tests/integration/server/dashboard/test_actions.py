@@ -1,0 +1,352 @@
+"""The page's actions in headless Chromium, against a real API server over a store in memory."""
+
+import json
+import queue
+import re
+import sys
+import threading
+
+import pytest
+import trio
+from playwright.sync_api import expect
+
+from edgek.api.machinery.times import epoch_to_wire
+from edgek.api.meta import ObjectKey
+from edgek.cluster.store.api import PutStatus, Replace
+from edgek.controllers.storage.losses import Loss, marks
+from edgek.status.settledness.fields import record_scaling
+from tests.shell.server.test_role_limits import autoscaler
+from tests.shell.server.test_roles import SIZE, cluster, doc, path, pod, workload
+from tests.support import netns
+from tests.support.browser import CHROMIUM, chromium, login_link
+from tests.support.offsitekit import writer
+from tests.support.peerkit import until
+from tests.support.serverkit import FakePodIO
+
+pytestmark = [
+    pytest.mark.netns,
+    pytest.mark.skipif(not CHROMIUM, reason="needs chromium (scripts/test installs it)"),
+]
+expect.set_options(timeout=60_000)
+RUNNING = {"phase": "Running", "containerStatuses": [{"name": "c", "state": {"running": {}}}]}
+
+
+class EchoingShells(FakePodIO):
+    async def exec(self, pod, container, argv, **options):
+        program = "cat" if argv[0] == "sh" else "missing"
+        return await super().exec(pod, container, [program], **options)
+
+
+class Agent:
+    """The server runs in a thread, because Playwright blocks."""
+
+    def __init__(self, it, stop):
+        self.it, self.world, self.stop = it, it.world, stop
+        self.token = trio.lowlevel.current_trio_token()
+
+    def run(self, function, *arguments):
+        async def connected():
+            self.it.client = await self.world.client()  # An idle connection may have been closed.
+            return await function(*arguments)
+
+        return trio.from_thread.run(connected, trio_token=self.token)
+
+    def put(self, *documents):
+        self.run(self.it.put, *documents)
+
+    def ask(self, *request):
+        return self.run(self.it.ask, "", *request).json()
+
+    def commit(self, write):
+        self.run(self.world.store.commit, [write])
+
+
+@pytest.fixture(scope="module")
+def agent():
+    started = queue.Queue()
+
+    async def serve():
+        async with cluster(pod_io=EchoingShells()) as it:
+            stop = trio.Event()
+            started.put(Agent(it, stop))
+            await stop.wait()
+
+    thread = threading.Thread(target=trio.run, args=(serve,), daemon=True)
+    thread.start()
+    made = started.get(timeout=60)
+    yield made
+    made.token.run_sync_soon(made.stop.set)
+    thread.join()
+
+
+@pytest.fixture(scope="module")
+def tab(agent):
+    netns.skip_unless_possible()
+    edgek = [sys.executable, "-m", "edgek.cli.main", "--socket", str(agent.world.config.socket)]
+    with (
+        netns.Namespace("actions") as space,
+        login_link(["nsenter", f"--net={space.path}", *edgek]) as link,
+        chromium(space.name) as browser,
+    ):
+        page = browser.new_page()
+        page.problems = []
+        page.on("pageerror", lambda error: page.problems.append(str(error)))
+        page.on("console", lambda line: "Policy" in line.text and page.problems.append(line.text))
+        page.goto(link)
+        expect(page.get_by_role("banner")).to_contain_text("Live")
+        yield page
+
+
+@pytest.fixture
+def page(tab):
+    yield tab
+    problems, tab.problems[:] = tab.problems[:], []
+    assert problems == []
+
+
+def press(scope, name):
+    scope.get_by_role("button", name=name, exact=True).click()
+
+
+def begin(page, place, action, command):
+    page.goto(f"{page.url.partition('#')[0]}#/object/{place}")
+    expect(page.get_by_role("heading", level=1)).to_have_text(place.rpartition("/")[2])
+    press(page, action)
+    dialog = page.get_by_role("dialog")
+    expect(dialog).to_contain_text(command)
+    return dialog
+
+
+def assert_fits_a_phone(page):
+    size = page.viewport_size
+    page.set_viewport_size({"width": 390, "height": 844})
+    assert page.get_by_role("dialog").evaluate("(it) => it.scrollWidth <= it.clientWidth")
+    expect(page.get_by_role("dialog").get_by_role("button").last).to_be_in_viewport(ratio=1)
+    page.set_viewport_size(size)
+
+
+def test_edit_with_an_error_a_diff_and_a_change_by_somebody_else(page, agent):
+    web = workload("Deployment", "web")
+    agent.put(web)
+    dialog = begin(page, "deployments/shop/web", "Edit", "edgek edit deployment/web -n shop")
+    area = dialog.get_by_role("textbox")
+    text = area.input_value()
+    area.fill(text.replace("image: app:1", "imagee: <b>app:2"))
+    press(dialog, "Review changes")
+    line = text[: text.index("image: app:1")].count("\n") + 1
+    expect(dialog.get_by_role("alert")).to_contain_text(re.compile(f"Line {line} .*unknown field"))
+    expect(dialog.locator(".lines .bad", has_text="imagee: <b>app:2")).to_be_in_viewport()
+    assert_fits_a_phone(page)
+
+    area.fill(text.replace("app:1", "app:2"))
+    page.keyboard.press("Escape")
+    expect(dialog).to_be_hidden()
+    press(page, "Edit")
+    expect(area).to_have_value(re.compile("app:2"))
+    press(dialog, "Review changes")
+    changes = dialog.get_by_role("region", name="Changes", exact=True)
+    expect(changes.locator(".ok")).to_have_text(re.compile("image: app:2"))
+    assert_fits_a_phone(page)
+
+    agent.ask("PATCH", path(web), {"spec": {"replicas": 5}})
+    press(dialog, "Save")
+    expect(dialog.get_by_role("alert")).to_contain_text("Somebody else changed this Deployment")
+    expect(dialog.get_by_role("region", name="Their changes")).to_contain_text("replicas: 5")
+    assert "app:2" not in json.dumps(agent.ask("GET", path(web))["spec"])
+    assert_fits_a_phone(page)
+    press(dialog, "Merge and review")
+    press(dialog, "Save")
+    expect(dialog).to_be_hidden()
+    spec = agent.ask("GET", path(web))["spec"]
+    assert (spec["replicas"], spec["template"]["spec"]["containers"][0]["image"]) == (5, "app:2")
+
+
+def test_a_secret_is_fetched_on_request_and_typed_text_outlasts_the_object(page, agent):
+    asked = []
+    page.on("request", lambda request: asked.append(request.url))
+    dialog = begin(page, "secrets/shop/key", "Edit", "edgek edit secret/key -n shop")
+    assert [url for url in asked if "reveal=true" in url or "/edit/" in url] == []
+    press(dialog, "Show values and edit")
+    area = dialog.get_by_role("textbox")
+    area.fill(area.input_value().replace("aHVudGVyMg==", "bmV3"))
+    agent.ask("DELETE", path(doc("Secret", "key")))
+    expect(page.get_by_text("This Secret was deleted")).to_be_attached()
+    press(dialog, "Review changes")
+    expect(dialog.get_by_role("alert")).to_contain_text("not found")
+    expect(area).to_have_value(re.compile("k: bmV3"))
+    press(dialog, "Discard")
+    press(dialog, "Close")
+
+
+def test_a_shell_loads_on_demand_keeps_the_policy_and_ends_with_its_dialog(page, agent):
+    agent.put(pod("box", nodeName="n1"))
+    agent.commit(PutStatus(ObjectKey("Pod", "shop", "box"), RUNNING))
+    assert not page.evaluate("performance.getEntries().some(({ name }) => /xterm/.test(name))")
+    dialog = begin(page, "pods/shop/box", "Shell", "edgek exec -it box -n shop -c c -- sh")
+    expect(dialog.get_by_role("status")).to_have_text("Connected")
+    page.keyboard.insert_text("\x1b[38;2;0;255;0mtrue\x1b[32mgreen\x1b[0m <b>text")
+    terminal = dialog.get_by_role("region", name="Terminal")
+    expect(terminal).to_contain_text("<b>text")
+    expect(terminal.get_by_text("true", exact=True)).to_have_css("color", "rgb(0, 255, 0)")
+    expect(terminal.get_by_text("green", exact=True)).to_have_css("color", "rgb(78, 154, 6)")
+    page.keyboard.press("Escape")  # It belongs to the program.
+    assert_fits_a_phone(page)
+    page.keyboard.press("Shift+Tab")
+    expect(dialog.get_by_label("Program")).to_be_focused()
+    dialog.get_by_label("Program").select_option("bash")
+    expect(dialog.get_by_role("alert")).to_contain_text("no such program")
+    dialog.get_by_label("Program").select_option("sh")
+    expect(dialog.get_by_role("status")).to_have_text("Connected")
+    press(dialog, "Close")
+    sessions = agent.world.pod_io.sessions
+    agent.run(until, lambda: [session.killed for session in sessions] == [True, True])
+    assert sessions[0].sizes[0][0] > 80
+
+
+def test_delete_a_pod(page, agent):
+    agent.put(pod("lonely"))
+    dialog = begin(page, "pods/shop/lonely", "Delete", "edgek delete pod/lonely -n shop")
+    expect(dialog).to_contain_text("nothing replaces it")
+    assert_fits_a_phone(page)
+    press(dialog, "Delete")
+    expect(dialog).to_be_hidden()
+    assert agent.ask("GET", path(pod("lonely")))["reason"] == "NotFound"
+
+
+def owned_by(agent, owner):
+    stored = agent.ask("GET", path(owner))
+    named = {field: stored["metadata"][field] for field in ("name", "uid")}
+    ref = {"apiVersion": owner["apiVersion"], "kind": owner["kind"], "controller": True, **named}
+    return {"ownerReferences": [ref]}
+
+
+def test_a_jobs_failed_pod_is_not_green_and_the_job_can_be_deleted(page, agent):
+    job = workload("Job", "once")
+    agent.put(job)
+    agent.put(pod("once-a", meta=owned_by(agent, job), nodeName="n1"))
+    agent.commit(PutStatus(ObjectKey("Pod", "shop", "once-a"), {"phase": "Failed"}))
+    dialog = begin(page, "jobs/shop/once", "Delete", "edgek delete job/once -n shop")
+    branch = page.locator(".tree .tree")
+    expect(branch).to_contain_text("failed")
+    expect(branch.locator(".mark")).to_have_class("mark muted")
+    with page.expect_request(lambda request: request.method == "DELETE") as sent:
+        press(dialog, "Delete")
+    assert sent.value.post_data_json["propagationPolicy"] == "Background"
+    expect(dialog).to_be_hidden()
+    assert agent.ask("GET", path(job))["reason"] == "NotFound"
+
+
+def test_a_crash_is_quoted_harmlessly_and_dismissed_on_its_workload(page, agent):
+    owner = workload("StatefulSet", "db")
+    agent.put(owner)
+    meta = owned_by(agent, owner) | {"labels": {"app": "db"}}
+    agent.put(pod("db-0", meta=meta, nodeName="n1"))
+    for restarts in range(1, 4):
+        at = epoch_to_wire(agent.it.context().now())
+        ended = {"exitCode": 3, "message": "a\u202eb\x07", "startedAt": at, "finishedAt": at}
+        container = {
+            "name": "c",
+            "restartCount": restarts,
+            "state": {"waiting": {"reason": "CrashLoopBackOff"}},
+            "lastState": {"terminated": ended},
+        }
+        status = {"phase": "Running", "containerStatuses": [container]}
+        agent.commit(PutStatus(ObjectKey("Pod", "shop", "db-0"), status))
+    dialog = begin(page, "statefulsets/shop/db", "Dismiss", "edgek dismiss statefulset/db -n shop")
+    expect(dialog.get_by_role("listitem")).to_contain_text(r"a\u202eb\x07")
+    assert not {"\u202e", "\x07"} & set(page.locator("body").text_content())
+    press(dialog, "Dismiss")
+    expect(dialog).to_be_hidden()
+
+
+def test_scale_shows_that_an_autoscaler_will_undo_it(page, agent):
+    agent.put(workload("Deployment", "auto"), autoscaler("auto"))
+    dialog = begin(page, "deployments/shop/auto", "Scale", "edgek scale deployment/auto")
+    dialog.get_by_label("Replicas").fill("2")
+    press(dialog, "Scale")
+    expect(dialog.get_by_role("status")).to_contain_text("edgek rollout pause hpa/auto -n shop")
+    press(dialog, "Close")
+
+
+def test_run_a_cronjob_now(page, agent):
+    agent.put(workload("CronJob", "dump"))
+    dialog = begin(page, "cronjobs/shop/dump", "Run now", "--from cronjob/dump -n shop")
+    press(dialog, "Run now")
+    expect(page).to_have_url(re.compile("object/jobs/shop/dump-"))
+    (job,) = agent.ask("GET", "/apis/batch/v1/namespaces/shop/jobs")["items"]
+    assert job["metadata"]["annotations"]["cronjob.kubernetes.io/instantiate"] == "manual"
+    assert job["metadata"]["ownerReferences"][0]["name"] == "dump"
+
+
+def test_only_the_lost_writes_that_were_shown_are_accepted(page, agent):
+    claim, key = doc("PersistentVolumeClaim", "data", spec=SIZE), ("shop", "data")
+    agent.put(claim)
+
+    def lose(cause):
+        old = agent.world.store.get(ObjectKey("PersistentVolumeClaim", *key))
+        known = old["metadata"].get("annotations", {})
+        meta = {**old["metadata"], "annotations": known | marks(Loss(cause, 1.79e9, 1.79e9 + 60))}
+        agent.commit(Replace(ObjectKey("PersistentVolumeClaim", *key), {**old, "metadata": meta}))
+
+    def losses():
+        return json.dumps(agent.ask("GET", path(claim))["metadata"]["annotations"]).count("/loss-")
+
+    lose("its replica on node n2 was promoted")
+    dialog = begin(page, "persistentvolumeclaims/shop/data", "Dismiss", "edgek dismiss persis")
+    expect(dialog.get_by_role("listitem")).to_contain_text("its replica on node n2 was promoted")
+    lose("its replica on node n3 was promoted")
+    press(dialog, "Accept the loss")
+    expect(dialog.get_by_role("alert")).to_contain_text("Another loss was recorded")
+    expect(dialog.get_by_role("listitem")).to_have_count(2)
+    assert losses() == 2
+    assert_fits_a_phone(page)
+    press(dialog, "Accept the loss")
+    expect(page.get_by_role("button", name="Dismiss")).to_be_hidden()
+    assert losses() == 0
+
+
+def test_dismiss_an_oscillation(page, agent):
+    target = workload("Deployment")
+    agent.put(target, autoscaler())
+
+    async def oscillate():
+        await agent.world.cache.wait_revision(agent.world.store.revision())
+        snapshot, now = agent.world.cache.snapshot, agent.it.context().now()
+        scaler = snapshot.find(ObjectKey("HorizontalPodAutoscaler", "shop", "x"))
+        for n, (old, new) in enumerate([(3, 1), (1, 3)] * 3):
+            record_scaling(
+                scaler, ObjectKey("Deployment", "shop", "x"), old, new, snapshot, now + n - 9
+            )
+
+    agent.run(oscillate)
+    dialog = begin(page, "deployments/shop/x", "Dismiss", "edgek dismiss deployment/x -n shop")
+    expect(dialog.get_by_role("listitem")).to_contain_text("oscillate")
+    press(dialog, "Dismiss")
+    expect(dialog).to_be_hidden()
+    assert "edgek.dev/dismissed-at" in agent.ask("GET", path(target))["metadata"]["annotations"]
+
+
+def test_data_is_listed_by_project_and_a_path_stays_text(page, agent):
+    files = writer("/srv/<b>data", namespace="shop", nodeName="n1")
+    waiver = {"targets": {"selector": {}}, "unprotected": ["/srv"]}
+    agent.put(files, doc("WorkloadPolicy", "unprotected", spec=waiver))
+    page.get_by_role("link", name="Data", exact=True).click()
+    row = page.get_by_role("table", name="Data of shop").get_by_role("row", name="/srv/<b>data")
+    expect(row).to_contain_text("folder, waived")
+
+
+def test_the_last_backup_the_commit_and_the_expiry_are_shown(page, agent):
+    backup = {"repository": "/mnt/b", "secretRef": {"name": "b"}}
+    asked = {"secretName": "tls", "dnsNames": ["a.test"], "issuerRef": {"name": "a"}}
+    old, far = "2020-01-01T00:00:00Z", "2099-06-15T00:00:00Z"
+    for kind, spec, status, before, after in (
+        ("BackupSchedule", backup, {"lastSuccessTime": old}, "Last backupNone", r"backup\d.* ago"),
+        ("GitSource", {"url": "https://git.invalid/a"}, {"commit": "ab" * 20}, "None", "ab" * 6),
+        ("Certificate", asked, {"notAfter": far}, "Not issued", r"Expires.*2099"),
+    ):
+        agent.put(made := doc(kind, spec=spec))
+        key = ObjectKey(kind, made["metadata"].get("namespace", ""), "x")
+        page.goto(f"{page.url.partition('#')[0]}#/object/{kind.lower()}s/{key.namespace or '-'}/x")
+        expect(page.locator("dl.fields")).to_contain_text(before)
+        agent.commit(PutStatus(key, status))
+        expect(page.locator("dl.fields")).to_contain_text(re.compile(after))

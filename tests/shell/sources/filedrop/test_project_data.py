@@ -1,0 +1,69 @@
+"""The manifests folder starts no Compose service without its claims, or twice on the same data."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from edgek.api.meta import ObjectKey
+from edgek.cli.manifests import projects
+from edgek.cluster.store.api import Delete
+from tests.fakes.slow_images import SlowImages
+from tests.shell.sources.filedrop.test_folder import world  # noqa: F401
+from tests.shell.sources.filedrop.test_projects import DEADLINE_S, says
+from tests.shell.sources.filedrop.test_task import directory, manifest, quick  # noqa: F401
+
+# ruff: noqa: F811
+pytestmark = [pytest.mark.slow, pytest.mark.real_clock]
+
+COMPOSE = "name: shop\nservices: {app: {image: app, volumes: ['./data:/data']}}"
+APP = ObjectKey("Deployment", "shop", "app")
+
+
+@pytest.mark.parametrize("paths", [["/db"], None])
+async def test_only_the_project_waits_for_its_pull(world, paths):
+    images = SlowImages(paths)
+    world.write("compose.yaml", COMPOSE)
+    async with world.agent(DEADLINE_S, images.open):
+        await says(world, "compose.yaml", "waiting for the pull of app")
+        world.write("other.yaml", manifest("other"))
+        await world.value_is("other", "1")
+        assert not world.store.get(APP)
+        images.finish.set()
+        await world.state_is("compose.yaml", "Applied")
+        claim = world.store.get(ObjectKey("PersistentVolumeClaim", "shop", "app-db"))
+        assert bool(claim) == bool(paths)
+
+
+async def test_a_renamed_service_never_runs_beside_the_old_one(world):
+    def services():
+        return [doc["metadata"]["name"] for doc in world.store.list("Deployment").docs]
+
+    world.write("compose.yaml", COMPOSE.replace("app:", "first:"))
+    async with world.agent(DEADLINE_S):
+        await world.state_is("compose.yaml", "Applied")
+        world.write("compose.yaml", COMPOSE)
+        await world.until(lambda: "app" in services())
+        assert services() == ["app"]
+    # Without its record, the project is as if another source had delivered it.
+    (record,) = world.store.list("ConfigMap", "kube-system").docs
+    await world.store.commit(
+        [Delete(ObjectKey("ConfigMap", "kube-system", record["metadata"]["name"]))]
+    )
+    world.write("compose.yaml", COMPOSE.replace("app:", "last:"))
+    async with world.agent(DEADLINE_S):
+        await says(world, "compose.yaml", "last would run beside app")
+        assert services() == ["app"]
+        await world.store.commit([Delete(APP)])
+        await world.until(lambda: services() == ["last"])
+
+
+async def test_an_apply_says_that_the_folder_still_delivers_the_project(world, capsys):
+    world.write("compose.yaml", COMPOSE)
+    async with world.agent(DEADLINE_S):
+        await world.state_is("compose.yaml", "Applied")
+    records = {"items": world.store.list("ConfigMap", "kube-system").docs}
+    client = SimpleNamespace(get=lambda _: records)
+    for project, warns in (("shop", True), ("blog", False)):
+        previews = [{"namespace": project, "before": world.store.get(APP)}]
+        projects.warn_of_other_sources(client, project, previews)
+        assert ("deletes its workloads" in capsys.readouterr().err) == warns

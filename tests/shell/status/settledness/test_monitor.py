@@ -1,0 +1,196 @@
+"""The monitor tells of each cause that begins or ends, also when only time passes."""
+
+import random
+
+import pytest
+import trio
+
+from edgek.api.meta import ObjectKey
+from edgek.cluster.cache.cache import Cache
+from edgek.cluster.cache.history import QUIET_MIN_S
+from edgek.cluster.store.api import Apply, Create, Delete
+from edgek.controllers.settled import PATIENCE_S, SETTLED, UNSETTLED, WARNING, Caution, Settled
+from edgek.status.behaviours import registry
+from edgek.status.settledness.monitor import Monitor
+from tests.fakes.store import MemoryStore
+from tests.support.controllerkit import Bench, deployment_yaml, service_yaml
+from tests.unit.status.explain.test_settled import INGRESS, container
+
+START = 1_800_000_000.0
+SETTINGS = ObjectKey("ConfigMap", "default", "settings")
+
+
+def clock():
+    return START + trio.current_time()
+
+
+def put(key, value):
+    meta = {"name": key.name, "namespace": key.namespace}
+    return Apply(
+        key, {"apiVersion": "v1", "kind": key.kind, "metadata": meta, "data": {"k": value}}
+    )
+
+
+def node(name):
+    status = {"conditions": [{"type": "Ready", "status": "True"}]}
+    return Create(ObjectKey("Node", "", name), {"metadata": {"name": name}, "status": status})
+
+
+def pod(name, **status):
+    spec = {"nodeName": "a", "containers": [{"name": "c", "image": "i"}]}
+    return Create(
+        ObjectKey("Pod", "default", name), {"metadata": {}, "spec": spec, "status": status}
+    )
+
+
+class World:
+    async def start(self, nursery, name="a"):
+        self.store, cache = MemoryStore(clock=clock), Cache()
+        await self.store.commit([node("a"), node("b")])
+        await nursery.start(cache.run, self.store)
+        self.monitor, self.told = Monitor(cache, self.store, name, clock), []
+        self.monitor.listen(self.told.append)
+        nursery.start_soon(self.monitor.run)
+        await trio.sleep(5)
+        return self
+
+    async def fight(self):
+        for value in "0121212":
+            await self.store.commit([put(SETTINGS, value)])
+            await trio.sleep(2)
+
+    def states(self):
+        return [summary.state for summary in self.told]
+
+    def events(self):
+        return sorted(doc["reason"] for doc in self.store.list("Event").docs)
+
+
+@pytest.fixture
+def judged(monkeypatch):
+    keys, real = [], registry.settled
+    monkeypatch.setattr(registry, "settled", lambda o, *rest: keys.append(o.key) or real(o, *rest))
+    return keys
+
+
+@pytest.mark.parametrize(("name", "events"), [("a", ["NoLongerUnsettled", "Unsettled"]), ("b", [])])
+async def test_every_node_tells_of_an_oscillation_and_one_records_events(
+    nursery, autojump_clock, name, events
+):
+    world = await World().start(nursery, name)
+    await world.fight()
+    assert world.states() == [UNSETTLED]
+    late = []
+    world.monitor.listen(late.append)
+    assert late[0].objects[0][0] == SETTINGS
+    await trio.sleep(QUIET_MIN_S + 2)
+    assert world.states() == [UNSETTLED, SETTLED]
+    assert world.monitor.summary.causes == ()
+    assert world.events() == events
+
+
+async def test_the_end_of_patience_is_noticed_and_so_is_a_deletion(nursery, autojump_clock):
+    world = await World().start(nursery)
+    await world.store.commit([pod("slow")])
+    await trio.sleep(PATIENCE_S - 5)
+    assert world.states() == []
+    await trio.sleep(10)
+    assert world.states() == [UNSETTLED]
+    await world.store.commit([Delete(ObjectKey("Pod", "default", "slow"))])
+    await trio.sleep(5)
+    assert world.states() == [UNSETTLED, SETTLED]
+    assert world.events() == ["NoLongerUnsettled", "Unsettled"]
+
+
+@pytest.mark.slow
+async def test_it_judges_only_what_changed_and_nothing_at_rest(nursery, autojump_clock, judged):
+    world = await World().start(nursery)
+    await world.store.commit([pod(f"p{n}", phase="Succeeded") for n in range(1000)])
+    await world.store.commit([pod("failed", phase="Failed")])
+    await trio.sleep(5)
+    judged.clear()
+    await trio.sleep(86400)
+    assert judged == []
+    await world.store.commit([pod("more", phase="Succeeded")])
+    await trio.sleep(5)
+    assert sorted(key.name for key in judged) == ["a", "failed", "more"], "a is its node"
+
+
+async def test_a_node_and_a_member_without_status_are_judged(nursery, autojump_clock, caplog):
+    world = await World().start(nursery)
+    keys = [ObjectKey(kind, "", "c") for kind in ("Member", "Node")]
+    await world.store.commit([Create(key, {"metadata": {"name": "c"}}) for key in keys])
+    await trio.sleep(5)
+    cordoned = {"metadata": {"name": "c"}, "spec": {"unschedulable": True}}
+    await world.store.commit([Apply(keys[1], {"apiVersion": "v1", "kind": "Node", **cordoned})])
+    await trio.sleep(5)
+    await world.fight()
+    assert world.states() == [UNSETTLED]
+    assert "settledness.bug" not in caplog.text
+
+
+async def test_a_cause_is_told_beside_another_and_a_further_pod_is_no_news(nursery, autojump_clock):
+    world = await World().start(nursery)
+    first = ObjectKey("Pod", "default", "first")
+    for write in (
+        *(pod(n, phase="Failed") for n in ("first", "second")),
+        pod("new"),
+        Delete(first),
+    ):
+        await world.store.commit([write])
+        await trio.sleep(3)
+    told = [[c.key.name for c in s.causes if c.state == UNSETTLED] for s in world.told]
+    assert told == [["first"], ["first", "second"], ["second"]]
+
+
+async def test_time_alone_raises_a_warning(nursery, autojump_clock, monkeypatch):
+    def judge(obj, _snapshot, now, _of_kind):
+        left_s = START + 86400 - now
+        if obj.key.name != "a":
+            return Settled(SETTLED)
+        if left_s > 0:
+            return Settled(SETTLED, changes_in_s=left_s)
+        return Settled(SETTLED, warnings=(Caution("it expires soon"),))
+
+    monkeypatch.setattr(registry, "judge", judge)
+    world = await World().start(nursery)
+    await trio.sleep_until(86399)
+    assert world.told == []
+    await trio.sleep(4)
+    assert [(s.state, s.causes[0].state) for s in world.told] == [(SETTLED, WARNING)]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(3))
+async def test_it_always_agrees_with_judging_everything(nursery, autojump_clock, seed, caplog):
+    rng, bench = random.Random(seed), Bench()
+    monitor = Monitor(bench.cache, bench.store, "elsewhere", lambda: bench.now)
+    nursery.start_soon(monitor.run)
+
+    def on_a_pod(change):
+        return lambda: bench.live() and change(rng.choice(bench.live()))
+
+    def delete():
+        kinds = ("Deployment", "Service", "Ingress", "Pod")
+        if keys := [obj.key for obj in bench.snapshot.all() if obj.KIND in kinds]:
+            bench.commit(Delete(rng.choice(sorted(keys))))
+
+    steps = (
+        lambda: bench.apply(deployment_yaml(replicas=rng.randrange(3), image=rng.choice("ab"))),
+        lambda: bench.apply(deployment_yaml(replicas=1).replace("{name: web}", "{name: twin}", 1)),
+        lambda: bench.apply(service_yaml()),
+        lambda: bench.apply(INGRESS),
+        on_a_pod(lambda pod: container(bench, pod, waiting="ErrImagePull")),
+        on_a_pod(lambda pod: bench.run_pod(pod, ready=rng.random() < 0.7)),
+        bench.settle,
+        bench.run_all,
+        delete,
+    )
+    for _ in range(60):
+        rng.choice(steps)()
+        await trio.sleep(8)
+        expected = registry.summary(bench.snapshot, bench.now)
+        assert (monitor.summary.objects, monitor.summary.causes) == (
+            expected.objects, expected.causes,
+        )  # fmt: skip
+    assert "settledness.bug" not in caplog.text

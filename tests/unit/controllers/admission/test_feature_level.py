@@ -1,0 +1,122 @@
+"""A newer kind, field or annotation waits until every member has its level."""
+
+from datetime import UTC, datetime
+from types import SimpleNamespace
+
+import pytest
+
+from edgek.api import levels
+from edgek.api.cluster import Member
+from edgek.api.meta import ObjectKey, ObjectMeta
+from edgek.api.stored import failovers
+from edgek.cluster.store.api import Create
+from edgek.config import Config
+from edgek.controllers.admission import feature_level
+from edgek.controllers.admission.request import Denied, Request
+from tests.fakes.store import MemoryStore
+from tests.support.storefixture import highest_level
+
+TUNED = {"securityContext": {"sysctls": [{"name": "net.ipv4.tcp_syncookies", "value": "1"}]}}
+
+
+def member(name, level=None, **meta):
+    annotations = {} if level is None else {levels.ANNOTATION: level}
+    return Member(metadata=ObjectMeta(name=name, annotations=annotations, **meta))
+
+
+def check(kind, spec, *members, old=None, joined=False, **meta):
+    doc = {"kind": kind, "metadata": {"name": "x", "namespace": "default", **meta}, "spec": spec}
+    view = SimpleNamespace(list=lambda _: members)
+    feature_level.check(Request(doc, old, view, Config(node_name="me", joined=joined)))
+
+
+@pytest.mark.parametrize(
+    ("kind", "spec", "path"),
+    [
+        ("Pod", TUNED, "spec"),
+        ("Deployment", {"template": {"spec": TUNED}}, "spec.template.spec"),
+        ("ReplicaSet", {"template": {"spec": TUNED}}, "spec.template.spec"),
+    ],
+)
+def test_the_refusal_names_the_field_and_the_hosts(kind, spec, path):
+    leaving = member("d", deletion_timestamp=datetime.now(UTC))
+    members = member("me"), member("c", "two"), member("b", "2"), member("a"), leaving
+    with pytest.raises(Denied, match=r"every member: upgrade edgek on a, c \(") as caught:
+        check(kind, spec, *members)
+    assert caught.value.cause.path == f"{path}.securityContext.sysctls"
+    check(kind, spec, member("me"), member("a", "2"), member("b", "3"))
+
+
+def test_an_update_is_refused_only_for_what_it_adds():
+    with pytest.raises(Denied):
+        check("Pod", TUNED, member("a"), old={"spec": {}})
+    check("Pod", TUNED, member("a"), old={"spec": TUNED})
+    check("Pod", {"securityContext": {"sysctls": []}}, member("a"))
+
+
+def test_a_host_that_has_just_joined_waits_for_the_members():
+    check("Pod", TUNED)
+    with pytest.raises(Denied, match="has not received the list of members"):
+        check("Pod", TUNED, joined=True)
+
+
+def test_a_field_in_a_list_is_found(monkeypatch):
+    monkeypatch.setitem(levels.POD_FIELDS, "volumes.*.claim", 3)
+    spec = {"volumes": [{"emptyDir": {}}, {"claim": {}}]}
+    job = {"spec": {"jobTemplate": {"spec": {"template": {"spec": spec}}}}}
+    assert levels.needed("CronJob", job) == 3
+    assert levels.needed("Pod", {"spec": {"volumes": [{"emptyDir": {}}]}}) == 1
+
+
+@pytest.mark.parametrize(("name", "level"), [("A_b.c-1", 1), ("2FA", 3), ("Logging:Level", 3)])
+def test_a_variable_name_that_the_releases_refuse_needs_a_level(name, level):
+    for container in ({"env": [{"name": name}]}, {"envFrom": [{"prefix": name}, {"prefix": ""}]}):
+        assert levels.needed("Pod", {"spec": {"initContainers": [container]}}) == level
+
+
+def level_of_a_store_with(kind, doc):
+    store = MemoryStore(cluster_id="c", node_key="n")
+    store.commit_now([Create(ObjectKey(kind, "default", "x"), doc)])
+    return store.level
+
+
+@pytest.mark.parametrize(
+    ("path", "newer", "older"),
+    [("spec.new", True, False), ("spec.new=false", False, True), ('spec.new="B"', "B", "A")],
+)
+def test_one_line_gives_a_level_to_a_field_of_any_kind(monkeypatch, path, newer, older):
+    monkeypatch.setitem(levels.KIND_FIELDS, "Service", {path: 3})
+    with pytest.raises(Denied, match="level 3 on every member: upgrade edgek on a "):
+        check("Service", {"new": newer}, member("a", "2"), member("b", "3"))
+    check("Service", {"new": newer}, member("b", "3"))
+    check("Service", {"new": older}, member("a", "2"))
+    assert level_of_a_store_with("Service", {"spec": {"new": newer}}) == 3
+    assert level_of_a_store_with("Service", {"spec": {"new": older}}) == 1
+
+
+def test_an_annotation_waits_for_its_level_but_never_marks_a_store(monkeypatch):
+    monkeypatch.setitem(levels.ANNOTATIONS, "Pod", {"example.org/login": 3})
+    meta = {"annotations": {"example.org/login": ""}}
+    spec = {"template": {"metadata": meta}}
+    with pytest.raises(Denied, match=r" metadata.annotations\[example.org/login\] needs .* 3"):
+        check("Pod", {}, member("a", "2"), **meta)
+    with pytest.raises(Denied, match=r"spec.template.metadata.annotations\[example.org/login\]"):
+        check("Deployment", spec, member("a", "2"))
+    check("Pod", {}, member("a", "3"), **meta)
+    check("Pod", {}, member("a", "2"), old={"metadata": meta}, **meta)
+    check("Service", {}, member("a", "2"), **meta)
+    assert level_of_a_store_with("Pod", {"metadata": meta, "spec": {}}) == 1
+    assert level_of_a_store_with("Deployment", {"spec": spec}) == 1
+
+
+def test_this_agent_has_the_level_of_everything_that_it_accepts():
+    annotations = [level for names in levels.ANNOTATIONS.values() for level in names.values()]
+    assert max([highest_level(), *annotations]) <= levels.LEVEL
+
+
+@pytest.mark.parametrize(
+    ("name", "level"),
+    [(failovers.SWITCHED_OFF, 5), ("edgek.dev/failover-blog", 5), (levels.ANNOTATION, 1)],
+)
+def test_the_records_of_a_failover_on_a_member_have_a_level(name, level):
+    assert levels.needed("Member", {"metadata": {"annotations": {name: "1"}}}) == level

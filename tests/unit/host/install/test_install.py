@@ -1,0 +1,236 @@
+"""What `edgek install --root` writes, and that removal touches only what was recorded."""
+
+import os
+import shutil
+import subprocess
+import sys
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from edgek.host.install import environment, host, packages, record, units
+from edgek.host.install.record import Record
+from edgek.host.install.system import VENV, InstallError
+from tests.support import privileges
+
+ROOT = Path(__file__).parents[4]
+
+
+def listing(root):
+    return sorted(str(path.relative_to(root)) for path in root.rglob("*"))
+
+
+@pytest.mark.slow
+def test_root_writes_a_working_program_and_removal_leaves_other_files(tmp_path):
+    theirs = ("opt/edgek/README.md", "opt/edgek/edgek/daemon.py", "usr/local/bin/edgek")
+    for name in theirs:
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text("mine")
+    command = [sys.executable, "-m", "edgek.cli.main", "install", "--root", tmp_path]
+    first = subprocess.run(command, capture_output=True, text=True, check=True, umask=0o077)
+    assert "/usr/local/bin/edgek exists and was left alone" in first.stdout
+
+    venv = tmp_path / "opt/edgek/venv"
+    loads = "import edgek.agent.daemon; print(edgek.__file__)"
+    assert str(venv) in subprocess.check_output([venv / "bin/python", "-Ic", loads], text=True)
+    assert (venv / "bin/edgek").read_text().startswith("#!/opt/edgek/venv/bin/python\n")
+    assert (venv / "share/docs/install.md").stat().st_mode & 0o777 == 0o644
+    assert (venv / "share/hello.yaml").read_text() == (
+        ROOT / "fixtures/hello/hello.yaml"
+    ).read_text()
+    assert len(units.files()) == sum(path.is_file() for path in (ROOT / "systemd").rglob("*"))
+    for path, content in units.files().items():
+        assert Record(tmp_path).at(path).read_bytes() == content
+
+    inode = venv.stat().st_ino
+    assert "up to date" in subprocess.check_output(command, text=True)
+    assert venv.stat().st_ino == inode
+
+    (tmp_path / "etc/systemd/system/other.service").write_text("mine")
+    Record(tmp_path).remove_all()
+    left = [name for name in listing(tmp_path) if (tmp_path / name).is_file()]
+    data = [name for name in left if name.startswith("var/lib/edgek/")]
+    assert set(left) - set(data) == {*theirs, "etc/systemd/system/other.service"}
+
+
+def test_a_dns_providers_library_is_copied_if_it_is_installed(tmp_path, monkeypatch):
+    (info := tmp_path / "boto3-1.40.dist-info").mkdir()
+    (info / "METADATA").write_text("Name: boto3\nVersion: 1.40\n")
+    monkeypatch.syspath_prepend(tmp_path)
+    names = {distribution.name for distribution in environment._dependencies()}
+    assert {"boto3", "acme", "tldextract"} <= names
+    assert "pytest" not in names
+
+
+def test_an_environment_that_somebody_else_made_is_not_replaced(tmp_path):
+    (tmp_path / "opt/edgek/venv").mkdir(parents=True)
+    with pytest.raises(InstallError, match="edgek did not install it"):
+        environment.ensure(Record(tmp_path))
+    assert listing(tmp_path) == ["opt", "opt/edgek", "opt/edgek/venv"]
+
+
+@pytest.mark.slow
+def test_a_failed_build_leaves_the_installed_program(tmp_path, monkeypatch):
+    venv = Record(tmp_path).at(VENV)
+    venv.mkdir(parents=True)
+    (venv / environment.STAMP).write_text("older")
+
+    def disk_full(python, fresh, site):
+        fresh.mkdir()
+        raise OSError(28, "No space left on device")
+
+    monkeypatch.setattr(environment, "_build", disk_full)
+    with pytest.raises(OSError, match="No space"):
+        environment.ensure(Record(tmp_path))
+    assert listing(venv.parent) == ["venv", f"venv/{environment.STAMP}"]
+    assert not Record(tmp_path).restart_needed
+
+
+class Machine:
+    """Builds that hold only a name, and agents that work unless that name is in `broken`."""
+
+    def __init__(self, root, monkeypatch):
+        self.record, self.broken, self.starts = Record(root), {}, []
+        monkeypatch.setattr(environment, "_interpreter", lambda: (Path("python"), "3"))
+        monkeypatch.setattr(environment, "_build", lambda python, fresh, site: fresh.mkdir())
+        monkeypatch.setattr(environment, "_stamp", lambda python: self.version)
+        monkeypatch.setattr(environment, "run", lambda *argv: None)
+        monkeypatch.setattr(host, "_start", self.start)
+        monkeypatch.setattr(host, "STEADY_S", 0)
+        monkeypatch.setattr(host, "has_systemd", lambda: True)
+        monkeypatch.setattr(units, "log_end", lambda since: "it crashes")
+        monkeypatch.setattr(units, "agent_pid", lambda: object() if self.does("crashes") else 7)
+        self.build("1")
+        self.record.need_restart(False)
+
+    def installed(self):
+        return (self.record.at(VENV) / environment.STAMP).read_text()
+
+    def does(self, what):
+        return self.broken.get(self.installed()) == what
+
+    def fail(self, what):
+        if self.does(what):
+            raise InstallError(f"it {what}")
+
+    def start(self, record, contents, report):
+        self.starts.append((self.installed(), contents))
+        self.fail("does not start")
+        record.need_restart(False)
+
+    def build(self, version):
+        self.version = version
+        environment.ensure(self.record)
+
+    def upgrade(self, version):
+        ready = partial(self.fail, "is not ready")
+        host._doubt_unchecked(self.record, print, ready)
+        self.build(version)
+        try:
+            host._upgrade(self.record, "new", "old", print, ready)
+        except InstallError as error:
+            return str(error)
+        finally:
+            assert listing(self.record.at(VENV).parent) == ["venv", f"venv/{environment.STAMP}"]
+        return ""
+
+
+@pytest.mark.parametrize("fault", ["does not start", "crashes", "is not ready"])
+def test_a_failed_upgrade_puts_the_previous_program_and_units_back(tmp_path, monkeypatch, fault):
+    machine = Machine(tmp_path, monkeypatch)
+    machine.broken["2"] = fault
+    message = machine.upgrade("2")
+    assert f"it {fault}\nThe upgrade was undone" in message
+    assert machine.starts == [("2", "new"), ("1", "old")]
+    assert (machine.upgrade("3"), machine.installed()) == ("", "3")
+
+
+def test_the_new_version_stays_if_the_previous_one_fails_too(tmp_path, monkeypatch):
+    machine = Machine(tmp_path, monkeypatch)
+    machine.broken = {"1": "does not start", "2": "crashes"}
+    assert "the new one stays installed. it does not start" in machine.upgrade("2")
+    assert machine.starts == [("2", "new"), ("1", "old"), ("2", "new")]
+
+
+@pytest.mark.parametrize(
+    ("started", "fault", "previous"),
+    [(False, "", "1"), (True, "", "2"), (True, "crashes", "1"), (True, "is not ready", "1")],
+)
+def test_after_an_interruption_the_previous_version_is_the_last_that_worked(
+    tmp_path, monkeypatch, started, fault, previous
+):
+    machine = Machine(tmp_path, monkeypatch)
+    machine.build("2")
+    machine.record.need_restart(not started)
+    machine.broken = {"2": fault, "3": "crashes"}
+    assert "undone" in machine.upgrade("3")
+    assert machine.installed() == previous
+
+
+def test_the_log_of_a_failure_has_only_the_end_of_this_attempt(monkeypatch):
+    def journal(*argv, check):
+        assert "--since=@1000" in argv
+        return subprocess.CompletedProcess(argv, 0, "".join(f"{n}\n" for n in range(40)))
+
+    monkeypatch.setattr(units, "run", journal)
+    assert units.log_end(1000.9).split() == [str(n) for n in range(15, 40)]
+
+
+def test_removal_does_not_follow_links(tmp_path):
+    (tmp_path / "disk").mkdir()
+    (tmp_path / "disk/photo").touch()
+    (tmp_path / "state").mkdir()
+    (tmp_path / "state/inner").symlink_to(tmp_path / "disk")
+    (tmp_path / "outer").symlink_to(tmp_path / "disk")
+    record.remove(tmp_path / "state")
+    record.remove(tmp_path / "outer")
+    assert listing(tmp_path) == ["disk", "disk/photo"]
+
+
+@pytest.mark.skipif(bool(privileges.lacking()), reason=privileges.lacking())
+def test_removal_does_not_enter_a_mount(tmp_path):
+    (tmp_path / "disk").mkdir()
+    (tmp_path / "disk/photo").touch()
+    (tmp_path / "state/my disk").mkdir(parents=True)
+    code = "from edgek.host.install.record import *; remove(Path('state'))"
+    script = f'mount --bind disk "state/my disk" && {sys.executable} -c "{code}"'
+    done = subprocess.run(
+        ["unshare", "--mount", "sh", "-c", script], cwd=tmp_path, capture_output=True, text=True
+    )
+    assert "state/my disk is mounted below" in done.stderr
+    assert (tmp_path / "disk/photo").exists()
+
+
+@pytest.mark.parametrize(
+    ("manager", "command"),
+    [("apt-get", "sudo apt-get install uidmap passwd"), ("dnf", "sudo dnf install shadow-utils")],
+)
+def test_missing_packages_are_named_for_the_package_manager(monkeypatch, manager, command):
+    absent = {"newuidmap", "usermod", "apt-get", "dnf"} - {manager}
+    monkeypatch.setattr("shutil.which", lambda name, path=None: None if name in absent else name)
+    assert packages.install_command(packages.missing()) == command
+
+
+@pytest.mark.skipif(not shutil.which("dpkg-deb"), reason="needs dpkg")
+@pytest.mark.parametrize("is_upgrade", [False, True])
+def test_the_package_adds_no_link_in_usr_local_and_keeps_an_earlier_one(
+    tmp_path, monkeypatch, is_upgrade
+):
+    monkeypatch.setattr(environment, "ensure", lambda _record: True)
+    root = tmp_path / "root"
+    root.mkdir()
+    if is_upgrade:
+        host._install_program(Record(root), print)
+    (tmp_path / "file").write_text("version=1\narch=amd64\n")
+    builder = {"PATH": os.defpath, "DEBFULLNAME": "Ann", "DEBEMAIL": "ann@example.org"}
+    argv = [ROOT / "scripts/lib/deb.sh", tmp_path / "file"]
+    package = subprocess.check_output(argv, text=True, env=builder).strip()
+    subprocess.run(["dpkg-deb", "--extract", package, root], check=True)
+    host._install_program(Record(root), print)
+    assert (root / "usr/local/bin/edgek").is_symlink() == is_upgrade
+    Record(root).remove_all()
+    assert not (root / "usr/local").exists()
+    assert (root / "usr/bin/edgek").readlink() == VENV / "bin/edgek"
+    field = subprocess.check_output(["dpkg-deb", "--field", package, "Maintainer"], text=True)
+    assert field == "Ann <ann@example.org>\n"

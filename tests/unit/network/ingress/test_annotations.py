@@ -1,0 +1,183 @@
+"""Other controllers' annotations are honoured, keep an Ingress from being served, or are named."""
+
+import pytest
+import yaml
+
+from edgek.api.decoding.validation import warnings
+from edgek.api.ingress import Ingress
+from edgek.api.kinds.ingress_annotations import NOBODY, ignored_message, read
+from edgek.network.routes.merge import routes
+from edgek.network.routes.model import CLOSED, Refuse
+from edgek.status.behaviours.registry import settled
+from tests.support.controllerkit import Bench, deployment_yaml, service_yaml
+from tests.unit.controllers.networking.test_ingress import CLASS, by_place, ingress_yaml, state
+
+NGINX = "nginx.ingress.kubernetes.io/"
+ALLOW = f"{NGINX}whitelist-source-range"
+ROOT = "web.test/ Prefix web:80"
+
+
+def with_annotations(text: str, annotations: dict[str, str]) -> str:
+    doc = yaml.safe_load(text)
+    doc["metadata"]["annotations"] = annotations
+    return yaml.safe_dump(doc)
+
+
+def annotated(name: str, annotations: dict[str, str], *rules: str, more: str = "") -> str:
+    return with_annotations(ingress_yaml(name, *rules, more=more), annotations)
+
+
+@pytest.fixture
+def bench() -> Bench:
+    made = Bench()
+    made.apply(service_yaml("web"), deployment_yaml(replicas=0))
+    made.settle()
+    return made
+
+
+def verdict(bench: Bench, name: str = "site"):
+    bench.settle()
+    return settled(bench.snapshot.get(Ingress, "default", name), bench.snapshot, bench.now)
+
+
+RESTRICTING = f"""
+{NGINX}auth-type {NGINX}auth-url {NGINX}auth-tls-secret {NGINX}configuration-snippet
+{NGINX}server-snippet {NGINX}enable-modsecurity ingress.kubernetes.io/auth-secret
+nginx.org/basic-auth-secret nginx.org/location-snippets nginx.org/policies nginx.com/jwt-key
+appprotect.f5.com/app-protect-enable traefik.ingress.kubernetes.io/router.middlewares
+traefik.ingress.kubernetes.io/router.tls.options traefik.ingress.kubernetes.io/router.entrypoints
+haproxy.org/auth-type haproxy.org/backend-config-snippet haproxy.org/client-ca
+haproxy-ingress.github.io/oauth haproxy-ingress.github.io/config-backend haproxy.org/src-ip-header
+haproxy-ingress.github.io/waf konghq.com/plugins konghq.com/methods konghq.com/override
+alb.ingress.kubernetes.io/auth-idp-oidc alb.ingress.kubernetes.io/security-groups
+alb.ingress.kubernetes.io/mutual-authentication alb.ingress.kubernetes.io/conditions.web
+alb.ingress.kubernetes.io/wafv2-acl-arn k8s.apisix.apache.org/http-block-methods
+ingress.pomerium.io/allowed_users zalando.org/skipper-filter example.com/ip-whitelist
+"""
+HARMLESS = f"""
+{NGINX}proxy-buffering {NGINX}auth-cache-key {NGINX}cors-allow-methods {NGINX}limit-whitelist
+{NGINX}enable-access-log projectcontour.io/response-timeout alb.ingress.kubernetes.io/ssl-policy
+alb.ingress.kubernetes.io/scheme cert-manager.io/subject-organizations
+"""
+
+
+@pytest.mark.parametrize("key", RESTRICTING.split())
+def test_a_restriction_that_cannot_be_enforced_lets_nobody_in(key: str):
+    found = read({key: "x"})
+    ((reason, message),) = found.refusals
+    assert (found.access, reason) == (NOBODY, "AccessUnsupported")
+    assert key in message
+
+
+@pytest.mark.parametrize(
+    ("key", "value"),
+    [
+        *((key, "x") for key in HARMLESS.split()),
+        (f"{NGINX}enable-global-auth", "false"),
+        ("nginx.org/rewrite-target", "/"),
+        ("haproxy.org/server-proto", "h1"),
+        (f"{NGINX}ssl-passthrough", "false"),
+        ("traefik.ingress.kubernetes.io/router.entrypoints", "websecure"),
+    ],
+)
+def test_other_annotations_of_controllers_are_named(key: str, value: str):
+    found = read({key: value, "example.com/author": "x", "auth": "x"}, frozenset("/"))
+    assert (found.access, found.refusals, found.ignored) == (None, (), (key,))
+
+
+@pytest.mark.parametrize(("name", "other"), [("web", 443), ("websecure", 80)])
+def test_one_entry_point_is_told_that_the_other_port_is_served(name: str, other: int):
+    given = {"traefik.ingress.kubernetes.io/router.entrypoints": name}
+    said = ignored_message(read(given))
+    assert said.startswith(f"it is also served on port {other},")
+    both = ignored_message(read({**given, f"{NGINX}app-root": "/x"}))
+    assert both == f"edgek ignores annotation {NGINX}app-root; {said}"
+
+
+@pytest.mark.parametrize("value", ["", " , ", "lan", "10.0.0.0/33", "fe80::1%x", "::1 !::2", "1"])
+def test_a_wrong_allow_list_lets_nobody_in(value: str):
+    found = read({ALLOW: value})
+    assert (found.access, found.refusals[0][0]) == (NOBODY, "SourceRangeInvalid")
+
+
+def test_an_ingress_that_is_not_served_says_why_until_it_is_corrected(bench: Bench):
+    bench.apply(annotated("site", {f"{NGINX}auth-type": "basic", ALLOW: "192.0.2.0/24"}, ROOT))
+    assert verdict(bench).state == "Unsettled"
+    assert f"{NGINX}auth-type" in verdict(bench).reason
+    assert state(bench) == [(80, "AccessUnsupported")]
+    bench.apply(annotated("site", {ALLOW: "192.0.2.0/24"}, ROOT))
+    assert verdict(bench).state == "Settled"
+    assert state(bench) == [(80, None)]
+
+
+@pytest.mark.parametrize(
+    ("key", "value"),
+    [
+        *((f"{NGINX}backend-protocol", value) for value in ("FCGI", "AJP")),
+        (f"{NGINX}ssl-passthrough", "true"),
+        ("nginx.org/ssl-services", "web"),
+        ("haproxy.org/server-ssl", "true"),
+        ("alb.ingress.kubernetes.io/backend-protocol-version", "GRPC"),
+    ],
+)
+def test_a_backend_that_expects_another_protocol_gets_no_plain_http(bench: Bench, key, value):
+    bench.apply(annotated("site", {key: value}, ROOT))
+    assert verdict(bench).state == "Unsettled"
+    assert key in verdict(bench).remedy
+    assert state(bench) == [(80, "ProtocolUnsupported")]
+    assert by_place(routes(bench.snapshot))["web.test/"].filters == (Refuse(503),)
+
+
+def test_an_ignored_annotation_is_named_in_an_event_and_in_the_verdict(bench: Bench):
+    bench.apply(annotated("site", {f"{NGINX}enable-cors": "true"}, ROOT))
+    said = f"edgek ignores annotation {NGINX}enable-cors"
+    assert (verdict(bench).state, verdict(bench).reason) == ("Settled", said)
+    assert said in [event["message"] for event in bench.store.list("Event").docs]
+
+
+def test_warnings_fit_a_header():
+    doc = yaml.safe_load(annotated("site", {ALLOW: "\x1b\u202eé", f"{NGINX}app-root": "/a"}, ROOT))
+    wrong, ignored = warnings(doc)
+    assert wrong.isascii()
+    assert wrong.isprintable()
+    assert ignored == f"Ingress site: edgek ignores annotation {NGINX}app-root"
+    assert list(warnings({"kind": "Service"})) == []
+
+
+def test_a_restricted_ingress_takes_its_path_from_an_older_open_one(bench: Bench):
+    bench.apply(annotated("older", {}, ROOT))
+    bench.advance(5)
+    bench.apply(annotated("site", {ALLOW: "192.0.2.0/24"}, ROOT))
+    assert verdict(bench).state == "Settled"
+    assert "restricts access" in verdict(bench, "older").reason
+    assert by_place(routes(bench.snapshot))["web.test/"].restricted
+
+
+def test_a_restriction_of_the_whole_host_closes_its_other_ingresses(bench: Bench):
+    bench.apply(annotated("site", {}, "web.test/a Prefix web:80", "b.test/ Prefix web:80"))
+    bench.apply(annotated("certs", {f"{NGINX}auth-tls-secret": "default/ca"}, ROOT))
+    assert verdict(bench).state == "Unsettled"
+    found = by_place(routes(bench.snapshot))
+    assert (found["web.test/a/"].filters, found["b.test/"].filters) == ((CLOSED,), ())
+
+
+def test_a_restriction_on_the_service_closes_its_routes(bench: Bench):
+    bench.apply(with_annotations(service_yaml("web"), {"konghq.com/plugins": "key-auth"}))
+    bench.apply(annotated("site", {}, ROOT))
+    assert "konghq.com/plugins of Service web" in verdict(bench).reason
+    assert by_place(routes(bench.snapshot))["web.test/"].filters == (CLOSED,)
+
+
+def test_a_default_backend_is_restricted_too(bench: Bench):
+    backend = "defaultBackend: {service: {name: web, port: {number: 80}}}"
+    bench.apply(annotated("site", {f"{NGINX}auth-url": "http://login.test"}, more=backend))
+    assert by_place(routes(bench.snapshot))["/"].filters == (CLOSED,)
+
+
+def test_the_old_class_annotation(bench: Bench):
+    bench.apply(annotated("site", {"kubernetes.io/ingress.class": "nginx"}, ROOT))
+    assert "kubernetes.io/ingress.class" in verdict(bench).reason
+    assert by_place(routes(bench.snapshot)) == {}
+    bench.apply(CLASS.format(name="nginx", usual="false", controller="edgek.dev/ingress"))
+    assert (verdict(bench).state, verdict(bench).reason) == ("Settled", "")
+    assert list(by_place(routes(bench.snapshot))) == ["web.test/"]

@@ -1,0 +1,29 @@
+"""Stored points that were fetched from another store keep their origin."""
+
+import json
+from datetime import UTC, datetime
+from pathlib import Path
+
+import pytest
+
+from edgek.api.codec import structure_lenient
+from edgek.cli.projects import choice, common
+from edgek.client.failure import Failure
+from edgek.cluster.cache.index import Index
+from edgek.projects.project import Project
+from edgek.status.reports import project_reports
+
+FIXTURE = Path(__file__).parents[4] / "fixtures/history/fetched.json"
+
+
+def test_a_stored_point_of_another_cluster_is_marked_and_passed_over():
+    objects = Index()
+    for doc in json.loads(FIXTURE.read_text()):
+        objects.put(structure_lenient(doc))
+    history = project_reports.history_of(Project("default", objects))
+    reasons = ["from a replica", "from a backup", "from ANOTHER CLUSTER's backup"]
+    assert list(map(common.reason, history["items"])) == reasons
+    chosen, passed_over = choice.newest(history, datetime(2027, 1, 1, tzinfo=UTC))
+    assert [chosen, *passed_over] == history["items"][1:]
+    with pytest.raises(Failure, match="its oldest is from-replica-20261230-200000 of"):
+        choice.newest(history, datetime(2026, 1, 1, tzinfo=UTC))

@@ -1,0 +1,186 @@
+"""Updates for which no whole restore point can be taken, with the real controllers."""
+
+import pytest
+from attrs import evolve
+
+from edgek.api.apps import Deployment
+from edgek.api.kinds.restorepoint import RestorePoint
+from edgek.api.stored import digests
+from edgek.api.stored.restarts import CONFIG_HASH
+from edgek.controllers.runtime.writes import edit
+from edgek.projects.updates.attempts import coverage, groups, partial_points
+from edgek.projects.updates.points import retention
+from edgek.storage.attempts import group_work as storage
+from tests.support.controllerkit import NODE
+from tests.support.groupkit import database
+from tests.support.storagekit import manifest
+from tests.unit.projects.updates.test_history import MOVED, NEW, OLD, Site, service
+
+pytestmark = pytest.mark.slow
+
+DOCUMENTS = {"hostPath": {"path": "/home/pi/Documents"}}
+
+
+def db(number=1, value="a"):
+    return service("db", number, value, volume={"persistentVolumeClaim": {"claimName": "tables"}})
+
+
+def answers(**points):
+    spec = {"targets": {"selector": {}}, "restorePoints": points}
+    return manifest("WorkloadPolicy", "restore-points", "edgek.dev/v1", spec=spec)
+
+
+class Host(Site):
+    """A project with a history. Its node's snapshots fail with the marks in `failure`."""
+
+    failure = None
+
+    def __init__(self, *, ruled=False, **web):
+        self.web = web
+        super().__init__(database()[0], db(), service("web", **web), ruled=ruled)
+        self.up(db())
+
+    def edit_tag(self):
+        self.up(service("web", 2, **self.web))
+
+    def lacked(self):
+        return [point.spec.lacks for point in self.snapshot.list(RestorePoint)]
+
+    def cautions(self):
+        verdicts = (self.verdict(self.deployment(name)) for name in ("db", "web"))
+        return [str(it) for verdict in verdicts for it in verdict.warnings if "no copy" in str(it)]
+
+    def _turn(self):
+        step = storage.step_of("default", "project", NODE, self.snapshot)
+        if not (step and self.failure) or partial_points.left_out(step.attempt, self.snapshot):
+            return super()._turn()
+        if step.group.phase == "Fetching":
+            return False
+        for old in step.volumes.values():
+            marks = evolve(
+                groups.marks_of(old, step.group),
+                problem=f"{step.group.snapshot} Stopping: the disk is full",
+                scope=partial_points.scope("default", self.snapshot),
+                **self.failure,
+            )
+            self.commit(*edit(old, groups.with_marks(old, step.group, marks)))
+        return True
+
+
+def test_an_edit_goes_ahead_with_a_warning_and_is_not_rewound():
+    host = Host(volume=DOCUMENTS)
+    host.edit_tag()
+    assert (host.running(), host.lacked()) == (NEW, [("/home/pi/Documents",)])
+    (caution,) = host.cautions()
+    assert "--leave-out /home/pi/Documents" in caution
+    host.advance(10)
+    host.crash("web")
+    host.work()
+    assert host.state().phase == "Probation"
+    assert "nothing is rewound" in host.verdict(host.deployment("web")).reason
+    host.apply(answers(leaveOut=["/home/pi/Documents"]))
+    assert host.cautions() == []
+
+
+def test_an_edit_of_a_project_without_claims_is_not_rolled_back_onto_its_folder():
+    host = Site(service("web", volume=DOCUMENTS))
+    host.up(service("web", 2, volume=DOCUMENTS))
+    host.advance(10)
+    host.crash("web")
+    host.work()
+    assert host.started == ["web:2"]
+
+
+def test_with_a_kept_answer_a_crash_rewinds():
+    host = Host(volume=DOCUMENTS)
+    host.apply(answers(leaveOut=["/home/pi/Documents"]))
+    host.edit_tag()
+    host.advance(10)
+    host.crash("web")
+    assert (host.state().phase, host.cautions()) == ("Reverting", [])
+
+
+@pytest.mark.parametrize("ruled", [False, True])
+def test_any_other_update_waits_for_an_answer_while_edits_pass(ruled):
+    host = Host(volume=DOCUMENTS, ruled=ruled)
+    old = host.deployment("web")
+    host.commit(*edit(old, digests.taken(old, {"web:1": MOVED}, NODE)))
+    host.work()
+    host.up(db(value="b"), service("web", value="b", volume=DOCUMENTS))
+    assert "`edgek data -n default --leave-out /home/pi/Documents`" in host.state().remedy
+    assert {pod.metadata.annotations[CONFIG_HASH] for pod in host.live()} == {"b"}
+    host.apply(answers(leaveOut=["/home/pi"]))
+    host.work()
+    assert digests.STAMP not in host.pod_of("web").metadata.annotations
+    host.apply(answers(leaveOut=["/home/pi/Documents"]))
+    host.work()
+    assert MOVED in host.pod_of("web").metadata.annotations[digests.STAMP]
+
+
+def test_a_media_folder_holds_no_unattended_update():
+    host = Host(volume={"hostPath": {"path": "/mnt/movies"}}, ruled=True)
+    host.edit_tag()
+    assert (host.running(), host.lacked()) == (NEW, [("/mnt/movies",)])
+
+
+@pytest.mark.parametrize(
+    ("failure", "name", "lacked"),
+    [
+        ({"lacks_room": False}, "tables", ("tables",)),
+        ({"lacks_room": True, "fits_without": ["tables"]}, "tables", ("tables",)),
+        ({"lacks_room": True, "fits_without": ["tables/library"]}, "tables/library", ()),
+    ],
+)
+def test_an_edit_goes_ahead_after_a_failed_snapshot(failure, name, lacked):
+    host = Host()
+    host.failure = failure
+    host.edit_tag()
+    assert (host.running(), host.lacked()) == (NEW, [lacked])
+    assert f"no copy of {name} (the disk is full)" in host.cautions()[0]
+
+
+def test_the_last_whole_point_does_not_give_way_to_partial_ones():
+    host = Host()
+    for number in (2, 3, 4):
+        host.up(service("web", number))
+        host.work(600)
+        host.failure = {"lacks_room": False}
+    assert host.lacked() == [(), ("tables",), ("tables",)]
+    expendable = retention.expendable("default", host.snapshot)
+    assert [point.spec.lacks for point in expendable] == [("tables",)]
+
+
+def test_a_lack_of_room_needs_an_answer_each_time():
+    host = Host(ruled=True)
+    host.failure = {"lacks_room": True, "fits_without": ["tables"]}
+    host.edit_tag()
+    assert (host.running(), host.why_held(host.pod_of("db"))) == (OLD, "")
+    assert "--leave-out tables --once`" in host.state().remedy
+    occasion = coverage.occasion("default", host.snapshot)
+    host.apply(answers(leaveOutOnce=["tables"], occasion=occasion))
+    host.work()
+    host.work(600)
+    assert (host.running(), host.state().phase) == (NEW, "Passed")
+    host.up(service("web", 3))
+    assert (host.running(), host.state().phase) == (NEW, "Waiting")
+
+
+@pytest.mark.parametrize("trouble", ["stopped", "unhealthy", "no job"])
+def test_an_edit_waits_for_no_other_service(trouble):
+    host = Host(needs="db=healthy")
+    if trouble == "stopped":
+        host.edit(Deployment, "db", lambda doc: doc["spec"].update(replicas=0))
+    elif trouble == "unhealthy":
+        host.run_pod(host.pod_of("db"), ready=False)
+    else:
+        host.web = {"needs": "migrate=completed"}
+    host.edit_tag()
+    assert (host.pod_of("web").spec.containers[0].image, host.lacked()) == ("web:2", [()])
+
+
+def test_a_project_that_is_down_keeps_its_claims_and_lacks():
+    host = Host(volume=DOCUMENTS)
+    host.down()
+    covered = coverage.of("default", host.snapshot)
+    assert [claim.name for claim in covered.claims] == ["tables"]
+    assert covered.lack_names() == ("/home/pi/Documents",)

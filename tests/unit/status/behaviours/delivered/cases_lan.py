@@ -1,0 +1,50 @@
+"""A pod's LAN address."""
+
+from edgek.api.codec import unstructure_part
+from edgek.api.kinds.workloadpolicy import LAN_ADDRESS
+from edgek.api.machinery import times
+from edgek.cluster.store.api import PutStatus
+from tests.support.controllerkit import deployment_yaml
+from tests.support.storagekit import report
+from tests.unit.status.behaviours.delivered.case import Case, applied, steps
+from tests.unit.status.behaviours.delivered.cases_policies import policy
+
+WEB = applied(
+    policy(lan={"address": "dhcp"}),
+    deployment_yaml(replicas=1, extra="  strategy: {type: Recreate}\n"),
+    wait_s=60,
+)
+
+
+def grant(cluster):
+    report(cluster, "n2", grants=[{"type": "lan", "options": {"interface": "eth0"}}])
+    cluster.serve()
+
+
+def told(status, reason=None, message=None):
+    def step(cluster):
+        (pod,) = cluster.live()
+        doc, at = unstructure_part(pod.status), times.epoch_to_wire(cluster.now)
+        new = {"type": LAN_ADDRESS, "status": status, "reason": reason, "message": message}
+        others = [c for c in doc["conditions"] if c["type"] != LAN_ADDRESS]
+        doc["conditions"] = [*others, {**new, "lastTransitionTime": at}]
+        cluster.commit(PutStatus(pod.key, doc, uid=pod.metadata.uid))
+        cluster.advance(60)
+
+    return step
+
+
+CASES = (
+    Case(
+        kind="Deployment", field="A WorkloadPolicy's `lan`", when="No host has the grant.",
+        healthy=applied(), broken=WEB, mended=grant,
+        words="a grant for a LAN address", remedy="sudo edgek host lan INTERFACE",
+    ),
+    Case(
+        kind="Deployment", field="A WorkloadPolicy's `lan`",
+        when="The pod has not got its address for 30 s.",
+        healthy=steps(grant, WEB, told("True")), mended=told("True"),
+        broken=told("False", "InUse", "it has no LAN address"),
+        words="it has no LAN address", remedy="edgek edit workloadpolicy/web",
+    ),
+)  # fmt: skip

@@ -1,0 +1,81 @@
+"""Address pools, their advertisements, and the LoadBalancers that they serve."""
+
+from edgek.api.core import Node, Service
+from tests.support.storagekit import manifest, report
+from tests.unit.status.behaviours.delivered.case import WARNING, Case, applied, steps
+from tests.unit.status.behaviours.delivered.cases_routes import SITE, patched
+
+METALLB = "metallb.io/v1beta1"
+
+
+def pool(name="web", addresses="192.0.2.200/31", **spec):
+    return manifest("IPAddressPool", name, METALLB, spec={"addresses": [addresses], **spec})
+
+
+def advertisement(**spec):
+    return applied(manifest("L2Advertisement", "web", METALLB, spec=spec), wait_s=60)
+
+
+def balancer(pool_name=""):
+    notes = f"annotations: {{metallb.io/address-pool: '{pool_name}'}}"
+    service = SITE[1].replace("name: web", f"name: web, {notes}", 1)
+    return applied(SITE[0], f"{service}  type: LoadBalancer\n")
+
+
+def host_inside(cluster):
+    report(cluster, "n2", addresses=[{"type": "InternalIP", "address": "192.0.2.201"}])
+
+
+def network_says(message):
+    def step(cluster):
+        ready = cluster.doc(Node, "n2", "")["status"]["conditions"]
+        said = {"type": "NetworkUnavailable", "status": "False", "message": message}
+        said["reason"] = "PeersNotReached" if message else "NetworkReady"
+        report(cluster, "n2", conditions=[*(c for c in ready if c["type"] != said["type"]), said])
+
+    return step
+
+
+ELSEWHERE = "is not announced: it is not in any of this host's networks"
+OTHER = applied(pool("other", "192.0.2.210/32"))
+NONE_SERVES = "No IPAddressPool serves it, or the one that it names is missing."
+CASES = (
+    Case(
+        kind="IPAddressPool", field="`addresses`", when="They include a host's own address.",
+        healthy=applied(pool(), wait_s=60), broken=host_inside, state=WARNING, words="host n2",
+        mended=applied(pool(addresses="192.0.2.200/32")),
+    ),
+    Case(
+        kind="L2Advertisement", field="`ipAddressPools`", when="One of them does not exist.",
+        healthy=advertisement(), broken=advertisement(ipAddressPools=["web"]), state=WARNING,
+        words="no IPAddressPool 'web'", mended=applied(pool()),
+    ),
+    Case(
+        kind="L2Advertisement", field="`nodeSelectors`", when="They match no eligible node.",
+        healthy=advertisement(nodeSelectors=[{"matchLabels": {"kubernetes.io/hostname": "n1"}}]),
+        broken=advertisement(nodeSelectors=[{"matchLabels": {"wired": "yes"}}]),
+        words="match no node", mended=advertisement(),
+    ),
+    Case(
+        kind="Service", field="`type: LoadBalancer`", when=NONE_SERVES, healthy=applied(pool()),
+        broken=balancer("other"), words="no IPAddressPool 'other'", mended=OTHER,
+    ),
+    Case(
+        kind="Service", field="`type: LoadBalancer`", when=NONE_SERVES,
+        healthy=applied(pool(autoAssign=False)), broken=balancer(), words="autoAssign",
+        remedy="metallb.io/address-pool", mended=balancer("web"),
+    ),
+    Case(
+        kind="Service", field="annotations", when="Its address is not of the pool that they name.",
+        healthy=steps(applied(pool()), balancer("web")), words="it keeps 192.0.2.200",
+        broken=applied(pool(addresses="192.0.2.220/31")), mended=patched(Service),
+    ),
+    Case(
+        kind="Service", field="`type: LoadBalancer`",
+        when="Its address is in no pool, or its IPAddressPool is not on the hosts' LAN.",
+        healthy=steps(applied(pool()), balancer(), network_says(f"192.0.2.20 {ELSEWHERE}")),
+        broken=network_says(f"192.0.2.20 {ELSEWHERE}; 192.0.2.200 {ELSEWHERE}"),
+        words=f"on node n2, 192.0.2.200 {ELSEWHERE}", remedy="move-address",
+        mended=network_says(""),
+    ),
+)  # fmt: skip

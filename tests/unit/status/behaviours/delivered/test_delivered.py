@@ -1,0 +1,64 @@
+"""Every kind says when it does not deliver what it was asked for, and only then."""
+
+import re
+
+import pytest
+
+from edgek.api.meta import ObjectKey
+from edgek.api.registry import KINDS
+from edgek.cli.verbs import VERBS
+from edgek.status.behaviours.registry import BEHAVIOURS, settled, summary
+from tests.support.storagekit import three_nodes
+from tests.unit.status.behaviours.delivered.case import WARNING, every_case
+from tests.unit.status.behaviours.delivered.table import NO_CASE, PAGE, render
+
+pytestmark = pytest.mark.slow
+
+CASES = every_case()
+
+
+def verdict(cluster, case):
+    namespace = "default" if KINDS.by_name[case.kind].namespaced else ""
+    obj = cluster.snapshot.find(ObjectKey(case.kind, namespace, case.name))
+    assert obj is not None, f"{case.kind} {case.name} does not exist"
+    return settled(obj, cluster.snapshot, cluster.now)
+
+
+def complaints(cluster):
+    return {c.source: c.reason for c in summary(cluster.snapshot, cluster.now).causes}
+
+
+@pytest.mark.parametrize("case", CASES, ids=lambda case: f"{case.kind}-{case.words}")
+def test_a_fault_is_told_with_its_remedy(case):
+    cluster = three_nodes()
+    case.healthy(cluster)
+    assert complaints(cluster) == {}
+
+    case.broken(cluster)
+    found = verdict(cluster, case)
+    assert found.state == ("Settled" if case.state == WARNING else case.state), found.reason
+    text, remedy = found.reason, found.remedy
+    if case.state == WARNING:
+        ((text, remedy),) = ((warning.text, warning.remedy) for warning in found.warnings)
+    assert case.words in text
+    assert case.remedy in remedy
+    assert {key.kind for key in found.causes} == set(case.causes)
+    if case.state in ("Unsettled", WARNING):
+        assert remedy
+        assert set(re.findall(r"(?:`|: |sudo )edgek ([a-z-]+)", remedy)) <= VERBS.keys()
+    elif case.state == "Settled":
+        assert complaints(cluster) == {}
+
+    if case.mended is not None:
+        case.mended(cluster)
+        assert complaints(cluster) == {}
+
+
+def test_every_kind_has_a_case_or_a_reason_for_none():
+    assert sorted([*{case.kind for case in CASES}, *NO_CASE]) == sorted(BEHAVIOURS)
+
+
+def test_the_manual_shows_the_cases():
+    assert PAGE.read_text() == render(), (
+        "run: python -m tests.unit.status.behaviours.delivered.table"
+    )
