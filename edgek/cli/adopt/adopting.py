@@ -18,7 +18,6 @@ from edgek.api.document import Doc
 from edgek.cli.adopt import (
     cluster,
     console,
-    docker,
     go_back,
     grants,
     groups,
@@ -31,14 +30,15 @@ from edgek.cli.adopt import (
 )
 from edgek.cli.adopt.checks import findings, mentions, trial, visitor
 from edgek.cli.adopt.checks.visitor import Check, Visitor
-from edgek.cli.adopt.docker import Container
 from edgek.cli.adopt.plan import Plan
-from edgek.cli.adopt.record import ADOPTED, ADOPTING, IN_DOCKER, Record
 from edgek.cli.adopt.traefik import replacement
 from edgek.client.failure import Failure
 from edgek.errors import EdgekError
 from edgek.host.install import packages
 from edgek.host.install.system import STATE
+from edgek.procedures.docker import docker
+from edgek.procedures.docker.docker import Container
+from edgek.procedures.docker.record import ADOPTED, ADOPTING, IN_DOCKER, Record
 from edgek.projects.compose.draft import dns_name
 from edgek.util.humanize import binary_size
 

@@ -10,7 +10,6 @@ from edgek.api.document import Doc
 from edgek.api.stored import project_record
 from edgek.api.stored.project_record import ProjectRecord
 from edgek.cli.adopt import console
-from edgek.cli.adopt.record import ADOPTING, TOKEN, Record
 from edgek.cli.host.image import PATH as IMAGES
 from edgek.cli.manifests import survey
 from edgek.cli.manifests.compose import local_node
@@ -19,6 +18,7 @@ from edgek.client import kinds
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.client.watching import Deadline
+from edgek.procedures.docker.record import ADOPTING, TOKEN, Record
 from edgek.projects.compose.host import Host
 from edgek.projects.membership import compose_project
 

@@ -9,14 +9,15 @@ from collections.abc import Mapping, Sequence
 import click
 
 from edgek.cli import options
-from edgek.cli.adopt import cluster, console, docker, portainer, record
+from edgek.cli.adopt import cluster, console, portainer
 from edgek.cli.adopt.adopting import Adoption
-from edgek.cli.adopt.docker import Container
-from edgek.cli.adopt.record import IN_DOCKER, Record
 from edgek.cli.adopt.returning import Return
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.host.install import units
+from edgek.procedures.docker import docker, record
+from edgek.procedures.docker.docker import Container
+from edgek.procedures.docker.record import IN_DOCKER, Record
 
 
 @click.command(

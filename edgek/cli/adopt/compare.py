@@ -7,8 +7,8 @@ import re
 from collections.abc import Iterator
 
 from edgek.api.document import Doc
-from edgek.cli.adopt.docker import Container
 from edgek.host.runtime import image_names
+from edgek.procedures.docker.docker import Container
 from edgek.projects.compose.project import Project
 
 

@@ -14,7 +14,6 @@ from typing import NamedTuple
 
 from edgek.api.grant import DOCKER, UFW, host_command
 from edgek.cli.adopt import cluster
-from edgek.cli.adopt.docker import Container
 from edgek.cli.adopt.plan import Plan
 from edgek.cli.adopt.traefik import replacement
 from edgek.cli.grants import docker as docker_grant
@@ -32,6 +31,7 @@ from edgek.network.foreign import filter_chains
 from edgek.network.nftables.expressions import IPV6
 from edgek.network.nftables.nfnl import Netfilter
 from edgek.network.nftables.verdicts import TCP, UDP, Packet
+from edgek.procedures.docker.docker import Container
 
 _PROTOCOLS = {"tcp": TCP, "udp": UDP}
 _WORLD_IPV6, _HOST_IPV6 = "2001:db8:1::1", "2001:db8::1"

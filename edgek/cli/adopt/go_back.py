@@ -27,10 +27,8 @@ from edgek.api.kinds.restorepoint import BEFORE_UPDATE, ProjectHistory, RestoreP
 from edgek.api.stored import digests, point_requests
 from edgek.api.stored.update_record import as_run
 from edgek.api.workload import Workload
-from edgek.cli.adopt import cluster, console, docker, links
+from edgek.cli.adopt import cluster, console, links
 from edgek.cli.adopt.console import Say
-from edgek.cli.adopt.docker import Container
-from edgek.cli.adopt.record import ADOPTING, GOING_BACK, IN_DOCKER, STARTING_DOCKER, Record
 from edgek.cli.manifests import projects
 from edgek.cli.manifests.compose import local_node
 from edgek.cli.output.bar import progress_bar
@@ -42,6 +40,9 @@ from edgek.client.http import Client
 from edgek.client.watching import Deadline, condition_is
 from edgek.host.install.record import remove
 from edgek.host.runtime import image_names
+from edgek.procedures.docker import docker
+from edgek.procedures.docker.docker import Container
+from edgek.procedures.docker.record import ADOPTING, GOING_BACK, IN_DOCKER, STARTING_DOCKER, Record
 from edgek.projects.compose.draft import SERVICE, dns_name
 from edgek.projects.compose.host import Held
 from edgek.storage import archive, programs

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
-from edgek.cli.adopt.docker import Container
 from edgek.cli.adopt.traefik import configuration
+from edgek.procedures.docker.docker import Container
 
 Ties = Mapping[str, Collection[str]]  # by project; those that have a tie in common move together
 

@@ -20,9 +20,8 @@ from typing import IO, NamedTuple
 from urllib.parse import urlencode
 
 from edgek.api.document import Doc
-from edgek.cli.adopt import cluster, docker
+from edgek.cli.adopt import cluster
 from edgek.cli.adopt.console import Say
-from edgek.cli.adopt.docker import Container
 from edgek.cli.compose.images.pull import PATH as UPDATES
 from edgek.cli.host.image import CHUNK_BYTES, PATH
 from edgek.cli.manifests.compose import local_node
@@ -33,6 +32,8 @@ from edgek.controllers.scheduling.images import runs
 from edgek.host.runtime import image_names
 from edgek.host.runtime.image_names import BY_DIGEST, repository, storable
 from edgek.images.architectures import OWN, normalised
+from edgek.procedures.docker import docker
+from edgek.procedures.docker.docker import Container
 from edgek.projects.compose.project import Project
 
 _SOURCE = "containerd.io/distribution.source."  # followed by a registry's host, without its port

@@ -14,11 +14,11 @@ from datetime import datetime
 from pathlib import Path
 from typing import NamedTuple
 
-from edgek.cli.adopt import docker
-from edgek.cli.adopt.docker import Container
-from edgek.cli.adopt.record import Record
 from edgek.client.failure import Failure
 from edgek.host.install.grants.refusals import why_not_granted
+from edgek.procedures.docker import docker
+from edgek.procedures.docker.docker import Container
+from edgek.procedures.docker.record import Record
 from edgek.util.safe_text import shown
 
 LINKS_MAX = 255  # Docker follows no more than these in one path.

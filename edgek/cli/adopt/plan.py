@@ -12,14 +12,14 @@ from attrs import Factory, define, evolve
 from edgek.api.document import Doc
 from edgek.api.stored.digests import FIRST
 from edgek.cli.adopt import cluster, console, images, source
-from edgek.cli.adopt.docker import Container
 from edgek.cli.adopt.images import Image
-from edgek.cli.adopt.record import Record
 from edgek.cli.manifests.compose import local_node
 from edgek.cli.output import formats as output
 from edgek.client.failure import Failure
 from edgek.errors import FieldError, Invalid
 from edgek.host.runtime.image_names import BY_DIGEST
+from edgek.procedures.docker.docker import Container
+from edgek.procedures.docker.record import Record
 from edgek.projects.compose.draft import Site, dns_name
 from edgek.projects.compose.host import Host, Ungranted
 from edgek.projects.compose.translate import translate

@@ -16,13 +16,13 @@ from edgek.cli.adopt import (
     trust,
     volumes,
 )
-from edgek.cli.adopt.docker import Container
 from edgek.cli.adopt.plan import Plan, as_failure
-from edgek.cli.adopt.record import IN_DOCKER, Record
 from edgek.cli.adopt.traefik import replacement
 from edgek.cli.manifests.compose import local_node
 from edgek.client.failure import Failure
 from edgek.errors import Invalid
+from edgek.procedures.docker.docker import Container
+from edgek.procedures.docker.record import IN_DOCKER, Record
 from edgek.projects.compose.draft import dns_name
 
 

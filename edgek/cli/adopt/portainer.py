@@ -20,9 +20,10 @@ from pathlib import Path
 
 from attrs import define, field
 
-from edgek.cli.adopt import docker, variables
-from edgek.cli.adopt.docker import LABEL, Container
+from edgek.cli.adopt import variables
 from edgek.client.failure import Failure
+from edgek.procedures.docker import docker
+from edgek.procedures.docker.docker import LABEL, Container
 from edgek.projects.compose.names import Purpose, files_in
 from edgek.projects.compose.reading import loading
 from edgek.projects.compose.reading.values import Report

@@ -22,7 +22,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from edgek.api.document import Doc
-from edgek.cli.adopt import cluster, console, docker
+from edgek.cli.adopt import cluster, console
 from edgek.cli.adopt.console import Say
 from edgek.cli.adopt.images import Image
 from edgek.cli.objects.data.registry_login import DOCKER_HUB, KEY
@@ -30,6 +30,7 @@ from edgek.client.failure import Failure
 from edgek.host.install import system
 from edgek.host.runtime import image_names, registries
 from edgek.host.runtime.credentials import CONFIG_JSON
+from edgek.procedures.docker import docker
 from edgek.projects.compose.names import dns_name
 from edgek.util import atomic
 from edgek.util.classes import field, frozen

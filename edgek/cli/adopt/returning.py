@@ -7,13 +7,14 @@ from collections.abc import Collection, Mapping, Sequence
 
 from attrs import Factory, define
 
-from edgek.cli.adopt import console, docker, go_back, groups
+from edgek.cli.adopt import console, go_back, groups
 from edgek.cli.adopt.checks import visitor
 from edgek.cli.adopt.checks.visitor import Visitor
-from edgek.cli.adopt.docker import Container
-from edgek.cli.adopt.record import ADOPTED, IN_DOCKER, Record
 from edgek.cli.adopt.traefik import replacement
 from edgek.client.failure import Failure
+from edgek.procedures.docker import docker
+from edgek.procedures.docker.docker import Container
+from edgek.procedures.docker.record import ADOPTED, IN_DOCKER, Record
 
 
 @define

@@ -10,9 +10,9 @@ from contextlib import suppress
 from functools import partial
 
 from edgek.cli.adopt import compare, images
-from edgek.cli.adopt.docker import Container
 from edgek.cli.adopt.portainer import Stack
 from edgek.client.failure import Failure
+from edgek.procedures.docker.docker import Container
 from edgek.projects.compose.names import files_in
 from edgek.projects.compose.project import Project
 from edgek.projects.compose.reading import loading, selection

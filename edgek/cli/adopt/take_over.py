@@ -8,16 +8,17 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 from edgek.api.document import Doc
-from edgek.cli.adopt import cluster, console, docker, images, volumes
+from edgek.cli.adopt import cluster, console, images, volumes
 from edgek.cli.adopt.console import Say
 from edgek.cli.adopt.plan import Plan
-from edgek.cli.adopt.record import ADOPTING, TOKEN, Record
 from edgek.cli.cluster.join import UNREACHABLE
 from edgek.cli.inspect.settling import UNSETTLED_EXIT, wait_settled
 from edgek.cli.volumes.places import Place
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.host.install import units
+from edgek.procedures.docker import docker
+from edgek.procedures.docker.record import ADOPTING, TOKEN, Record
 from edgek.projects.compose import own_files
 from edgek.sources.tree import Tree
 from edgek.storage.archive import Copied

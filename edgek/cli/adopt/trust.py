@@ -6,7 +6,7 @@ import os
 from collections.abc import Iterator, Sequence
 
 from edgek.api.document import Doc
-from edgek.cli.adopt.docker import Container
+from edgek.procedures.docker.docker import Container
 from edgek.projects.compose import needs
 from edgek.projects.compose.needs import Mount, Need
 from edgek.projects.compose.project import Project

@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 
 from edgek.api.document import Doc
 from edgek.api.machinery.places import FileSpot
-from edgek.cli.adopt.docker import Container
+from edgek.procedures.docker.docker import Container
 from edgek.projects.compose.reading.values import Report, Value
 from edgek.projects.compose.reading.variables import substitute
 

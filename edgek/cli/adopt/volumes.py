@@ -12,7 +12,7 @@ from pathlib import Path
 
 from edgek.api.document import Doc
 from edgek.api.kinds.persistentvolumeclaim import FOLDER
-from edgek.cli.adopt import cluster, docker
+from edgek.cli.adopt import cluster
 from edgek.cli.adopt.plan import Plan, Volume
 from edgek.cli.manifests.compose import local_node
 from edgek.cli.output.bar import progress_bar
@@ -20,6 +20,7 @@ from edgek.cli.volumes import session, snapshots
 from edgek.cli.volumes.places import Place
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.procedures.docker import docker
 from edgek.projects.compose.draft import dns_name
 from edgek.storage import archive
 from edgek.storage.archive import Copied

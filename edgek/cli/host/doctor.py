@@ -100,7 +100,7 @@ def _examine(file: Path | None) -> _Report:
 
 
 def _adopted() -> Iterator[Finding]:
-    from edgek.cli.adopt import docker, record
+    from edgek.procedures.docker import docker, record
 
     with suppress(OSError):  # Only root reads the records.
         records = record.read_all().values()

@@ -176,7 +176,7 @@ class Reading:
         if surveys and node:
             _check_home(written)
         if verb == "apply" and node and os.access(_DOCKER, os.W_OK):
-            from edgek.cli.adopt import docker
+            from edgek.procedures.docker import docker
 
             host = surveyed()[written[0].value["metadata"]["name"]]
             docker.refuse_its_data(

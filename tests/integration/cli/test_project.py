@@ -10,8 +10,8 @@ from attrs import evolve
 from edgek.api.kinds.restorepoint import ProjectHistory
 from edgek.api.stored.point_requests import DONE, requests_of
 from edgek.cli.adopt import go_back
-from edgek.cli.adopt.record import GOING_BACK, IN_DOCKER, Record
 from edgek.client.failure import Failure
+from edgek.procedures.docker.record import GOING_BACK, IN_DOCKER, Record
 from edgek.projects.updates.points import point_requests
 from edgek.server.context import caught_up
 from tests.integration.cli.test_verbs import Edgek

@@ -14,9 +14,9 @@ from functools import cache
 from ipaddress import IPv4Network
 from pathlib import PurePosixPath
 
-from edgek.cli.adopt import docker
-from edgek.cli.adopt.docker import Container
 from edgek.client.failure import Failure
+from edgek.procedures.docker import docker
+from edgek.procedures.docker.docker import Container
 from edgek.util.humanize import binary_size
 
 DIFF_S = 30.0

@@ -15,7 +15,7 @@ from contextlib import suppress
 from glob import glob
 from typing import NamedTuple
 
-from edgek.cli.adopt.docker import Container
+from edgek.procedures.docker.docker import Container
 
 CRONTABS = ("/etc/crontab", "/etc/anacrontab", "/etc/cron.d/*")
 USERS_CRONTABS = ("/var/spool/cron/crontabs/*", "/var/spool/cron/*")  # Each has its user's name.

@@ -9,9 +9,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from edgek.cli.adopt import docker
-from edgek.cli.adopt.docker import Container
 from edgek.client.failure import Failure
+from edgek.procedures.docker import docker
+from edgek.procedures.docker.docker import Container
 
 _LISTEN = "0A"  # the state in /proc/net/tcp
 

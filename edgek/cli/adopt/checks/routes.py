@@ -13,7 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from edgek.cli.adopt.checks import processes
-from edgek.cli.adopt.docker import Container
+from edgek.procedures.docker.docker import Container
 
 WEB_PORTS = (80, 443)
 ENTRIES_MAX = 2000  # of one mount, which may be a media library

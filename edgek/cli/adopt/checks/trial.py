@@ -21,9 +21,7 @@ from edgek.api.document import Doc
 from edgek.cli.adopt import cluster, console, grants
 from edgek.cli.adopt.checks import processes
 from edgek.cli.adopt.checks.processes import User
-from edgek.cli.adopt.docker import Container
 from edgek.cli.adopt.plan import Plan
-from edgek.cli.adopt.record import TOKEN
 from edgek.cli.host.image import PATH as IMAGES
 from edgek.cli.manifests.compose import local_node
 from edgek.client import kinds
@@ -33,6 +31,8 @@ from edgek.client.watching import Deadline
 from edgek.host.install import sample
 from edgek.host.mounts.folders import is_personal
 from edgek.host.mounts.table import Table, entries
+from edgek.procedures.docker.docker import Container
+from edgek.procedures.docker.record import TOKEN
 
 NAMESPACE = "edgek-adopt"
 IMAGE = "localhost/edgek-adopt-trial:1"

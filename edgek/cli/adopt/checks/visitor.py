@@ -22,10 +22,10 @@ from attrs import define
 
 from edgek.cli.adopt import cluster, console
 from edgek.cli.adopt.checks import routes
-from edgek.cli.adopt.docker import Container
 from edgek.cli.manifests.compose import local_node
 from edgek.cli.output import formats as output
 from edgek.client.failure import Failure
+from edgek.procedures.docker.docker import Container
 from edgek.util import atomic
 
 CONNECT_S = 1.0

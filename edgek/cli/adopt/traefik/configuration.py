@@ -15,8 +15,8 @@ import tomllib
 from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple
 
-from edgek.cli.adopt.docker import Container
 from edgek.client.failure import Failure
+from edgek.procedures.docker.docker import Container
 from edgek.util import bounded_yaml
 from edgek.util.classes import evolve, frozen
 

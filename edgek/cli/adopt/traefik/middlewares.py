@@ -12,10 +12,10 @@ from collections.abc import Callable, Iterator, Sequence
 from edgek.api.document import Doc
 from edgek.api.kinds.middleware import Middleware
 from edgek.api.machinery.places import Place
-from edgek.cli.adopt.docker import Container
 from edgek.cli.adopt.traefik.configuration import Settings, labels_of, sections
 from edgek.cli.adopt.traefik.routing import Origin, Routing
 from edgek.client.failure import Failure
+from edgek.procedures.docker.docker import Container
 from edgek.projects.compose import labels
 from edgek.projects.compose.draft import Draft, Node, Site, dns_name
 from edgek.sources.tree import Tree

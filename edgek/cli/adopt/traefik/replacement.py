@@ -12,9 +12,7 @@ from edgek.api.machinery.places import Place
 from edgek.cli.adopt import cluster, console, images
 from edgek.cli.adopt.checks import routes
 from edgek.cli.adopt.checks.visitor import Check, Route
-from edgek.cli.adopt.docker import Container
 from edgek.cli.adopt.plan import Plan
-from edgek.cli.adopt.record import IN_DOCKER, Record
 from edgek.cli.adopt.source import Source
 from edgek.cli.adopt.traefik import access, certificates, configuration, losses, middlewares
 from edgek.cli.adopt.traefik.configuration import Traefik, is_traefik, labels_of, sections
@@ -22,6 +20,8 @@ from edgek.cli.adopt.traefik.routing import Origin, Router, Routing, collect
 from edgek.client import kinds
 from edgek.client.failure import Failure
 from edgek.host.install import packages
+from edgek.procedures.docker.docker import Container
+from edgek.procedures.docker.record import IN_DOCKER, Record
 from edgek.projects.compose.names import dns_name
 from edgek.projects.compose.project import Project
 

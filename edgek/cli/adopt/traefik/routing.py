@@ -7,7 +7,6 @@ from collections.abc import Collection, Iterable, Sequence
 from typing import NamedTuple
 
 from edgek.api.kinds.traefik_rules import Match, parse
-from edgek.cli.adopt.docker import Container
 from edgek.cli.adopt.traefik.configuration import (
     Settings,
     Traefik,
@@ -16,6 +15,7 @@ from edgek.cli.adopt.traefik.configuration import (
     items,
     sections,
 )
+from edgek.procedures.docker.docker import Container
 from edgek.util.classes import frozen
 
 # Any other type may keep somebody out, as a plugin often does.

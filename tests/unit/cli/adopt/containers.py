@@ -1,6 +1,6 @@
 """Containers as `docker inspect` describes them."""
 
-from edgek.cli.adopt.docker import LABEL, Container
+from edgek.procedures.docker.docker import LABEL, Container
 
 
 def container(project="shop", service="app", folder="/srv/shop", files="", **more):

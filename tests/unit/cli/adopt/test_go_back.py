@@ -7,10 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from edgek.cli.adopt import cluster, docker, go_back, record, returning, take_over
+from edgek.cli.adopt import cluster, go_back, returning, take_over
 from edgek.cli.adopt.adopting import Adoption
 from edgek.cli.adopt.checks.visitor import Visitor
 from edgek.client.failure import Failure
+from edgek.procedures.docker import docker, record
 from tests.unit.cli.adopt.test_plan import site  # noqa: F401
 
 TICK_S = 0.03  # longer than a step of the clock that files get their times from

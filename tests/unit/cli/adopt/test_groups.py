@@ -4,11 +4,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from edgek.cli.adopt import adopting, command, docker, firewall, go_back, groups, record, take_over
+from edgek.cli.adopt import adopting, command, firewall, go_back, groups, take_over
 from edgek.cli.adopt.adopting import Adoption
 from edgek.cli.adopt.checks import trial, visitor
 from edgek.cli.adopt.returning import Return
 from edgek.client.failure import Failure
+from edgek.procedures.docker import docker, record
 from tests.unit.cli.adopt.test_plan import site  # noqa: F401
 
 

@@ -8,8 +8,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from edgek.cli.adopt import cluster, docker, images
+from edgek.cli.adopt import cluster, images
 from edgek.client.failure import Failure
+from edgek.procedures.docker import docker
 from edgek.projects.compose.host import Host
 from tests.unit.cli.adopt.containers import container
 

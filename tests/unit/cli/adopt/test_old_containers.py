@@ -4,10 +4,11 @@ import json
 
 import pytest
 
-from edgek.cli.adopt import cluster, docker, go_back, record, watch
+from edgek.cli.adopt import cluster, go_back
 from edgek.cli.adopt.adopting import Adoption
 from edgek.client.failure import Failure
 from edgek.host.facts.old_containers import FILE_NAME
+from edgek.procedures.docker import docker, record, watch
 from tests.unit.cli.adopt.containers import container
 
 NAMES = ["shop-db-1", "shop-web-1"]

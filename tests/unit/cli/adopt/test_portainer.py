@@ -6,8 +6,9 @@ import pwd
 
 import pytest
 
-from edgek.cli.adopt import docker, images, portainer, source
+from edgek.cli.adopt import images, portainer, source
 from edgek.client.failure import Failure
+from edgek.procedures.docker import docker
 from edgek.projects.compose.reading import loading
 from edgek.sources.tree import Tree
 from tests.unit.cli.adopt.containers import container

@@ -8,9 +8,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from edgek.cli.adopt import cluster, console, docker, registries
+from edgek.cli.adopt import cluster, console, registries
 from edgek.cli.adopt.images import Image
 from edgek.host.install import system
+from edgek.procedures.docker import docker
 
 HUB = "https://index.docker.io/v1/"
 AUTHS = {HUB: {"auth": "aHViOjE="}, "ghcr.io": {"auth": "Z2g6Mg=="}, "quay.io": {"auth": "cToz"}}

@@ -13,11 +13,11 @@ from edgek.api.files.documents import Written
 from edgek.api.machinery.places import Place
 from edgek.cli.adopt import groups
 from edgek.cli.adopt.checks.visitor import Check, Route
-from edgek.cli.adopt.docker import LABEL, Container
 from edgek.cli.adopt.plan import Carried
-from edgek.cli.adopt.record import Record
 from edgek.cli.adopt.traefik import certificates, configuration, replacement
 from edgek.client.failure import Failure
+from edgek.procedures.docker.docker import LABEL, Container
+from edgek.procedures.docker.record import Record
 from edgek.projects.compose.project import Project
 
 ANN = "ann:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g="

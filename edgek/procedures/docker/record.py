@@ -13,9 +13,9 @@ from urllib.parse import quote
 from attrs import Factory, asdict, define
 
 from edgek.api.stored.project_record import ADOPTION
-from edgek.cli.adopt.docker import Container
 from edgek.client.failure import Failure
 from edgek.host.install import record
+from edgek.procedures.docker.docker import Container
 from edgek.util import atomic
 
 FOLDER = record.FILE.with_name("adopted")

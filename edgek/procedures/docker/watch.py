@@ -13,11 +13,11 @@ import sys
 import time
 from pathlib import Path
 
-from edgek.cli.adopt import docker, record
 from edgek.client.failure import Failure
 from edgek.host.facts import old_containers
 from edgek.host.install.grants import refusals
 from edgek.host.install.system import RUN
+from edgek.procedures.docker import docker, record
 
 _EVENTS = ("start", "die", "stop", "destroy", "rename")
 
