@@ -499,7 +499,7 @@ class Receiver:
                 if record["op"] == "link":
                     os.symlink(record["target"], temporary, dir_fd=directory)
                     if not self._in_volume and os.geteuid() == 0:
-                        owner = (UNMAPPED_ID, UNMAPPED_ID)  # See `cli/local_files.py`.
+                        owner = (UNMAPPED_ID, UNMAPPED_ID)  # See `procedures/hosts/local_files.py`.
                     self._chown(temporary, owner, dir_fd=directory, follow_symlinks=False)
                 elif record["op"] == "hardlink":
                     self._hard_link(record["target"], directory, temporary)

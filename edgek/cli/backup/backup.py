@@ -18,7 +18,7 @@ from urllib.parse import urlencode
 import click
 
 from edgek.api.document import Doc
-from edgek.cli import local_files, options
+from edgek.cli import options
 from edgek.cli.backup import age, archive, common, repository
 from edgek.cli.backup.archive import Backup
 from edgek.cli.cluster import common as cluster
@@ -26,6 +26,7 @@ from edgek.cli.output import formats as output
 from edgek.client import kinds
 from edgek.client.failure import Failure, printable
 from edgek.client.http import Client
+from edgek.procedures.hosts import local_files
 from edgek.storage.offsite import layout
 from edgek.util.humanize import binary_size, counted
 

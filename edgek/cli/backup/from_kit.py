@@ -34,11 +34,11 @@ from edgek.cli.backup.archive import Backup
 from edgek.cli.backup.kit import Kit
 from edgek.cli.backup.repository import Repository
 from edgek.cli.output.live import Live
-from edgek.cli.projects import home
 from edgek.cli.projects.common import confirm, say
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.client.watching import Deadline
+from edgek.procedures.homes import home
 from edgek.storage.backup import new_host
 
 POLL_S = 0.5

@@ -15,9 +15,10 @@ from edgek.api.kinds import persistentvolumeclaim as pvc
 from edgek.api.stored import project_record
 from edgek.api.stored.project_record import ProjectRecord
 from edgek.cli.backup.archive import Backup
-from edgek.cli.projects import common, home
+from edgek.cli.projects import common
 from edgek.client.failure import INTERRUPTED, Failure, printable
 from edgek.client.http import Client
+from edgek.procedures.homes import home
 from edgek.projects.compose import needs
 from edgek.storage.backup import new_host
 from edgek.storage.backup.new_host import Data

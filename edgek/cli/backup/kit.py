@@ -17,9 +17,9 @@ from typing import NamedTuple
 
 import yaml
 
-from edgek.cli import local_files, person
 from edgek.cli.backup.repository import SECRET_KEYS
 from edgek.client.failure import Failure
+from edgek.procedures.hosts import local_files, person
 from edgek.util import bounded_yaml
 
 FORMAT = "1"

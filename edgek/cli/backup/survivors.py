@@ -9,9 +9,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from edgek.cli import local_files
 from edgek.client.failure import Failure
 from edgek.host.install import project_home
+from edgek.procedures.hosts import local_files
 from edgek.storage.backup.new_host import Data
 from edgek.util.atomic import sync_directory
 

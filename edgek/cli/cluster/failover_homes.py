@@ -15,10 +15,11 @@ from pathlib import PurePosixPath
 from typing import TYPE_CHECKING, NamedTuple
 
 from edgek.api.document import Doc
-from edgek.cli.projects import home, move
+from edgek.cli.projects import move
 from edgek.client.failure import INTERRUPTED, Failure
 from edgek.client.http import Client
 from edgek.client.watching import Deadline
+from edgek.procedures.homes import home
 
 if TYPE_CHECKING:
     from edgek.api.stored.project_record import ProjectRecord

@@ -80,7 +80,7 @@ def add(
     With --replace, it shows a plan and asks. Then it removes the dead node, and brings that node's
     projects to the new host. Mount the dead host's data disk there first, if that has survived.
     """
-    from edgek.cli.cluster import builds, node_add
+    from edgek.procedures.hosts import builds, node_add
 
     if take and discard:
         raise click.UsageError("--import and --discard cannot be used together")
@@ -110,7 +110,7 @@ def upgrade(
     ssh tries each member's name and then its address, so name only the logins that differ. It stops
     when the cluster does not settle after a host. It is safe to repeat, and never downgrades.
     """
-    from edgek.cli.cluster import builds, node_upgrade
+    from edgek.procedures.hosts import builds, node_upgrade
 
     node_upgrade.upgrade(destinations, builds.Builds(file), allow_unsettled, timeout_s)
 

@@ -8,10 +8,10 @@ from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import Protocol
 
-from edgek.cli import local_files
 from edgek.cli.volumes.places import Place
 from edgek.cli.volumes.session import session
 from edgek.client.failure import Failure
+from edgek.procedures.hosts import local_files
 from edgek.storage import file_access
 from edgek.storage.file_access import Owner, Receiver, Record, Records, Refused
 

@@ -36,8 +36,8 @@ def schema(kind: str, file: str, application: str | None) -> None:
     Editors with a YAML language server (VS Code, Neovim, Helix, Emacs) find the schema through a
     comment on the first line of a manifest. --save prints that comment.
     """
-    from edgek.cli import local_files
     from edgek.client.failure import Failure
+    from edgek.procedures.hosts import local_files
 
     if application is None:
         text = json_text(_of_manifests(kind))

@@ -16,10 +16,11 @@ from edgek.api.document import Doc
 from edgek.cli import options
 from edgek.cli.cluster import common as cluster
 from edgek.cli.output.live import Live
-from edgek.cli.projects import agent, common, home, move_report, naming
+from edgek.cli.projects import agent, common, move_report, naming
 from edgek.client.failure import INTERRUPTED, Failure, one_line
 from edgek.client.http import Client
 from edgek.client.watching import Deadline
+from edgek.procedures.homes import home
 from edgek.util.classes import evolve
 
 if TYPE_CHECKING:

@@ -16,11 +16,11 @@ from pathlib import Path
 import click
 
 from edgek.api.stored import project_record
-from edgek.cli import person
 from edgek.cli.backup import kit as kits
 from edgek.cli.backup import site
 from edgek.cli.backup.kit import PASSWORD, Kit
 from edgek.client.failure import Failure, printable
+from edgek.procedures.hosts import person
 
 _PREFIX = "edgek-kit-"
 _PENDING = ".pending"

@@ -16,9 +16,10 @@ from typing import NamedTuple
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ed25519
 
-from edgek.cli import options, person
+from edgek.cli import options
 from edgek.client.failure import Failure
 from edgek.host.install import packages
+from edgek.procedures.hosts import person
 
 _ADDRESS = re.compile(r"sftp:(?://([\w.-]+)@(\[.*?\]|[\w.-]+)(?::(\d+))?/|([\w.-]+)@([\w.-]+):)")
 _KEY_TYPES = ("ssh-ed25519", "ecdsa-sha2-nistp256", "ssh-rsa")  # the best first

@@ -13,7 +13,7 @@ from typing import IO, Any
 
 import click
 
-from edgek.cli import local_files, options
+from edgek.cli import options
 from edgek.cli.output import formats as output
 from edgek.cli.output.bar import progress_bar
 from edgek.cli.volumes import places, session, snapshots
@@ -23,6 +23,7 @@ from edgek.cli.volumes.snapshots import Show
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.network.bandwidth import bandwidth
+from edgek.procedures.hosts import local_files
 from edgek.storage.file_access import CHUNK_BYTES, Owner, Record
 
 RESUME_S = 120.0  # for which an interrupted export is tried again

@@ -13,7 +13,7 @@ from contextlib import closing, contextmanager
 import click
 from click.shell_completion import CompletionItem
 
-from edgek.cli import local_files, options
+from edgek.cli import options
 from edgek.cli.client.containers import default_of_several
 from edgek.cli.cluster import common as cluster
 from edgek.cli.output import formats as output
@@ -23,6 +23,7 @@ from edgek.cli.volumes.places import Place, one_line
 from edgek.cli.volumes.session import session
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.procedures.hosts import local_files
 from edgek.storage import file_access
 from edgek.storage.file_access import Owner, Record, Refused
 

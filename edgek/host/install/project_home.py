@@ -1,7 +1,7 @@
 """Root's part of a project's new home on this host: its folder, its files, and what to grant.
 
 `survey` only reads. `write` follows no link and replaces no file, because a pod may be able to
-write in the folder. `cli/projects/home.py` calls both, here or through `edgek host home`.
+write in the folder. `procedures/homes/home.py` calls both, here or through `edgek host home`.
 """
 
 from __future__ import annotations

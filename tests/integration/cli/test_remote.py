@@ -13,11 +13,11 @@ import pytest
 import trio
 import yaml
 
-from edgek.cli import local_files
 from edgek.cli.host import local_users
 from edgek.client import destination, kubeconfig
 from edgek.client.failure import Failure
 from edgek.cluster.security import api_certificates, authority
+from edgek.procedures.hosts import local_files
 from tests.integration.cli.test_pods import forwarded
 from tests.integration.cli.test_verbs import COMMAND, Edgek
 from tests.support.accesskit import serving_tls

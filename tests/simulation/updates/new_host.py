@@ -8,10 +8,11 @@ from types import SimpleNamespace
 
 from edgek.api.cluster import Member
 from edgek.api.core import Node
-from edgek.cli.cluster import common, node_add
+from edgek.cli.cluster import common
 from edgek.cli.cluster.replacing import command
-from edgek.cli.projects import home
 from edgek.host.install import project_home
+from edgek.procedures.homes import home
+from edgek.procedures.hosts import node_add
 from tests.simulation.cluster_world import node_id
 from tests.simulation.storage import drive, terminal
 from tests.simulation.storage.tasks import Patched

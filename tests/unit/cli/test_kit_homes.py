@@ -7,9 +7,9 @@ from edgek.api.stored import project_record
 from edgek.api.stored.project_record import ProjectRecord
 from edgek.cli.backup import homes
 from edgek.cli.backup.archive import Backup
-from edgek.cli.projects import home
 from edgek.host.install import project_home
 from edgek.host.install.grants import folder as folder_grant
+from edgek.procedures.homes import home
 from tests.support.offsitekit import writer
 
 HERE = home.Target("attic", None)

@@ -3,9 +3,10 @@
 import pytest
 
 from edgek.api.stored.project_record import ProjectRecord
-from edgek.cli.projects import home, move, move_report
+from edgek.cli.projects import move, move_report
 from edgek.client.failure import Failure
 from edgek.host.install import project_home
+from edgek.procedures.homes import home
 
 OLD = "/home/owner/blog"
 RECORD = ProjectRecord("blog", OLD, {}, {}, (), {}, {}, by_administrator=True)

@@ -9,10 +9,10 @@ import pytest
 from attrs import evolve
 
 from edgek.api.stored.project_record import TOO_LARGE, ProjectRecord
-from edgek.cli.projects import home
 from edgek.client.failure import Failure
 from edgek.host.install import project_home
 from edgek.host.install.grants import folder as folder_grant
+from edgek.procedures.homes import home
 from edgek.projects.compose.reading import loading
 from edgek.sources.tree import Tree
 from edgek.storage.layout import on_disk

@@ -11,12 +11,12 @@ from types import SimpleNamespace
 import pytest
 from click.testing import CliRunner
 
-from edgek.cli import person
 from edgek.cli.backup import kit as kits
 from edgek.cli.backup import kit_point, probing, site
 from edgek.cli.backup.repository import Repository
 from edgek.cli.protect import command, progress, report
 from edgek.client.failure import Failure
+from edgek.procedures.hosts import person
 from edgek.storage.offsite import states
 
 GOOD, OTHER = "sftp:nas@nas.test:backups", "sftp:nas@nas.test:more"

@@ -20,18 +20,20 @@ from edgek.api.document import Doc
 from edgek.api.kinds.persistentvolume import LOST, RESTORED_WITHOUT_DATA
 from edgek.cli import options
 from edgek.cli.cluster import common as cluster
-from edgek.cli.cluster import failover, node_add
-from edgek.cli.cluster.builds import Builds
-from edgek.cli.cluster.hosts import Cluster, Host, step
+from edgek.cli.cluster import failover
 from edgek.cli.cluster.replacing import backups, planning
 from edgek.cli.cluster.replacing import handover as notes
 from edgek.cli.cluster.replacing.handover import Handover
 from edgek.cli.cluster.replacing.planning import Plan
-from edgek.cli.projects import bring_back, common, home, move
+from edgek.cli.projects import bring_back, common, move
 from edgek.client import kinds
 from edgek.client.failure import Failure, printable
 from edgek.client.http import Client
 from edgek.client.watching import Deadline
+from edgek.procedures.homes import home
+from edgek.procedures.hosts import node_add
+from edgek.procedures.hosts.builds import Builds
+from edgek.procedures.hosts.ssh import Cluster, Host, step
 
 WAIT_S = 60.0  # for a removed member's objects to go, and for a new one's first report
 POLL_S = 0.3

@@ -15,10 +15,11 @@ from edgek.cli.cluster import failover
 from edgek.cli.cluster.replacing import backups, copies
 from edgek.cli.cluster.replacing.copies import Choice
 from edgek.cli.cluster.replacing.handover import Handover
-from edgek.cli.projects import home, local_time
+from edgek.cli.projects import local_time
 from edgek.client import kinds
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.procedures.homes import home
 from edgek.util.classes import evolve
 
 _OWN_PREFIXES = ("kubernetes.io/", "beta.kubernetes.io/", "node.kubernetes.io/", "edgek.dev/")

@@ -89,7 +89,7 @@ def _names(listed: str, project: Project, doc: Doc) -> list[str]:
 
 def _save(path: str, text: str) -> None:
     """Write text that may have passwords. A new file is for its owner alone. Raises Failure."""
-    from edgek.cli import local_files
+    from edgek.procedures.hosts import local_files
 
     try:
         with local_files.overwrite(path, 0o600) as file:

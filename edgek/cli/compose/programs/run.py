@@ -216,8 +216,8 @@ def _require_claims(context: Context, mounts: Sequence[Mount]) -> None:
 
 def _offer_folders(context: Context, mounts: Sequence[Mount], *, agreed: bool) -> None:
     """Create the missing folders of --volume, as Docker does, and offer the grants they lack."""
-    from edgek.cli import local_files
     from edgek.cli.manifests import compose
+    from edgek.procedures.hosts import local_files
     from edgek.projects.compose.host import Ungranted
 
     host = compose.surveyed()[context.namespace]

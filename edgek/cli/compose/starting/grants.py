@@ -155,7 +155,7 @@ def _is_missing(path: Path) -> bool:
 
 def _make_folder(path: Path, *, agreed: bool) -> None:
     """Create a removed folder as Docker does, which the agent never would. Raises Failure."""
-    from edgek.cli import local_files
+    from edgek.procedures.hosts import local_files
 
     try:
         local_files.make_folders(path)

@@ -10,11 +10,12 @@ import pytest
 
 from edgek import __version__
 from edgek.api.grant import Grant
-from edgek.cli.cluster import builds, common, hosts, node_add, node_upgrade
+from edgek.cli.cluster import common
 from edgek.cli.root import run
 from edgek.client.failure import Failure
 from edgek.host.facts import grant_file
 from edgek.host.install import record
+from edgek.procedures.hosts import builds, node_add, node_upgrade, ssh
 
 OLD, TOKEN = "2026.12.2", "edgek1_secret"
 # A host is a folder. Every script runs in it.
@@ -91,12 +92,12 @@ def site(tmp_path, monkeypatch):
     monkeypatch.setenv("PATH", f"{tmp_path}/bin:{os.environ['PATH']}")
     monkeypatch.setenv("SITE", str(tmp_path))
     monkeypatch.delenv("SUDO_UID", raising=False)
-    for module in (hosts, node_add):
+    for module in (ssh, node_add):
         monkeypatch.setattr(module, "EDGEK", "edgek")
     monkeypatch.setattr(builds, "VENV", tmp_path)
     monkeypatch.setattr(record, "FILE", tmp_path / "record.json")
     monkeypatch.setattr(common, "get", lambda *_: {})
-    monkeypatch.setattr(hosts.Cluster, "run", lambda _, *argv: site.answer(*argv))
+    monkeypatch.setattr(ssh.Cluster, "run", lambda _, *argv: site.answer(*argv))
     monkeypatch.setattr(node_upgrade, "POLL_S", 0)
     monkeypatch.setattr(node_upgrade, "BEGIN_S", 0)
     site.build()
@@ -270,7 +271,7 @@ def test_sudo_stands_in_for_the_group(monkeypatch, tmp_path):
     (tmp_path / "sudo").chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.setattr(common, "get", refuse)
-    assert hosts.Cluster().run("init").stdout.endswith(f"{tmp_path}/none.sock init\n".encode())
+    assert ssh.Cluster().run("init").stdout.endswith(f"{tmp_path}/none.sock init\n".encode())
 
 
 def test_upgrade_takes_this_host_last_and_skips_what_is_not_older(site, node):

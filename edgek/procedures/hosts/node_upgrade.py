@@ -9,10 +9,10 @@ from typing import Any
 
 import click
 
-from edgek.cli.cluster.builds import Builds, number
-from edgek.cli.cluster.hosts import Cluster, Host, reach, step
 from edgek.cli.output.causes import Entry, cause_lines, named
 from edgek.client.failure import Failure
+from edgek.procedures.hosts.builds import Builds, number
+from edgek.procedures.hosts.ssh import Cluster, Host, reach, step
 
 POLL_S, BEGIN_S = 2.0, 15.0
 Accepted = set[tuple[str, str]]  # state and object

@@ -7,9 +7,9 @@ from contextlib import ExitStack
 from typing import Any
 
 from edgek.api import released_texts
-from edgek.cli.cluster.builds import Builds, number
-from edgek.cli.cluster.hosts import EDGEK, Cluster, Host, step
 from edgek.client.failure import Failure
+from edgek.procedures.hosts.builds import Builds, number
+from edgek.procedures.hosts.ssh import EDGEK, Cluster, Host, step
 
 _PORTS = (
     "TCP 7373, and TCP and UDP 7946, must be open between the hosts; `sudo edgek doctor` on each "

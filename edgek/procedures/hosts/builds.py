@@ -11,11 +11,11 @@ import sys
 from pathlib import Path
 
 from edgek import __version__
-from edgek.cli.cluster.hosts import Host, step
 from edgek.client.failure import Failure
 from edgek.host.facts import grant_file
 from edgek.host.install import record
 from edgek.host.install.system import VENV
+from edgek.procedures.hosts.ssh import Host, step
 
 # One line, because not every login shell can quote a line break.
 _INSTALL = (

@@ -27,8 +27,8 @@ from edgek.util.humanize import binary_size
 
 if TYPE_CHECKING:
     from edgek.api.stored.project_record import ProjectRecord
-    from edgek.cli.cluster.hosts import Host
     from edgek.host.install.project_home import Request
+    from edgek.procedures.hosts.ssh import Host
 
 GRANT_S = 30.0  # for the agent to publish a grant
 POLL_S = 0.2
@@ -85,15 +85,15 @@ class Plan(NamedTuple):
 
 def this_host(stack: ExitStack, node: str = "this host") -> Target:
     """Return this host as a target, without asking any agent. Raises Failure."""
-    from edgek.cli.cluster.hosts import Host
     from edgek.host.install import project_home
+    from edgek.procedures.hosts.ssh import Host
 
     return Target(node, Host(stack, None) if project_home.gives_grants() else None)
 
 
 def reach(stack: ExitStack, client: Client, node: str, login: str = "") -> Target:
     """Log in to a node until `stack` ends. Raises Failure."""
-    from edgek.cli.cluster import hosts
+    from edgek.procedures.hosts import ssh
 
     membership = cluster.get(client, "membership")
     member = next((each for each in membership["members"] if each["name"] == node), None)
@@ -102,7 +102,7 @@ def reach(stack: ExitStack, client: Client, node: str, login: str = "") -> Targe
     if not login and not client.remote and (node == membership["me"] or _is_here(client, node)):
         return this_host(stack, node)
     with redirect_stdout(sys.stderr):
-        host = hosts.reach(stack, member, [login] if login else [node, member["address"]])
+        host = ssh.reach(stack, member, [login] if login else [node, member["address"]])
     if host is None:
         hint = f"say how you log in to it, as in: --ssh pi@{member['address'] or node}"
         raise Failure(f"nothing was changed: ssh does not reach the node {node}", hint)
@@ -299,7 +299,7 @@ def prepare(target: Target, plan: Plan, client: Client | None = None) -> list[st
     """Carry out a plan, and return lines on the files that were kept aside. Raises Failure.
 
     With a `client`, wait until the node has taken up the grants. It can be repeated."""
-    from edgek.cli.cluster.hosts import EDGEK
+    from edgek.procedures.hosts.ssh import EDGEK
 
     kept = _ask(target, "write", plan.request)["keptAside"]
     for words in plan.root_commands:
