@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Sequence
+from contextlib import AbstractContextManager
 
 import click
 
 from edgek.cli import options
+from edgek.cli.output.bar import progress_bar
 from edgek.cli.output.live import Live
+from edgek.client.console import Bar
 from edgek.client.failure import printable
 
 
@@ -36,6 +39,9 @@ class Terminal:
             self._live.show(lines)
         else:
             self._live.clear()
+
+    def bar(self, phase: str = "", total: int | None = None) -> AbstractContextManager[Bar]:
+        return progress_bar(phase, total)
 
     def confirm(self, question: str, *, default: bool = False) -> bool:
         self._live.clear()

@@ -2,10 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Protocol
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager
+from typing import NamedTuple, Protocol
 
 from edgek.client.failure import Failure
+
+
+class Bar(NamedTuple):
+    advance: Callable[[int], None]  # takes the number of further bytes
+    show: Callable[[str, int, int], None]  # takes the phase, and the bytes that are done and in all
 
 
 class Console(Protocol):
@@ -23,6 +29,9 @@ class Console(Protocol):
 
     def progress(self, lines: Sequence[str]) -> None:
         """Show these lines in place of the previous ones. No lines erase them."""
+
+    def bar(self, phase: str = "", total: int | None = None) -> AbstractContextManager[Bar]:
+        """Show the progress of a transfer of `total` bytes while the block runs."""
 
     def confirm(self, question: str, *, default: bool = False) -> bool:
         """Ask a question, and return whether the answer is yes."""

@@ -55,3 +55,11 @@ def printable(text: str) -> str:
 def one_line(text: str) -> str:
     """A reason can quote a container's output, which must not pass for a line of edgek's."""
     return printable(text).replace("\n", r"\n")
+
+
+def escaped(name: str) -> str:
+    r"""Escape control characters, and show bytes that are not UTF-8 as \xNN."""
+    text = name.replace("\\", "\\\\").encode(errors="surrogateescape")
+    return "".join(
+        c if c.isprintable() else repr(c)[1:-1] for c in text.decode(errors="backslashreplace")
+    )

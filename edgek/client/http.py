@@ -163,6 +163,10 @@ class Client:
             raise failure_of(self._last)
         return self._last
 
+    def another(self) -> Client:
+        """Return a second client of the same agent, for a request while an answer is being read."""
+        return Client("" if self.remote else self.path)
+
     def require_socket(self, verb: str, hint: str) -> None:
         """Raises Failure if a kubeconfig is in use."""
         if self.remote:

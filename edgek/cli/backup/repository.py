@@ -19,11 +19,10 @@ from edgek.cli.backup.archive import Backup
 from edgek.cli.cluster import common as cluster
 from edgek.cli.output import formats as output
 from edgek.cli.output.bar import progress_bar
-from edgek.cli.volumes.places import one_line
-from edgek.cli.volumes.snapshots import records
-from edgek.client.failure import Failure, printable
+from edgek.client.failure import Failure, escaped, printable
 from edgek.client.http import Client
 from edgek.client.reading import content
+from edgek.client.records import read_records
 from edgek.storage.offsite import layout
 from edgek.util.humanize import counted
 
@@ -106,13 +105,13 @@ class Repository:
 
     def _ask(self, what: str, **query: str) -> Iterator[Doc]:
         path, body = f"{common.PATH}/repository?{urlencode(query)}", json.dumps(self._body).encode()
-        with progress_bar(one_line(what)) as bar:
+        with progress_bar(escaped(what)) as bar, closing(Client()) as client:
 
             def show(_phase: str, done_bytes: int, total_bytes: int) -> None:
                 if total_bytes:
-                    bar.show(one_line(what), done_bytes, total_bytes)
+                    bar.show(escaped(what), done_bytes, total_bytes)
 
-            for record in records("POST", path, show, body):
+            for record in read_records(client, "POST", path, show, body):
                 bar.advance(record.get("size", 0))
                 yield record
 
@@ -142,7 +141,7 @@ def _chosen(points: list[Doc], wanted: str | None, claim: str | None = None) -> 
     hint = "choose one with --point; `edgek backup list` with the same repository shows them"
     if wanted is not None:
         if wanted[: layout.ID_CHARS] not in (point["id"] for point in points):
-            raise Failure(f"the repository has no point in time {one_line(wanted)}", hint)
+            raise Failure(f"the repository has no point in time {escaped(wanted)}", hint)
         return wanted[: layout.ID_CHARS]
     points = [p for p in points if claim in (None, *(each["claim"] for each in p["claims"]))]
     points = [point for point in points if point["own"]] or points
@@ -192,7 +191,7 @@ def show(schedule: str | None, address: str | None, credentials: str | None, for
 
 
 def _row(point: Doc) -> tuple[str, ...]:
-    names = (one_line(point[key]) for key in ("id", "time", "schedule", "cluster"))
+    names = (escaped(point[key]) for key in ("id", "time", "schedule", "cluster"))
     counts = (str(len(point[key])) for key in ("claims", "images", "paths"))
     state = "complete" if point["complete"] else "partial"
     if left_out := point.get("gaps", 0) - len(point.get("notCrashConsistent", ())):
@@ -212,4 +211,4 @@ def _gaps(points: list[Doc]) -> Iterator[str]:
                 found.setdefault((how, title), []).append(point["id"])
     for (how, title), (*earlier, last) in sorted(found.items()):
         more = f" and {counted(len(earlier), 'earlier point')}" * bool(earlier)
-        yield f"{how} {last}{more}: {one_line(title)}\n"
+        yield f"{how} {last}{more}: {escaped(title)}\n"

@@ -23,9 +23,9 @@ from edgek.cli.containers.exec import (
     open_in,
 )
 from edgek.cli.containers.tar_records import FromTar, ToTar
-from edgek.cli.volumes.places import Place, one_line
+from edgek.cli.volumes.places import Place
 from edgek.cli.volumes.session import report_skipped
-from edgek.client.failure import Failure
+from edgek.client.failure import Failure, escaped
 from edgek.client.http import Client
 from edgek.storage.file_access import Records, Refused
 
@@ -87,7 +87,7 @@ def _finishing(remote: Remote, records: Records) -> Iterator[Records]:
     try:
         yield records
     except Refused as refused:
-        raise Failure(one_line(str(refused))) from None
+        raise Failure(escaped(str(refused))) from None
     if remote.finish():
         raise remote.failure()
 

@@ -14,7 +14,8 @@ import click
 from edgek.cli import options
 from edgek.cli.cluster import common as cluster
 from edgek.cli.output import formats as output
-from edgek.cli.output.bar import Bar, progress_bar
+from edgek.cli.output.bar import progress_bar
+from edgek.client.console import Bar
 from edgek.client.failure import Failure, printable
 from edgek.client.http import Client
 from edgek.host.runtime.image_names import BY_DIGEST

@@ -3,16 +3,11 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import NamedTuple
 
 from edgek.cli import options
-
-
-class Bar(NamedTuple):
-    advance: Callable[[int], None]  # takes the number of further bytes
-    show: Callable[[str, int, int], None]  # takes the phase, and the bytes that are done and in all
+from edgek.client.console import Bar
 
 
 @contextmanager

@@ -19,7 +19,7 @@ from edgek.cli.output.bar import progress_bar
 from edgek.cli.projects import agent, common, local_time
 from edgek.cli.volumes import places
 from edgek.cli.volumes.session import session_at
-from edgek.client.failure import INTERRUPTED, Failure
+from edgek.client.failure import INTERRUPTED, Failure, escaped
 from edgek.client.http import Client
 from edgek.projects.compose.names import dns_name
 from edgek.storage import file_access
@@ -80,7 +80,7 @@ def run(client: Client, project: str, point: str, asked: Asked) -> None:
             claim, path = _locate(project, about["claims"], asked.path, paths)
             result = _data(client, Source(project, point, claim, path), about["takenAt"], asked)
     except Refused as refused:
-        raise Failure(places.one_line(str(refused))) from None
+        raise Failure(escaped(str(refused))) from None
     if asked.dry_run:
         common.say(["Nothing was changed (dry run)."], asked.form)
     if asked.form != "text":

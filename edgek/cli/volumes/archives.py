@@ -19,9 +19,9 @@ from edgek.cli.output.bar import progress_bar
 from edgek.cli.volumes import places, session, snapshots
 from edgek.cli.volumes.files import parse_owner
 from edgek.cli.volumes.places import Place
-from edgek.cli.volumes.snapshots import Show
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.client.records import Show
 from edgek.network.bandwidth import bandwidth
 from edgek.procedures.hosts import local_files
 from edgek.storage.file_access import CHUNK_BYTES, Owner, Record

@@ -19,9 +19,9 @@ from edgek.cli.cluster import common as cluster
 from edgek.cli.output import formats as output
 from edgek.cli.output.bar import progress_bar
 from edgek.cli.volumes import places, status
-from edgek.cli.volumes.places import Place, one_line
+from edgek.cli.volumes.places import Place
 from edgek.cli.volumes.session import session
-from edgek.client.failure import Failure
+from edgek.client.failure import Failure, escaped
 from edgek.client.http import Client
 from edgek.procedures.hosts import local_files
 from edgek.storage import file_access
@@ -105,7 +105,7 @@ def ls(target: str, container: str, user: str, namespace: str, everywhere: bool,
     for entry in entries:
         name = entry["name"] + (f" -> {entry['target']}" if "target" in entry else "")
         owner, size = f"{entry['uid']}:{entry['gid']}", places.size(entry["sizeBytes"])
-        rows.append((entry["mode"], owner, size, _local_time(entry["modified"]), one_line(name)))
+        rows.append((entry["mode"], owner, size, _local_time(entry["modified"]), escaped(name)))
     sys.stdout.write(output.table(rows) if entries else "")
     if not entries:
         sys.stderr.write("The directory is empty.\n")
@@ -140,7 +140,7 @@ def du(target: str, container: str, user: str, namespace: str, form: str) -> Non
     if form != "text":
         _show(entries, form)
         return
-    rows = [(places.size(e["usedBytes"]), str(e["files"]), one_line(e["path"])) for e in entries]
+    rows = [(places.size(e["usedBytes"]), str(e["files"]), escaped(e["path"])) for e in entries]
     sys.stdout.write(output.table([("USED", "FILES", "PATH"), *rows]))
 
 
@@ -240,7 +240,7 @@ def chown(target: str, owner: Owner, namespace: str) -> None:
     else:
         target = place.path if place.kind == "pod" else result["path"]
         count = _chown_as_root(target, result)
-    print(f"changed the owner of {count} {'file' if count == 1 else 'files'} in {one_line(target)}")
+    print(f"changed the owner of {count} {'file' if count == 1 else 'files'} in {escaped(target)}")
 
 
 def _chown_as_root(path: str, task: Record) -> int:
@@ -253,7 +253,7 @@ def _chown_as_root(path: str, task: Record) -> int:
         if "/pvc-" not in path:  # It is not a volume that edgek made, so a person would lose it.
             command = shlex.join(["edgek", "host", "folder", path, "--uid", ids.partition(":")[0]])
         raise Failure(
-            f"nothing was changed: edgek's user may not change {one_line(task['file'])}",
+            f"nothing was changed: edgek's user may not change {escaped(task['file'])}",
             f"on node {task['node']}, run: sudo {command}",
         )
     with file_access.located_on_host(path) as (directory, name):
@@ -268,7 +268,7 @@ def _entries(verb: str, place: Place) -> list[Record]:
 def _show(entries: list[Record], form: str) -> None:
     if form == "yaml":  # It has no escape for bytes that are not UTF-8.
         entries = [
-            {k: one_line(v) if isinstance(v, str) else v for k, v in e.items()} for e in entries
+            {k: escaped(v) if isinstance(v, str) else v for k, v in e.items()} for e in entries
         ]
     cluster.show({"items": entries}, form)
 

@@ -15,7 +15,7 @@ from edgek.cli import options
 from edgek.cli.output import formats as output
 from edgek.cli.output.live import Live
 from edgek.cli.volumes import places
-from edgek.client.failure import Failure
+from edgek.client.failure import Failure, escaped
 from edgek.client.http import Client
 from edgek.client.watching import Deadline
 
@@ -109,7 +109,7 @@ def finish(client: Client, namespace: str, asked: State, deadline: Deadline) -> 
         )
     report(state, f"moved to node {target}")
     for note in state.get("notes", ()):
-        output.write(f"{places.one_line(note)}\n")
+        output.write(f"{escaped(note)}\n")
 
 
 def report(state: State, what: str) -> None:

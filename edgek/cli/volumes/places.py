@@ -54,14 +54,6 @@ def size(count: int | None) -> str:
     return "-" if count is None else binary_size(count)
 
 
-def one_line(name: str) -> str:
-    r"""Escape control characters, and show bytes that are not UTF-8 as \xNN."""
-    text = name.replace("\\", "\\\\").encode(errors="surrogateescape")
-    return "".join(
-        c if c.isprintable() else repr(c)[1:-1] for c in text.decode(errors="backslashreplace")
-    )
-
-
 def warn_of_silent(listing: Doc) -> None:
     """Name the nodes that are missing from a listing of data, so that nobody takes it for lost."""
     for silent in listing.get("silent", ()):

@@ -13,8 +13,8 @@ from edgek.cli.cluster import common as cluster
 from edgek.cli.output import formats as output
 from edgek.cli.output.bar import progress_bar
 from edgek.cli.volumes import snapshots
-from edgek.cli.volumes.places import Place, one_line, warn_of_silent
-from edgek.client.failure import Failure
+from edgek.cli.volumes.places import Place, warn_of_silent
+from edgek.client.failure import Failure, escaped
 from edgek.client.http import Client
 
 Item = dict[str, Any]
@@ -58,7 +58,7 @@ def recover(claim: str, source: str, node: str, force: bool, namespace: str, for
     is_backup = source.startswith(BACKUP) or "/" in source.removeprefix("pv/")
     listing = _listing(place, is_backup or not source)
     for problem in listing.get("unread", ()):
-        sys.stderr.write(f"Warning: {one_line(problem)}\n")
+        sys.stderr.write(f"Warning: {escaped(problem)}\n")
     warn_of_silent(listing)
     asks = form == "text" and options.on_terminal(sys.stdin) and options.on_terminal()
     if not source and form != "text":
@@ -84,7 +84,7 @@ def recover(claim: str, source: str, node: str, force: bool, namespace: str, for
     _report(done, place, form)
     if done["changed"] and done.get("stalled"):
         raise Failure(
-            f"the data is not in place yet, and the claim's pods wait: {one_line(done['stalled'])}",
+            f"the data is not in place yet, and the claim's pods wait: {escaped(done['stalled'])}",
             f"the agent keeps trying; see: edgek why pvc/{place.name} -n {place.namespace}",
         )
 
@@ -135,10 +135,10 @@ def _table(items: list[Item]) -> str:
         time = item["time"] or ("now" if item["kind"] == "bound" and not why else "unknown")
         loss = "everything" if item.get("foreign") else loss
         loss = "(unusable)" if why else loss
-        name = one_line(item["name"] + _whose(item))
+        name = escaped(item["name"] + _whose(item))
         rows.append((item["id"], item["node"] or "-", time, loss, name))
         host = f" on {item['node']}" if item["node"] and item["reachable"] else ""
-        notes += f"{item['id']}{host}: {one_line(why)}\n" if why else ""
+        notes += f"{item['id']}{host}: {escaped(why)}\n" if why else ""
         notes += f"{item['id']} {FAILED}.\n" if item.get("failedUpdate") else ""
         for span in () if why else item["lostWrites"]:
             start = "until" if span["since"] == BEGINNING else f"from {span['since']} to"
@@ -198,13 +198,13 @@ def _choose(listing: Item, source: str, node: str) -> Item:
         found = volumes  # The others are replicas and snapshots that went to the trash with it.
     if len(found) != 1:
         shown = found or listing["items"]
-        names = ", ".join(one_line(f"{i['id']} on {i['node']}{_whose(i)}") for i in shown)
+        names = ", ".join(escaped(f"{i['id']} on {i['node']}{_whose(i)}") for i in shown)
         what = "several copies match" if found else "no copy matches"
         owner = "the nodes that answered have" if listing["silent"] else "the claim has"
         hint = f"{owner}: {names or 'none'}"
         if not found and source in ("trash", "released", "orphan", BACKUP):
             hint += "; only a cluster administrator sees backups and what a deleted claim has left"
-        raise Failure(f"{what} {one_line(source)}", hint)
+        raise Failure(f"{what} {escaped(source)}", hint)
     if why := _why_unusable(found[0]):
         raise Failure(f"the copy {found[0]['id']} is unusable: {why}")
     return dict(found[0])
@@ -224,19 +224,19 @@ def _report(done: Item, place: Place, form: str) -> None:
     elif not done["changed"]:
         output.write(f"{claim} unchanged: {copy['id']} is its volume already\n")
     else:
-        source = "an empty volume" if copy["kind"] == EMPTY else one_line(copy["id"] + _whose(copy))
+        source = "an empty volume" if copy["kind"] == EMPTY else escaped(copy["id"] + _whose(copy))
         data = f", with the data of {copy['time']}" if copy["time"] else ""
         stalled = done.get("stalled")
         verb = "is being recovered" if stalled else "recovered"
         output.write(f"{claim} {verb} on node {copy['node']} from {source}{data}\n")
-        folder = one_line(done.get("folder", ""))
+        folder = escaped(done.get("folder", ""))
         if folder and not stalled:
             output.write(f"The data is in {folder}. What it replaced is kept in the trash.\n")
-        if note := one_line(done.get("note", "")):
+        if note := escaped(done.get("note", "")):
             output.write(f"{note}\n")
         for kept in done["kept"]:
             output.write(f"Its former volume pv/{kept['volume']} on node {kept['node']} is kept.\n")
-            if folder := one_line(kept.get("folder", "")):
+            if folder := escaped(kept.get("folder", "")):
                 output.write(f"The folder {folder} there is now stale: pods do not use it.\n")
         for other in done.get("elsewhere", ()):
             name, node = f"{place.namespace}/{other}", copy["node"]

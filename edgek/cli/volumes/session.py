@@ -13,8 +13,8 @@ from urllib.parse import quote, urlencode
 
 from edgek.cli.containers.exec import ERROR, STDERR, STDIN, STDOUT, exit_code, open_socket
 from edgek.cli.output import progress
-from edgek.cli.volumes.places import BASE, Place, one_line
-from edgek.client.failure import Failure
+from edgek.cli.volumes.places import BASE, Place
+from edgek.client.failure import Failure, escaped
 from edgek.client.http import Client
 from edgek.storage.file_access import CHUNK_BYTES, Record, Records, Refused
 
@@ -51,7 +51,7 @@ def session_at(target: str, **arguments: Any) -> Iterator[Records]:
                 records.receive()
                 raise Refused("the transfer was interrupted") from None
         except Refused as refused:
-            raise Failure(one_line(str(refused))) from None
+            raise Failure(escaped(str(refused))) from None
         finally:
             stream.close()  # What is still buffered must not be sent.
 
@@ -67,7 +67,7 @@ def upload(client: Client, path: str, chunks: Iterator[bytes]) -> Record:
 
 
 def report_skipped(record: Record) -> None:
-    sys.stderr.write(f"edgek: {one_line(record['path'])} is skipped: {record['reason']}\n")
+    sys.stderr.write(f"edgek: {escaped(record['path'])} is skipped: {record['reason']}\n")
 
 
 class _Answered(Exception):

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import json
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import closing
 from typing import Any
 from urllib.parse import urlencode
@@ -17,11 +16,10 @@ from edgek.cli.output import formats as output
 from edgek.cli.output.bar import progress_bar
 from edgek.cli.volumes import places
 from edgek.cli.volumes.places import Place
-from edgek.client.failure import Failure
+from edgek.client.failure import Failure, escaped
 from edgek.client.http import Client
+from edgek.client.records import Show, read_records
 from edgek.storage.file_access import Record
-
-Show = Callable[[str, int, int], None]  # the phase, and the bytes that are done and in all
 
 claim_argument = click.argument("claim", shell_complete=places.claims)
 freeze_option = click.option(
@@ -175,7 +173,7 @@ def atomicity(snapshot: Record) -> str:
 def trash_note(place: Place, done: Record) -> str:
     claim = place.name if place.namespace == "default" else f"{place.namespace}/{place.name}"
     name = done.get("spareName") or f"{place.name}-old"  # An older node suggests none.
-    if folder := places.one_line(done.get("folder", "")):
+    if folder := escaped(done.get("folder", "")):
         replaced = (
             f"The files in {folder} were replaced, also those that you had added or edited. They "
             f"stay in the trash until you run `edgek dismiss pvc/{place.name} -n {place.namespace}`"
@@ -187,7 +185,7 @@ def trash_note(place: Place, done: Record) -> str:
             f"runs short. To get it back:\n  edgek volume undelete {claim} "
             f"--entry {done['oldVolume']} --as {name}\n"
         )
-    note = places.one_line(done.get("note", ""))
+    note = escaped(done.get("note", ""))
     return f"{replaced}{note}\n" if note else replaced
 
 
@@ -223,32 +221,6 @@ def _run(method: str, action: str, place: Place, **query: object) -> Record:
     return {key: value for key, value in done.items() if key != "op"}
 
 
-def records(method: str, path: str, show: Show, body: bytes = b"") -> Iterator[Record]:
-    """Yield the records of an answer up to "done". A "data" record has its bytes as `data`."""
+def records(method: str, path: str, show: Show) -> Iterator[Record]:
     with closing(Client()) as client:
-        answer = client.stream(path) if method == "GET" else client.request(method, path, body)
-        chunks, buffer = answer.chunks(), bytearray()
-
-        def read_more() -> None:
-            if (chunk := next(chunks, None)) is None:
-                raise Failure("the agent's answer was cut short", reason="Disconnected")
-            buffer.extend(chunk)
-
-        while True:
-            while (end := buffer.find(b"\n") + 1) == 0:
-                read_more()
-            record = json.loads(buffer[:end])
-            if record["op"] == "data":
-                while len(buffer) < end + record["size"]:
-                    read_more()
-                record["data"] = buffer[end : end + record["size"]]
-                end += record["size"]
-            del buffer[:end]
-            if record["op"] == "error":
-                raise Failure(places.one_line(record["message"]), record["hint"])
-            if record["op"] == "progress":
-                show(record["phase"], record.get("done", 0), record.get("total", 0))
-                continue
-            yield record
-            if record["op"] == "done":
-                return
+        yield from read_records(client, method, path, show)

@@ -14,7 +14,7 @@ from edgek.cli.cluster import common as cluster
 from edgek.cli.output import formats as output
 from edgek.cli.output.live import ago
 from edgek.cli.volumes import places, snapshots
-from edgek.client.failure import Failure
+from edgek.client.failure import Failure, escaped
 from edgek.client.http import Client
 
 Entry = dict[str, Any]
@@ -42,7 +42,7 @@ def trash(form: str) -> None:
     for entry in listing["items"]:
         claim = f"{entry['namespace']}/{entry['claim']}" if entry["claim"] else "-"
         about = (str(entry.get(key) or "-") for key in ("kind", "epoch", "time"))
-        size, name = places.size(entry["usedBytes"]), places.one_line(entry["name"])
+        size, name = places.size(entry["usedBytes"]), escaped(entry["name"])
         rows.append((claim, entry["node"], size, *about, _removal(entry), name))
     where = " on the nodes that answered" if listing["silent"] else ""
     output.write(output.table(rows) if rows[1:] else f"The trash is empty{where}.\n")
@@ -144,7 +144,7 @@ def purge(entry: str, node: str, yes: bool) -> None:
     if not found:
         raise Failure(f"the trash has no entry {entry}", "`edgek volume trash` lists their names")
     chosen = _only(found)
-    name, claim = places.one_line(chosen["name"]), f"{chosen['namespace']}/{chosen['claim']}"
+    name, claim = escaped(chosen["name"]), f"{chosen['namespace']}/{chosen['claim']}"
     where, size = f"on node {chosen['node']}", places.size(chosen["usedBytes"])
     if chosen.get("lastCopy") and not snapshots.exist(
         places.parse(f"pvc/{chosen['claim']}", chosen["namespace"])
