@@ -13,7 +13,7 @@ import click
 from edgek.cli import options
 from edgek.cli.client import complete, pods
 from edgek.cli.client.containers import or_first
-from edgek.client import kinds
+from edgek.client import durations, kinds
 from edgek.client.failure import Failure
 from edgek.client.fan_in import merged
 from edgek.client.http import Answer, Client
@@ -79,7 +79,7 @@ def logs(
     query = {
         "follow": "true" if follow else "",
         "previous": "true" if previous else "",
-        "sinceSeconds": str(max(1, int(options.seconds(since)))) if since else "",
+        "sinceSeconds": str(max(1, int(durations.seconds(since)))) if since else "",
         "sinceTime": since_time,
         "tailLines": str(tail) if tail >= 0 else "",
         "timestamps": "true" if timestamps else "",

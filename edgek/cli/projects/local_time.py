@@ -6,7 +6,7 @@ import re
 from contextlib import suppress
 from datetime import date, datetime, time, timedelta
 
-from edgek.cli import options
+from edgek.client import durations
 from edgek.client.failure import Failure
 
 _EXAMPLES = '"yesterday 18:00", "monday 9am", "3 hours ago" or "2027-01-31 18:00"'
@@ -63,8 +63,8 @@ def _seconds(span: str) -> float:
         return count * _UNITS_S[counted[2]]
     if not span[-1].isalpha():
         raise ValueError("the span has no unit")
-    seconds = options.seconds(span)
-    if seconds == options.LONGEST_S:
+    seconds = durations.seconds(span)
+    if seconds == durations.LONGEST_S:
         raise ValueError("the span is too long")
     return seconds
 

@@ -17,7 +17,6 @@ from edgek.cli.inspect.wait import parse as parse_wait
 from edgek.cli.manifests.files import expand
 from edgek.cli.objects.diff import changes
 from edgek.cli.objects.rollout_progress import progress
-from edgek.cli.options import seconds
 from edgek.cli.output import formats as output
 from edgek.cli.output.live import Live, ago
 from edgek.cli.output.status_page import _fencing as fencing
@@ -26,6 +25,7 @@ from edgek.cli.root import edgek as root
 from edgek.cli.root import run
 from edgek.cli.verbs import SECTIONS, VERBS, overview
 from edgek.client import kinds
+from edgek.client.durations import seconds
 from edgek.client.failure import Failure
 from edgek.client.watching import condition_is
 from edgek.util.selector_text import selector_text

@@ -24,6 +24,7 @@ from edgek.cli import options
 from edgek.cli.compose import services
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.services import Container, Service
+from edgek.client import durations
 from edgek.client.failure import Failure
 from edgek.client.http import Client, warn
 from edgek.projects.compose.names import dns_name
@@ -65,7 +66,7 @@ def _moment(_ctx: click.Context, _param: click.Parameter, text: str | None) -> f
         if text.replace(".", "", 1).isdecimal():
             return datetime.fromtimestamp(float(text), UTC).timestamp()
         if text[-1] in "dhms":
-            return time.time() - options.seconds(text)
+            return time.time() - durations.seconds(text)
         return datetime.fromisoformat(text).timestamp()
     except (Failure, OSError, OverflowError, ValueError):
         raise click.BadParameter("expected a time such as 42m or 2026-01-31T08:00:00Z") from None

@@ -1,0 +1,60 @@
+"""The answers about the move of a project to another host, disk or path."""
+
+from __future__ import annotations
+
+from typing import Literal, NotRequired, TypedDict
+
+from edgek.api.answers.projects import Unready
+
+
+class Destination(TypedDict):
+    project: str
+    node: str
+    path: str  # It is "" for a project without a folder.
+
+
+class MovedClaim(TypedDict):
+    name: str
+    node: str
+    sizeBytes: int
+    folder: str  # where the data goes
+    oldFolder: str  # the stale one that it leaves
+    returns: bool  # The claim has been in that folder before.
+    hasLostWrites: bool
+
+
+class StayingPlace(TypedDict):
+    """A place that cannot follow, with the names of the workloads that use it."""
+
+    kind: Literal["claim", "device", "path"]
+    name: str
+    why: NotRequired[str]  # only of a claim
+    newPath: NotRequired[str]  # only of a device or a path
+    workloads: list[str]
+
+
+class MovePlan(Destination):
+    formerNodes: list[str]
+    formerPath: str
+    claims: list[MovedClaim]
+    folders: list[str]
+    staying: list[StayingPlace]
+    pointsLeft: list[str]
+    hasReplicas: bool
+    state: Literal["New", "UnderWay", "Done"]
+
+
+class OldFolder(TypedDict):
+    node: str
+    path: str
+    grant: str  # the granted folder around it if nothing else needs that, or ""
+
+
+class MoveProgress(TypedDict):
+    progress: str  # It is "" when no move is under way.
+    stalled: bool
+    done: bool
+    failure: str  # of the last move
+    notes: list[str]
+    oldFolders: list[OldFolder]
+    unready: list[Unready]

@@ -1,0 +1,241 @@
+"""The answers about projects, their restore points, and requests for a snapshot or a restore."""
+
+from __future__ import annotations
+
+from typing import NotRequired, TypedDict, final
+
+
+class Image(TypedDict):
+    image: str
+    version: str  # from the image's label, or ""
+    digest: str
+
+
+class WorkloadImage(Image):
+    workload: str  # KIND/NAME, as everywhere in this module
+
+
+class Overview(TypedDict):
+    name: str
+    state: str
+    settled: str
+    workloadsSettled: str
+    nodes: list[str]
+    addresses: list[str]
+    newerImages: list[WorkloadImage]
+    points: int
+    lastPoint: str | None
+    rewound: bool
+
+
+class ListedProject(Overview):
+    folder: str  # of its last apply; only an administrator learns it
+
+
+class Unready(TypedDict):
+    workload: str
+    reason: str
+    failing: bool
+
+
+class Activity(TypedDict):
+    unreachable: list[str]  # nodes
+    agentStopped: list[str]
+    awaited: str  # what is replacing the project's data, or ""
+    remedy: str
+
+
+class Readiness(Activity):
+    unready: list[Unready]
+
+
+class Point(TypedDict):
+    """A restore point in any store. The versions of a replica or a backup are only in a plan."""
+
+    name: str
+    store: str  # "local", "replica" or "backup"
+    foreign: bool  # Another cluster has taken it.
+    takenAt: str
+    newestPartAt: NotRequired[str]  # This key and the next two are not in a local point.
+    partTimes: NotRequired[dict[str, str]]  # by claim, if the point is not of one instant
+    schedule: NotRequired[str]
+    partial: bool
+    reason: str
+    versions: list[WorkloadImage]
+    nextImages: list[Image]
+    claims: list[str]
+    nodes: list[str]
+    spansHosts: bool
+    emptyClaims: list[str]
+    sizeBytes: int | None
+    writtenBytes: int | None
+    lacks: list[str]
+    lacksAsInFile: NotRequired[list[str]]  # only in a local point
+    problem: str  # why it cannot be restored now, or ""
+
+
+class PastRestore(TypedDict):
+    at: str
+    to: str  # the time of its point
+
+
+class History(TypedDict):
+    project: str
+    items: list[Point]  # the local points, oldest first
+    beforeUpdate: str  # This key and the next name a point, or are "".
+    restoring: str
+    restores: list[PastRestore]
+    otherItems: NotRequired[list[Point]]  # of replicas and backups, if those were asked for
+    unread: NotRequired[list[str]]  # a sentence for each store that did not answer
+
+
+class SnapshotPlan(TypedDict):
+    project: str
+    claims: list[str]
+    lacks: list[str]
+    request: NotRequired[str]  # not in a dry run
+
+
+class RestoredClaim(TypedDict):
+    name: str
+    folder: str
+
+
+Change = TypedDict("Change", {"workload": str, "from": list[Image], "to": list[Image]})
+
+
+class StuckRestore(TypedDict):
+    target: str
+    undoPoint: str
+
+
+class Fetch(TypedDict):
+    nodes: list[str]  # that lack the point
+    point: str  # the name of its local copy
+
+
+class MissingImage(TypedDict):
+    workload: str
+    image: str
+    running: bool
+
+
+@final
+class RewindPlan(TypedDict):
+    """The restore of a project whose data is within reach."""
+
+    project: str
+    point: Point
+    claims: list[RestoredClaim]
+    changes: list[Change]
+    notes: list[str]
+    replaces: StuckRestore | None
+    doneRequest: str  # the last finished restore, if it went to this point
+    doneUndoPoint: str
+    fetch: NotRequired[Fetch]  # only for a replica or a backup
+    missingImages: NotRequired[list[MissingImage]]  # only in a dry run
+    request: str  # the request for this restore, or ""
+
+
+@final
+class BringBackPlan(TypedDict):
+    """The restore from a backup of a project that was deleted, or whose data is lost."""
+
+    project: str
+    point: Point
+    node: str
+    isDeleted: bool
+    lostNodes: list[str]
+    mayBeRunning: list[str]
+    claims: list[RestoredClaim]
+    intactClaims: list[str]
+    changes: list[Change]
+    notes: list[str]
+    request: str
+
+
+@final
+class NeedsHome(TypedDict):
+    """The project is back from that backup already, and its data is not yet in its folder."""
+
+    project: str
+    needsHomeOn: str
+
+
+RestorePlan = RewindPlan | BringBackPlan | NeedsHome
+
+
+class CancelledRestore(TypedDict):
+    project: str
+    request: str
+
+
+class RequestProgress(TypedDict):
+    request: str
+    phase: str
+    awaited: str
+    copiedBytes: int
+    outcome: str  # It is "" while the request is open.
+    point: str  # the point that the request has taken, which undoes a restore
+    problem: str
+    remedy: str
+    notes: list[str]
+    unready: list[Unready]
+
+
+class PointClaim(TypedDict):
+    name: str
+    folders: list[str]  # the present one first
+    only: str  # the file of a claim that has only one
+    node: str
+    place: str  # the path of its volume, if that is a folder
+    time: int | None  # It is None if the point lacks the claim, and 0 in a local point.
+
+
+class PointContents(TypedDict):
+    takenAt: str
+    isHome: bool  # The project is on the agent's host.
+    claims: list[PointClaim]
+    folder: str
+    record: dict[str, str] | None  # the project's own files, for an administrator
+
+
+class PlacedClaim(TypedDict):
+    name: str
+    node: str
+
+
+class Lack(TypedDict):
+    name: str
+    text: str
+    toCover: str
+    isMedia: bool
+    isDatabase: bool
+
+
+class NextPoint(TypedDict):
+    """What a project's next point would cover and lack."""
+
+    project: str
+    hasHistory: bool
+    isFirst: bool
+    occasion: str
+    claims: list[PlacedClaim]
+    lacks: list[Lack]
+    hasPolicy: NotRequired[bool]  # only in the dry run of an apply
+
+
+class LargeFolder(TypedDict):
+    name: str
+    title: str
+    sizeBytes: int
+    isDatabase: bool
+
+
+class PointSize(TypedDict):
+    """One node's part of a point. It fits without `leaveOut`, and also without `once`."""
+
+    writtenBytes: int
+    shortages: list[str]
+    leaveOut: list[LargeFolder]
+    once: list[str]

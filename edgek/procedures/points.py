@@ -1,0 +1,88 @@
+"""Finds restore points in a project's history, and names them and their versions for a person."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from edgek.api.answers.projects import Change, History, Image, Point
+from edgek.cli.projects import local_time
+from edgek.client.failure import Failure
+
+_REASONS = {
+    "BeforeUpdate": "before an update",
+    "BeforeRestore": "before a restore",
+    "Manual": "by hand",
+    "FromReplica": "from a replica",
+    "FromBackup": "from a backup",
+    "FromOtherCluster": "from ANOTHER CLUSTER's backup",
+}
+
+
+def every_point(history: History) -> list[Point]:
+    """Return the points of all stores that a history has, oldest first."""
+    points = (*history["items"], *history.get("otherItems", ()))
+    return sorted(points, key=lambda point: point["takenAt"])
+
+
+def find_point(history: History, name: str) -> Point:
+    """Return the named point of a project's history. Raises Failure."""
+    project = history["project"]
+    points = {point["name"]: point for point in every_point(history)}
+    if name not in points:
+        hint = f"`edgek project history {project}` lists them"
+        raise Failure(f"the project {project} has no restore point {name!r}", hint)
+    return points[name]
+
+
+def reason(point: Point) -> str:
+    if point["store"] == "backup":
+        return "by ANOTHER CLUSTER" if point["foreign"] else f"by schedule {point['schedule']}"
+    if point["store"] == "replica":
+        return "as a replica"
+    return _REASONS.get(point["reason"], point["reason"])
+
+
+def title(point: Point) -> str:
+    """Return a point's name, with when and why it was taken."""
+    return f"{point['name']}, taken {local_time.show(point['takenAt'])} {reason(point)}"
+
+
+def version(image: Image) -> str:
+    """Return an image's short name, with its version label or digest unless the tag has that."""
+    name = image["image"].partition("@")[0].rpartition("/")[2]
+    detail = image["version"] or image["digest"].rpartition(":")[2][:7]
+    return f"{name} ({detail})" if detail not in ("", name.partition(":")[2]) else name
+
+
+def versions(images: Iterable[Image]) -> str:
+    return ", ".join(dict.fromkeys(map(version, images)))
+
+
+def change_line(change: Change) -> str:
+    """Say how a restore changes one workload."""
+    before = versions(change["from"])
+    after = versions(change["to"])
+    text = (
+        "the same image, with its earlier settings" if before == after else f"{before} -> {after}"
+    )
+    return f"{change['workload']}: {text}"
+
+
+def lacked(point: Point) -> str:
+    """Return what a point lacks. A local one names its folders as the Compose file does."""
+    return ", ".join(point.get("lacksAsInFile") or point["lacks"])
+
+
+def cautions(point: Point) -> list[str]:
+    """Return a sentence on what a point lacks, and on why its parts may not fit together."""
+    lines = []
+    if point["lacks"]:
+        lines.append(f"{point['name']} lacks {lacked(point)}.")
+    if point.get("partTimes"):
+        times = (f"{name} is of {local_time.show(at)}" for name, at in point["partTimes"].items())
+        lines.append(f"{point['name']} is not of one instant: {', '.join(times)}.")
+    if point["spansHosts"]:
+        lines.append(
+            f"{point['name']} spans hosts: a restore needs {' and '.join(point['nodes'])}."
+        )
+    return lines
