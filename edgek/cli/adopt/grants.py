@@ -19,12 +19,12 @@ from edgek.api.podspec.options import ON_EVERY_HOST
 from edgek.cli.adopt import cluster, console, volumes
 from edgek.cli.adopt.console import Say
 from edgek.cli.adopt.plan import Plan
-from edgek.cli.manifests.survey import folder_arguments
 from edgek.client.failure import Failure
 from edgek.errors import FieldError
 from edgek.host.install.system import USER, InstallError
 from edgek.host.mounts import folders
 from edgek.procedures.docker.docker import Container
+from edgek.procedures.manifests.survey import folder_arguments
 from edgek.projects.compose.draft import dns_name
 from edgek.projects.compose.host import FILE, SPECIAL, Host, Ungranted
 

@@ -13,10 +13,10 @@ import click
 
 from edgek.api.document import Doc
 from edgek.api.pruning import PROJECT
-from edgek.cli.compose import locating
 from edgek.cli.compose.context import Context
 from edgek.cli.options import F
 from edgek.client.failure import Failure
+from edgek.procedures.manifests import locating
 from edgek.projects import stopping
 from edgek.projects.compose.names import dns_name
 from edgek.projects.membership import ONE_OFF, SERVICE

@@ -204,7 +204,7 @@ def _check_home(found: Sequence[Written]) -> None:
 
 
 def _survey(node: str, project: str, *, pulls: bool) -> Host:
-    from edgek.cli.manifests import survey
+    from edgek.procedures.manifests import survey
 
     if project not in surveyed():
         surveyed()[project] = survey.host(

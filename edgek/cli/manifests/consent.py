@@ -10,9 +10,9 @@ from collections.abc import Callable, Iterable, Sequence
 import click
 
 from edgek.api.document import Doc
-from edgek.cli.manifests import exposure
-from edgek.cli.manifests.exposure import Cluster, Record
 from edgek.client.failure import Failure, printable
+from edgek.procedures.manifests import exposure
+from edgek.procedures.manifests.exposure import Cluster, Record
 from edgek.projects.compose import needs
 from edgek.projects.compose.draft import dns_name
 from edgek.projects.compose.needs import Need

@@ -10,8 +10,9 @@ from contextlib import redirect_stderr
 
 from edgek.api import share
 from edgek.api.document import Doc
-from edgek.cli.manifests import compose, survey
+from edgek.cli.manifests import compose
 from edgek.client.http import Client
+from edgek.procedures.manifests import survey
 from edgek.projects.compose import needs
 
 _APPLY = "/apis/edgek.dev/v1/apply"

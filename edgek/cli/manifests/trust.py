@@ -17,7 +17,7 @@ from edgek.projects.compose.names import files_in
 
 if TYPE_CHECKING:
     from edgek.cli.manifests.consent import Consent
-    from edgek.cli.manifests.exposure import Cluster
+    from edgek.procedures.manifests.exposure import Cluster
 
 GRANTS_FILE = "/var/lib/edgek-install/grants.json"  # as the default of `Config.grants_file`
 
@@ -84,7 +84,7 @@ def _has_compose_file(folder: str) -> bool:
 
 
 def _cluster(context: click.Context) -> Cluster | None:
-    from edgek.cli.manifests import exposure
+    from edgek.procedures.manifests import exposure
 
     if "edgek.cluster" not in context.meta:
         try:

@@ -47,8 +47,8 @@ def apply(
     nothing is applied. Otherwise all objects are stored in one step.
     """
     from edgek.cli.objects import apply_request
-    from edgek.cli.output.prerequisites import lack_lines
     from edgek.client.http import Client
+    from edgek.procedures.manifests.prerequisites import lack_lines
 
     client = Client()
     printer = output.printer(form) if form else None

@@ -16,9 +16,9 @@ from typing import Any
 
 from edgek.cli.manifests import files as manifests
 from edgek.cli.manifests import trust
-from edgek.cli.output.prerequisites import lack_lines
 from edgek.client.failure import Failure
 from edgek.client.http import Client, failure_of
+from edgek.procedures.manifests.prerequisites import lack_lines
 
 PATH = "/apis/edgek.dev/v1/apply"
 
@@ -90,7 +90,8 @@ class Request:
         """Return what the agent says that the site lacks, and the projects' missing grants."""
         if not self._has_project:
             return lacks
-        from edgek.cli.manifests import compose, survey
+        from edgek.cli.manifests import compose
+        from edgek.procedures.manifests import survey
 
         return survey.with_grants(lacks, compose.ungranted())
 

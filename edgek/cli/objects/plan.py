@@ -12,8 +12,8 @@ import click
 from edgek.cli import options
 from edgek.cli.objects import diff
 from edgek.cli.output import formats as output
-from edgek.cli.output.prerequisites import lack_lines
 from edgek.client import kinds
+from edgek.procedures.manifests.prerequisites import lack_lines
 from edgek.util.humanize import counted
 
 EVICTED_MAX = 5  # pods named one by one

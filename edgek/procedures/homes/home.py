@@ -168,8 +168,8 @@ def plan(
     `docs` are the project's workloads and claims, with host paths as under the record's folder.
     `former_disk` is the mount point that held that folder, if it is known. `writes` chooses among
     the files, by their names and whether they are "new", the "same" or one that "differs"."""
-    from edgek.cli.compose import locating
     from edgek.host.install.project_home import Request
+    from edgek.procedures.manifests import locating
     from edgek.projects.compose import home_files
 
     path = path or record.folder

@@ -14,9 +14,9 @@ from edgek.cli.compose.group import compose
 from edgek.cli.compose.images import pull
 from edgek.cli.compose.inspect import logs, tables
 from edgek.cli.compose.starting import grants
-from edgek.cli.manifests import survey
 from edgek.client.failure import Failure
 from edgek.cluster.store.api import Delete
+from edgek.procedures.manifests import survey
 from tests.integration.cli.test_sources import folder as folder
 from tests.integration.cli.test_verbs import Edgek
 from tests.support.serverkit import FakePodIO, serving

@@ -8,8 +8,8 @@ from edgek.api.codec import structure_lenient
 from edgek.api.decoding.decode import admit
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import COMPOSE_UNGRANTED
-from edgek.cli.output.prerequisites import lack_lines
 from edgek.controllers.scheduler.needs import lacking
+from edgek.procedures.manifests.prerequisites import lack_lines
 from edgek.server.native.prerequisites import Survey
 from edgek.status.behaviours.registry import simulate_scheduling
 from tests.support.apikit import container, deployment, obj, pod, service

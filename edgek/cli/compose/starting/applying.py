@@ -21,10 +21,10 @@ from edgek.cli.manifests import compose, one_project, projects, trust
 from edgek.cli.manifests.files import Loaded
 from edgek.cli.objects import apply_request, pruning, renames
 from edgek.cli.objects.rollout import RESTARTED
-from edgek.cli.output.prerequisites import lack_lines
 from edgek.client import kinds
 from edgek.client.failure import Failure
 from edgek.client.http import warn
+from edgek.procedures.manifests.prerequisites import lack_lines
 from edgek.projects import stopping
 from edgek.projects.compose import changes
 from edgek.projects.compose.dependencies import with_dependencies

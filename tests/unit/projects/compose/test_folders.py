@@ -10,9 +10,9 @@ from edgek.api import manifest
 from edgek.api.kinds.persistentvolume import ONLY
 from edgek.api.kinds.persistentvolumeclaim import FOLDER, FOLDER_NODE
 from edgek.api.podspec.options import COMPOSE_UNGRANTED
-from edgek.cli.manifests import survey
 from edgek.errors import Invalid
 from edgek.host.mounts.folders import command
+from edgek.procedures.manifests import survey
 from edgek.projects.compose.host import IMAGE_VOLUME, SOURCE, Held, Host, Mounted
 from edgek.sources import objects
 from edgek.sources.tree import Tree
