@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from edgek.api.answers.projects import Change, History, Image, Point
-from edgek.cli.projects import local_time
 from edgek.client.failure import Failure
+from edgek.procedures import local_time
 
 _REASONS = {
     "BeforeUpdate": "before an update",

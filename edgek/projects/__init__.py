@@ -3,7 +3,7 @@
 A project is a namespace with its workloads, whether a Compose file or plain manifests made them.
 It is computed from the cluster's objects, and is not stored. A person's command can act on any
 project. The agent acts by itself only on the workloads that a WorkloadPolicy selects.
-A command gets a project by its name from `cli/client/projects.py`.
+A command gets a project by its name from `client/project_objects.py`.
 
 project       a project's workloads, pods, places with data, and own files
 membership    which Compose project a plain document belongs to

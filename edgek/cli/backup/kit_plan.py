@@ -19,10 +19,10 @@ from edgek.cli.backup.kit_point import Choice
 from edgek.cli.backup.survivors import Survivor
 from edgek.cli.inspect.dismiss import lost_spans
 from edgek.cli.output.live import ago
-from edgek.cli.projects import local_time
-from edgek.cli.projects.own_files import read_text
 from edgek.client.failure import Failure
+from edgek.procedures import local_time
 from edgek.procedures.homes import home
+from edgek.procedures.restore.own_files import read_text
 from edgek.storage.backup import new_host
 from edgek.storage.backup.new_host import Data
 from edgek.storage.layout.on_disk import SPARE_BYTES

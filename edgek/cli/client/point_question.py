@@ -14,7 +14,7 @@ from urllib.parse import urlencode
 import click
 
 from edgek.api.document import Doc
-from edgek.cli.client import left_out
+from edgek.client import left_out
 from edgek.client.failure import Failure, printable
 from edgek.client.http import Client, warn
 from edgek.util.humanize import binary_size

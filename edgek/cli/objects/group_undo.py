@@ -18,11 +18,12 @@ from edgek.cli import options
 from edgek.cli.client.targets import Target
 from edgek.cli.objects.rollout_progress import READERS, update_of
 from edgek.cli.output import formats as output
-from edgek.cli.projects import agent, common, missing_images
+from edgek.cli.projects import agent, common
 from edgek.client import kinds
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.client.watching import Deadline, until
+from edgek.procedures.restore import missing_images
 
 WAIT_S = 600.0
 

@@ -18,11 +18,12 @@ from edgek.cli import options
 from edgek.cli.backup import restore as from_backup
 from edgek.cli.backup.repository import Repository
 from edgek.cli.cluster import common as cluster
-from edgek.cli.projects import agent, common, local_time, move
+from edgek.cli.projects import agent, common, move
 from edgek.cli.projects.choice import Wishes
 from edgek.client.failure import Failure, printable
 from edgek.client.http import Client
 from edgek.client.watching import Deadline
+from edgek.procedures import local_time
 from edgek.procedures.homes import home
 
 STALLED_S = 15.0  # The agent may not have taken up the switch or a grant yet.

@@ -7,9 +7,10 @@ from datetime import UTC, datetime
 from typing import NamedTuple
 
 from edgek.api.document import Doc
-from edgek.cli.projects import agent, common, local_time
+from edgek.cli.projects import agent, common
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.procedures import local_time
 
 _DEAREST_FIRST = ("backup", "replica", "local")
 PASSED_OVER_MAX = 3  # that are named

@@ -9,8 +9,8 @@ import click
 
 from edgek.api.document import Doc
 from edgek.cli import options
-from edgek.cli.projects import local_time
 from edgek.client.failure import Failure, one_line
+from edgek.procedures import local_time
 
 _REASONS = {
     "BeforeUpdate": "before an update",

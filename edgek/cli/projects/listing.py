@@ -12,9 +12,10 @@ from edgek.api.document import Doc
 from edgek.cli import options
 from edgek.cli.cluster import common as cluster
 from edgek.cli.output import formats as output
-from edgek.cli.projects import agent, common, local_time, naming
+from edgek.cli.projects import agent, common, naming
 from edgek.cli.volumes.places import warn_of_silent
 from edgek.client.http import Client
+from edgek.procedures import local_time
 from edgek.status.printers.ages import human
 from edgek.util.humanize import binary_size
 

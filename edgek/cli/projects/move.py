@@ -16,11 +16,12 @@ from edgek.api.document import Doc
 from edgek.cli import options
 from edgek.cli.cluster import common as cluster
 from edgek.cli.output.live import Live
-from edgek.cli.projects import agent, common, move_report, naming
+from edgek.cli.projects import agent, common, naming
 from edgek.client.failure import INTERRUPTED, Failure, one_line
 from edgek.client.http import Client
 from edgek.client.watching import Deadline
 from edgek.procedures.homes import home
+from edgek.procedures.move import report
 from edgek.util.classes import evolve
 
 if TYPE_CHECKING:
@@ -110,7 +111,7 @@ def move(
         deadline = Deadline(timeout_s)
         result = carry_out(client, planned, deadline, bandwidth=bandwidth)
     if form == "text":
-        common.say(move_report.result_lines(result))
+        common.say(report.result_lines(result))
     else:
         cluster.show(result, form)
     require_ready(result)
@@ -151,7 +152,7 @@ def plan(
         _refuse_links(answer, root)
         _refuse_other_files(answer, root)
         notes = tuple(_link_notes(answer, docs))
-    lines = [*move_report.plan_lines(answer), *(root.lines if root else ()), *notes]
+    lines = [*report.plan_lines(answer), *(root.lines if root else ()), *notes]
     return Plan(answer, target, root, lines, notes)
 
 
@@ -288,7 +289,7 @@ def finish(client: Client, planned: Plan, notes: list[str], deadline: Deadline) 
 
 def result_lines(result: Doc) -> Iterator[str]:
     """Say where the project is now, and what is left of its old home."""
-    return move_report.result_lines(result)
+    return report.result_lines(result)
 
 
 def require_ready(result: Doc) -> None:
@@ -363,7 +364,7 @@ def _await_services(client: Client, answer: Doc, deadline: Deadline) -> list[Doc
                 patience = Deadline(FAILING_S)
             if not awaited or not patience.left_s:
                 break
-            live.show([move_report.waiting_line(answer["project"], each) for each in awaited])
+            live.show([report.waiting_line(answer["project"], each) for each in awaited])
     finally:
         live.clear()
     return unready

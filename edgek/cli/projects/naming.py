@@ -13,10 +13,10 @@ import click
 
 from edgek.api.document import Doc
 from edgek.cli.projects import agent
-from edgek.cli.projects.own_files import read_text
 from edgek.client import destination
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.procedures.restore.own_files import read_text
 from edgek.projects.compose.names import dns_name, files_in, project_name
 
 F = TypeVar("F", bound=Callable[..., Any])

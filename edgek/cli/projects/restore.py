@@ -11,11 +11,13 @@ import click
 from edgek.api.document import Doc
 from edgek.cli import options
 from edgek.cli.cluster import common as cluster
-from edgek.cli.projects import agent, choice, common, local_time, missing_images, naming, own_files
+from edgek.cli.projects import agent, choice, common, naming
 from edgek.cli.projects.choice import Wishes
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.client.watching import Deadline
+from edgek.procedures import local_time
+from edgek.procedures.restore import missing_images, own_files
 from edgek.util.humanize import binary_size
 
 DIFFERENCES_MAX = 12  # lines in the text

@@ -16,11 +16,12 @@ from edgek.api.document import Doc
 from edgek.api.stored import project_record
 from edgek.cli.cluster import common as cluster
 from edgek.cli.output.bar import progress_bar
-from edgek.cli.projects import agent, common, local_time
+from edgek.cli.projects import agent, common
 from edgek.cli.volumes import places
 from edgek.cli.volumes.session import session_at
 from edgek.client.failure import INTERRUPTED, Failure, escaped
 from edgek.client.http import Client
+from edgek.procedures import local_time
 from edgek.projects.compose.names import dns_name
 from edgek.storage import file_access
 from edgek.storage.file_access import Records, Refused

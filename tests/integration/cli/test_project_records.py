@@ -6,7 +6,7 @@ from contextlib import closing
 import trio
 
 from edgek.api.stored import project_record
-from edgek.cli.client import projects
+from edgek.client import project_objects
 from edgek.client.http import Client
 from tests.integration.cli.test_trust import app
 from tests.integration.cli.test_trust import site as site
@@ -53,7 +53,10 @@ async def test_a_command_gets_a_project_by_its_name(site):
 
     def check():
         with closing(Client()) as client:
-            project, absent = projects.named(client, "site"), projects.named(client, "absent")
+            project, absent = (
+                project_objects.named(client, "site"),
+                project_objects.named(client, "absent"),
+            )
             assert [workload.key.name for workload in project.workloads()] == ["app"]
             assert project.own_files() == record
             assert (absent.workloads(), absent.own_files()) == ([], None)

@@ -3,10 +3,11 @@
 import pytest
 
 from edgek.api.stored.project_record import ProjectRecord
-from edgek.cli.projects import move, move_report
+from edgek.cli.projects import move
 from edgek.client.failure import Failure
 from edgek.host.install import project_home
 from edgek.procedures.homes import home
+from edgek.procedures.move import report
 
 OLD = "/home/owner/blog"
 RECORD = ProjectRecord("blog", OLD, {}, {}, (), {}, {}, by_administrator=True)
@@ -37,7 +38,7 @@ def plan(monkeypatch, tmp_path):
     monkeypatch.setattr(project_home, "gives_grants", lambda: False)
     monkeypatch.setattr(move, "recorded_files", lambda *_: RECORD)
     monkeypatch.setattr(home, "disk_of", lambda *_: "")
-    monkeypatch.setattr(move_report, "plan_lines", lambda _: ())
+    monkeypatch.setattr(report, "plan_lines", lambda _: ())
     return planned
 
 

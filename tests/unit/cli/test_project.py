@@ -5,8 +5,11 @@ from datetime import datetime
 
 import pytest
 
-from edgek.cli.projects import listing, local_time, move_report, naming, own_files, restore
+from edgek.cli.projects import listing, naming, restore
 from edgek.client.failure import Failure
+from edgek.procedures import local_time
+from edgek.procedures.move import report
+from edgek.procedures.restore import own_files
 
 NOW = datetime.fromisoformat("2026-10-26T09:30:00+01:00")  # the Monday after summer time
 
@@ -147,7 +150,7 @@ def test_a_move_back_says_if_it_trashes_the_only_copy_of_lost_writes(has_lost_wr
     plan = dict.fromkeys(("path", "formerPath", "staying", "pointsLeft", "hasReplicas"), "")
     plan |= {"project": "blog", "node": "a", "state": "New"}
     plan["claims"] = [{**claim, "hasLostWrites": has_lost_writes}]
-    text = "\n".join(move_report.plan_lines(plan))
+    text = "\n".join(report.plan_lines(plan))
     assert "goes to the trash" in text
     assert ("Only it has the writes" in text) is has_lost_writes
 
@@ -159,12 +162,12 @@ def test_a_move_back_does_not_call_its_target_the_old_folder(old_folder, is_kept
     plan |= {"project": "blog", "node": "a", "state": "New", "path": "/blog", "formerPath": "/blog"}
     plan["claims"] = [{**claim, "oldFolder": old_folder, "hasLostWrites": False}]
     plan["formerNodes"] = ["b"]
-    assert ("The old folder /blog on b is kept." in move_report.plan_lines(plan)) is is_kept
+    assert ("The old folder /blog on b is kept." in report.plan_lines(plan)) is is_kept
 
 
 def test_a_move_says_why_it_waits_for_a_failing_service():
     service = {"workload": "deployment/db", "reason": "it exited with code 1", "failing": True}
-    line = move_report.waiting_line("blog", service)
+    line = report.waiting_line("blog", service)
     assert line == "blog: waiting for deployment/db: it exited with code 1"
 
 

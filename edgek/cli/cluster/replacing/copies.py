@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from edgek.api.document import Doc
 from edgek.cli.backup.survivors import is_much_smaller
-from edgek.cli.projects import local_time
+from edgek.procedures import local_time
 from edgek.util.humanize import binary_size
 
 REPLICA, BACKUP = "replica", "backup"

@@ -9,16 +9,15 @@ from urllib.parse import quote
 
 from edgek.api.document import Doc
 from edgek.api.stored.project_record import ProjectRecord
-from edgek.cli.client import projects
 from edgek.cli.cluster import common as cluster
 from edgek.cli.cluster import failover
 from edgek.cli.cluster.replacing import backups, copies
 from edgek.cli.cluster.replacing.copies import Choice
 from edgek.cli.cluster.replacing.handover import Handover
-from edgek.cli.projects import local_time
-from edgek.client import kinds
+from edgek.client import kinds, project_objects
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.procedures import local_time
 from edgek.procedures.homes import home
 from edgek.util.classes import evolve
 
@@ -146,7 +145,7 @@ def _home(
         raise Failure(f"the folder of the project {project} is not known", hint)
     here = {volume["path"] for volume in kept}
     arriving = sum(size for folder, size in folders.items() if folder not in here)
-    record = projects.named(client, project).own_files()
+    record = project_objects.named(client, project).own_files()
     if record is None or not record.by_administrator:  # An editor's files must not hold this up.
         record = ProjectRecord(project, "", {}, {}, (), {}, {}, by_administrator=True)
 

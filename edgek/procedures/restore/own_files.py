@@ -41,10 +41,10 @@ def differences(client: Client, project: str, point: Doc) -> list[str]:
     """Describe each line of the project's files that differs from the point.
 
     Only images are compared if the point has no files, or the client is no administrator."""
-    from edgek.cli.client import projects
+    from edgek.client import project_objects
     from edgek.projects.updates.records import saved_files
 
-    present = projects.named(client, project)
+    present = project_objects.named(client, project)
     saved = None
     texts = {}
     applied = []
@@ -70,10 +70,10 @@ def differences(client: Client, project: str, point: Doc) -> list[str]:
 
 def missing(client: Client, project: str, point: Doc) -> list[str]:
     """Return the paths of the point's files that the project uses, and that this machine lacks."""
-    from edgek.cli.client import projects
+    from edgek.client import project_objects
     from edgek.projects.updates.records import saved_files
 
-    present = projects.named(client, project)
+    present = project_objects.named(client, project)
     try:
         record = present.own_files()
         saved = saved_files.read(project, point["name"], present.snapshot)
