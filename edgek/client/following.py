@@ -2,38 +2,32 @@
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Callable, Iterator, Sequence
 from typing import TypeVar
 
 from edgek.client.console import Console
 from edgek.client.failure import INTERRUPTED, Failure
-from edgek.client.watching import Deadline
+from edgek.client.watching import Deadline, across_restart
 
 T = TypeVar("T")
 POLL_S = 0.3
-RECONNECT_S = 30.0  # An agent that restarts is back within this time.
-_AWAY = ("Disconnected", "ServiceUnavailable")
 
 
-def poll(read: Callable[[], T], deadline: Deadline | None = None) -> Iterator[T]:
-    """Yield what `read` returns, at once and then again and again until the deadline.
+def poll(
+    read: Callable[[], T], deadline: Deadline | None = None, *, every_s: float = 0
+) -> Iterator[T]:
+    """Yield what `read` returns: at once, then again and again, and last at the deadline.
 
     `read` must be safe to repeat. Raises its Failure, unless the agent is only restarting.
     """
-    patience = Deadline(RECONNECT_S)
     while True:
-        try:
-            state = read()
-        except Failure as failure:
-            if failure.reason not in _AWAY or not patience.left_s:
-                raise
-        else:
-            yield state
-            patience = Deadline(RECONNECT_S)
-        time.sleep(POLL_S)
-        if deadline and not deadline.left_s:
+        yield across_restart(read, deadline)
+        left_s = deadline.left_s if deadline else math.inf
+        if not left_s:
             return
+        time.sleep(min(every_s or POLL_S, left_s))
 
 
 def follow(

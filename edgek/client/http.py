@@ -1,16 +1,19 @@
 """A minimal HTTP client for the agent's socket or TLS port. Libraries take too long to import.
 
-It uses one keep-alive connection for one request at a time, and skips the unread part of a response
-before the next request. It handles only what the agent sends: bodies with Content-Length, chunked
-bodies, 101 for WebSockets, and 102 with the progress of long work, which a terminal is shown.
+It uses one keep-alive connection for one request at a time. A connection that may be unfit for the
+next request is replaced before anything is sent, so callers may pause for any time, and no request
+is ever sent twice. It handles only what the agent sends: bodies with Content-Length, chunked
+bodies, 101 for WebSockets, and 102 with the progress of long work, which goes to the `caller`.
 """
 
 from __future__ import annotations
 
 import os
+import selectors
 import socket
 import struct
 import sys
+import time
 from collections.abc import Iterator
 from contextlib import suppress
 
@@ -21,6 +24,7 @@ from edgek.client.failure import Failure
 SOCKET_DEFAULT = "/run/edgek/edgek.sock"
 CONNECT_TIMEOUT_S = 5.0
 ANSWER_TIMEOUT_S = 60.0  # of silence; streams have no limit but the server's bookmarks
+REUSE_S = 5.0  # After a longer pause, the agent or a router may be about to drop the connection.
 PROGRESS_HEADER = "edgek-progress"  # as in `util/progress.py`, which is slow to import
 WAIT_S_MAX = 86_400.0  # the kernel counts milliseconds in 31 bits
 READ_BYTES = 65_536
@@ -82,6 +86,7 @@ class Client:
         self._socket: socket.socket | None = None
         self._buffer = b""
         self._last: Answer | None = None
+        self._sent_at = 0.0
 
     def request(
         self,
@@ -127,8 +132,7 @@ class Client:
                 _require_text(body)
             head += f"content-length: {len(body)}\r\n"
         data = head.encode("latin-1") + b"\r\n" + (body or b"")
-        self._skip_unread()
-        connected = self._connected()
+        connected = self._ready_for_request()
         connected.settimeout(ANSWER_TIMEOUT_S)
         try:
             connected.sendall(data)
@@ -144,10 +148,9 @@ class Client:
         raises, the agent sees a body without an end. Raises Failure as `request` does."""
         head = f"{self._head('POST', path)}transfer-encoding: chunked\r\n"
         head += "content-type: application/x-tar\r\n\r\n"
-        self._skip_unread()
         try:
             chunk = next(chunks, b"")  # The producer may take longer to start than the agent waits.
-            connected = self._connected()
+            connected = self._ready_for_request()
             connected.settimeout(None)
             with suppress(ConnectionError, *self._refused_early()):  # The response says why.
                 connected.sendall(head.encode("latin-1"))
@@ -186,21 +189,32 @@ class Client:
 
         return ConnectionError, ssl.SSLEOFError
 
-    def _skip_unread(self) -> None:
-        """Skip the rest of the previous response, or else close the connection.
+    def _ready_for_request(self) -> socket.socket:
+        last, self._last = self._last, None
+        if not self._can_reuse(last):
+            self.close()
+        self._sent_at = time.monotonic()
+        return self._connected()
+
+    def _can_reuse(self, last: Answer | None) -> bool:
+        """Skip the rest of the previous response, and return whether a request may follow it.
 
         After Ctrl-C or a timeout, what is left of a response would be taken for the next one.
         """
-        last, self._last = self._last, None
-        if self._socket is None:
-            return
-        if last is None or last.endless:
-            self.close()
-            return
-        for _ in last.chunks():
-            pass
-        if not last.is_read:
-            self.close()
+        if self._socket is None or last is None or last.endless:
+            return False
+        with suppress(Failure):
+            for _ in last.chunks():
+                pass
+        if not last.is_read or last.headers.get("connection") == "close":
+            return False
+        return time.monotonic() - self._sent_at < REUSE_S and not self._is_readable()
+
+    def _is_readable(self) -> bool:
+        """An idle connection has something to read only if the agent has closed it."""
+        with selectors.DefaultSelector() as selector:
+            selector.register(self._connected(), selectors.EVENT_READ)
+            return bool(selector.select(0))
 
     def raw(self) -> tuple[socket.socket, bytes]:
         """After a 101 response, return the socket and the bytes already read from it."""

@@ -1,17 +1,22 @@
-"""Waits for an object to reach a state, with a list and then a watch."""
+"""Waits for an object to reach a state, with a list and then a watch, and for a restart."""
 
 from __future__ import annotations
 
 import json
 import time
 from collections.abc import Callable, Iterator
+from typing import TypeVar
 
 from edgek.api.document import Doc
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.client.kinds import Kind
 
+T = TypeVar("T")
 FOREVER_S = 10 * 365 * 86400.0
+RESTART_S = 30.0  # An agent that restarts is back within this time.
+RETRY_S = 0.3
+_AWAY = ("Disconnected", "ServiceUnavailable")
 
 
 class Deadline:
@@ -29,6 +34,22 @@ class Deadline:
         return max(0.0, self._end - time.monotonic())
 
 
+def across_restart(read: Callable[[], T], deadline: Deadline | None = None) -> T:
+    """Return what `read` returns, and repeat it while the agent is away.
+
+    Raises the Failure of `read`, also if the agent is not back in time or at the deadline.
+    """
+    patience = Deadline(RESTART_S)
+    while True:
+        try:
+            return read()
+        except Failure as failure:
+            is_late = not patience.left_s or (deadline is not None and not deadline.left_s)
+            if failure.reason not in _AWAY or is_late:
+                raise
+        time.sleep(RETRY_S)
+
+
 def until(
     client: Client,
     kind: Kind,
@@ -37,37 +58,39 @@ def until(
     test: Callable[[Doc | None], bool],
     deadline: Deadline,
 ) -> bool:
-    """Return True once `test` accepts the object (None if missing), or False at the deadline."""
-    while True:
-        doc, since = _now(client, kind, namespace, name)
-        if test(doc):
-            return True
-        if deadline.left_s <= 0:
+    """Return True once `test` accepts the object (None if missing), or False at the deadline.
+
+    It outlasts a restart of the agent, but raises Failure at once if no agent is there at first.
+    """
+    doc, since = _now(client, kind, namespace, name)
+    while not test(doc):
+        if not deadline.left_s:
             return False
         query = (
             f"?watch=true&fieldSelector=metadata.name%3D{name}&resourceVersion={since}"
             f"&timeoutSeconds={int(min(deadline.left_s, 3600.0)) + 1}"
         )
-        for event in _events(client, kind.path(namespace) + query, deadline):
+        for event in _events(client, kind.path(namespace) + query):
             if event["type"] == "ERROR":
                 break  # The watch fell behind, so list again.
-            if test(None if event["type"] == "DELETED" else event["object"]):
-                client.close()
-                return True
-            if deadline.left_s <= 0:
-                client.close()
-                return False
+            is_accepted = test(None if event["type"] == "DELETED" else event["object"])
+            if is_accepted or not deadline.left_s:
+                client.close()  # This ends the watch.
+                return is_accepted
+        doc, since = across_restart(lambda: _now(client, kind, namespace, name), deadline)
+    return True
 
 
-def _events(client: Client, path: str, deadline: Deadline) -> Iterator[Doc]:
-    """Yield the events of a watch that times out after the deadline. Raises Failure.
+def _events(client: Client, path: str) -> Iterator[Doc]:
+    """Yield the events of a watch until it ends or is cut. Raises Failure.
 
-    The agent cuts the connection if that happens while it sends an event, which is no error."""
+    The agent cuts it when it stops, and when the watch times out in the middle of an event."""
     try:
         yield from map(json.loads, client.stream(path).lines())
     except Failure as failure:
-        if failure.reason != "Disconnected" or deadline.left_s > 0:
+        if failure.reason not in _AWAY:
             raise
+        time.sleep(RETRY_S)
 
 
 def _now(client: Client, kind: Kind, namespace: str, name: str) -> tuple[Doc | None, str]:

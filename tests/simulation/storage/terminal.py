@@ -72,6 +72,7 @@ def run(agent: Agent, command: str) -> Result:
     world.note(f"{agent.name} $ {command}")
     surroundings = Patched((
         (Client, "_connect", connect), (destination, "remote", lambda: None),
+        (Client, "_is_readable", lambda client: client._socket.ended or agent.gone),
         (time, "sleep", partial(_wait, agent)), (time, "time", agent.wall),
         (time, "monotonic", lambda: world.net.now),
         (sys, "stdin", io.StringIO()), (sys, "stdout", output), (sys, "stderr", io.StringIO()),

@@ -17,15 +17,16 @@ def answering(tmp_path):
     path = tmp_path / "s"
     threads = []
 
-    def start(*pieces):
+    def start(*pieces, each_asked=False):
         listener = socket.socket(socket.AF_UNIX)
         listener.bind(os.fspath(path))
         listener.listen()
 
         def serve():
             with listener, listener.accept()[0] as stream:
-                stream.recv(65536)
-                for piece in pieces:
+                for number, piece in enumerate(pieces):
+                    if each_asked or not number:
+                        stream.recv(65536)
                     stream.sendall(piece)
 
         threads.append(threading.Thread(target=serve))
@@ -62,7 +63,7 @@ def test_a_chunked_body_and_its_lines(answering):
     ],
 )
 def test_what_nobody_read_is_not_taken_for_the_next_answer(answering, first):
-    client = answering(OK + first, OK + b"content-length: 2\r\n\r\n{}")
+    client = answering(OK + first, OK + b"content-length: 2\r\n\r\n{}", each_asked=True)
     client.request("PATCH", "/a", b"{}")
     assert client.get("/b") == {}
     client.close()
@@ -126,6 +127,25 @@ def test_an_error_that_is_no_status_is_shown(answering):
     with pytest.raises(Failure, match="answered 500: bad"):
         client.request("GET", "/")
     client.close()
+
+
+def test_a_change_that_gets_no_answer_is_not_sent_again(answering):
+    client = answering(OK + b"content-length: 0\r\n\r\n", b"", each_asked=True)
+    client.request("GET", "/")
+    client._connect = Mock(side_effect=AssertionError("it connects again"))
+    with pytest.raises(Failure, match="closed the connection"):
+        client.request("POST", "/", b"{}")
+
+
+def test_a_connection_is_not_trusted_after_a_pause(monkeypatch):
+    """A router may have forgotten it, of which neither end is told."""
+    monkeypatch.setattr("edgek.client.http.REUSE_S", 0)
+    sockets = [Mock(recv=Mock(return_value=OK + b"\r\n")) for _ in range(2)]
+    client = Client("socket")
+    monkeypatch.setattr(client, "_connect", Mock(side_effect=sockets))
+    for _ in sockets:
+        client.request("POST", "/", b"{}")
+    assert [each.sendall.call_count for each in sockets] == [1, 1]
 
 
 def test_an_answer_that_is_cut_says_so(answering):

@@ -1,4 +1,4 @@
-"""A wait outlasts a watch that the agent cuts at its timeout."""
+"""A wait outlasts a watch that the agent cuts at its timeout, or before it."""
 
 from unittest.mock import Mock
 
@@ -8,11 +8,11 @@ from edgek.client import kinds, watching
 from edgek.client.failure import Failure
 
 
-def wait_through_a_cut(left_s):
+def wait_through_cuts(seconds_left):
     deadline = Mock(left_s=1.0)
 
     def cut(_path):
-        deadline.left_s = left_s
+        deadline.left_s = seconds_left.pop(0)
         raise Failure("closed", reason="Disconnected")
 
     client = Mock(stream=cut)
@@ -20,7 +20,6 @@ def wait_through_a_cut(left_s):
     return watching.until(client, kinds.find("pods"), "shop", "web", bool, deadline)
 
 
-def test_only_a_cut_before_the_deadline_is_an_error():
-    assert wait_through_a_cut(left_s=0) is False
-    with pytest.raises(Failure):
-        wait_through_a_cut(left_s=0.5)
+@pytest.mark.parametrize("restarts", [True, False])
+def test_a_cut_is_no_error(restarts):
+    assert wait_through_cuts([0.5, 0] if restarts else [0]) is False
