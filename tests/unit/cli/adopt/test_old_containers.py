@@ -1,9 +1,11 @@
 """The names of Docker's containers on the way to edgek and back, and the watch over them."""
 
 import json
+from pathlib import Path
 
 import pytest
 
+import edgek
 from edgek.cli.adopt import cluster, go_back
 from edgek.cli.adopt.adopting import Adoption
 from edgek.client.failure import Failure
@@ -128,3 +130,10 @@ def test_the_agent_is_told_only_while_edgek_has_the_data(
     assert watch.look(file.parent)
     assert file.exists() == is_told
     assert not is_told or json.loads(file.read_text()) == {"shop": ["db"]}
+
+
+def test_the_unit_names_the_watch_in_its_condition_and_in_its_command():
+    unit = (Path(edgek.__file__).parents[1] / "systemd/edgek-adopted.service").read_text()
+    assert watch.__name__ == "edgek.procedures.docker.watch"  # Hosts have stored it.
+    assert f" -m {watch.__name__}\n" in unit
+    assert f"/site-packages/{watch.__name__.replace('.', '/')}.py\n" in unit
