@@ -278,7 +278,7 @@ class ActionRunner:
         if (snapshot.presence.back or snapshot.presence.starting) and update_of(top):
             from edgek.projects.updates.records import saved_config
 
-            if saved_config.may_be_late(pod, top, snapshot):
+            if saved_config.may_lack_copies(pod, top, snapshot):
                 raise Unavailable("waiting for this host to receive the saved values, if any")
         is_stamped = restarts.STAMP in pod.metadata.annotations
         if is_stamped and (late := " and ".join(restarts.not_received(top, snapshot.find))):

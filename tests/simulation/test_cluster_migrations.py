@@ -31,7 +31,7 @@ class Members(group.Members):
     def _start(self, pod, mounts):
         world, snapshot = self.agent.world, self.agent.snapshot
         name, job = pod.metadata.labels["app"], top_workload(pod, snapshot)
-        if name == JOB and job and (source := migrations.source(job, FIRST, snapshot)):
+        if name == JOB and job and (source := migrations.digest_source(job, FIRST, snapshot)):
             stamp = as_run(source).template().metadata.annotations.get(digests.STAMP)
             pod = with_annotations(pod, {digests.STAMP: stamp})
         if name == APP and (version := group.version_of(pod)) not in (1, world.migrated):

@@ -145,10 +145,15 @@ def test_the_architecture_names_only_files_and_functions_that_exist():
         assert_defined(path, name)
 
 
-def test_the_docstring_of_updates_lists_its_files_and_names_functions_that_exist():
-    files = {path.name for path in (ROOT / "edgek" / "updates").glob("*.py")} - {"__init__.py"}
-    assert set(re.findall(r"^(\w+\.py) ", updates.__doc__, re.M)) == files
-    functions = re.findall(r"`(\S+\.py):(\S+?)`", updates.__doc__)
-    assert functions
-    for path, name in functions:
-        assert_defined(path if "/" in path else f"updates/{path}", name)
+def test_the_docstring_of_updates_lists_its_parts_in_the_order_of_their_imports():
+    folder = Path(updates.__file__).parent
+    listed = re.findall(r"^(\w+)(?:\.py|/)  ", updates.__doc__, re.M)
+    imported = {}
+    for file in set(folder.rglob("*.py")) - {folder / "__init__.py"}:
+        names = imported.setdefault(file.relative_to(folder).parts[0].removesuffix(".py"), set())
+        for node in ast.walk(ast.parse(file.read_text())):
+            if isinstance(node, ast.ImportFrom) and node.module.startswith(updates.__name__):
+                names |= {f"{node.module}.{alias.name}".split(".")[3] for alias in node.names}
+    assert sorted(listed) == sorted(imported)
+    for place, part in enumerate(listed):
+        assert imported[part].isdisjoint(listed[:place]), part

@@ -60,7 +60,7 @@ class Task:
         moved: set[tuple[ObjectKey, str]] = {(it.workload.key, it.image) for it in uses if it.news}
         for key, followers in followed_tags.by_policy(self._cache.snapshot).items():
             found = ((w.key, *offer) for w, _ in followers for offer in offers.of(w).items())
-            what = followed_tags.listed(it[1:] for it in found if it[:2] in moved)
+            what = followed_tags.describe(it[1:] for it in found if it[:2] in moved)
             if what and (policy := self._cache.snapshot.find(key)):
                 await self._tell([Notice(policy, "Normal", "Offered", f"Newer images: {what}")])
 

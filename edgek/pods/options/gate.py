@@ -13,7 +13,7 @@ from edgek.api.podspec.options import COMPOSE_SERVICE, DEPENDS_ON, entries
 from edgek.api.stored.group_record import PASSED, PROBATION, REVERTING, ROLLED_BACK
 from edgek.api.stored.update_record import group_of
 from edgek.cluster.cache.snapshot import Snapshot, workload_of
-from edgek.projects.updates.attempts.migrations import is_first, is_rerun
+from edgek.projects.updates.attempts.migrations import came_with, is_rollback_rerun
 
 _GOALS = {"started": "start", "healthy": "become ready", "completed": "complete in its Job"}
 
@@ -109,7 +109,7 @@ def _is_met(pod: Pod, other: str, goal: str, snapshot: Snapshot) -> bool:
         owner = workload_of(pod, snapshot)
         top = owner and workload_of(owner, snapshot)
         group = group_of(top)
-        phase = group.phase if group else ROLLED_BACK if is_rerun(owner) else PASSED
+        phase = group.phase if group else ROLLED_BACK if is_rollback_rerun(owner) else PASSED
         jobs = [
             job
             for job in snapshot.list(Job, pod.key.namespace)
@@ -117,11 +117,13 @@ def _is_met(pod: Pod, other: str, goal: str, snapshot: Snapshot) -> bool:
             and not (group and job.metadata.uid in group.replaced)
         ]
         if phase in (REVERTING, ROLLED_BACK):  # Other Jobs belong to templates that do not run.
-            return all(_has_ended(job, or_failed=True) for job in jobs if is_rerun(job))
+            return all(_has_ended(job, or_failed=True) for job in jobs if is_rollback_rerun(job))
         if phase not in (PROBATION, PASSED):
-            return all(_has_ended(job, or_failed=False) for job in jobs if is_first(job, top))
+            return all(_has_ended(job, or_failed=False) for job in jobs if came_with(job, top))
         is_undone = bool(group and phase == PASSED and not group.leader)  # It may be deleted.
-        ends = [_has_ended(job, or_failed=phase == PASSED and is_rerun(job)) for job in jobs]
+        ends = [
+            _has_ended(job, or_failed=phase == PASSED and is_rollback_rerun(job)) for job in jobs
+        ]
         return (is_undone or bool(ends)) and all(ends)
     return any(
         c.ready if goal == "healthy" else _has_started(c)

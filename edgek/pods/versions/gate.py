@@ -34,7 +34,7 @@ async def admit(
 ) -> None:
     """Return once the image is recorded as started on the data, or raise ImageHeld."""
     async with deps.recording:
-        project = image_gate.guarding_history(pod, container, deps.snapshot)
+        project = image_gate.history_to_check(pod, container, deps.snapshot)
         if project is None:
             return
         version = version_of(reference, image.id, deps)
@@ -55,10 +55,10 @@ async def in_place_of(
 ) -> Image | None:
     """Return the image that belongs to the data if this one was undone, and a host has that."""
     users = (c.name for c in pod.spec.every_container if c.image == version.image)
-    histories = (image_gate.guarding_history(pod, name, deps.snapshot) for name in users)
+    histories = (image_gate.history_to_check(pod, name, deps.snapshot) for name in users)
     project = next(filter(None, histories), None)
     is_job = isinstance(top_workload(pod, deps.snapshot), Job)
-    earlier = image_gate.stand_in(version, project, is_job=is_job) if project else None
+    earlier = image_gate.substitute_for(version, project, is_job=is_job) if project else None
     image = await _fetch(earlier, deps, event, known) if earlier else None
     if image:
         event("Normal", "Pulled", f'Using {image.id[:12]}, because "{version.image}" was undone')
@@ -68,10 +68,10 @@ async def in_place_of(
 async def note_running(state: PodState, deps: Dependencies) -> None:
     """Record the pod's images that have run since before its project had a history."""
     for container in state.observed.containers:
-        project = image_gate.guarding_history(state.pod, container.name, deps.snapshot)
+        project = image_gate.history_to_check(state.pod, container.name, deps.snapshot)
         if project and container.phase is Phase.RUNNING and not state.is_ending():
             version = version_of(container.image, container.image_id, deps)
-            await _commit(image_gate.note_running(version, project, deps.snapshot), deps)
+            await _commit(image_gate.record_running(version, project, deps.snapshot), deps)
 
 
 def version_of(reference: str, image_id: str, deps: Dependencies) -> ImageVersion:

@@ -56,7 +56,9 @@ async def ensure(
     known: Sequence[Credentials],
 ) -> Image | None:
     """Return the recorded image, or None if the name decides. Raises ImageUnavailable."""
-    source = migrations.source(top, reference, deps.snapshot) if isinstance(top, Job) else None
+    source = (
+        migrations.digest_source(top, reference, deps.snapshot) if isinstance(top, Job) else None
+    )
     record = digests.record_of(source or top or pod)
     found = digests.run_by(as_run(source).template() if source else pod, record).get(reference, [])
     if found and _is_imported(adopted := BY_DIGEST + found[0], deps):
@@ -169,7 +171,7 @@ async def _note(
             if found := _import_digests(container.image, container.image_id, deps):
                 ran[container.image] = (container.image_id, found)
     labels = {image.id: image.version for image in stored}
-    new = pins.noted(top, pod, ran, snapshot, deps.config.node_name, OWN, labels)
+    new = pins.with_pod_digests(top, pod, ran, snapshot, deps.config.node_name, OWN, labels)
     if writes := edit(top, new, expected=True):
         await deps.store.commit(writes)
 

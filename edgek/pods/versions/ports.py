@@ -49,7 +49,7 @@ async def run(deps: Dependencies, workers: Mapping[str, PodWorker]) -> None:
             watches = {
                 worker: watches.get(worker) or _Watch(worker, deps)
                 for worker in workers.values()
-                if port_check.has_own_ports(worker.state.pod)
+                if port_check.has_own_sockets(worker.state.pod)
                 if deps.snapshot.get(ProjectHistory, worker.state.key.namespace, HISTORY)
             }
             due = [await watch.look() for watch in watches.values()]
@@ -84,7 +84,7 @@ class _Watch:
         self._workload = workload
         self._running = state.running_ids()
         try:
-            if port_check.is_compared(workload, state.pod, self._deps.snapshot):
+            if port_check.needs_port_check(workload, state.pod, self._deps.snapshot):
                 pause_s = await self._check(workload)
             else:
                 self._report(None)
@@ -106,7 +106,7 @@ class _Watch:
         of_image = await self._ports_of_images()
         listeners = self._listeners()
         old = port_check.recorded(workload, self._deps.snapshot) or frozenset()
-        ports = port_check.required(old, listeners.keys(), self._named_ports(), of_image)
+        ports = port_check.required_ports(old, listeners.keys(), self._named_ports(), of_image)
         self._fault = self._continuity.fault(listeners, ports, trio.current_time())
         self._report(port_check.condition(self._fault))
         is_given_up = self._fault and self._age_s() > NEW_S
@@ -175,7 +175,7 @@ class _Watch:
         services = self._deps.snapshot.selecting(Service, pod.key.namespace, pod.metadata.labels)
         ports = (port for service in services for port in service.spec.ports)
         targets = (target_port(port, pod) for port in ports if port.protocol != "UDP")
-        return port_check.probed(pod) | set(filter(None, targets))
+        return port_check.probed_ports(pod) | set(filter(None, targets))
 
     async def _ports_of_images(self) -> set[int]:
         """Return the TCP ports that the pod's images name in EXPOSE."""

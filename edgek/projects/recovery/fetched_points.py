@@ -55,7 +55,7 @@ class Part:
 
 @frozen(kw_only=True)
 class OtherPoint:
-    """A project's point in a replica or a backup."""
+    """A restore point of a project that is stored in a replica or a backup."""
 
     project: str
     store: str
@@ -82,7 +82,7 @@ class OtherPoint:
 
 @frozen
 class Contents:
-    """What a point has besides its data."""
+    """The objects and versions of a point, without the data of its volumes."""
 
     objects: Snapshot  # A replica has none of its own, so these are then the present ones.
     workloads: tuple[WorkloadVersion, ...]
@@ -120,7 +120,7 @@ def planned(other: OtherPoint, contents: Contents, snapshot: Snapshot) -> Restor
         taken_at=times.from_epoch(other.taken_at),
         reason=other.reason,
         claims=tuple(claims),
-        workloads=tuple(placed_versions(other.project, contents, snapshot)),
+        workloads=tuple(relocated_versions(other.project, contents, snapshot)),
         lacks=contents.lacks,
     )
     gaps = "\n".join(_gaps(other, contents))
@@ -132,7 +132,7 @@ def planned(other: OtherPoint, contents: Contents, snapshot: Snapshot) -> Restor
     return RestorePoint(metadata=meta, spec=spec)
 
 
-def write(point: RestorePoint, contents: Contents, snapshot: Snapshot) -> list[Write]:
+def create_point(point: RestorePoint, contents: Contents, snapshot: Snapshot) -> list[Write]:
     """Return the writes that create the point with its values and files, unless it exists."""
     if snapshot.find(point.key):
         return []
@@ -144,7 +144,7 @@ def write(point: RestorePoint, contents: Contents, snapshot: Snapshot) -> list[W
     for saved, placed in zip(contents.workloads, point.spec.workloads, strict=True):
         key = saved.key_in(project)
         values = saved_config.values_of(key, saved.template, contents.objects)
-        writes += saved_config.keep(values, key, placed.template, snapshot, room, name)
+        writes += saved_config.save_values(values, key, placed.template, snapshot, room, name)
     return writes
 
 
@@ -153,10 +153,10 @@ def files_of(project: str, contents: Contents) -> ProjectRecord | None:
     return saved_files.last_run(project, contents.objects)
 
 
-def placed_versions(
+def relocated_versions(
     project: str, contents: Contents, snapshot: Snapshot
 ) -> Iterator[WorkloadVersion]:
-    """Yield the point's versions for the host and the folder that the project has now."""
+    """Yield the point's versions, adjusted to the host and the folder that the project has now."""
     present = versions.present(project, snapshot)
     before = Project(project, contents.objects).own_files()
     now = Project(project, snapshot).own_files()
@@ -190,7 +190,7 @@ def relocated(path: str, old: str, new: str) -> str:
 
 
 def _gaps(other: OtherPoint, contents: Contents) -> tuple[str, ...]:
-    """Return the spans of writes that the point's data lacks from before its time."""
+    """Return the periods before the point's time whose writes its data lacks."""
     if other.is_foreign:
         return (f"{losses.BEGINNING} {other.taken_at}",)
     last = project_attempts.last(other.project, contents.objects)
@@ -198,7 +198,7 @@ def _gaps(other: OtherPoint, contents: Contents) -> tuple[str, ...]:
 
 
 def _local_name(other: OtherPoint, spec: RestorePointSpec, snapshot: Snapshot) -> str:
-    """Return the same name for each attempt, so that a fetch resumes.
+    """Return the local point's name, which is the same on each try so that a fetch resumes.
 
     The name of a deleted point is not used again, because nodes remove its snapshots."""
     moment = times.from_epoch(other.taken_at).strftime("%Y%m%d-%H%M%S")

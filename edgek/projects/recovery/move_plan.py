@@ -84,11 +84,12 @@ class Plan:
         )
 
     def following(self, snapshot: Snapshot) -> list[Write]:
-        """Return the writes for all but the volumes. They must precede those of the switch."""
-        writes = list(new_home.follow_record(self.project, self.change, snapshot))
+        """Return the writes that move all but the volumes. They must precede those of the
+        switch."""
+        writes = list(new_home.move_record(self.project, self.change, snapshot))
         for part in self.parts:
             if part.directory and not part.why_it_stays:
-                writes += new_home.follow_claim(part.claim, self.change)
+                writes += new_home.move_claim(part.claim, self.change)
         writes += moved_workloads.follow(self.project, self.change, self.leaving(), snapshot)
         return writes
 
@@ -97,7 +98,7 @@ class Plan:
 
 
 def of(project: str, node: str, path: str, snapshot: Snapshot) -> Plan:
-    """Return the plan for a home at `path`, or without one, at the present path."""
+    """Return the plan that moves the project to `node`, into `path` or else its present folder."""
     former_path = new_home.folder_of(project, snapshot)
     path = posixpath.normpath(path) if path else former_path
     change = Change(node=node, former_nodes=frozenset(), path=path, former_path=former_path)
@@ -128,16 +129,16 @@ def _why_it_stays(
 
 
 def _former_nodes(project: str, parts: tuple[Part, ...], snapshot: Snapshot) -> set[str]:
-    """Return the nodes that have been the project's home. A service that is pinned to any other
-    node stays there, unless such pins are all that the project has."""
+    """Return the nodes on which the project has been. A service that is pinned to any other node
+    stays there, unless such pins are all that the project has."""
     specs = [new_home.template_of(each).spec for each in Project(project, snapshot).workloads()]
     nodes = {part.volume.node() for part in parts}
     nodes |= {p.claim.metadata.annotations[pvc.FOLDER_NODE] for p in parts if p.directory}
-    nodes |= set(map(new_home.preference_of, specs))
-    return nodes - {""} or set(map(new_home.pin_of, specs)) - {""}
+    nodes |= set(map(new_home.preferred_node, specs))
+    return nodes - {""} or set(map(new_home.pinned_node, specs)) - {""}
 
 
-def under_way(project: str, snapshot: Snapshot) -> list[PersistentVolume]:
+def moving_volumes(project: str, snapshot: Snapshot) -> list[PersistentVolume]:
     """Return the project's volumes that are being moved with it, or put in place."""
     own = snapshot.list(PersistentVolumeClaim, project)
     bound = (volume for claim in own for volume in claims.volumes_of(claim, snapshot))
@@ -145,8 +146,8 @@ def under_way(project: str, snapshot: Snapshot) -> list[PersistentVolume]:
 
 
 def check_start(plan: Plan, snapshot: Snapshot, *, has_grants: bool) -> None:
-    """Raise Conflict unless the move can begin. Until the target `has_grants`, it is not known on
-    which of its disks the folders arrive."""
+    """Raise Conflict unless the move can begin. Before the target `has_grants`, it is unknown on
+    which of its disks the folders will be."""
     node = plan.change.node
     moving = plan.moving()
     for name in (node, *(part.volume.node() for part in moving)):
@@ -167,13 +168,15 @@ def check_start(plan: Plan, snapshot: Snapshot, *, has_grants: bool) -> None:
         for part in moving
         if not part.directory or (has_grants and not move.staging(part.directory, node, snapshot))
     ]
-    problem = move_checks.why_no_room(in_class, node, snapshot) or _why_unfit(plan, snapshot)
+    problem = move_checks.why_no_room(in_class, node, snapshot) or _why_unschedulable(
+        plan, snapshot
+    )
     if problem:
         raise _refusal(plan, problem)
 
 
 def check(plan: Plan, snapshot: Snapshot) -> None:
-    """Raise Conflict unless the project could be switched now."""
+    """Raise Conflict unless the project could be switched to the target now."""
     if older := levels.lacking(LEVEL, snapshot.list(Member)):
         hint = f"upgrade edgek on {', '.join(older)}; until then, use `edgek volume move`"
         raise _refusal(plan, f"that needs feature level {LEVEL} on every member", hint)
@@ -224,7 +227,7 @@ def _why_busy(project: str, snapshot: Snapshot) -> str:
 
 
 def _check_one_source(plan: Plan) -> None:
-    """Only one node can decide the switch."""
+    """Raise Conflict if the data is on several nodes, since only one can decide the switch."""
     moving = plan.moving()
     sources = [part.volume.node() for part in moving]
     main = max(sorted(sources), key=sources.count, default="")
@@ -249,27 +252,27 @@ def _check_paths(plan: Plan, snapshot: Snapshot) -> None:
                 raise _refusal(plan, f"{target} overlaps {whose}", "name another path")
 
 
-def _why_unfit(plan: Plan, snapshot: Snapshot) -> str:
+def _why_unschedulable(plan: Plan, snapshot: Snapshot) -> str:
     """Explain why the target could not run the pods that go there. A service with a host path is
-    not asked about, because the plan says that it may have to wait."""
+    not checked, because the plan says that it may have to wait."""
     change = plan.change
     leaving = plan.leaving()
     project = Project(plan.project, snapshot)
     pods = list[Pod]()
     for workload in project.workloads():
         spec = new_home.template_of(workload).spec
-        is_pinned = new_home.pin_of(spec) in change.former_nodes
-        if not new_home.left_behind(workload, change, leaving):
+        is_pinned = new_home.pinned_node(spec) in change.former_nodes
+        if not new_home.paths_left_behind(workload, change, leaving):
             pods += (
-                evolve(pod, spec=_placed_like(pod.spec, new_home.moved_spec(spec, change)))
+                evolve(pod, spec=_with_placement_of(pod.spec, new_home.moved_spec(spec, change)))
                 for pod in filter(podstate.is_active, project.pods(workload))
                 if is_pinned or leaving.intersection(pod.claim_names())
             )
     return move_checks.why_unschedulable(pods, change.node, snapshot, with_grants=False)
 
 
-def _placed_like(spec: PodSpec, template: PodSpec) -> PodSpec:
-    """Return a pod's spec with the rules for its place that a template has."""
+def _with_placement_of(spec: PodSpec, template: PodSpec) -> PodSpec:
+    """Return a pod's spec with the template's affinity and node selector."""
     return evolve(spec, affinity=template.affinity, node_selector=template.node_selector)
 
 

@@ -1,4 +1,4 @@
-"""Ties a project's workloads to its new home, with the records of their updates. It is pure."""
+"""Moves a project's workloads and their update records to a new node and folder. It is pure."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from edgek.controllers.runtime.naming import template_hash
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import places
 from edgek.projects.project import Project
-from edgek.projects.recovery.new_home import Change, left_behind, moved_spec, template_of
+from edgek.projects.recovery.new_home import Change, moved_spec, paths_left_behind, template_of
 from edgek.projects.updates import history
 from edgek.projects.updates.records import saved_config
 from edgek.util.classes import evolve
@@ -27,15 +27,17 @@ from edgek.util.classes import evolve
 def follow(
     project: str, change: Change, leaving: Collection[str], snapshot: Snapshot
 ) -> Iterator[Write]:
-    """Yield the writes that tie the workloads to the new home. One that leaves files behind waits
-    until they are there too. None of this counts as an update, so nothing rolls it back."""
+    """Yield the writes that point the workloads at the new node and folder. One that leaves files
+    behind waits until they are there too. This is no update, so nothing rolls it back."""
     room = Room(snapshot)
     for workload in Project(project, snapshot).workloads():
         new = _with_template(workload, _moved(template_of(workload), change))
         if isinstance(workload, Workload):
             new = _with_moved_records(workload, new, change)
             yield from _saved_values(workload, change, snapshot, room)
-        lacking = [p for p in left_behind(workload, change, leaving) if not places.is_system(p)]
+        lacking = [
+            p for p in paths_left_behind(workload, change, leaving) if not places.is_system(p)
+        ]
         if lacking:
             earlier = workload.metadata.annotations.get(RESTORED_WITHOUT, "").splitlines()
             lines = dict.fromkeys(map(change.relocated, (*earlier, *lacking)))
@@ -63,7 +65,7 @@ def _with_template(workload: Any, template: PodTemplateSpec) -> Any:
 
 
 def _with_moved_records(old: Workload, new: Workload, change: Change) -> Any:
-    """Return `new` with update records that are about its own templates."""
+    """Return `new` with its update records adjusted to the moved templates."""
     hashes = {template_hash(update_record.wanted(old)): template_hash(update_record.wanted(new))}
     return with_annotations(new, {**_records(old.metadata.annotations, change, hashes)})
 
@@ -93,4 +95,4 @@ def _saved_values(
     moved = _moved(running, change)
     if running not in (moved, update_record.wanted(workload)):
         values = saved_config.values_of(workload.key, running, snapshot)
-        yield from saved_config.keep(values, workload.key, moved, snapshot, room)
+        yield from saved_config.save_values(values, workload.key, moved, snapshot, room)

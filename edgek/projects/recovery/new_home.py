@@ -1,4 +1,4 @@
-"""The writes that make a project's objects follow it to a new home. The functions are pure.
+"""Points a project's objects at its new home, which is a node and a folder. It is pure.
 
 Afterwards the objects are what an apply in the new folder would make of the same files, so that
 such an apply restarts nothing. `projects/recovery/moved_workloads.py` has the writes for the
@@ -31,7 +31,7 @@ HOSTNAME = "kubernetes.io/hostname"
 
 @frozen(kw_only=True)
 class Change:
-    """Says where a project goes, and where it was."""
+    """The old and the new location of a project."""
 
     node: str
     former_nodes: frozenset[str]  # never has `node`
@@ -47,7 +47,7 @@ class Change:
         return posixpath.normpath(f"{self.path}/{posixpath.relpath(path, self.former_path)}")
 
     def pinned(self, name: str) -> str:
-        """Return the node that stands for the named one afterwards."""
+        """Return the node to which a pin on the named node refers after the move."""
         return self.node if name in self.former_nodes else name
 
 
@@ -70,12 +70,12 @@ def template_of(workload: AnyWorkload) -> PodTemplateSpec:
     return workload.template()
 
 
-def pin_of(spec: PodSpec) -> str:
+def pinned_node(spec: PodSpec) -> str:
     """Return the only node on which a pod of this template may run, or ""."""
     return spec.node_name or spec.node_selector.get(HOSTNAME, "")
 
 
-def preference_of(spec: PodSpec) -> str:
+def preferred_node(spec: PodSpec) -> str:
     """Return the node that a Compose service prefers because it was applied there, or ""."""
     nodes = spec.affinity.node_affinity if spec.affinity else None
     terms = nodes.preferred_during_scheduling_ignored_during_execution if nodes else ()
@@ -90,7 +90,7 @@ def moved_spec(spec: PodSpec, change: Change) -> PodSpec:
     if HOSTNAME in selector:
         selector[HOSTNAME] = change.pinned(selector[HOSTNAME])
     affinity = spec.affinity
-    if affinity and preference_of(spec) in change.former_nodes:
+    if affinity and preferred_node(spec) in change.former_nodes:
         affinity = _preferring(affinity, change.node)
     return evolve(
         spec,
@@ -118,19 +118,19 @@ def _moved_volume(volume: Volume, change: Change) -> Volume:
     return evolve(volume, host_path=evolve(volume.host_path, path=path))
 
 
-def left_behind(workload: AnyWorkload, change: Change, leaving: Collection[str]) -> list[str]:
+def paths_left_behind(workload: AnyWorkload, change: Change, leaving: Collection[str]) -> list[str]:
     """Return the workload's host paths whose files or devices do not follow it. `leaving` names
     the claims that go to another node."""
     spec = template_of(workload).spec
     sources = filter(None, (volume.persistent_volume_claim for volume in spec.volumes))
     follows_claim = any(source.claim_name in leaving for source in sources)
-    leaves = follows_claim or pin_of(spec) in change.former_nodes
+    leaves = follows_claim or pinned_node(spec) in change.former_nodes
     paths = (volume.host_path.path for volume in spec.volumes if volume.host_path)
     return sorted({path for path in paths if leaves or change.relocated(path) != path})
 
 
-def follow_claim(claim: PersistentVolumeClaim, change: Change) -> tuple[Write, ...]:
-    """Return the write that makes a folder's claim name its folder in the new home."""
+def move_claim(claim: PersistentVolumeClaim, change: Change) -> tuple[Write, ...]:
+    """Return the write that points a folder's claim at its folder in the new home."""
     marks: dict[str, str | None] = {pvc.FOLDER: directory_for(claim, change)}
     marks[pvc.FOLDER_NODE] = change.node
     return edit(claim, with_annotations(claim, marks))
@@ -142,7 +142,7 @@ def directory_for(claim: PersistentVolumeClaim, change: Change) -> str:
     return posixpath.dirname(path) if ONLY in claim.metadata.annotations else path
 
 
-def follow_record(project: str, change: Change, snapshot: Snapshot) -> tuple[Write, ...]:
+def move_record(project: str, change: Change, snapshot: Snapshot) -> tuple[Write, ...]:
     """Return the write that names the new folder in the record of the project's own files."""
     record = Project(project, snapshot).own_files()
     if record is None or not change.path or record.folder in ("", change.path):

@@ -7,7 +7,7 @@ from edgek.projects.updates.history import OVERTAKEN, STARTED, UNDONE
 
 
 def of(history: Document) -> Doc:
-    """Return the history with what it knows of images, and without its requests and attempts."""
+    """Return the history with its records of images, and without its requests and attempts."""
     meta = history["metadata"]
     annotations = meta.get("annotations") or {}
     kept = {

@@ -1,6 +1,7 @@
-"""What `edgek node add --replace` hands from a dead host to a new one. The functions are pure.
+"""Transfers a dead host's volumes and pins to a new one, for `edgek node add --replace`. Pure.
 
-They work from the objects that name the dead host, so also after its removal. Each can be repeated.
+The functions work from the objects that name the dead host, so also after its removal. Each can be
+repeated.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ from edgek.projects.recovery import new_home
 _PINNING = ("Deployment", "StatefulSet", "DaemonSet", "CronJob", "VolumeReplica", "ReplicaPolicy")
 
 
-def left_by(node: str, snapshot: Snapshot) -> Doc:
+def inventory(node: str, snapshot: Snapshot) -> Doc:
     """Describe the volumes that a node had, the objects that name it, and its projects."""
     volumes = []
     by_volume = {place.volume: place for place in places.of(snapshot)}
@@ -52,16 +53,16 @@ def left_by(node: str, snapshot: Snapshot) -> Doc:
                     "epoch": volume.epoch(),
                 }
             )
-    pinned = [obj for obj in _pinning(snapshot) if _renamed(obj, node, "") != obj]
+    pinned = [obj for obj in _objects_with_pins(snapshot) if _renamed(obj, node, "") != obj]
     homes = _projects_at_home(node, snapshot)
     return {
         "volumes": volumes,
         "pins": sorted(f"{o.KIND.lower()}/{o.key.name} in {o.key.namespace}" for o in pinned),
-        "projects": {name: _home(name, snapshot) for name in sorted(homes)},
+        "projects": {name: _folder_sizes(name, snapshot) for name in sorted(homes)},
     }
 
 
-def _home(project: str, snapshot: Snapshot) -> Doc:
+def _folder_sizes(project: str, snapshot: Snapshot) -> Doc:
     """Return a project's folder, and the size of each of its data folders, if that is known."""
     measured = {p.name: p.size_bytes for p in places.of(snapshot, namespace=project) if p.claim}
     own = (claim for claim in snapshot.list(PersistentVolumeClaim, project) if claim.folder())
@@ -107,7 +108,7 @@ def hand_over_data(
 ) -> Iterator[Write]:
     """Yield the writes that give `new` the `volumes` of `old`, whose files are on that host.
 
-    Of the volumes in `snapshots`, it has the claim's snapshots, so restore points follow too."""
+    For the volumes in `snapshots`, it also has the snapshots, so their restore points move too."""
     with_snapshots = set()
     for volume in snapshot.indexed(PersistentVolume, "node", old):
         if volume.key.name in snapshots:
@@ -125,19 +126,23 @@ def hand_over_data(
 def hand_over_pins(old: str, new: str, snapshot: Snapshot) -> Iterator[Write]:
     """Yield the writes that put `new` in the place of `old` in every pin by name, also in the
     templates that a restore would bring back."""
-    for obj in (*_pinning(snapshot), *snapshot.list(ProjectHistory), *snapshot.list(RestorePoint)):
+    for obj in (
+        *_objects_with_pins(snapshot),
+        *snapshot.list(ProjectHistory),
+        *snapshot.list(RestorePoint),
+    ):
         yield from edit(obj, _renamed(obj, old, new))
 
 
 def forget_left_volumes(old: str, snapshot: Snapshot) -> Iterator[Write]:
-    """Yield the deletions of the volumes that claims have left on a removed node. No file goes."""
+    """Yield the deletions of a removed node's volumes that no claim uses. No file is deleted."""
     for volume in snapshot.indexed(PersistentVolume, "node", old):
         if claims.is_superseded(volume, snapshot) and not volume.metadata.deletion_timestamp:
             yield delete(volume)
 
 
 def _reassigned(volume: PersistentVolume, new: str, snapshot: Snapshot) -> Iterator[Write]:
-    """Yield the writes that give a volume to another node, unless its claim has gone on."""
+    """Yield the writes that give a volume to another node, unless its claim now uses another."""
     claim = claims.claim_of(volume, snapshot)
     if claim is not None:
         renamed = _renamed(volume, volume.node(), new)
@@ -147,7 +152,7 @@ def _reassigned(volume: PersistentVolume, new: str, snapshot: Snapshot) -> Itera
             yield from edit(claim, with_annotations(claim, {pvc.SELECTED_NODE: new}))
 
 
-def _pinning(snapshot: Snapshot) -> Iterator[Object]:
+def _objects_with_pins(snapshot: Snapshot) -> Iterator[Object]:
     """Yield the objects in which a person can name a node."""
     for kind in (kind for kind in KINDS.kinds if kind.name in _PINNING):
         yield from (obj for obj in snapshot.list(kind.cls) if not obj.metadata.controller_ref())

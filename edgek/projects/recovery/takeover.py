@@ -1,4 +1,4 @@
-"""Makes the commit in which a project goes on from copies, because its volumes are lost. Pure.
+"""Builds the commit that fails a project over to copies of its lost volumes. It is pure.
 
 That one commit switches the claims, ends the project's open update or restore, and gives the
 services the images that ran on the copies' data.
@@ -48,7 +48,7 @@ def switch(
     *,
     is_final: bool = False,
 ) -> tuple[Write, ...]:
-    """Return the commit. Raises Conflict if a claim is gone or has been switched meanwhile.
+    """Return the commit of the failover. Raises Conflict if a claim is gone or was switched since.
 
     `ran` has the versions that ran on the copies' data, as far as they are known. `since` is the
     time of that data, and `cause` a clause that says what has happened."""
@@ -58,7 +58,7 @@ def switch(
     if not is_final:
         gap = Gap(cause, since, until, reason=losses.FAILOVER)
         writes += _report_losses(namespace, names, gap, snapshot)
-    writes += _end_requests(namespace, snapshot, now, me)
+    writes += _abort_requests(namespace, snapshot, now, me)
     writes += switching.replace(_backing_off(namespace, snapshot))
     older = older_versions(namespace, names, ran, snapshot)
     updates = project_attempts.open_updates(namespace, snapshot)
@@ -71,14 +71,16 @@ def switch(
             ),
         )
         group = Group(policy=PROJECT, purpose=RESTORE, rewound=tuple(names), target=point.key.name)
-        writes += rewind.at_once(Attempt(namespace, group, ()), point, AHEAD, snapshot, now, me)
+        writes += rewind.in_one_commit(
+            Attempt(namespace, group, ()), point, AHEAD, snapshot, now, me
+        )
     return tuple(writes)
 
 
 def older_versions(
     namespace: str, names: Collection[str], ran: Sequence[WorkloadVersion], snapshot: Snapshot
 ) -> dict[ObjectKey, WorkloadVersion]:
-    """Return the versions in `ran` that come back with the copies of the claims `names`.
+    """Return the versions in `ran` to which a failover of the claims `names` reverts.
 
     A mere edit stays. So does the image of a workload that may reach data which is not replaced."""
     if not (history.of(namespace, snapshot) or project_attempts.open_updates(namespace, snapshot)):
@@ -112,7 +114,7 @@ def is_only_read(place: places.Place, snapshot: Snapshot) -> bool:
 def _report_losses(
     namespace: str, names: Collection[str], gap: Gap, snapshot: Snapshot
 ) -> Iterator[Write]:
-    """Yield the writes that report the gap on those of the claims that the project writes to.
+    """Yield the writes that report the lost writes on those claims that the project writes to.
 
     A person may have edited the others. Their node reports that when it returns, because their
     volumes say that only the changes up to the copy are accounted for."""
@@ -132,7 +134,7 @@ def _report_losses(
 
 def _backing_off(namespace: str, snapshot: Snapshot) -> Iterator[Pod]:
     """Yield the Compose services' pods that have crashed, as without their database, and may wait
-    minutes for their next start. The switch itself sees to those that mount a claim."""
+    minutes for their next start. The switch itself replaces those that mount a claim."""
     for pod in snapshot.list(Pod, namespace):
         waits = [c.state.waiting for c in pod.status.container_statuses]
         is_waiting = waits and all(wait and wait.reason == "CrashLoopBackOff" for wait in waits)
@@ -140,8 +142,8 @@ def _backing_off(namespace: str, snapshot: Snapshot) -> Iterator[Pod]:
             yield pod
 
 
-def _end_requests(namespace: str, snapshot: Snapshot, now: float, me: str) -> Iterator[Write]:
-    """Yield the writes that give up the project's open snapshots and restores."""
+def _abort_requests(namespace: str, snapshot: Snapshot, now: float, me: str) -> Iterator[Write]:
+    """Yield the writes that abort the project's open snapshots and restores."""
     own = history.of(namespace, snapshot)
     if own is None:
         return

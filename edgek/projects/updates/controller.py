@@ -1,4 +1,4 @@
-"""Puts restarts and probation in front of a workload's controller, if they are asked for."""
+"""Wraps a workload's controller with restarts and probation, where they are configured."""
 
 from __future__ import annotations
 
@@ -34,8 +34,8 @@ RETURNING_S = 0.5  # how often a service that was down or stopped looks at its g
 
 
 def with_updates(controller: Controller, cls: type[Workload], node_name: str) -> Controller:
-    """Return the controller with restarts, saved configuration and probation in front of it. A
-    change of their records is committed alone, so it precedes all that the controller does."""
+    """Return the controller, wrapped with restarts, saved configuration and probation. A change of
+    their records is committed alone, so it precedes all that the controller does."""
 
     def reconcile(snapshot: Snapshot, key: ObjectKey, now: float) -> Result:
         """Give the workload its records from the history, or restart it if its configuration has
@@ -46,7 +46,7 @@ def with_updates(controller: Controller, cls: type[Workload], node_name: str) ->
 
             if services.awaits_history(workload, snapshot):
                 return Result(requeue_after_s=BACK_S)
-            if writes := services.take_up(workload, snapshot, now, node_name):
+            if writes := services.init_good_template(workload, snapshot, now, node_name):
                 return Result(writes)
         if workload and (
             is_concerned(workload) or policy_for(workload, "restart_on_change", snapshot)
@@ -61,7 +61,7 @@ def with_updates(controller: Controller, cls: type[Workload], node_name: str) ->
     def save(snapshot: Snapshot, key: ObjectKey, now: float) -> Result:
         """Save copies of the workload's configuration if that is due, or else go on to `roll`."""
         workload = snapshot.get(cls, key.namespace, key.name)
-        if workload is None or not _may_save(workload, snapshot):
+        if workload is None or not _may_have_saved_config(workload, snapshot):
             return roll(snapshot, key, now)
         from edgek.projects.updates.records import saved_config
 
@@ -78,7 +78,7 @@ def with_updates(controller: Controller, cls: type[Workload], node_name: str) ->
 
         if writes := undone.retry(workload, snapshot, node_name):
             return Result(writes)
-        plain = undone.kept_off(workload, snapshot, node_name)
+        plain = undone.without_undone_images(workload, snapshot, node_name)
         if plain is workload:
             plain = imports.with_new_imports(workload, snapshot, node_name)
         if plain is not workload:
@@ -98,7 +98,7 @@ def with_updates(controller: Controller, cls: type[Workload], node_name: str) ->
     def keys_concerned(obj: Object, snapshot: Snapshot) -> list[ObjectKey]:
         """Return the workloads to reconcile when a ConfigMap, Secret or Member changes."""
         beside = snapshot.list(cls, obj.key.namespace or None)
-        keys = [w.key for w in beside if is_concerned(w) or _may_save(w, snapshot)]
+        keys = [w.key for w in beside if is_concerned(w) or _may_have_saved_config(w, snapshot)]
         own_watch = controller.watches.get(type(obj))
         return [*keys, *(own_watch(obj, snapshot) if own_watch else ())]
 
@@ -113,18 +113,18 @@ def _is_service(workload: Workload, snapshot: Snapshot) -> bool:
 
 
 def _starts_with_update(workload: Workload, snapshot: Snapshot) -> bool:
-    """Return whether a service that was down or stopped makes no pod until its group has switched.
-    The old versions start only if the update needs a person."""
+    """Return whether a service that was down or stopped must create no pod until its group has the
+    new templates. The old versions start only if the update needs a person."""
     if not takes_points(workload, snapshot):
         return False
     from edgek.projects.updates import history
     from edgek.projects.updates.attempts import group_state, groups
     from edgek.projects.updates.records import services
 
-    if not services.is_returning(workload, snapshot):
+    if not services.is_awaiting_first_pod(workload, snapshot):
         return False
     members = groups.workloads(workload.key.namespace, snapshot)
-    if any(history.entry_to_take_up(member, snapshot) for member in members):
+    if any(history.inherited_entry(member, snapshot) for member in members):
         return True
     update = update_of(workload)
     tried = update.new if update and update.group and update.group.runs_new else None
@@ -134,7 +134,7 @@ def _starts_with_update(workload: Workload, snapshot: Snapshot) -> bool:
     return bool(state and state.phase in services.BEFORE_SWITCH and not state.remedy)
 
 
-def _may_save(workload: Workload, snapshot: Snapshot) -> bool:
+def _may_have_saved_config(workload: Workload, snapshot: Snapshot) -> bool:
     """Return whether the workload may have copies of its configuration to save or remove."""
     if workload.metadata.deletion_timestamp is not None:
         return False
@@ -152,8 +152,8 @@ def _group_step(workload: Workload, snapshot: Snapshot, now: float, me: str) -> 
         from edgek.projects.updates.records import restored_by_hand, services
 
         is_led = group is not None and group.is_led
-        if not is_led and restored_by_hand.goes_back(workload, snapshot):
-            return Result(restored_by_hand.follow(workload, snapshot, now, me))
+        if not is_led and restored_by_hand.wants_restored_images(workload, snapshot):
+            return Result(restored_by_hand.accept_rollback(workload, snapshot, now, me))
         if not is_led and services.is_plain_edit(workload, snapshot):
             return Result(services.record_good(workload, wanted(workload), now, me))
     elif not (group or policy_for(workload, "together", snapshot)):
@@ -169,7 +169,7 @@ def _group_step(workload: Workload, snapshot: Snapshot, now: float, me: str) -> 
 
 
 def _is_tracked(workload: Workload, snapshot: Snapshot) -> bool:
-    """Return whether the workload has a rollback rule, a stand-in for an undone image, a request
+    """Return whether the workload has a rollback rule, a substitute for an undone image, a request
     to retry one, or an update record that is not Off."""
     if workload.metadata.deletion_timestamp is not None:
         return False

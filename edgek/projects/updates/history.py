@@ -1,6 +1,7 @@
-"""Reads and marks a ProjectHistory: which images have run on the data, and which were undone. Pure.
+"""Reads and writes a ProjectHistory: which images have run on the data, and which were undone.
 
-Each started or undone image is an annotation of its own, so the sides of a partition lose none.
+Each started or undone image is an annotation of its own, so the sides of a partition lose none. The
+functions are pure.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ takes_points = policies.takes_points
 
 @frozen(kw_only=True)
 class Overtaken:
-    """Says that a service's next image has run on the data before the service was updated."""
+    """Records that a service's next image has run on the data before the service was updated."""
 
     service: str
     old: ImageVersion
@@ -62,7 +63,7 @@ def of(namespace: str, snapshot: Snapshot) -> ProjectHistory | None:
 
 
 def entry_of(key: ObjectKey, snapshot: Snapshot) -> WorkloadVersion | None:
-    """Return what the history remembers of a workload, which may have been deleted."""
+    """Return the history's entry for a workload, which may have been deleted."""
     history = of(key.namespace, snapshot)
     entries = history.spec.workloads if history else ()
     return next((entry for entry in entries if entry.key_in(key.namespace) == key), None)
@@ -76,7 +77,8 @@ def is_edited_file(workload: Workload, snapshot: Snapshot) -> bool:
 
 
 def _wants_moved_tag(workload: Workload) -> bool:
-    """Return whether a tag's new digest has yet to pass, even if the file was edited since."""
+    """Return whether a tag's new digest has yet to pass probation, even after an edit of the
+    file."""
     update = update_of(workload)
     if not (update and update.good):
         return False
@@ -87,18 +89,18 @@ def _wants_moved_tag(workload: Workload) -> bool:
 
 
 def running(workload: Workload, snapshot: Snapshot) -> PodTemplateSpec:
-    """Return the template that last had the data, whatever the spec has asked for since."""
+    """Return the template that last ran on the data, whatever the spec has asked for since."""
     update = update_of(workload)
     if update and update.good and not update.is_open and takes_points(workload, snapshot):
         return update.good
-    entry = entry_to_take_up(workload, snapshot)
+    entry = inherited_entry(workload, snapshot)
     return entry.template if entry else as_run(workload).template()
 
 
-def entry_to_take_up(workload: Workload, snapshot: Snapshot) -> WorkloadVersion | None:
+def inherited_entry(workload: Workload, snapshot: Snapshot) -> WorkloadVersion | None:
     """Return the history's entry for a service that has no good template of its own yet.
 
-    A service that was adopted again has run under Docker meanwhile, so its entry is void."""
+    A service that was adopted again has run under Docker meanwhile, so its entry is outdated."""
     update = update_of(workload)
     has_own = update is not None and update.good is not None and update.state != OFF
     if has_own or not takes_points(workload, snapshot):
@@ -109,7 +111,8 @@ def entry_to_take_up(workload: Workload, snapshot: Snapshot) -> WorkloadVersion 
 
 
 def images_in(template: PodTemplateSpec, record: Digests) -> tuple[ImageVersion, ...]:
-    """Return what the template's image names stand for, by this record of digests."""
+    """Return the digests, ids and versions of the template's images, from this record of
+    digests."""
     pinned = digests.run_by(template, record)
     images = []
     for name in sorted(digests.names_in(template)):
@@ -144,23 +147,23 @@ def is_among(image: ImageVersion, others: Iterable[ImageVersion]) -> bool:
 
 def started(history: ProjectHistory) -> list[ImageVersion]:
     """Return the image that nodes last started on the data under each name."""
-    return list(_marked(history, STARTED).values())
+    return list(_annotated_images(history, STARTED).values())
 
 
 def undone(history: ProjectHistory) -> list[ImageVersion]:
-    """Return the images that stay off the data until a person retries them."""
-    return list(_marked(history, UNDONE).values())
+    """Return the images that were rolled back, and may not start until a person retries them."""
+    return list(_annotated_images(history, UNDONE).values())
 
 
 def overtaken(holder: Object) -> list[Overtaken]:
-    """Return the marks of overtaken services that a history or a restore point has."""
+    """Return the `Overtaken` records of a history or a restore point."""
     annotations = sorted(holder.metadata.annotations.items())
     docs = (orjson.loads(text) for key, text in annotations if key.startswith(OVERTAKEN))
     return [
         Overtaken(
             service=doc["service"],
-            old=_image(doc["old"]),
-            new=_image(doc["new"]),
+            old=_image_from(doc["old"]),
+            new=_image_from(doc["new"]),
             point=doc["point"],
         )
         for doc in docs
@@ -178,7 +181,7 @@ def is_undone(history: ProjectHistory, image: ImageVersion) -> bool:
     return is_among(image, undone(history))
 
 
-def stand_in(history: ProjectHistory, name: str) -> ImageVersion | None:
+def substitute_for(history: ProjectHistory, name: str) -> ImageVersion | None:
     """Return the image of the same repository that a service runs, if this name is undone."""
     if not is_undone(history, ImageVersion(image=name)):
         return None
@@ -193,7 +196,7 @@ def record_start(history: ProjectHistory, image: ImageVersion) -> tuple[Write, .
 
 
 def forbid_rewind(history: ProjectHistory, group: Group | None, reason: str) -> tuple[Write, ...]:
-    """Return the write after which no failure rewinds the group, if its data is on probation."""
+    """Return the write that forbids an automatic rollback of the group's data, if on probation."""
     if not (group and group.claims and group.phase == PROBATION):
         return ()
     return edit(history, with_annotations(history, {NO_REWIND: f"{group.snapshot} {reason}"}))
@@ -203,7 +206,7 @@ def with_started(history: ProjectHistory, images: Iterable[ImageVersion]) -> Pro
     """Return the history with these images in place of the started ones of the same names."""
     for image in images:
         key = STARTED + short_hash(image.image, length=12)
-        history = with_annotations(history, {key: _text(image)})
+        history = with_annotations(history, {key: _encode(image)})
     return history
 
 
@@ -211,16 +214,22 @@ def with_undone(history: ProjectHistory, images: Iterable[ImageVersion]) -> Proj
     """Return the history with these images undone, and no longer among the started ones."""
     for image in images:
         key = UNDONE + short_hash(image.image, image.digests[:1] or image.ids[:1], length=12)
-        history = with_annotations(without(history, STARTED, [image]), {key: _text(image)})
+        history = with_annotations(without_images(history, STARTED, [image]), {key: _encode(image)})
     return history
 
 
-def without(history: ProjectHistory, mark: str, images: Iterable[ImageVersion]) -> ProjectHistory:
-    """Return the history without the mark, STARTED or UNDONE, of these images."""
+def without_images(
+    history: ProjectHistory, mark: str, images: Iterable[ImageVersion]
+) -> ProjectHistory:
+    """Return the history without the STARTED or UNDONE annotations of these images."""
     asked = list(images)
     # A name leads to the marks that the same image has under its other names.
-    dropped = [image for image in _marked(history, mark).values() if is_among(image, asked)]
-    keys = (key for key, image in _marked(history, mark).items() if is_among(image, dropped))
+    dropped = [
+        image for image in _annotated_images(history, mark).values() if is_among(image, asked)
+    ]
+    keys = (
+        key for key, image in _annotated_images(history, mark).items() if is_among(image, dropped)
+    )
     changed: ProjectHistory = with_annotations(history, dict.fromkeys(keys))
     return changed
 
@@ -231,25 +240,25 @@ def _repository(name: str) -> str:
     return path + slash + last.partition(":")[0]
 
 
-def _marked(history: ProjectHistory, mark: str) -> dict[str, ImageVersion]:
-    """Return the images with this mark, by the names of their annotations."""
+def _annotated_images(history: ProjectHistory, mark: str) -> dict[str, ImageVersion]:
+    """Return the images in the annotations with this prefix, by the annotations' names."""
     annotations = sorted(history.metadata.annotations.items())
-    return {key: _read(text) for key, text in annotations if key.startswith(mark)}
+    return {key: _decode(text) for key, text in annotations if key.startswith(mark)}
 
 
-def _text(image: ImageVersion) -> str:
+def _encode(image: ImageVersion) -> str:
     """Return the image as the value of an annotation."""
     return orjson.dumps(asdict(image)).decode()
 
 
 @lru_cache(128)
-def _read(text: str) -> ImageVersion:
+def _decode(text: str) -> ImageVersion:
     """Return the image in the value of an annotation."""
-    return _image(orjson.loads(text))
+    return _image_from(orjson.loads(text))
 
 
-def _image(doc: dict[str, Any]) -> ImageVersion:
-    """Return the image with the known ones of these fields."""
+def _image_from(doc: dict[str, Any]) -> ImageVersion:
+    """Return the ImageVersion for a JSON object, ignoring unknown fields."""
     known = ((k, v) for k, v in doc.items() if k in fields_dict(ImageVersion))
     fields: dict[str, Any] = {k: tuple(v) if isinstance(v, list) else v for k, v in known}
     return ImageVersion(**fields)

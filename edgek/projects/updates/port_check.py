@@ -40,7 +40,7 @@ Listeners = Mapping[int, Set[int]]  # the inodes of the listening sockets, by po
 def recorded(workload: Workload, snapshot: Snapshot) -> frozenset[int] | None:
     """Return the ports on which the service's good version listened, or None if that is unknown."""
     history = snapshot.get(ProjectHistory, workload.key.namespace, HISTORY)
-    text = history.metadata.annotations.get(_key(workload)) if history else None
+    text = history.metadata.annotations.get(_annotation_key(workload)) if history else None
     return None if text is None else frozenset(map(int, re.findall("[0-9]{1,5}", text)))
 
 
@@ -50,37 +50,37 @@ def record(workload: Workload, ports: Set[int], snapshot: Snapshot) -> tuple[Wri
     if history is None:
         return ()
     text = " ".join(map(str, sorted(ports)[:RECORDED_MAX])) or "none"
-    return edit(history, with_annotations(history, {_key(workload): text}))
+    return edit(history, with_annotations(history, {_annotation_key(workload): text}))
 
 
-def has_own_ports(pod: Pod) -> bool:
-    """Return whether the pod is a Compose service's, with sockets that its node can tell apart."""
+def has_own_sockets(pod: Pod) -> bool:
+    """Return whether the pod is a Compose service whose sockets its node can tell from others."""
     is_hidden = pod.spec.host_network or pod.spec.runtime_class_name
     return COMPOSE_SERVICE in pod.metadata.labels and not is_hidden
 
 
-def is_compared(workload: Workload, pod: Pod, snapshot: Snapshot) -> bool:
+def needs_port_check(workload: Workload, pod: Pod, snapshot: Snapshot) -> bool:
     """Return whether the pod is on probation, and needs the condition LISTENING to pass."""
     group = group_of(workload)
     if not (group and group.phase == PROBATION and workload.metadata.uid in group.judged):
         return False
     is_probed = any(container.readiness_probe for container in pod.spec.containers)
-    return has_own_ports(pod) and not is_probed and bool(recorded(workload, snapshot))
+    return has_own_sockets(pod) and not is_probed and bool(recorded(workload, snapshot))
 
 
-def required(old: Set[int], new: Set[int], named: Set[int], of_image: Set[int]) -> Set[int]:
+def required_ports(old: Set[int], new: Set[int], named: Set[int], of_image: Set[int]) -> Set[int]:
     """Return the ports of the old version on which the new one must listen, if there are any.
 
     `named` are those that the project publishes, routes or exposes. A version that has moved to one
-    of them is not held to its image's EXPOSE, which is often inherited from a base image."""
+    of them need not listen on its image's EXPOSE, which is often inherited from a base image."""
     has_moved = bool((named & new) - old)
     return old & (named if has_moved else named | of_image)
 
 
 class Continuity:
-    """Follows the listeners of one run of a pod, to notice a program that a supervisor restarts.
+    """Tracks the listening sockets of one run of a pod, to notice that a supervisor restarts it.
 
-    Such a program may be back before the next look, but then its socket has another inode."""
+    The program may be back before the next check, but then its socket has another inode."""
 
     def __init__(self) -> None:
         self._last: Listeners = {}
@@ -88,7 +88,7 @@ class Continuity:
         self._closed_at = -math.inf
 
     def fault(self, listeners: Listeners, ports: Set[int], now: float) -> str:
-        """Note the present listeners, and return what is wrong with the required ports, or ""."""
+        """Record the current listeners, and return what is wrong with the required ports, or ""."""
         kept = {port for port, inodes in self._last.items() if inodes & listeners.get(port, set())}
         closed = self._last.keys() - kept
         has_closed = bool(closed & ports) if ports else bool(closed and not kept)
@@ -120,7 +120,7 @@ def listens_since(pod: Pod) -> float:
     return times.to_epoch(report.last_transition_time)
 
 
-def probed(template: Pod | PodTemplateSpec) -> set[int]:
+def probed_ports(template: Pod | PodTemplateSpec) -> set[int]:
     """Return the published container ports that are probed if there is no health check."""
     pod = Pod(metadata=template.metadata, spec=template.spec)
     if not as_docker(pod) or any(c.readiness_probe for c in pod.spec.containers):
@@ -130,7 +130,7 @@ def probed(template: Pod | PodTemplateSpec) -> set[int]:
 
 def fault(workload: Workload, pod: Pod, snapshot: Snapshot) -> str:
     """Return why the ports of an updated pod keep it from passing, or ""."""
-    if is_compared(workload, pod, snapshot):
+    if needs_port_check(workload, pod, snapshot):
         report = get_condition(pod.status.conditions, LISTENING)
         if report is None:
             return "its ports have not been checked yet"
@@ -138,14 +138,14 @@ def fault(workload: Workload, pod: Pod, snapshot: Snapshot) -> str:
     is_judged = digests.is_taken(workload) or group_of(workload)
     if not is_judged or recorded(workload, snapshot) is not None:
         return ""
-    ports = probed(pod)
+    ports = probed_ports(pod)
     if not ports or not ports <= set(sockets_of(pod).closed):
         return ""
     return f"nothing listens on its published port {_listed(ports)}"
 
 
-def _key(workload: Workload) -> str:
-    """Return the history's annotation that has the workload's ports."""
+def _annotation_key(workload: Workload) -> str:
+    """Return the name of the history's annotation with the workload's ports."""
     return PORTS_PREFIX + short_hash(workload.key.name, length=10)
 
 

@@ -81,10 +81,10 @@ def step(workload: Workload, snapshot: Snapshot, now: float, me: str) -> Result:
         return record(workload, begun, me, tell=begun.is_open and begun.good is not None)
     if not update.is_open:
         return DONE
-    return _judge(workload, under(rule, update), rule, snapshot, now, me)
+    return _judge(workload, adjusted_to_rule(rule, update), rule, snapshot, now, me)
 
 
-def under(rule: PolicyRollback, update: Update) -> Update:
+def adjusted_to_rule(rule: PolicyRollback, update: Update) -> Update:
     """Return the update record adjusted to the present rule. If the rule no longer restores data,
     the record does not either, and it retains its good template only if the rule says Keep."""
     if not update.data or rule.data == RESTORE:
@@ -97,12 +97,12 @@ def rule_of(workload: Workload, snapshot: Snapshot) -> PolicyRollback | None:
     does not count with OnDelete, where the controller could not replace failed pods."""
     group = group_of(workload)
     shared = group.rule() if group and group.is_led else None
-    if is_by_hand(workload):
+    if uses_on_delete(workload):
         return shared
     return rollback_of(workload, snapshot) or shared
 
 
-def is_by_hand(workload: Workload) -> bool:
+def uses_on_delete(workload: Workload) -> bool:
     """Return whether the workload has the update strategy OnDelete."""
     return not isinstance(workload, Deployment) and workload.spec.update_strategy.type == ON_DELETE
 
@@ -120,7 +120,7 @@ def deadline_s(workload: Workload, rule: PolicyRollback, snapshot: Snapshot) -> 
     number = update.number if update else 0
     members = _members(workload, snapshot)
     added_s = sum(decisions.extension_s(member.metadata.annotations, number) for member in members)
-    return _stated_deadline_s(workload, rule) + added_s
+    return _configured_deadline_s(workload, rule) + added_s
 
 
 def is_accepted(workload: Workload, snapshot: Snapshot) -> bool:
@@ -141,14 +141,14 @@ def _members(workload: Workload, snapshot: Snapshot) -> list[Workload]:
     return [other for other in beside if other.metadata.uid in group.members]
 
 
-def _stated_deadline_s(workload: Workload, rule: PolicyRollback) -> float:
+def _configured_deadline_s(workload: Workload, rule: PolicyRollback) -> float:
     """Return the deadline of the rule, or else that of the workload."""
     if rule.deadline is not None:
         return rule.deadline.seconds
     return progress.deadline_s(workload) if isinstance(workload, Deployment) else DEADLINE_S
 
 
-def why_not(workload: Workload, update: Update, snapshot: Snapshot) -> str:
+def why_no_rollback(workload: Workload, update: Update, snapshot: Snapshot) -> str:
     """Return why the open attempt would not be rolled back if it failed now, or ""."""
     if update.good is None and has_claims(workload):
         return (
@@ -174,7 +174,7 @@ def is_restart(workload: Workload, good: PodTemplateSpec) -> bool:
     return is_same(evolve(good, metadata=meta), new)
 
 
-def to_update(workload: Workload) -> int:
+def pods_to_update(workload: Workload) -> int:
     """Return the number of pods that get the new template."""
     held_back = workload.partition() if isinstance(workload, StatefulSet) else 0
     return max(0, workload.desired() - held_back)
@@ -224,7 +224,7 @@ def _begin(
 
 
 def running_before(workload: Workload, snapshot: Snapshot) -> PodTemplateSpec | None:
-    """Return the template of the oldest other pod that is ready, for when none has passed yet."""
+    """Return the template of the oldest ready pod of another revision, for when none has passed."""
     found = [
         (template, pod)
         for template, pods in revisions(workload, snapshot)
@@ -252,7 +252,7 @@ def _judge(
         return record(workload, passed, me, tell=update.good is not None)
     reports = (v for k, v in workload.metadata.annotations.items() if k.startswith(FAULT_PREFIX))
     fault = min((text for text in reports if text.startswith(f"{update.number} ")), default="")
-    if not fault or why_not(workload, update, snapshot):
+    if not fault or why_no_rollback(workload, update, snapshot):
         return Result(requeue_after_s=min(left_s, RECHECK_S) if new else None)
     if not _may_roll_back(workload, update, snapshot, now, me):
         return Result(requeue_after_s=home.RETRY_S)
@@ -274,7 +274,8 @@ def passes_in_s(
 ) -> float:
     """Return the seconds until the probation is passed, or infinity while pods are not ready.
 
-    A rollout that cannot finish, as in a full cluster, passes later on the pods that it has."""
+    A rollout that cannot finish, as in a full cluster, passes later with the pods that did
+    start."""
 
     def counts(pod: Pod) -> bool:
         """Return whether the pod is active and its node is within reach."""
@@ -291,8 +292,8 @@ def passes_in_s(
     if any(is_unsure(pod, snapshot.presence) for pod in started):
         return BACK_S
     needed_s = math.ceil(rule.probation.seconds if rule.probation else 0)
-    held_back = workload.desired() - to_update(workload)
-    if len(started) < to_update(workload) or len(list(filter(counts, old))) > held_back:
+    held_back = workload.desired() - pods_to_update(workload)
+    if len(started) < pods_to_update(workload) or len(list(filter(counts, old))) > held_back:
         needed_s += math.ceil(max(DEADLINE_S, rule.deadline.seconds if rule.deadline else 0))
     waits_s = (podstate.available_in_s(pod, needed_s, now) or 0.0 for pod in started)
     begun = (update.since, snapshot.presence.clock_set, *map(port_check.listens_since, started))
@@ -343,7 +344,7 @@ def stored_templates(workload: Workload, snapshot: Snapshot) -> list[PodTemplate
     return [*templates, *map(history.template_of, snapshot.owned(ControllerRevision, uid))]
 
 
-def identity(template: PodTemplateSpec) -> str:
+def template_id(template: PodTemplateSpec) -> str:
     """Return a hash that is the same for a template in the spec, a record and a revision."""
     return template_hash(defaults.template(without_hash(template)))
 

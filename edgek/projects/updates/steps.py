@@ -2,7 +2,7 @@
 
 A volume names the one revision that may run on it (`cache/update_marks.py`). Its own node changes
 that name in the commit that records the snapshot or switches to the restored data. So a version
-never starts on another's data, wherever the power is cut and in whichever order news arrives.
+never starts on another's data, whenever the power is cut and in whichever order changes replicate.
 """
 
 from __future__ import annotations
@@ -95,7 +95,7 @@ class Step:
 def next_step(pod: Pod, snapshot: Snapshot) -> Step | None:
     """Return what is due for the pod's volumes, such as a snapshot or a restore, or None."""
     owner = workload_of(pod, snapshot)
-    top = _top_of(pod, snapshot)
+    top = _top_owner(pod, snapshot)
     if not isinstance(top, Deployment | StatefulSet):
         is_unknown = top is None and (owner or pod).metadata.controller_ref() is not None
         waits = is_unknown and revision_of(pod)
@@ -113,17 +113,17 @@ def next_step(pod: Pod, snapshot: Snapshot) -> Step | None:
     unmarked = [item for item in items if not item.marks.revision]
     if unmarked:
         if rules:
-            return _note(pod, top, unmarked, revision)
+            return _revision_step(pod, top, unmarked, revision)
         items = [item for item in items if item not in unmarked]
     if not items or not podstate.is_active(pod):
         return None
     update = update_of(top) or Update(number=0, state=OFF, since=0)
     exposed = is_exposed(pod, snapshot)
-    if step := _to_restore(revision, top, update, items, exposed):
+    if step := _restore_step(revision, top, update, items, exposed):
         return step
     foreign = [item for item in items if item.marks.revision != revision]
     if foreign and not rules:  # Nothing keeps two revisions apart any more.
-        return _note(pod, top, foreign, "")
+        return _revision_step(pod, top, foreign, "")
     if foreign and not _is_wanted(pod, top, update, snapshot):
         return Step(Do.WAIT, why=f"the claim {foreign[0].claim} has another revision's data")
     if rules and _repeats_the_update(pod, top, update, snapshot):
@@ -135,10 +135,10 @@ def next_step(pod: Pod, snapshot: Snapshot) -> Step | None:
             ),
         )
     if snapshots.guarded(top, snapshot):
-        step = _to_take(pod, top, update, items, foreign)
+        step = _snapshot_step(pod, top, update, items, foreign)
         if step:
             return step
-    if step := _note(pod, top, items, revision, update, exposed):
+    if step := _revision_step(pod, top, items, revision, update, exposed):
         return step
     keep = (rules.keep_snapshots or KEEP_SNAPSHOTS) if rules else 0
     surplus = [evolve(i, taken=t) for i in items for t in i.marks.snapshots[:-keep]]
@@ -153,13 +153,13 @@ def is_exposed(pod: Pod, snapshot: Snapshot) -> bool:
     return any(service.spec.publish_not_ready_addresses for service in services)
 
 
-def _top_of(pod: Pod, snapshot: Snapshot) -> Object | None:
+def _top_owner(pod: Pod, snapshot: Snapshot) -> Object | None:
     """Return the workload that owns the pod, looking through a ReplicaSet."""
     owner = workload_of(pod, snapshot)
     return workload_of(owner, snapshot) if isinstance(owner, ReplicaSet) else owner
 
 
-def _to_restore(
+def _restore_step(
     revision: str, top: Top, update: Update, items: list[Item], exposed: bool
 ) -> Step | None:
     """Return the step that restores a rollback's snapshots, or waits if they are gone, or None.
@@ -191,14 +191,14 @@ def _to_restore(
 
 
 def _repeats_the_update(pod: Pod, top: Top, update: Update, snapshot: Snapshot) -> bool:
-    """Return whether starting this old pod would give it the unproven configuration too.
+    """Return whether starting this old pod would give it the untested configuration too.
 
     After a restart for changed values, a pod of the good template is the same as a new one, unless
     its own values were saved."""
     is_unproven = update.data and update.state != PASSED and not update.was_ready
     if not is_unproven or update.good is None or pod.status.phase != podstate.PENDING:
         return False
-    has_copies = saved_config.in_force(top, update.good, snapshot)
+    has_copies = saved_config.copies_in_use(top, update.good, snapshot)
     if has_copies and not saved_config.unsaved(top, update.good, snapshot):
         return False
     is_held_back = top.spec.paused if isinstance(top, Deployment) else top.partition()
@@ -206,25 +206,26 @@ def _repeats_the_update(pod: Pod, top: Top, update: Update, snapshot: Snapshot) 
     return is_old and not is_held_back and probation.is_restart(top, update.good)
 
 
-def _to_take(
+def _snapshot_step(
     pod: Pod, top: Top, update: Update, items: list[Item], foreign: list[Item]
 ) -> Step | None:
     """Return the step that takes the update's snapshots or keeps the old pod stopped, or None.
 
-    A snapshot is due when the controller asks an old pod, or at the latest before a new one."""
+    A snapshot is due when the controller asks an old pod to stop, or at the latest before a new
+    one."""
     asked = pod.metadata.annotations.get(snapshots.STOP_FOR) == str(update.number)
     asked = asked and not (isinstance(top, Deployment) and top.spec.paused)
     candidates = items if asked else foreign
     lacking = [item for item in candidates if not item.marks.before(update.first)]
     if lacking:
-        planned = [evolve(item, taken=_planned(item, top, update)) for item in lacking]
+        planned = [evolve(item, taken=_planned_snapshot(item, top, update)) for item in lacking]
         return Step(Do.SNAPSHOT, top, planned, "a snapshot of its data is due" if foreign else "")
     return Step(Do.WAIT, why="it has been stopped for an update") if asked else None
 
 
 def _is_undone_by_hand(top: Top, update: Update, item: Item) -> bool:
-    """Return whether this update is an undo that asks for other data than the claim has. Its pods
-    need not have the revision of that data: a restart for changed values makes a new one."""
+    """Return whether this update is a manual undo to other data than the claim has. Its pods need
+    not have the revision of that data: a restart for changed values makes a new one."""
     revision, number, _ = update_marks.asked_by_hand(top)
     is_current = update.number <= number + 1 and update.state != OFF
     return is_current and revision not in ("", item.marks.revision)
@@ -240,7 +241,7 @@ def _is_wanted(pod: Pod, top: Top, update: Update, snapshot: Snapshot) -> bool:
     )
 
 
-def _planned(item: Item, top: Top, update: Update) -> Taken:
+def _planned_snapshot(item: Item, top: Top, update: Update) -> Taken:
     """Return the record of the snapshot that is to be taken of this volume.
 
     A repetition after a crash gets the same name, and so resumes the copy."""
@@ -251,7 +252,7 @@ def _planned(item: Item, top: Top, update: Update) -> Taken:
     return Taken(name=name, epoch=epoch, at=0, revision=revision, attempt=update.first)
 
 
-def _note(
+def _revision_step(
     pod: Pod,
     top: Top,
     items: list[Item],
@@ -266,7 +267,9 @@ def _note(
     changed = []
     waits = False
     for item in items:
-        marks = _given(item.marks, revision, ordered(top, update, item.marks) if update else ())
+        marks = _with_revision(
+            item.marks, revision, ordered(top, update, item.marks) if update else ()
+        )
         waits = waits or evolve(item.marks, problem="") != marks
         if exposed and pod.status.phase == podstate.PENDING:  # A client may come at once.
             waits = waits or not all(t.served for t in marks.snapshots)
@@ -278,10 +281,10 @@ def _note(
     return Step(Do.NOTE, top, changed, why) if changed else None
 
 
-def _given(marks: Marks, revision: str, undone: Sequence[Taken] = ()) -> Marks:
+def _with_revision(marks: Marks, revision: str, undone: Sequence[Taken] = ()) -> Marks:
     """Return the marks with `revision` as the one that may run on the volume.
 
-    Once a revision runs again, its earlier snapshot must never be restored unasked."""
+    Once a revision runs again, its earlier snapshot must never be restored automatically."""
     stale = {t for t in marks.snapshots if revision in ("", t.revision) or t in undone}
     kept = (evolve(t, revision="", attempt=0) if t in stale else t for t in marks.snapshots)
     return evolve(marks, revision=revision, snapshots=tuple(kept), problem="")
@@ -290,28 +293,30 @@ def _given(marks: Marks, revision: str, undone: Sequence[Taken] = ()) -> Marks:
 # --- commits -----------------------------------------------------------------------------------
 
 
-def noted(step: Step, problem: str = "") -> list[Write]:
+def record_marks(step: Step, problem: str = "") -> list[Write]:
     """Return the commit that stores the step's marks, and any problem, on its volumes."""
-    return [w for i in step.items for w in _put(step, i, evolve(i.marks, problem=problem))]
+    return [w for i in step.items for w in _write_marks(step, i, evolve(i.marks, problem=problem))]
 
 
-def snapshotted(step: Step, pod: Pod, now: float) -> list[Write]:
+def record_snapshots(step: Step, pod: Pod, now: float) -> list[Write]:
     """Return the commit that records the snapshots of all of the pod's volumes."""
     writes = list[Write]()
     for item in step.items:
         assert item.taken is not None
-        marks = _given(item.marks, item.marks.revision)
+        marks = _with_revision(item.marks, item.marks.revision)
         earlier = (each for each in marks.snapshots if each.name != item.taken.name)
         taken = (*earlier, evolve(item.taken, at=now))
         marks = evolve(marks, snapshots=taken)
-        writes += _put(step, item, _given(marks, revision_of(pod)) if step.why else marks)
+        writes += _write_marks(
+            step, item, _with_revision(marks, revision_of(pod)) if step.why else marks
+        )
     owner = pod.metadata.controller_ref()
     if not step.why and owner is not None and owner.kind == StatefulSet.KIND:
         writes.append(delete(pod))  # Its home node may be out of reach by now.
     return writes
 
 
-def restored(
+def record_restore(
     step: Step, successors: Sequence[PersistentVolume], snapshot: Snapshot, now: float
 ) -> Sequence[Write]:
     """Return the commit that switches all of the pod's claims to the restored data."""
@@ -319,10 +324,12 @@ def restored(
     gap = None
     for item, new in zip(step.items, successors, strict=True):
         assert item.taken is not None
-        marks = evolve(_given(item.marks, item.taken.revision), epoch=new.epoch())
+        marks = evolve(_with_revision(item.marks, item.taken.revision), epoch=new.epoch())
         marked.append(with_annotations(new, {step.annotation: marks.encoded()}))
         claim = claims.claim_of(item.volume, snapshot)
-        tops = (_top_of(pod, snapshot) for pod in claims.users_of(claim, snapshot)) if claim else ()
+        tops = (
+            (_top_owner(pod, snapshot) for pod in claims.users_of(claim, snapshot)) if claim else ()
+        )
         is_shared = any(
             not top or not step.workload or top.key != step.workload.key for top in tops
         )
@@ -331,7 +338,7 @@ def restored(
     return switch.switch(marked, snapshot, keep=False, gap=gap)
 
 
-def _put(step: Step, item: Item, marks: Marks) -> tuple[Write, ...]:
+def _write_marks(step: Step, item: Item, marks: Marks) -> tuple[Write, ...]:
     """Return the write of the marks on the item's volume, which fails if the volume has changed."""
     marked = with_annotations(item.volume, {step.annotation: marks.encoded()})
     return edit(item.volume, marked, expected=True)

@@ -139,7 +139,7 @@ async def _successor(context: Context, method: str, old: str, request: Request) 
         if writes:
             await context.store.commit(writes)
             await context.cache.wait_revision(context.store.revision())
-    return Reply.json(replacement.left_by(old, snapshot))
+    return Reply.json(replacement.inventory(old, snapshot))
 
 
 async def _tokens(

@@ -71,7 +71,7 @@ async def _start(context: Context, plan: Plan, request: Request) -> Doc:
     except ValueError as error:
         raise BadRequest(f"bandwidth: {error}") from None
     answer = _described(plan, snapshot)
-    if busy := move_plan.under_way(plan.project, snapshot):
+    if busy := move_plan.moving_volumes(plan.project, snapshot):
         _require_same_place(plan, busy[0])
         return {**answer, "state": "UnderWay"}
     has_grants = request.query.flag("granted") or not dry_run(request)
@@ -98,7 +98,7 @@ def _require_same_place(plan: Plan, volume: PersistentVolume) -> None:
 
 async def _cancel(context: Context, project: str, request: Request) -> Doc:
     snapshot = context.cache.snapshot
-    busy = move_plan.under_way(project, snapshot)
+    busy = move_plan.moving_volumes(project, snapshot)
     running = next(filter(None, map(move.move_of, busy)), None)
     if running is None:
         late = "it is too late to cancel: the data is being put in place"
@@ -171,7 +171,7 @@ def _staying(plan: Plan, snapshot: Snapshot) -> Iterator[Doc]:
             yield {"kind": "claim", "name": name, "why": part.why_it_stays, "workloads": users}
     by_path = dict[str, list[str]]()
     for workload in workloads:
-        for path in new_home.left_behind(workload, plan.change, plan.leaving()):
+        for path in new_home.paths_left_behind(workload, plan.change, plan.leaving()):
             by_path.setdefault(path, []).append(workload.key.name)
     for path, users in sorted(by_path.items()):
         if is_device(path) or not places.is_system(path):
@@ -206,7 +206,7 @@ def _is_used(top: Path, node: str, snapshot: Snapshot) -> bool:
     paths = [volume.path() for volume in volumes if not claims.is_superseded(volume, snapshot)]
     workloads = (each for project in every_project(snapshot) for each in project.workloads())
     specs = [new_home.template_of(each).spec for each in workloads]
-    specs = [spec for spec in specs if new_home.pin_of(spec) in ("", node)]
+    specs = [spec for spec in specs if new_home.pinned_node(spec) in ("", node)]
     specs += (pod.spec for pod in snapshot.on_node(node))
     paths += (v.host_path.path for spec in specs for v in spec.volumes if v.host_path)
     return any(Path(path).is_relative_to(top) for path in paths)
@@ -215,7 +215,7 @@ def _is_used(top: Path, node: str, snapshot: Snapshot) -> bool:
 def _state(plan: Plan, snapshot: Snapshot, now: float) -> Doc:
     """`progress` is "" when no move is under way, and `failure` is that of the last one."""
     states = [
-        move.state(volume, snapshot) for volume in move_plan.under_way(plan.project, snapshot)
+        move.state(volume, snapshot) for volume in move_plan.moving_volumes(plan.project, snapshot)
     ]
     progress, is_stalled = max(states, key=lambda state: state[1], default=("", False))
     volumes = [part.volume for part in plan.parts]

@@ -176,7 +176,7 @@ async def _snapshot(context: Context, project: Project, request: Request) -> Doc
     if not plan["claims"]:
         hint = f"`edgek data -n {project.name}` lists where it keeps data"
         raise Conflict(f"{project.name} has no data that a restore point can hold", hint=hint)
-    if wait := project_attempts.for_data_hosts(project.name, project.snapshot):
+    if wait := project_attempts.data_host_wait(project.name, project.snapshot):
         raise Conflict(f"no restore point was taken: {wait.awaited}", hint=wait.remedy)
     if dry_run(request):
         return plan
@@ -243,7 +243,7 @@ async def _restore_other(context: Context, project: Project, request: Request) -
     async def fetch_and_ask() -> Doc:
         await _history(context, project)
         await other_points.fetch(context, other, point)
-        await _commit(context, fetched_points.write(point, contents, snapshot))
+        await _commit(context, fetched_points.create_point(point, contents, snapshot))
         asked = _request_under_way(
             context, project, point, restore_plan.of(point, snapshot), discards
         )
@@ -330,7 +330,7 @@ def _require_usable(context: Context, project: Project) -> None:
 async def begin_history(context: Context, project: str) -> None:
     """Create the project's history if there is none."""
     try:
-        await _commit(context, versions.begin(project, context.cache.snapshot))
+        await _commit(context, versions.create_history(project, context.cache.snapshot))
     except AlreadyExists:  # A controller or another request came first.
         await caught_up(context)
 

@@ -142,7 +142,7 @@ def _logins(context: Context, service: ObjectKey, image: str) -> Sequence[Creden
 async def _record_what_runs(context: Context, project: str) -> None:
     """Give a project with services its history, so that it knows what ran before a new image."""
     snapshot = context.cache.snapshot
-    if _services(context, project) and on_apply.keeps_histories(snapshot, context.config):
+    if _services(context, project) and on_apply.supports_histories(snapshot, context.config):
         await begin_history(context, project)
 
 

@@ -57,15 +57,15 @@ def report(workload: Workload, snapshot: Snapshot, now: float, host: Host) -> Re
         return DONE
     attempt = rewind_limits.attempt_of(workload, snapshot)
     if attempt:
-        noted = rewind_limits.keep_off(attempt, snapshot, now, me)
-        if noted or rewind_limits.why_off(attempt, snapshot, now):
+        noted = rewind_limits.forbid_rollback_if_due(attempt, snapshot, now, me)
+        if noted or rewind_limits.why_forbidden(attempt, snapshot, now):
             return Result((*noted, *edit(workload, with_annotations(workload, {key: None}))))
     if workload.metadata.annotations.get(key, "").startswith(f"{update.number} "):
         return DONE
-    needs_exits = attempt is not None and rewind_limits.needs_exits(attempt, snapshot)
+    needs_exits = attempt is not None and rewind_limits.only_exits_count(attempt, snapshot)
     deadline_s = math.inf if needs_exits else probation.deadline_s(workload, rule, snapshot)
     patient = now < max(update.since, snapshot.presence.changed) + 2 * deadline_s
-    own = blame.own_since(workload, snapshot, patient=patient)
+    own = blame.failures_count_since(workload, snapshot, patient=patient)
     if own is None:
         return Result(requeue_after_s=OTHERS_S)
     waits_s = []
@@ -84,7 +84,9 @@ def report(workload: Workload, snapshot: Snapshot, now: float, host: Host) -> Re
             if failure:
                 fault = _Fault(0.0, failure)
         if fault.left_s == 0:
-            if noted := rewind_limits.keep_off_if_full(workload, snapshot, me, host.is_full):
+            if noted := rewind_limits.forbid_rollback_if_disk_full(
+                workload, snapshot, me, host.is_full
+            ):
                 return Result(noted)
             text = f"on node {me}, {_plain(fault.text)[:FAULT_CHARS_MAX]}{_log_end(pod, host)}"
             marked = with_annotations(workload, {key: f"{update.number} {text}"})

@@ -67,7 +67,7 @@ def _lack_warnings(workload: Workload, update: Update, snapshot: Snapshot) -> It
     namespace = workload.key.namespace
     if not group or group.fault or workload.metadata.uid not in (group.judged or group.members)[:1]:
         return
-    if names := partial_points.unanswered(namespace, group, snapshot):
+    if names := partial_points.unaccepted_omissions(namespace, group, snapshot):
         text = f"the last update of {namespace} went ahead with no copy of {', '.join(names)}"
         if group.why_without:
             text += f" ({group.why_without})"

@@ -39,7 +39,7 @@ def describe(project: str, snapshot: Snapshot, changed: Sequence[Object] = ()) -
         "project": project,
         "hasHistory": history.of(project, snapshot) is not None,
         "isFirst": not snapshot.has(RestorePoint, project),
-        "occasion": coverage.occasion(project, after),
+        "occasion": coverage.next_point_id(project, after),
         "claims": [{"name": it.name, "node": it.volume.node()} for it in covered.claims],
         "lacks": [_lack(lack, after) for lack in covered.unanswered()],
     }
@@ -83,7 +83,7 @@ def _known_images(project: str, snapshot: Snapshot) -> set[str]:
 def _lack(lack: coverage.Lack, snapshot: Snapshot) -> Document:
     """Describe a place that the point lacks, with the way to cover it if there is one."""
     place = lack.place
-    specs = contents.specs_of(place, snapshot)
+    specs = contents.pod_specs_using(place, snapshot)
     to_cover = ""
     if specs and all(places.is_left(place, spec) for spec in specs):
         to_cover = "apply this change with the images that run now first"

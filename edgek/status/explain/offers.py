@@ -26,7 +26,7 @@ def settled(workload: Workload, snapshot: Snapshot, verdict: Settled) -> Settled
         ]
         if any(member == workload.key for member, _, _ in waiting):
             names = " ".join(dict.fromkeys(f"{k.kind.lower()}/{k.name}" for k, _, _ in waiting))
-            text = f"newer images are offered: {followed_tags.listed(it[1:] for it in waiting)}"
+            text = f"newer images are offered: {followed_tags.describe(it[1:] for it in waiting)}"
             if why := "; ".join(sorted({it.refusal for _, _, it in waiting if it.refusal})):
                 text += f"; not taken unattended: {why}"
             warnings.append(Caution(text, f"run `edgek update {names}{namespace_flag(key)}`", key))
@@ -43,7 +43,7 @@ def settled(workload: Workload, snapshot: Snapshot, verdict: Settled) -> Settled
 
 def undone(workload: Workload, snapshot: Snapshot) -> str:
     """Name the images of its project that were rolled back."""
-    return followed_tags.listed(
+    return followed_tags.describe(
         (image, offer)
         for member in Project(workload.key.namespace, snapshot).affected_by_update(workload)
         for image, offer in offers.known(member).items()

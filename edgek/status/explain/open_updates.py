@@ -32,7 +32,7 @@ def verdict(
     pods = list(filter(podstate.is_active, probation.pods_of(as_run(workload), snapshot).new))
     if not pods or workload.metadata.uid not in attempt.group.judged:
         return running
-    why_off = rewind_limits.why_off(attempt, snapshot, now)
+    why_off = rewind_limits.why_forbidden(attempt, snapshot, now)
     is_left_alone = is_left_to_owner(attempt, snapshot, now)
     available = (pod for pod in pods if podstate.is_available(pod, 0, now))
     faults = (port_check.fault(workload, pod, snapshot) for pod in available)
@@ -84,7 +84,11 @@ def with_outage_warning(
     has_snapshot = group.claims if group else update.data
     if has_snapshot:
         undo += " --with-data"
-    caveat = empty_points.caveat(workload.key.namespace, group.snapshot, snapshot) if group else ""
+    caveat = (
+        empty_points.restore_warning(workload.key.namespace, group.snapshot, snapshot)
+        if group
+        else ""
+    )
     caution = Caution(
         "its new version has not come up yet, and will be undone unless it does so within "
         f"{probation.DEADLINE_S / 60:.0f} minutes of its start",
@@ -96,8 +100,8 @@ def with_outage_warning(
 
 def is_left_to_owner(attempt: Attempt, snapshot: Snapshot, now: float) -> bool:
     """Return whether a missed deadline does not roll the attempt back."""
-    is_off = bool(rewind_limits.why_off(attempt, snapshot, now))
-    return is_off or rewind_limits.needs_exits(attempt, snapshot)
+    is_off = bool(rewind_limits.why_forbidden(attempt, snapshot, now))
+    return is_off or rewind_limits.only_exits_count(attempt, snapshot)
 
 
 def _ready(pods: list[Pod], running: Settled, now: float, *, settles: bool) -> Settled:
@@ -129,7 +133,7 @@ def _remedy(workload: Workload, attempt: Attempt, snapshot: Snapshot) -> str:
     if not attempt.group.claims:
         changed = [part.workload for part in attempt.changed()] or [workload]
         back = command("rollout undo", changed[0].key)
-    caveat = empty_points.caveat(attempt.namespace, attempt.group.snapshot, snapshot)
+    caveat = empty_points.restore_warning(attempt.namespace, attempt.group.snapshot, snapshot)
     if attempt.group.lacks:
         caveat += f", which runs the old version on the newer {', '.join(attempt.group.lacks)}"
     logs = f"edgek logs {workload.KIND.lower()}/{workload.key.name} -n {attempt.namespace}"

@@ -58,7 +58,7 @@ def verdict(
             is_rolled_back=True,
         )
     own = running
-    is_tried = update.is_open and update.good and probation.to_update(workload)
+    is_tried = update.is_open and update.good and probation.pods_to_update(workload)
     if attempt := rewind_limits.attempt_of(workload, snapshot):
         own = open_updates.verdict(workload, attempt, running, snapshot, now)
         if open_updates.is_left_to_owner(attempt, snapshot, now):
@@ -101,13 +101,15 @@ def _correction(workload: Workload, update: Update, running: Settled, snapshot: 
 def _unsaved(workload: Workload, snapshot: Snapshot) -> str:
     template = as_run(workload).template()
     used = {(ref.kind, ref.name) for ref in references.of_pod(template.spec)}
-    used -= {(key.kind, key.name) for key in saved_config.in_force(workload, template, snapshot)}
+    used -= {
+        (key.kind, key.name) for key in saved_config.copies_in_use(workload, template, snapshot)
+    }
     return " or ".join(map(" ".join, sorted(used)))
 
 
 def _saved(workload: Workload, update: Update, snapshot: Snapshot) -> Iterator[str]:
     template = update.good or as_run(workload).template()
-    copies = saved_config.in_force(workload, template, snapshot).items()
+    copies = saved_config.copies_in_use(workload, template, snapshot).items()
     if keys := sorted(key for key, copy in copies if saved_config.differs(copy, snapshot)):
         names = " and ".join(f"{key.kind} {key.name}" for key in keys)
         yield f"the last good template's pods get the saved values of {names}, not the stored ones"
@@ -131,9 +133,9 @@ def _what_rolls_back(
 ) -> str:
     """Describe the failures of a pod that would roll the open update back."""
     if attempt := rewind_limits.attempt_of(workload, snapshot):
-        if why_off := rewind_limits.why_off(attempt, snapshot, now):
+        if why_off := rewind_limits.why_forbidden(attempt, snapshot, now):
             return f"no failure rolls it back, because {why_off}"
-        if rewind_limits.needs_exits(attempt, snapshot):
+        if rewind_limits.only_exits_count(attempt, snapshot):
             return "it is rolled back only if one crashes"
     deadline_s = probation.deadline_s(workload, rule, snapshot)
     return f"it is rolled back if one crashes, flaps or is not ready after {deadline_s:.0f}s"
@@ -151,12 +153,14 @@ def lines(workload: Workload, update: Update, snapshot: Snapshot, now: float) ->
         yield f"its template passed its probation at {at}, and is not rolled back any more"
     elif rule is None:
         return
-    elif obstacle := probation.why_not(workload, probation.under(rule, update), snapshot):
+    elif obstacle := probation.why_no_rollback(
+        workload, probation.adjusted_to_rule(rule, update), snapshot
+    ):
         yield f"this template cannot be rolled back: {obstacle}"
     else:
         yield (
             f"its template is on probation until its pods have been ready for {rule.probation}; "
             f"{_what_rolls_back(workload, rule, snapshot, now)}"
         )
-        if probation.under(rule, update).data:
+        if probation.adjusted_to_rule(rule, update).data:
             yield "its claims get a snapshot before the new pods start, which a rollback restores"

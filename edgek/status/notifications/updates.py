@@ -23,4 +23,4 @@ def news(snapshot: Snapshot, now: float) -> Iterator[Cause]:
         ]
         if done:
             topic = f"{UPDATED} {key} {max(offer.since for _, offer in done)}"
-            yield Cause(key, key, UPDATED, followed_tags.listed(done), topic=topic)
+            yield Cause(key, key, UPDATED, followed_tags.describe(done), topic=topic)

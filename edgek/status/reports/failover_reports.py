@@ -230,7 +230,7 @@ def _waiting(
         used.update(source.claim_name for source in sources if source)
         paths = [v.host_path.path for v in spec.volumes if v.host_path]
         paths = [path for path in paths if not places.is_system(path) or is_device(path)]
-        is_tied = new_home.pin_of(spec) == lost
+        is_tied = new_home.pinned_node(spec) == lost
         marks = workload.metadata.annotations
         if used & staying:
             yield workload, f"it needs the claim {min(used & staying)}"

@@ -77,8 +77,8 @@ def item(
         if not due:
             retry = command("update", key)
             message = f"that image was rolled back; to try it again, run `{retry}`"
-        message = message or ("" if named else start_update.spared(workload))
-        message = message or start_update.hindrance(workload, snapshot)
+        message = message or ("" if named else start_update.why_only_by_name(workload))
+        message = message or start_update.why_unsafe(workload, snapshot)
         state = "Skipped" if message else "Offered"
         notes += () if message else _cautions(workload, snapshot)
         ran = {key.partition(" ")[2] for key in record.ids}
@@ -135,12 +135,12 @@ def _cautions(workload: Workload, snapshot: Snapshot) -> Iterator[str]:
     containers = template.spec.containers
     if not any(c.readiness_probe or c.liveness_probe or c.startup_probe for c in containers):
         unless = "unless its image has one, " * (HEALTHCHECK in template.metadata.annotations)
-        ports = " and its published TCP ports" if port_check.probed(template) else ""
+        ports = " and its published TCP ports" if port_check.probed_ports(template) else ""
         if port_check.recorded(workload, snapshot):
             ports = " and the TCP ports on which it listens"
         yield f"{unless}it has no health check, so an update is judged only by its exits{ports}"
     for job in snapshot.list(Job, workload.key.namespace):
-        if migrations.is_awaited(job, template) and not migrations.shared(job, template):
+        if migrations.is_awaited(job, template) and not migrations.shared_tags(job, template):
             yield f"the Job {job.key.name} has another image, so an update does not run it again"
     for place in places.of(snapshot, workload):
         if place.claim is not None and place.waived:

@@ -180,7 +180,7 @@ def history_of(project: Project) -> Doc:
         "restoring": restore.target if restore else "",
         "restores": [
             {"at": times.epoch_to_wire(at), "to": times.epoch_to_wire(to)}
-            for at, to in new_points.restores(project.name, project.snapshot)
+            for at, to in new_points.past_restores(project.name, project.snapshot)
         ],
     }
 

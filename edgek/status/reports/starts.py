@@ -98,7 +98,9 @@ def _report(workload: Workload, snapshot: Snapshot, now: float) -> Report:
     if point:
         restore = f"edgek project restore {project} --before-update"
         age_s = int(now - new_points.taken_at(point))
-        report = report._replace(caveat=empty_points.caveat(project, point.key.name, snapshot))
+        report = report._replace(
+            caveat=empty_points.restore_warning(project, point.key.name, snapshot)
+        )
         return report._replace(point=point.key.name, point_age_s=age_s, way_back=restore)
     has_snapshots = group.claims if group else update.data
     undo = command("rollout undo", workload.key)
@@ -194,7 +196,7 @@ def _on_probation(workload: Workload, own: Start, snapshot: Snapshot, now: float
             return own
     if attempt and open_updates.is_left_to_owner(attempt, snapshot, now):
         may_be_undone = own.exit_code is not None
-        if rewind_limits.why_off(attempt, snapshot, now):
+        if rewind_limits.why_forbidden(attempt, snapshot, now):
             may_be_undone = False
         verdict = settled(workload, snapshot, now)
         if verdict.state == UNSETTLED and not may_be_undone:

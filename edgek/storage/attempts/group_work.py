@@ -97,7 +97,7 @@ def step_of(namespace: str, policy: str, node: str, snapshot: Snapshot) -> Step 
     def is_due(claim: str, volume: PersistentVolume) -> bool:
         """Return whether this phase has yet to take, remove or restore a snapshot of the volume."""
         if group.purpose and group.phase == FETCHING:
-            return partial_points.awaits_room(attempt, volume, snapshot)
+            return partial_points.awaits_space(attempt, volume, snapshot)
         if group.purpose:
             return point_steps.is_due(claim, volume, group)
         if group.phase == PROBATION:
@@ -302,7 +302,7 @@ def _restored(
     since = now
     for old, new in zip(step.volumes.values(), successors, strict=True):
         marks = groups.marks_of(old, step.group)
-        taken = groups.taken_of(old, step.group)
+        taken = groups.snapshot_record(old, step.group)
         since = min(since, taken.at if taken else now)
         spent = tuple(evolve(each, attempt=0) for each in marks.snapshots)
         marks = evolve(marks, epoch=new.epoch(), snapshots=spent, problem="")

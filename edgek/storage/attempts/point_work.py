@@ -56,7 +56,7 @@ class PointWork:
             for claim, volume in volumes.items()
         }
         self.is_saving_present = False  # A discard would avoid a failure from now on.
-        self.scope = partial_points.scope(attempt.namespace, context.snapshot)
+        self.scope = partial_points.coverage_id(attempt.namespace, context.snapshot)
 
     async def run(self) -> None:
         """Save the claims in Stopping, or begin their rewind in Reverting."""
@@ -165,7 +165,7 @@ class PointWork:
         def switched(successors: Sequence[PersistentVolume]) -> Sequence[Write]:
             """Return the commit of the switch."""
             self._check_due()
-            return point_steps.restored(group, successors, self._context.snapshot)
+            return point_steps.record_restore(group, successors, self._context.snapshot)
 
         saved = {}
         for claim, volume in self._volumes.items():
@@ -200,7 +200,7 @@ class PointWork:
                     left_out=copy.left_out,
                 )
             by_claim[claim] = taken
-        return point_steps.saved(self._attempt, by_claim, self._context.snapshot)
+        return point_steps.record_snapshots(self._attempt, by_claim, self._context.snapshot)
 
     def _precedes_new_images(self) -> bool:
         """Return whether the point is for an update, or for a `run` that begins one."""

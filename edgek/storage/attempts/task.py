@@ -118,13 +118,13 @@ class Updates:
 
         def restored(successors: Sequence[PersistentVolume]) -> Sequence[Write]:
             """Return the commit that switches the claims to the restored volumes."""
-            return steps.restored(step, successors, self._context.snapshot, time.time())
+            return steps.record_restore(step, successors, self._context.snapshot, time.time())
 
         def snapshotted() -> Sequence[Write]:
             """Return the commit that records the snapshots. Raises Conflict if they are not due."""
             if (latest := self._latest(pod, step)) is None:
                 raise Conflict("the update has changed meanwhile")
-            return steps.snapshotted(latest, pod, time.time())
+            return steps.record_snapshots(latest, pod, time.time())
 
         if step.do is Do.NOTE:
             await self._note(pod, step, "")
@@ -157,7 +157,7 @@ class Updates:
         def writes() -> Sequence[Write]:
             """Return the writes of the marks, for the volumes as they are stored now."""
             latest = self._latest(pod, step)
-            return steps.noted(latest, problem) if latest is not None else ()
+            return steps.record_marks(latest, problem) if latest is not None else ()
 
         await self._volumes.snapshots.commit(writes)
 

@@ -70,7 +70,7 @@ def versions_id(project: str, snapshot: Snapshot) -> str:
     if is_reverting(project, snapshot):
         return ""
     present = versions.present(project, snapshot)
-    templates = [(key, probation.identity(version.template)) for key, version in present.items()]
+    templates = [(key, probation.template_id(version.template)) for key, version in present.items()]
     images = [image for version in present.values() for image in version.images]
     if own := history.of(project, snapshot):  # A Job or a `run` may have migrated the data.
         images += history.started(own)

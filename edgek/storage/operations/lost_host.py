@@ -152,7 +152,7 @@ def _switch(
     snapshot = fetch.context.cache.snapshot
     me = fetch.context.config.node_name
     _require_still_lost(other, lost, snapshot)
-    ran = list(fetched_points.placed_versions(other.project, contents, snapshot))
+    ran = list(fetched_points.relocated_versions(other.project, contents, snapshot))
     since = _lost_since(other)
     cause = f"{released_texts.RESTORED_FROM} {other.name} on node {me}"
     now = fetch.context.now()

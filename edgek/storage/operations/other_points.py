@@ -129,7 +129,7 @@ async def _in_repository(
             taken_at=point.taken_at,
             parts={name: Part(time=p.time, snapshot=p.id) for name, p in point.parts.items()},
             schedule=schedule,
-            lacks=covered.lack_names(point.parts),
+            lacks=covered.omitted_names(point.parts),
             is_whole=point.is_whole,
             is_one_instant=(point.is_one_instant or len(point.parts) == 1)
             and not point.spans_hosts(),
@@ -202,7 +202,7 @@ async def read_backup(context: Context, other: OtherPoint) -> Contents:
     if spec:
         return Contents(objects, spec.workloads, spec.lacks)
     ran = tuple(versions.present(other.project, objects).values())
-    return Contents(objects, ran, coverage.of(other.project, objects).lack_names(other.parts))
+    return Contents(objects, ran, coverage.of(other.project, objects).omitted_names(other.parts))
 
 
 def _of_project(project: str, docs: Sequence[Document]) -> Iterator[Document]:

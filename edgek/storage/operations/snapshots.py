@@ -174,7 +174,7 @@ class Snapshot:
     def _switch_to(self, restored: Sequence[PersistentVolume]) -> Sequence[Write]:
         """Return the commit that gives the claim its restored volume, and tells its project."""
         objects = self.context.cache.snapshot
-        noted = restored_by_hand.note(self._point_key(self.name), objects)
+        noted = restored_by_hand.record_restore(self._point_key(self.name), objects)
         return *switch.switch(restored, objects, keep=False), *noted
 
     async def clone(

@@ -238,6 +238,6 @@ def _into_folders(
             marks |= {pv.INTO_FOLDER: part.directory, pv.ONLY: only}
             marks[pv.INTO_PARTS] = json.dumps([only or "."])  # It is no rewind, and spares nothing.
             new = evolve(new, spec=evolve(new.spec, persistent_volume_reclaim_policy="Retain"))
-            writes += new_home.follow_claim(part.claim, plan.change)
+            writes += new_home.move_claim(part.claim, plan.change)
         aimed.append(with_annotations(new, marks))
     return aimed, writes

@@ -132,7 +132,7 @@ class Pass:
             reason=REASON,
             claims=claims,
             workloads=tuple(versions.present(namespace, snapshot).values()),
-            lacks=coverage.of(namespace, snapshot).lack_names([claim.name for claim in claims]),
+            lacks=coverage.of(namespace, snapshot).omitted_names([claim.name for claim in claims]),
         )
         if len(dumps(unstructure_part(spec))) > SPEC_BYTES_MAX:
             spec = evolve(spec, workloads=())

@@ -220,7 +220,7 @@ class PointRoom:
         if snapshot.presence.behind:
             return old
         for namespace in sorted({point.key.namespace for point in snapshot.list(RestorePoint)}):
-            for point in retention.expendable(namespace, snapshot):
+            for point in retention.removable(namespace, snapshot):
                 uids = tuple(claim.uid for claim in point.spec.claims if claim.node == me)
                 taken_at = new_points.taken_at(point)
                 old.append(_Expendable(namespace, point.key.name, taken_at, uids, is_point=True))
@@ -231,7 +231,7 @@ class PointRoom:
             is_renewed = any(other.key == volume.key for other in renewed)
             namespace = claim.key.namespace
             uids = (volume.claim_uid(),)
-            for taken in retention.update_snapshots(volume, snapshot, with_newest=is_renewed):
+            for taken in retention.removable_snapshots(volume, snapshot, with_newest=is_renewed):
                 old.append(_Expendable(namespace, taken.name, taken.at, uids, is_point=False))
         return sorted(old, key=lambda it: it.taken_at)
 

@@ -50,7 +50,7 @@ async def test_the_way_back_is_printed_although_a_service_does_not_start(tmp_pat
             while not requests_of(history_in(it)):
                 await changes.wait()
         done = evolve(requests_of(history_in(it))[0], outcome=DONE, point="saved")
-        await commit(it, *point_requests.answer(history_in(it), done))
+        await commit(it, *point_requests.record_outcome(history_in(it), done))
 
     async with project() as it, trio.open_nursery() as nursery:
         await it.put(workload("Deployment", "web", container={"image": "app:2"}))
@@ -73,7 +73,7 @@ async def test_docker_gets_no_project_during_a_restore_and_no_point_outlasts_tha
         with pytest.raises(Failure, match="under way"):
             await doubts()
         done = evolve(requests_of(history_in(it))[0], outcome=DONE)
-        await commit(it, *point_requests.answer(history_in(it), done))
+        await commit(it, *point_requests.record_outcome(history_in(it), done))
         assert await doubts() == ["Its restore points are deleted, among them monday."]
         record = SimpleNamespace(namespace="shop", claims=["a"])
         await trio.to_thread.run_sync(go_back.release, record, pytest.fail)

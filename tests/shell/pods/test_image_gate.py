@@ -19,7 +19,7 @@ KEY = ObjectKey("ProjectHistory", "default", HISTORY)
 
 def start_service(rig):
     rig.runtime.remote[NAME] = GOOD
-    rig.store.commit_now(versions.begin("default", rig.cache.snapshot))
+    rig.store.commit_now(versions.create_history("default", rig.cache.snapshot))
     doc = pod_document("web") | {"spec": SPEC}
     doc["metadata"]["labels"] = {COMPOSE_SERVICE: "web"}
     rig.create(doc)

@@ -7,7 +7,7 @@ from edgek.api.core import ConfigMap, Secret
 from edgek.api.meta import ObjectMeta
 from edgek.api.stored import saved_config, update_record
 from edgek.controllers.runtime import writes
-from edgek.projects.updates.probation import identity
+from edgek.projects.updates.probation import template_id
 from tests.shell.pods.test_kept_images import create, record, web
 from tests.shell.pods.test_volumes import mounted, put, volume
 from tests.support.podman_rig import pod_document, running_rig
@@ -34,7 +34,7 @@ async def test_files_and_variables_go_back_while_the_spec_has_another_template(
         good, place, snapshot = web(rig).template(), mounted(rig), rig.cache.snapshot
         for obj in (snapshot.get(ConfigMap, "default", "c"), snapshot.get(Secret, "default", "s")):
             meta = ObjectMeta(name=saved_config.NAME_PREFIX + obj.key.name, namespace="default")
-            marks = {saved_config.RECORD: saved_config.record_of(identity(good), obj.key, obj)}
+            marks = {saved_config.RECORD: saved_config.record_of(template_id(good), obj.key, obj)}
             owners = (writes.controller_of(web(rig)),)
             meta = evolve(meta, annotations=marks, owner_references=owners)
             rig.store.commit_now(

@@ -15,7 +15,7 @@ from edgek.status.settledness import pods
 from edgek.storage.local.directories import Directories
 from tests.simulation.updates import trials
 
-_to_restore = steps._to_restore
+_to_restore = steps._restore_step
 
 
 def _passes_when_ready(workload, update, rule, new, *_):
@@ -62,15 +62,15 @@ BUGS = {
         ("broken", "daemonset", trials.steps, "serves-and-crashes"),
     ),
     "a rollback leaves the changed values": (
-        ((saved_config, "in_force", lambda *_: {}),),
+        ((saved_config, "copies_in_use", lambda *_: {}),),
         ("values", "deployment-with-data", trials.changed_secret),
     ),
     "a rollback restores nothing": (
-        ((steps, "_to_restore", lambda *_: None),),
+        ((steps, "_restore_step", lambda *_: None),),
         ("old data", "statefulset-with-data", trials.steps, "crashes"),
     ),
     "the next template cancels a restore": (
-        ((steps, "_to_restore", _only_while_rolled_back),),
+        ((steps, "_restore_step", _only_while_rolled_back),),
         ("old data", "deployment-with-data", trials.fixed_at_once),
     ),
     "a restart cancels an undo with data": (

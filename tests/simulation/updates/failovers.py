@@ -101,7 +101,7 @@ class FailoverWorld(UpdateWorld):
         self.await_running(FIRST)
         trials._raise_levels(self)
         agent.pump()
-        agent.commit(*versions.begin(PROJECT, agent.snapshot), who="person")
+        agent.commit(*versions.create_history(PROJECT, agent.snapshot), who="person")
         self.ledger.passed.add(FIRST)
         self.ledger.undone_by_hand.add(SECOND)
         self.write()

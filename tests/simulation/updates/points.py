@@ -138,7 +138,7 @@ class PointWorld(GroupWorld):
         agent = trials._raise_levels(self)
         agent.pump()
         if self.begins_history:
-            agent.commit(*versions.begin(PROJECT, agent.snapshot), who="person")
+            agent.commit(*versions.create_history(PROJECT, agent.snapshot), who="person")
         self.net.run(5.0)
 
     def _repair(self) -> str:
@@ -422,7 +422,7 @@ def two_histories(world: PointWorld, lone_is_first: bool) -> None:
     world.people.part([lone.machine])
     for agent in (lone, home) if lone_is_first else (home, lone):
         world.net.run(30.0)
-        agent.commit(*versions.begin(PROJECT, agent.snapshot), who="person")
+        agent.commit(*versions.create_history(PROJECT, agent.snapshot), who="person")
         agent.pump()
     world.apply(home, SECOND)
     world.ledger.undone_by_hand.add(SECOND)

@@ -152,7 +152,7 @@ def failover_meanwhile(world: StoresWorld) -> None:
     agent, old = new.machine.agent, world.home.name
     others = [machine.place for machine in world.staying if machine is not new.machine]
     world.net.cut([new.machine.place], others, both=True)
-    names = [volume["name"] for volume in replacement.left_by(old, agent.snapshot)["volumes"]]
+    names = [volume["name"] for volume in replacement.inventory(old, agent.snapshot)["volumes"]]
     writes = replacement.hand_over_data(old, new.name, names, names, agent.snapshot)
     agent.commit(*writes, who="person")
     world.net.run(SEEN_S)

@@ -257,7 +257,7 @@ class UpdateWorld(ClusterWorld):
             return False
         top, presence = top_workload(pod, agent.snapshot), agent.snapshot.presence
         is_unsure = top is not None and bool(presence.back or presence.starting)
-        is_late = is_unsure and saved_config.may_be_late(pod, top, agent.snapshot)
+        is_late = is_unsure and saved_config.may_lack_copies(pod, top, agent.snapshot)
         return is_late or self._secret(agent, pod) is None
 
     def check_values(self, agent: Agent, pod: Pod) -> None:

@@ -1,0 +1,1 @@
+"""Reads the state of an update, a snapshot or a restore: its members, its data and its waits."""

@@ -1,4 +1,4 @@
-"""Decides since when the failures of a group's member are its own. The functions are pure.
+"""Decides from when a member's failures count against its own version. The functions are pure.
 
 An application exits while its database is down, and that says nothing about either's new version.
 """
@@ -22,15 +22,15 @@ SERVES_S = 5.0  # A server may be ready for this long before it answers.
 
 
 class Since(NamedTuple):
-    """The moments from which a member answers for its pods."""
+    """The times from which the failures of a member's pods count against it."""
 
     deadline: float = 0.0  # Its deadline counts from here.
     crashes: float = 0.0  # A run that began earlier may crash and be restarted.
     anything: float = 0.0  # What began earlier belongs to the time before the update.
 
 
-def own_since(workload: Workload, snapshot: Snapshot, *, patient: bool) -> Since | None:
-    """Return since when a failure of the member is its own, or None while what it needs is down.
+def failures_count_since(workload: Workload, snapshot: Snapshot, *, patient: bool) -> Since | None:
+    """Return from when the member's failures count, or None while a dependency is down.
 
     Members could wait for each other for ever, so one that is down counts only if `patient`."""
     group = group_of(workload)
@@ -42,13 +42,17 @@ def own_since(workload: Workload, snapshot: Snapshot, *, patient: bool) -> Since
     has_history = rewind_limits.attempt_of(workload, snapshot) is not None
     awaited = attempt.dependencies(part, "healthy") if has_history else []
     deadline = crashes = 0.0
-    for other in _needed(attempt, part):
+    for other in _dependencies(attempt, part):
         pods = other.pods(snapshot)
         if any(away_since(p, snapshot.presence) or is_unsure(p, snapshot.presence) for p in pods):
             return None
-        if has_history and part in _needed(attempt, other) and any(map(_is_backing_off, pods)):
+        if (
+            has_history
+            and part in _dependencies(attempt, other)
+            and any(map(_is_backing_off, pods))
+        ):
             continue  # If both crash, neither excuses the other.
-        if patient and not _serves(other, snapshot):
+        if patient and not _is_serving(other, snapshot):
             return None
         up_since = _up_since(other, snapshot)
         deadline = max(deadline, up_since)
@@ -57,9 +61,9 @@ def own_since(workload: Workload, snapshot: Snapshot, *, patient: bool) -> Since
     return Since(deadline, crashes, int(attempt.since) if runs_on else 0.0)
 
 
-def _needed(attempt: Attempt, part: Part) -> list[Part]:
-    """Return the judged members in the member's `depends_on`. Without any, it may need each member
-    that has a claim and no `depends_on`."""
+def _dependencies(attempt: Attempt, part: Part) -> list[Part]:
+    """Return the judged members that this one depends on. Without a `depends_on`, it is assumed to
+    need each member that has a claim and no `depends_on`."""
     needed = attempt.dependencies(part) or [
         other
         for other in attempt.parts
@@ -69,10 +73,10 @@ def _needed(attempt: Attempt, part: Part) -> list[Part]:
     return [other for other in needed if other.uid in attempt.group.judged]
 
 
-def _serves(part: Part, snapshot: Snapshot) -> bool:
+def _is_serving(part: Part, snapshot: Snapshot) -> bool:
     """Return whether the member is up and, if it has a new version, listens like the old one."""
     pods = part.pods(snapshot) if part.changes else []
-    compared = (pod for pod in pods if port_check.is_compared(part.workload, pod, snapshot))
+    compared = (pod for pod in pods if port_check.needs_port_check(part.workload, pod, snapshot))
     return part.is_up(snapshot) and all(map(port_check.listens_since, compared))
 
 

@@ -28,7 +28,7 @@ _DATABASE = re.compile(
 
 @frozen
 class _Mount:
-    """Where one container has a place."""
+    """One container's mount of a volume."""
 
     image: str
     target: str
@@ -45,7 +45,7 @@ def is_database(place: Place, snapshot: Snapshot, sub_folder: str = ".") -> bool
     """Return whether the place's sub-folder is named like a database's, or a database mounts it."""
     path = PurePosixPath(sub_folder)
     names = [PurePosixPath(place.name).name, sub_folder]
-    for spec in specs_of(place, snapshot):
+    for spec in pod_specs_using(place, snapshot):
         for mount in _mounts(place, spec):
             if path.is_relative_to(mount.sub_path) or mount.sub_path.is_relative_to(path):
                 repository = mount.image.rpartition("/")[2].partition(":")[0]
@@ -53,7 +53,7 @@ def is_database(place: Place, snapshot: Snapshot, sub_folder: str = ".") -> bool
     return any(map(_DATABASE.search, names))
 
 
-def specs_of(place: Place, snapshot: Snapshot) -> list[PodSpec]:
+def pod_specs_using(place: Place, snapshot: Snapshot) -> list[PodSpec]:
     """Return the pod specs of the workloads that use the place."""
     users = map(snapshot.find, place.users)
     return [user.template().spec for user in users if isinstance(user, Workload)]

@@ -1,7 +1,7 @@
-"""Says what a project's next restore point covers, and what it lacks. The functions are pure.
+"""Lists the data that a project's next restore point includes and omits. The functions are pure.
 
-The owner's answers are in the `restorePoints` of the namespace's WorkloadPolicies. They
-change nothing about backups, replicas or their warnings.
+The owner's choices are in the `restorePoints` of the namespace's WorkloadPolicies. They change
+nothing about backups, replicas or their warnings.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ _WHY_NO_CLAIM = {
 
 @frozen
 class Covered:
-    """A claim of which the point has a snapshot."""
+    """A claim that the restore point includes."""
 
     place: Place
     volume: PersistentVolume
@@ -47,7 +47,7 @@ class Covered:
 
 @frozen
 class Lack:
-    """A place with data of which the point has nothing."""
+    """A place with data that the restore point omits, and why."""
 
     place: Place
     why: str
@@ -65,19 +65,19 @@ class Lack:
 
 @frozen
 class Coverage:
-    """What a restore point would have and lack if it were taken now."""
+    """The data that a restore point would include and omit if it were taken now."""
 
     claims: tuple[Covered, ...]
     lacks: tuple[Lack, ...]
 
     def left_out(self, claim: str) -> tuple[str, ...]:
-        """Return the sub-folders that the claim's snapshot lacks."""
+        """Return the sub-folders that the claim's snapshot omits."""
         return next((covered.left_out for covered in self.claims if covered.name == claim), ())
 
-    def lack_names(self, taken: Collection[str] | None = None) -> tuple[str, ...]:
-        """Return the names of the places that the point lacks, if it has the claims `taken`.
+    def omitted_names(self, taken: Collection[str] | None = None) -> tuple[str, ...]:
+        """Return the names of the places that the point omits, if it includes the claims `taken`.
 
-        By default it has every claim that it can cover."""
+        By default it includes every claim that it can."""
         names = {lack.name for lack in self.lacks}
         if taken is not None:
             names.update(covered.name for covered in self.claims)
@@ -85,14 +85,14 @@ class Coverage:
         return tuple(sorted(names))
 
     def unanswered(self) -> list[Lack]:
-        """Return the lacks that the owner has not accepted."""
+        """Return the omissions that the owner has not accepted."""
         return [lack for lack in self.lacks if not lack.is_accepted]
 
 
 def of(namespace: str, snapshot: Snapshot) -> Coverage:
     """Return the coverage of the project's next point, whether it runs, is stopped or is down.
 
-    A claim that is only read, or has no volume yet, is neither covered nor lacked."""
+    A claim that is only read, or has no volume yet, counts as neither included nor omitted."""
     kept = left_out(namespace, snapshot)
     once = _left_out_once(namespace, snapshot)
     claims = []
@@ -117,8 +117,12 @@ def of(namespace: str, snapshot: Snapshot) -> Coverage:
 
 
 def left_out(namespace: str, snapshot: Snapshot) -> set[str]:
-    """Return the kept answers: the places, and the sub-folders as CLAIM/PATH, that points lack."""
-    return {name for answers in _answers(namespace, snapshot) for name in answers.leave_out}
+    """Return the places, and the sub-folders as CLAIM/PATH, that the owner always leaves out."""
+    return {
+        name
+        for answers in _restore_point_settings(namespace, snapshot)
+        for name in answers.leave_out
+    }
 
 
 def sub_folders(claim: str, names: Collection[str]) -> tuple[str, ...]:
@@ -128,8 +132,8 @@ def sub_folders(claim: str, names: Collection[str]) -> tuple[str, ...]:
     return tuple(sorted(str(path) for path in paths if paths.isdisjoint(path.parents)))
 
 
-def occasion(namespace: str, snapshot: Snapshot) -> str:
-    """Return the id of the project's next point, to which an answer for one time is tied.
+def next_point_id(namespace: str, snapshot: Snapshot) -> str:
+    """Return the id of the project's next point, to which `--leave-out --once` is tied.
 
     It changes when a point is taken, and when the project asks for other images."""
     moments = (point.spec.taken_at for point in snapshot.list(RestorePoint, namespace))
@@ -142,7 +146,7 @@ def occasion(namespace: str, snapshot: Snapshot) -> str:
     return short_hash(newest, sorted(images), length=10)
 
 
-def _answers(namespace: str, snapshot: Snapshot) -> list[PolicyRestorePoints]:
+def _restore_point_settings(namespace: str, snapshot: Snapshot) -> list[PolicyRestorePoints]:
     """Return the `restorePoints` of the namespace's policies."""
     policies = snapshot.list(WorkloadPolicy, namespace)
     return [policy.spec.restore_points for policy in policies if policy.spec.restore_points]
@@ -151,8 +155,8 @@ def _answers(namespace: str, snapshot: Snapshot) -> list[PolicyRestorePoints]:
 def _left_out_once(namespace: str, snapshot: Snapshot) -> set[str]:
     """Return the claims that the owner has left out of the next point alone."""
     names = set[str]()
-    for answers in _answers(namespace, snapshot):
-        if answers.leave_out_once and answers.occasion == occasion(namespace, snapshot):
+    for answers in _restore_point_settings(namespace, snapshot):
+        if answers.leave_out_once and answers.occasion == next_point_id(namespace, snapshot):
             names.update(answers.leave_out_once)
     return names
 

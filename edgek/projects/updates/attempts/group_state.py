@@ -49,8 +49,8 @@ class GroupState:
 
 
 def stuck_in_s(workload: Workload, snapshot: Snapshot, now: float) -> float | None:
-    """Return the seconds until a service's open update counts as stuck, or None if its record
-    agrees with those of the other members, as the leader needs."""
+    """Return the seconds until a service's open update counts as stuck because the members' records
+    disagree, or None if they agree, as the leader needs."""
     own = group_of(workload)
     if not (own and own.is_led and history.takes_points(workload, snapshot)):
         return None
@@ -61,7 +61,8 @@ def stuck_in_s(workload: Workload, snapshot: Snapshot, now: float) -> float | No
 
 
 def state_of(workload: Workload, snapshot: Snapshot) -> GroupState | None:
-    """Return the state of the update of the workload's group that is due, or else of its last."""
+    """Return the state of the open or pending update of the workload's group, or else of its
+    last."""
     own = group_of(workload)
     namespace = workload.key.namespace
     policy = own.policy if own and own.is_led else groups.policy_of(workload, snapshot)
@@ -74,7 +75,7 @@ def state_of(workload: Workload, snapshot: Snapshot) -> GroupState | None:
     awaited, remedy = next(waits(attempt, snapshot), Wait("", ""))
     restore = project_attempts.under_way(namespace, snapshot)
     if restore and restore.group.purpose == RESTORE and group.is_led:
-        awaited, remedy = project_attempts.most_urgent(restore, snapshot) or Wait("", "")
+        awaited, remedy = project_attempts.most_urgent_wait(restore, snapshot) or Wait("", "")
         if group.phase == PROBATION and restore.group.cause in group.members:
             group = evolve(
                 group, phase=REVERTING, cause=restore.group.cause, fault=restore.group.fault

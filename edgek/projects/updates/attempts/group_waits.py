@@ -51,9 +51,9 @@ def waits(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
         hosts = [name for name in hosts if name not in skipped]
     for name in (group.leader, *hosts):
         is_away = name in snapshot.presence.away and snapshot.get(Node, "", name)
-        if is_away and not attempt.goes_on_without(name, snapshot):
-            yield Wait(f"node {name} is unreachable", without_node(name))
-    yield from for_majority(attempt.namespace, snapshot)
+        if is_away and not attempt.can_skip_node(name, snapshot):
+            yield Wait(f"node {name} is unreachable", unreachable_remedy(name))
+    yield from majority_waits(attempt.namespace, snapshot)
     for part in attempt.changed():
         if isinstance(part.workload, Deployment) and part.workload.spec.paused:
             yield Wait(
@@ -61,14 +61,14 @@ def waits(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
                 f"run `{command('rollout resume', part.workload.key)}`",
             )
         if group.phase == PROBATION and part.uid in group.judged and not part.workload.desired():
-            yield _stopped(part, snapshot)
+            yield _stopped_wait(part, snapshot)
     if group.phase in (WAITING, FETCHING):
         yield from _obstacles(attempt, volumes, snapshot)
-    if group.phase == PROBATION and group.purpose and _is_rewind_off(attempt, snapshot):
+    if group.phase == PROBATION and group.purpose and _is_rewind_forbidden(attempt, snapshot):
         return  # No snapshot is needed, so `down -v` may have replaced a volume.
     for name, volume in volumes.items():
         claim = wording.claim_title(attempt.namespace, name, snapshot)
-        taken = groups.taken_of(volume, group)
+        taken = groups.snapshot_record(volume, group)
         if group.phase == STOPPING and not groups.is_saved(volume, group):
             yield Wait(f"the snapshot of {claim} is being taken", "")
         elif group.phase == PROBATION or (group.phase == REVERTING and taken and not group.purpose):
@@ -78,7 +78,9 @@ def waits(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
             why = why or snapshots.why_fixed(volume, snapshot)
             if why:
                 risk = "a rollback then starts the older version on the newer data"
-                yield Wait(f"it cannot be rolled back: {why}", f"{_waiver(attempt, name)}; {risk}")
+                yield Wait(
+                    f"it cannot be rolled back: {why}", f"{_waive_advice(attempt, name)}; {risk}"
+                )
             elif group.phase == REVERTING:
                 yield Wait(f"{claim} is being restored", "")
         elif group.phase == REVERTING and pv.FROM_COPY in volume.metadata.annotations:
@@ -91,7 +93,7 @@ def waits(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
                 yield Wait(f"{wording.title(pod, snapshot)} is stopping", "")
 
 
-def _is_rewind_off(attempt: Attempt, snapshot: Snapshot) -> bool:
+def _is_rewind_forbidden(attempt: Attempt, snapshot: Snapshot) -> bool:
     """Return whether the project's history forbids a rewind to the attempt's point."""
     own = history.of(attempt.namespace, snapshot)
     note = own.metadata.annotations.get(history.NO_REWIND, "") if own else ""
@@ -99,7 +101,7 @@ def _is_rewind_off(attempt: Attempt, snapshot: Snapshot) -> bool:
 
 
 def may_lead(obj: Object, snapshot: Snapshot) -> bool:
-    """Return whether this node knows enough to advance the attempt that is recorded on `obj`.
+    """Return whether this node is up to date enough to advance the attempt recorded on `obj`.
 
     One of two hosts goes on when it loses the other. In a project with a history it also does so
     after it has started alone, unless the other may have promoted a replica."""
@@ -110,16 +112,16 @@ def may_lead(obj: Object, snapshot: Snapshot) -> bool:
     return not home.may_be_stale(obj, snapshot)
 
 
-def for_majority(namespace: str, snapshot: Snapshot) -> Iterator[Wait]:
-    """Yield a Wait if too few members are reachable to lead a project that has a history."""
+def majority_waits(namespace: str, snapshot: Snapshot) -> Iterator[Wait]:
+    """Yield a Wait if a project that has a history cannot reach a majority of the cluster."""
     own = history.of(namespace, snapshot)
     if own and home.lacks_majority(own, snapshot) and not may_lead(own, snapshot):
         node = min(snapshot.presence.away, key=lambda name: (name in snapshot.presence.off, name))
         awaited = f"node {node} is unreachable, and too few hosts are left to decide"
-        yield Wait(awaited, without_node(node))
+        yield Wait(awaited, unreachable_remedy(node))
 
 
-def without_node(node: str) -> str:
+def unreachable_remedy(node: str) -> str:
     """Return the remedy for a node that does not answer."""
     return (
         f"bring it back, or go on without it: `edgek node failover {node}`; if it is gone for "
@@ -135,7 +137,7 @@ def _job_pods(attempt: Attempt, snapshot: Snapshot) -> Iterator[Pod]:
         return
     for pod in snapshot.list(Pod, attempt.namespace):
         ref = pod.metadata.controller_ref()
-        if not (ref and ref.kind == Job.KIND and names & groups.containers(pod.spec)):
+        if not (ref and ref.kind == Job.KIND and names & groups.container_names(pod.spec)):
             continue
         is_undone = group.phase == REVERTING and ref.uid not in group.jobs
         if (is_undone or ref.uid in group.replaced) and not podstate.is_terminal(pod):
@@ -147,18 +149,20 @@ def _obstacles(
 ) -> Iterator[Wait]:
     """Yield what keeps the attempt from stopping or replacing its first pod."""
     changed = attempt.changed()
-    if not groups.goes_ahead(attempt, snapshot):
-        yield from _lacks(attempt, snapshot)
+    if not groups.is_best_effort(attempt, snapshot):
+        yield from _unrestorable_data(attempt, snapshot)
         yield from _unfit_members(attempt, snapshot)
     for name, volume in volumes.items():
         claim = wording.claim_title(attempt.namespace, name, snapshot)
         if why := snapshots.why_fixed(volume, snapshot):
-            yield Wait(f"edgek could not restore {claim}, because {why}", _waiver(attempt, name))
+            yield Wait(
+                f"edgek could not restore {claim}, because {why}", _waive_advice(attempt, name)
+            )
         elif volume.metadata.annotations.keys() & {pv.HOLD, pv.MOVE, pv.INTO_FOLDER, pv.FROM_COPY}:
             yield Wait(f"{claim} is being moved or restored", "")
-        elif partial_points.awaits_room(attempt, volume, snapshot):
+        elif partial_points.awaits_space(attempt, volume, snapshot):
             problem = groups.marks_of(volume, attempt.group).problem.partition(": ")[2]
-            remedy = partial_points.room_remedy(attempt, volume)
+            remedy = partial_points.no_space_remedy(attempt, volume)
             yield Wait(problem, f"it goes on by itself once there is room; {remedy}")
     for part in changed:
         for pod in part.pods(snapshot):
@@ -171,48 +175,53 @@ def _obstacles(
 
 
 def _unfit_members(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
-    """Yield a Wait for each member or Job that would keep the update from being judged."""
+    """Yield a Wait for each member or Job that would make the update's success impossible to
+    tell."""
     changed = attempt.changed()
     jobs = attempt.jobs(snapshot)
-    due = _containers_of(job for job in jobs if not job.status.conditions)  # They run in it.
+    due = _container_names(job for job in jobs if not job.status.conditions)  # They run in it.
     for part in attempt.parts:
         key = part.workload.key
-        if part.changes and probation.to_update(part.workload) < part.workload.desired():
+        if part.changes and probation.pods_to_update(part.workload) < part.workload.desired():
             yield Wait(
                 f"{part.title(snapshot)} has a partition",
                 f"remove it with `{command('edit', key)}`",
             )
-        if part.changes and probation.is_by_hand(part.workload):
+        if part.changes and probation.uses_on_delete(part.workload):
             yield Wait(
                 f"{part.title(snapshot)} has the strategy OnDelete", f"run `{command('edit', key)}`"
             )
-        if _data_rule(attempt, part, snapshot) is None and probation.has_claims(part.workload):
+        if _rollback_data_mode(attempt, part, snapshot) is None and probation.has_claims(
+            part.workload
+        ):
             remedy = "set its policy's rollback.data to Restore or Keep"
             yield Wait(f"{part.title(snapshot)} has a claim", remedy)
         if part.workload.desired() and (attempt.group.claims or part.changes):
             yield from _unready_dependencies(attempt, part, due, snapshot)
     if changed and not any(part.workload.desired() for part in changed):
-        yield _stopped(changed[0], snapshot)
-    for name in sorted(attempt.awaited_jobs() - _containers_of(jobs)):
+        yield _stopped_wait(changed[0], snapshot)
+    for name in sorted(attempt.awaited_jobs() - _container_names(jobs)):
         awaited = f"the Job {name}, which must run first, does not exist"
         yield Wait(awaited, "apply the project again")
 
 
-def _containers_of(jobs: Iterable[Job]) -> set[str]:
+def _container_names(jobs: Iterable[Job]) -> set[str]:
     """Return the names of the Jobs' containers."""
-    return {name for job in jobs for name in groups.containers(job.template().spec)}
+    return {name for job in jobs for name in groups.container_names(job.template().spec)}
 
 
-def _data_rule(attempt: Attempt, part: Part, snapshot: Snapshot) -> str | None:
-    """Return what a rollback does to the member's data: Restore, Keep, or None if nobody says."""
+def _rollback_data_mode(attempt: Attempt, part: Part, snapshot: Snapshot) -> str | None:
+    """Return what a rollback does to the member's data: Restore, Keep, or None if it is not set."""
     return (rollback_of(part.workload, snapshot) or attempt.group.rule()).data
 
 
-def _lacks(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
+def _unrestorable_data(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
     """Yield a Wait for the members' data that a rollback could not restore, except for media."""
     if groups.only_moves_data(attempt, snapshot):
         return
-    restored = [part for part in attempt.parts if _data_rule(attempt, part, snapshot) == RESTORE]
+    restored = [
+        part for part in attempt.parts if _rollback_data_mode(attempt, part, snapshot) == RESTORE
+    ]
     if not history.of(attempt.namespace, snapshot):
         for part in restored:
             yield from _unrestorable_places(attempt, part, snapshot)
@@ -237,13 +246,14 @@ def _lacks(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
 
 
 def _unrestorable_places(attempt: Attempt, part: Part, snapshot: Snapshot) -> Iterator[Wait]:
-    """Yield a Wait for each place of a member without restore points that needs a waiver."""
+    """Yield a Wait for each place that a rollback could not restore, in a project without
+    points."""
     for place in places.of(snapshot, part.workload):
         if place.claim is None and not (place.waived or contents.is_media(place, part.new.spec)):
             how = "make it a claim (see `edgek help protecting-data`)"
             if places.is_left(place, part.new.spec):
                 how = _MOVE_FIRST
-            remedy = f"{how}; or, {_waiver(attempt, place.name)}"
+            remedy = f"{how}; or, {_waive_advice(attempt, place.name)}"
             yield Wait(f"edgek could not restore {place.title()}", remedy)
 
 
@@ -253,7 +263,7 @@ def _unready_dependencies(
     """Yield a Wait for each stopped or unhealthy member without which `part` could not restart."""
     for other in attempt.dependencies(part):
         if not other.workload.desired():
-            yield _stopped(other, snapshot)
+            yield _stopped_wait(other, snapshot)
             continue
         may_be_up = other.changes or other.is_up(snapshot) or other.awaits("completed") & due_jobs
         if not may_be_up and other in attempt.dependencies(part, "healthy"):
@@ -264,13 +274,13 @@ def _unready_dependencies(
             )
 
 
-def _stopped(part: Part, snapshot: Snapshot) -> Wait:
+def _stopped_wait(part: Part, snapshot: Snapshot) -> Wait:
     """Return the Wait for a stopped member, with the command that starts it."""
     return Wait(
         f"{part.title(snapshot)} is stopped", f"run `{wording.start(part.workload, snapshot)}`"
     )
 
 
-def _waiver(attempt: Attempt, place: str) -> str:
+def _waive_advice(attempt: Attempt, place: str) -> str:
     """Return the advice on how to update without protecting this place."""
     return f"to go on without it, run `edgek data -n {attempt.namespace} --waive {quote(place)}`"

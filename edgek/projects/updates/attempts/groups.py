@@ -42,7 +42,7 @@ from edgek.controllers.workloads import deployment, history
 from edgek.projects import wording
 from edgek.projects.updates import probation
 from edgek.projects.updates.attempts import coverage
-from edgek.projects.updates.history import entry_to_take_up, is_edited_file, takes_points
+from edgek.projects.updates.history import inherited_entry, is_edited_file, takes_points
 from edgek.projects.updates.records import restored_by_hand, services, undone
 from edgek.util.classes import evolve, frozen
 
@@ -59,7 +59,7 @@ class _Record(NamedTuple):
 
 @frozen
 class Part:
-    """A member in an attempt."""
+    """One member of a group in an attempt, with its last good template and its new one."""
 
     workload: Workload
     revision: str  # the hash of the template that it wanted then
@@ -80,17 +80,18 @@ class Part:
         """Whether the attempt gives the member another template."""
         return not probation.is_same(self.good, self.new)
 
-    def is_tag_put_back(self, asked: PodTemplateSpec) -> bool:
+    def is_tag_reverted(self, asked: PodTemplateSpec) -> bool:
         """Return whether `asked` names the good images again, in place of those being tried."""
         good = digests.names_in(self.good)
         return digests.names_in(asked) == good and not good <= digests.names_in(self.new)
 
     def tried(self) -> Workload:
-        """Return the workload with the template that the attempt tries."""
+        """Return the workload with the attempt's new template."""
         return with_template(self.workload, self.new)
 
     def pods(self, snapshot: Snapshot) -> list[Pod]:
-        """Return the member's pods of all revisions that have not ended, also with their host."""
+        """Return the member's pods of all revisions, except ended ones and those on hosts that are
+        off."""
         pods = (pod for some in probation.pods_of(self.workload, snapshot) for pod in some)
         off = snapshot.presence.off
         return [pod for pod in pods if not (podstate.is_terminal(pod) or pod.spec.node_name in off)]
@@ -98,20 +99,21 @@ class Part:
     def is_up(self, snapshot: Snapshot) -> bool:
         """Return whether the member has active pods, and all of them are available. A service that
         was down or stopped counts as up until its first pod, which waits for the update."""
-        if services.is_returning(self.workload, snapshot):
+        if services.is_awaiting_first_pod(self.workload, snapshot):
             return True
         pods = list(filter(podstate.is_active, self.pods(snapshot)))
         return bool(pods) and all(podstate.is_available(pod, 0, 0) for pod in pods)
 
     def awaits(self, *goals: str) -> set[str]:
-        """Return the names of the containers that its new pods wait for."""
+        """Return the names of the containers that the member's new pods depend on for these
+        goals."""
         needs = entries(self.new.metadata.annotations, DEPENDS_ON)
         return {other for _, other, goal in needs if goal in goals}
 
 
 @frozen
 class Attempt:
-    """One try at updating a group, planned or recorded. That of a whole project has no parts."""
+    """One try at updating a group, planned or recorded. A snapshot or a restore has no parts."""
 
     namespace: str
     group: Group
@@ -148,12 +150,12 @@ class Attempt:
         """Return the Jobs whose completion a member waits for."""
         names = self.awaited_jobs()
         jobs = snapshot.list(Job, self.namespace)
-        return [job for job in jobs if names & containers(job.template().spec)]
+        return [job for job in jobs if names & container_names(job.template().spec)]
 
     def dependencies(self, part: Part, *goals: str) -> list[Part]:
         """Return the members that `part` waits for, by default to be started or healthy."""
         names = part.awaits(*(goals or ("started", "healthy")))
-        return [p for p in self.parts if p.uid != part.uid and names & containers(p.new.spec)]
+        return [p for p in self.parts if p.uid != part.uid and names & container_names(p.new.spec)]
 
     def volumes(self, snapshot: Snapshot) -> dict[str, PersistentVolume]:
         """Return the volumes of the claims that still exist, and have not been waived."""
@@ -168,8 +170,8 @@ class Attempt:
         }
         return {name: volume for name, volume in volumes.items() if volume}
 
-    def goes_on_without(self, node: str, snapshot: Snapshot) -> bool:
-        """Return whether a person has said that the node is off, and it has none of the data."""
+    def can_skip_node(self, node: str, snapshot: Snapshot) -> bool:
+        """Return whether the node has been declared off, and holds none of the attempt's data."""
         if node not in snapshot.presence.off:
             return False
         return all(volume.node() != node for volume in self.volumes(snapshot).values())
@@ -182,7 +184,7 @@ class Attempt:
 
 
 def current(namespace: str, policy: str, snapshot: Snapshot) -> Attempt | None:
-    """Return the open attempt, or else the one that is due, or else the last."""
+    """Return the open attempt, or else the pending one, or else the last."""
     last = recorded(namespace, policy, snapshot) if policy else None
     if not policy or (last and last.group.is_led):
         return last
@@ -211,11 +213,11 @@ def recorded(namespace: str, policy: str, snapshot: Snapshot) -> Attempt | None:
 
 
 def planned(namespace: str, policy: str, snapshot: Snapshot) -> Attempt | None:
-    """Return the attempt that the members ask for, or None if none with a rule has changed."""
+    """Return the attempt that the specs call for, or None if no member with a rule has changed."""
     members = [w for w in workloads(namespace, snapshot) if policy_of(w, snapshot) == policy]
-    if any(_is_record_due(member, snapshot) for member in members):
+    if any(_awaits_history(member, snapshot) for member in members):
         return None  # That member's controller writes first.
-    parts, cause = asked_of(members, snapshot)
+    parts, cause = requested_parts(members, snapshot)
     rules = (rollback_of(part.workload, snapshot) for part in parts if part.changes)
     rule = next(filter(None, rules), None)
     if rule is None:
@@ -241,8 +243,8 @@ def planned(namespace: str, policy: str, snapshot: Snapshot) -> Attempt | None:
     group = evolve(group, claims=tuple(every.volumes(snapshot)))
     if group.claims and snapshot.get(ProjectHistory, namespace, HISTORY):
         group = _with_point(group, namespace, snapshot)
-        if goes_ahead(attempt, snapshot):
-            group = _with_best_point(evolve(attempt, group=group), snapshot)
+        if is_best_effort(attempt, snapshot):
+            group = _with_available_claims(evolve(attempt, group=group), snapshot)
     return evolve(attempt, group=group)
 
 
@@ -253,25 +255,25 @@ def _with_point(group: Group, namespace: str, snapshot: Snapshot) -> Group:
     return evolve(group, purpose=UPDATE, claims=covered, rewound=rewound)
 
 
-def goes_ahead(attempt: Attempt, snapshot: Snapshot) -> bool:
-    """Return whether the update is an edited file without a rollback policy, which waits neither
-    for a whole restore point nor for the other services."""
+def is_best_effort(attempt: Attempt, snapshot: Snapshot) -> bool:
+    """Return whether the update is an edited file without a rollback policy. Such an update waits
+    neither for a complete restore point nor for the other services."""
     changed = attempt.changed()
     return bool(changed) and all(is_edited_file(part.workload, snapshot) for part in changed)
 
 
 def skipped_hosts(attempt: Attempt, snapshot: Snapshot) -> set[str]:
-    """Return the unreachable nodes without which the update goes ahead.
+    """Return the unreachable nodes that a best-effort update does not wait for.
 
     It skips none if a changed member has its data there, since that member could not start."""
     away = set(snapshot.presence.away)
-    if not (away and goes_ahead(attempt, snapshot)):
+    if not (away and is_best_effort(attempt, snapshot)):
         return set()
     needed = {at.node for part in attempt.changed() for at in places.of(snapshot, part.workload)}
     return set() if away & needed else away
 
 
-def _with_best_point(attempt: Attempt, snapshot: Snapshot) -> Group:
+def _with_available_claims(attempt: Attempt, snapshot: Snapshot) -> Group:
     """Return the group without the claims that are unreachable, or whose snapshot has failed."""
     group = attempt.group
     last = recorded(attempt.namespace, group.policy, snapshot)
@@ -288,16 +290,16 @@ def without_claims(group: Group, names: set[str]) -> Group:
     return evolve(group, claims=claims, rewound=tuple(n for n in group.rewound if n in claims))
 
 
-def _is_record_due(member: Workload, snapshot: Snapshot) -> bool:
+def _awaits_history(member: Workload, snapshot: Snapshot) -> bool:
     """Return whether the member's controller has yet to apply the project's history to it."""
-    if entry_to_take_up(member, snapshot) or undone.retry(member, snapshot, ""):
+    if inherited_entry(member, snapshot) or undone.retry(member, snapshot, ""):
         return True
-    return undone.kept_off(member, snapshot, "") is not member
+    return undone.without_undone_images(member, snapshot, "") is not member
 
 
 def only_moves_data(attempt: Attempt, snapshot: Snapshot) -> bool:
-    """Return whether no image changes, and a member leaves a place that could not be restored, as
-    when a folder becomes a claim. That needs no snapshot, and the old pod would spoil one."""
+    """Return whether no image changes, and a member stops mounting data that could not be restored,
+    as when a folder becomes a claim. That needs no snapshot, and the old pod would spoil one."""
     own = ((at, p.new.spec) for p in attempt.changed() for at in places.of(snapshot, p.workload))
     return attempt.keeps_images() and any(places.is_left(place, spec) for place, spec in own)
 
@@ -308,7 +310,7 @@ def _images(template: PodTemplateSpec) -> object:
     return names, template.metadata.annotations.get(digests.STAMP)
 
 
-def asked_of(members: Sequence[Workload], snapshot: Snapshot) -> tuple[list[Part], str]:
+def requested_parts(members: Sequence[Workload], snapshot: Snapshot) -> tuple[list[Part], str]:
     """Return each member with the template that it would run in a new attempt, and the uid of the
     member that caused the last failure, or "" if that failure no longer applies.
 
@@ -340,19 +342,19 @@ def is_retried(workload: Workload) -> bool:
 def part_of(workload: Workload, snapshot: Snapshot) -> Part:
     """Return the workload as a member of an attempt, with its good and its new template."""
     update = update_of(workload)
-    new = wanted(undone.kept_off(workload, snapshot, ""))
-    good = good_of(workload, snapshot) or new
+    new = wanted(undone.without_undone_images(workload, snapshot, ""))
+    good = last_good_template(workload, snapshot) or new
     is_early = not (update and update.group and update.group.runs_new)
-    goes_back = is_early and restored_by_hand.goes_back(workload, snapshot)
+    goes_back = is_early and restored_by_hand.wants_restored_images(workload, snapshot)
     if goes_back or services.is_plain_edit(workload, snapshot):
         good = new
     fault = update.fault if update and probation.is_current(update, workload) else ""
     return Part(workload, template_hash(new), good, good if fault else new, fault)
 
 
-def good_of(workload: Workload, snapshot: Snapshot) -> PodTemplateSpec | None:
+def last_good_template(workload: Workload, snapshot: Snapshot) -> PodTemplateSpec | None:
     """Return the last good template. Without a record it is the last that ran, even if it is broken
-    or stopped, because a newer one must not meet the data that a rollback restores."""
+    or stopped, because a newer one must not run on the data that a rollback restores."""
     update = update_of(workload)
     if update and update.good and update.state != OFF:
         return update.good
@@ -381,7 +383,7 @@ def workloads(namespace: str | None, snapshot: Snapshot) -> list[Workload]:
     return [workload for workload in found if workload.metadata.deletion_timestamp is None]
 
 
-def containers(spec: PodSpec) -> set[str]:
+def container_names(spec: PodSpec) -> set[str]:
     """Return the names of the containers, without the init containers."""
     return {container.name for container in spec.containers}
 
@@ -409,13 +411,13 @@ def marks_of(volume: PersistentVolume, group: Group) -> Marks:
 
 
 def with_marks(volume: PersistentVolume, group: Group, marks: Marks) -> PersistentVolume:
-    """Return the volume with these marks in the group's annotation."""
+    """Return the volume with `marks` as its record of the group's snapshots."""
     key = UPDATES_PREFIX + marks_id(group)
     marked: PersistentVolume = with_annotations(volume, {key: marks.encoded()})
     return marked
 
 
-def taken_of(volume: PersistentVolume, group: Group) -> Taken | None:
+def snapshot_record(volume: PersistentVolume, group: Group) -> Taken | None:
     """Return the record of the snapshot that the group's attempt took of the volume. Return None if
     there is none, it has been restored, or a person has chosen other data."""
     every = marks_of(volume, group).snapshots
@@ -424,11 +426,11 @@ def taken_of(volume: PersistentVolume, group: Group) -> Taken | None:
 
 def is_saved(volume: PersistentVolume, group: Group) -> bool:
     """Return whether the volume has this attempt's snapshot, taken in its present epoch."""
-    taken = taken_of(volume, group)
+    taken = snapshot_record(volume, group)
     return taken is not None and taken.epoch == volume.epoch()
 
 
 def problem_of(volume: PersistentVolume, group: Group) -> str:
-    """Return why the volume's node could not do its part of this phase, or ""."""
+    """Return why the volume's node could not snapshot or restore it in this phase, or ""."""
     subject, _, problem = marks_of(volume, group).problem.partition(": ")
     return problem if subject == f"{group.snapshot} {group.phase}" else ""

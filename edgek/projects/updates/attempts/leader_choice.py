@@ -25,7 +25,7 @@ def leading_node(attempt: Attempt, snapshot: Snapshot, me: str) -> str:
     names.sort(key=lambda name: name in skipped)
     if _joined_after(recorded, attempt.since, snapshot):
         names.sort(key=lambda name: name == recorded)
-    names.sort(key=lambda name: attempt.goes_on_without(name, snapshot))
+    names.sort(key=lambda name: attempt.can_skip_node(name, snapshot))
     return next((name for name in names if snapshot.get(Node, "", name)), me)
 
 

@@ -1,4 +1,4 @@
-"""A migration is a Job that a workload waits for, and that has one of its image tags. Pure.
+"""Reruns migrations: Jobs that a workload waits for, and that share an image tag with it. Pure.
 
 Its pods run the digest that the workload runs. When a group's update changes that digest, the
 leader replaces the Job with a copy, and a rollback does so again. The copy keeps the name and the
@@ -34,18 +34,19 @@ ONE_APPLY_S = 30.0
 def is_awaited(job: Job, template: PodTemplateSpec) -> bool:
     """Return whether the template's pods wait for the Job to complete."""
     needs = entries(template.metadata.annotations, DEPENDS_ON)
-    names = groups.containers(job.template().spec)
+    names = groups.container_names(job.template().spec)
     return any(other in names and goal == "completed" for _, other, goal in needs)
 
 
-def shared(job: Job, template: PodTemplateSpec) -> set[str]:
+def shared_tags(job: Job, template: PodTemplateSpec) -> set[str]:
     """Return the tags that the Job has in common with a template that waits for it."""
     both = digests.keys_of(job.template()).keys() & digests.keys_of(template).keys()
     return both if is_awaited(job, template) else set()
 
 
-def source(job: Job, image: str, snapshot: Snapshot) -> Workload | None:
-    """Return the workload whose digest the Job runs: one in an update, or the most updated."""
+def digest_source(job: Job, image: str, snapshot: Snapshot) -> Workload | None:
+    """Return the workload whose digest the Job runs: one being updated, or the most often
+    updated."""
 
     def rank(workload: Workload) -> tuple[bool, int]:
         """Order workloads by whether they are being updated, and then by their count of updates."""
@@ -54,19 +55,21 @@ def source(job: Job, image: str, snapshot: Snapshot) -> Workload | None:
 
     every = groups.workloads(job.key.namespace, snapshot)
     return max(
-        (w for w in every if image in shared(job, as_run(w).template())), key=rank, default=None
+        (w for w in every if image in shared_tags(job, as_run(w).template())),
+        key=rank,
+        default=None,
     )
 
 
 def established(attempt: groups.Attempt, snapshot: Snapshot) -> Iterator[Job]:
-    """Yield the migrations that have run for the good templates, unlike one just applied.
+    """Yield the migrations that have already run for the good templates, not those just added.
 
     One whose tag has moved counts too, because `edgek compose up` creates it anew each time."""
     moved = {job.key for job in outdated(attempt, snapshot)}
     for job in attempt.jobs(snapshot):
         pods = snapshot.owned(Pod, job.metadata.uid or "")
         has_run = job.status.conditions or any(map(groups.has_run, pods))
-        is_shared = any(shared(job, part.good) for part in attempt.parts)
+        is_shared = any(shared_tags(job, part.good) for part in attempt.parts)
         if is_shared and (has_run or MADE_IN in job.metadata.annotations or job.key in moved):
             yield job
 
@@ -77,12 +80,12 @@ def outdated(attempt: groups.Attempt, snapshot: Snapshot) -> Iterator[Job]:
         for part in attempt.changed():
             record = digests.record_of(part.workload)
             old, new = (digests.run_by(each, record) for each in (part.good, part.new))
-            if any(old.get(image) != new.get(image) for image in shared(job, part.new)):
+            if any(old.get(image) != new.get(image) for image in shared_tags(job, part.new)):
                 yield job
                 break
 
 
-def again(job: Job, number: int, phase: str) -> tuple[Write, ...]:
+def rerun(job: Job, number: int, phase: str) -> tuple[Write, ...]:
     """Return the writes that replace the Job with a copy that has not run."""
     kept = {k: v for k, v in job.metadata.annotations.items() if not k.startswith(records.PREFIX)}
     meta = evolve(
@@ -96,8 +99,9 @@ def again(job: Job, number: int, phase: str) -> tuple[Write, ...]:
     return delete(job), create(evolve(job, metadata=meta, status=JobStatus()))
 
 
-def is_first(job: Job, workload: Workload | None) -> bool:
-    """Return whether the Job came with the workload, which therefore never ran without it."""
+def came_with(job: Job, workload: Workload | None) -> bool:
+    """Return whether the Job was created with the workload, which therefore never ran without
+    it."""
     made = job.metadata.creation_timestamp
     since = workload.metadata.creation_timestamp if workload else None
     if made is None or since is None:
@@ -106,15 +110,16 @@ def is_first(job: Job, workload: Workload | None) -> bool:
     return is_early and MADE_IN not in job.metadata.annotations
 
 
-def is_rerun(job: Workload | None) -> bool:
-    """Return whether a rollback made the Job."""
+def is_rollback_rerun(job: Workload | None) -> bool:
+    """Return whether a rollback created the Job."""
     return bool(job and job.metadata.annotations.get(MADE_IN, "").endswith(REVERTING))
 
 
-def keep_failed(job: Job, policy: str, snapshot: Snapshot) -> tuple[str, tuple[Write, ...]]:
+def keep_failed_pod(job: Job, policy: str, snapshot: Snapshot) -> tuple[str, tuple[Write, ...]]:
     """Return how the Job's last pod failed, and the writes that keep the pod for its log.
 
-    The policy becomes its owner, so it goes with the project. Without labels nothing selects it."""
+    The policy becomes its owner, so it is deleted with the project. Without labels nothing selects
+    it."""
     owner = snapshot.get(WorkloadPolicy, job.key.namespace, policy)
     pods = filter(podstate.is_terminal, snapshot.owned(Pod, job.metadata.uid or ""))
     for pod in sorted(pods, key=podstate.ended_at, reverse=True):
@@ -128,13 +133,13 @@ def keep_failed(job: Job, policy: str, snapshot: Snapshot) -> tuple[str, tuple[W
     return "", ()
 
 
-def drop_kept(attempt: groups.Attempt, snapshot: Snapshot) -> Iterator[Write]:
-    """Yield the deletions of the failed pods that `keep_failed` has kept for their logs."""
+def delete_failed_pods(attempt: groups.Attempt, snapshot: Snapshot) -> Iterator[Write]:
+    """Yield the deletions of the pods that `keep_failed_pod` has kept for their logs."""
     if owner := snapshot.get(WorkloadPolicy, attempt.namespace, attempt.group.policy):
         yield from map(delete, snapshot.owned(Pod, owner.metadata.uid or ""))
 
 
-def is_ahead(job: Job, workload: Workload) -> bool:
+def is_newer_than_record(job: Job, workload: Workload) -> bool:
     """Return whether this node has the Job's copy, but not yet the update record that made it."""
     number, _, phase = job.metadata.annotations.get(MADE_IN, "").partition(" ")
     update = update_of(workload)

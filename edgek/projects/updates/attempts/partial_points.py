@@ -1,6 +1,6 @@
-"""Decides what becomes of an update for which no whole restore point can be taken. It is pure.
+"""Handles an update for which no complete restore point can be taken. It is pure.
 
-The update waits for its owner's answer, unless `groups.goes_ahead` says that it is a mere edit.
+The update waits for its owner's answer, unless `groups.is_best_effort` says that it is a mere edit.
 That one leaves out as little as it can, and no failure rewinds it (`rewind_limits.py`).
 """
 
@@ -21,16 +21,16 @@ from edgek.projects.updates.attempts.groups import Attempt
 from edgek.util.classes import evolve
 
 
-def lacks(attempt: Attempt, snapshot: Snapshot) -> tuple[str, ...]:
-    """Return what the update's point will lack although no kept answer says so.
+def omissions(attempt: Attempt, snapshot: Snapshot) -> tuple[str, ...]:
+    """Return what the update's point will omit although no permanent setting leaves it out.
 
-    An image's volume does not count, because no version finds another's data there."""
+    An image's volume does not count, because each version has its own."""
     group = attempt.group
     if not history.of(attempt.namespace, snapshot) or attempt.keeps_images():
         return ()
     covered = coverage.of(attempt.namespace, snapshot)
     names = {lack.name for lack in covered.lacks if lack.is_once}
-    if groups.goes_ahead(attempt, snapshot):
+    if groups.is_best_effort(attempt, snapshot):
         names.update(lack.name for lack in covered.unanswered() if lack.place.kind != places.IMAGE)
     if group.purpose:
         names.update(claim.name for claim in covered.claims if claim.name not in group.claims)
@@ -38,12 +38,12 @@ def lacks(attempt: Attempt, snapshot: Snapshot) -> tuple[str, ...]:
 
 
 def after_failure(plan: Attempt, failed: Attempt, snapshot: Snapshot) -> Attempt | None:
-    """Return the attempt to begin after a node could not take its part of the point, or None if
-    the update must end. An attempt that lacks room then waits in Fetching, where all pods run."""
+    """Return the attempt to begin after a node's snapshot has failed, or None if the update must
+    end. An attempt that lacks disk space then waits in Fetching, where all pods run."""
     group = failed.group
     volumes = {n: v for n, v in failed.volumes(snapshot).items() if groups.problem_of(v, group)}
     marks = {name: groups.marks_of(volume, group) for name, volume in volumes.items()}
-    if not groups.goes_ahead(plan, snapshot):
+    if not groups.is_best_effort(plan, snapshot):
         return plan if all(own.lacks_room for own in marks.values()) else None
     without = set(group.without)
     for name, own in marks.items():
@@ -65,24 +65,26 @@ def left_out(attempt: Attempt, snapshot: Snapshot) -> set[str]:
     return names
 
 
-def scope(namespace: str, snapshot: Snapshot) -> str:
+def coverage_id(namespace: str, snapshot: Snapshot) -> str:
     """Return an id of the project's next point and of what it covers.
 
-    A node notes it with a lack of room, which is void after an answer or for another update."""
+    A node stores it when it reports too little disk space. So the report expires when the owner
+    leaves something out, or with another update."""
     claims = [(claim.name, claim.left_out) for claim in coverage.of(namespace, snapshot).claims]
-    return short_hash(coverage.occasion(namespace, snapshot), claims, length=10)
+    return short_hash(coverage.next_point_id(namespace, snapshot), claims, length=10)
 
 
-def awaits_room(attempt: Attempt, volume: PersistentVolume, snapshot: Snapshot) -> bool:
-    """Return whether the update waits because the volume's node lacks the room for its point."""
+def awaits_space(attempt: Attempt, volume: PersistentVolume, snapshot: Snapshot) -> bool:
+    """Return whether the update waits because the volume's node lacks disk space for its point."""
     marks = groups.marks_of(volume, attempt.group)
-    if not (marks.lacks_room and attempt.parts) or groups.goes_ahead(attempt, snapshot):
+    if not (marks.lacks_room and attempt.parts) or groups.is_best_effort(attempt, snapshot):
         return False
-    return marks.scope == scope(attempt.namespace, snapshot)
+    return marks.scope == coverage_id(attempt.namespace, snapshot)
 
 
-def room_remedy(attempt: Attempt, volume: PersistentVolume) -> str:
-    """Return how an update that lacks room goes on. Only a sub-folder is left out for good."""
+def no_space_remedy(attempt: Attempt, volume: PersistentVolume) -> str:
+    """Return the advice for an update that lacks disk space. Only a sub-folder is left out for
+    good."""
     names = groups.marks_of(volume, attempt.group).fits_without or attempt.group.claims
     command = leave_out_command(attempt.namespace, names)
     if all("/" in name for name in names):
@@ -90,8 +92,8 @@ def room_remedy(attempt: Attempt, volume: PersistentVolume) -> str:
     return f"or, to go on once with no way back for that data, run `{command} --once`"
 
 
-def unanswered(namespace: str, group: Group, snapshot: Snapshot) -> list[str]:
-    """Return what the update's point lacked, without what its owner has left out since."""
+def unaccepted_omissions(namespace: str, group: Group, snapshot: Snapshot) -> list[str]:
+    """Return what the update's point omitted, except what its owner has left out since."""
     if not group.lacks:
         return []
     accepted = {lack.name for lack in coverage.of(namespace, snapshot).lacks if lack.is_accepted}

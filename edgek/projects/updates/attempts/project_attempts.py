@@ -54,7 +54,7 @@ def open_updates(namespace: str, snapshot: Snapshot) -> list[Attempt]:
     return [attempt for attempt in attempts if attempt and attempt.group.is_led]
 
 
-def following(namespace: str, group: Group, snapshot: Snapshot, now: float) -> Attempt:
+def next_attempt(namespace: str, group: Group, snapshot: Snapshot, now: float) -> Attempt:
     """Return the attempt that follows the project's last one, with a name for its point."""
     previous = last(namespace, snapshot)
     number = previous.number + 1 if previous else 1
@@ -64,7 +64,7 @@ def following(namespace: str, group: Group, snapshot: Snapshot, now: float) -> A
 
 
 def point_name(policy: str, number: int, now: float) -> str:
-    """Return the name of the point that an attempt takes. It has the time in UTC."""
+    """Return the name of the point that an attempt takes, which contains the time in UTC."""
     suffix = short_hash(policy, number, now, length=4)
     return f"{POINT_PREFIX}{times.from_epoch(now):%Y%m%d-%H%M%S}-{suffix}"
 
@@ -81,7 +81,7 @@ def enter(
 
 
 def restore_id(group: Group) -> str:
-    """Return what a volume's marks say once this attempt has restored the volume."""
+    """Return the id that is recorded on a volume once this attempt has restored it."""
     return f"{group.snapshot} {group.target}"
 
 
@@ -94,14 +94,14 @@ def waits(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
     """Yield what keeps the attempt from its next phase."""
     group = attempt.group
     is_away = group.leader in snapshot.presence.away and snapshot.get(Node, "", group.leader)
-    if is_away and not attempt.goes_on_without(group.leader, snapshot):
+    if is_away and not attempt.can_skip_node(group.leader, snapshot):
         yield unreachable(group.leader)
-    yield from group_waits.for_majority(attempt.namespace, snapshot)
+    yield from group_waits.majority_waits(attempt.namespace, snapshot)
     for name, volume in attempt.volumes(snapshot).items():
-        awaited = _awaited_of(name, volume, attempt, snapshot)
+        awaited = _volume_wait(name, volume, attempt, snapshot)
         if awaited and snapshot.get(Node, "", volume.node()) is None:
             claim = wording.claim_title(attempt.namespace, name, snapshot)
-            yield Wait(f"the node of {claim} has been removed", _without(name, attempt))
+            yield Wait(f"the node of {claim} has been removed", _leave_out_advice(name, attempt))
         elif awaited and volume.node() in snapshot.presence.away:
             yield unreachable(volume.node())
         elif awaited:
@@ -114,7 +114,7 @@ def waits(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
                 yield Wait(f"{wording.title(pod, snapshot)} is stopping", "")
 
 
-def most_urgent(attempt: Attempt, snapshot: Snapshot) -> Wait | None:
+def most_urgent_wait(attempt: Attempt, snapshot: Snapshot) -> Wait | None:
     """Return the first wait that needs a person, or else the first of all."""
     return min(waits(attempt, snapshot), key=lambda wait: not wait.remedy, default=None)
 
@@ -127,7 +127,7 @@ def stuck_rewind(namespace: str, snapshot: Snapshot) -> Attempt | None:
     return attempt if any(wait.remedy for wait in waits(attempt, snapshot)) else None
 
 
-def for_data_hosts(namespace: str, snapshot: Snapshot) -> Wait | None:
+def data_host_wait(namespace: str, snapshot: Snapshot) -> Wait | None:
     """Return the Wait for an unreachable node with data of the project's next point, if any."""
     for claim in coverage.of(namespace, snapshot).claims:
         node = claim.volume.node()
@@ -138,13 +138,13 @@ def for_data_hosts(namespace: str, snapshot: Snapshot) -> Wait | None:
 
 def unreachable(node: str) -> Wait:
     """Return the Wait for a node that does not answer."""
-    return Wait(f"node {node} is unreachable", group_waits.without_node(node))
+    return Wait(f"node {node} is unreachable", group_waits.unreachable_remedy(node))
 
 
-def _awaited_of(
+def _volume_wait(
     name: str, volume: PersistentVolume, attempt: Attempt, snapshot: Snapshot
 ) -> Wait | None:
-    """Return what the volume's node has yet to do in this phase, or None."""
+    """Return the Wait for what the volume's node has yet to do in this phase, or None."""
     group = attempt.group
     if group.phase == REVERTING and name not in group.rewound:
         return None
@@ -175,11 +175,11 @@ def _remedy(name: str, volume: PersistentVolume, attempt: Attempt) -> str:
     if group.purpose != RESTORE:
         return remedy
     if groups.marks_of(volume, group).is_unsaved:
-        return f"{remedy}; or, {_without_saving(attempt)}"
-    return f"{remedy}; or restore another point; or, {_without(name, attempt)}"
+        return f"{remedy}; or, {_discard_advice(attempt)}"
+    return f"{remedy}; or restore another point; or, {_leave_out_advice(name, attempt)}"
 
 
-def _without_saving(attempt: Attempt) -> str:
+def _discard_advice(attempt: Attempt) -> str:
     """Return the advice on how to discard the present data, or to keep it on another disk."""
     project = attempt.namespace
     group = attempt.group
@@ -192,7 +192,7 @@ def _without_saving(attempt: Attempt) -> str:
     )
 
 
-def _without(name: str, attempt: Attempt) -> str:
+def _leave_out_advice(name: str, attempt: Attempt) -> str:
     """Return the advice on how to go on without one claim."""
     leave_out = f"`edgek data -n {attempt.namespace} --leave-out {name}`"
     if attempt.group.purpose != RESTORE:

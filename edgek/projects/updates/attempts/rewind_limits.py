@@ -1,7 +1,8 @@
-"""Decides which failures on probation may rewind a project by themselves. The functions are pure.
+"""Decides which failures on probation may roll a project's data back automatically. It is pure.
 
-A rewind takes back what clients have written, so it needs evidence against the new version. These
-limits hold for a group whose project has a history. Any other failure leaves the probation open.
+Such a rewind discards what clients have written, so it needs evidence against the new version.
+These limits hold for a group whose project has a history. Any other failure leaves the probation
+open.
 """
 
 from __future__ import annotations
@@ -39,8 +40,9 @@ def attempt_of(workload: Workload, snapshot: Snapshot) -> Attempt | None:
     return None
 
 
-def needs_exits(attempt: Attempt, snapshot: Snapshot) -> bool:
-    """Return whether only exits rewind: neither a policy nor `edgek update` has asked for more."""
+def only_exits_count(attempt: Attempt, snapshot: Snapshot) -> bool:
+    """Return whether only a container's exit causes a rollback, because neither a policy nor `edgek
+    update` has asked for more."""
     return all(
         is_edited_file(part.workload, snapshot) or _is_plain_import(part, snapshot)
         for part in attempt.changed()
@@ -56,8 +58,8 @@ def _is_plain_import(part: Part, snapshot: Snapshot) -> bool:
     return is_imported and not policy_for(part.workload, "rollback", snapshot)
 
 
-def why_off(attempt: Attempt, snapshot: Snapshot, now: float) -> str:
-    """Return why no failure of this attempt on probation rewinds its data any more, or ""."""
+def why_forbidden(attempt: Attempt, snapshot: Snapshot, now: float) -> str:
+    """Return why a failure of this attempt may no longer roll the data back, or ""."""
     history = snapshot.get(ProjectHistory, attempt.namespace, HISTORY)
     if attempt.group.lacks:
         return f"no restore point from before the update has {', '.join(attempt.group.lacks)}"
@@ -69,28 +71,30 @@ def why_off(attempt: Attempt, snapshot: Snapshot, now: float) -> str:
     point, _, reason = history.metadata.annotations.get(NO_REWIND, "").partition(" ")
     if reason and point == attempt.group.snapshot:
         return reason
-    if now > attempt.since + _allowed_s(attempt, snapshot) + LATE_S:
+    if now > attempt.since + _longest_probation_s(attempt, snapshot) + LATE_S:
         return "the update has been open for too long"
     return next(_interruptions(attempt, snapshot), "")
 
 
-def keep_off(attempt: Attempt, snapshot: Snapshot, now: float, me: str) -> tuple[Write, ...]:
-    """Return the write that makes `why_off` outlast its evidence, such as a deleted pod, or that
-    tells of a reboot of this node."""
+def forbid_rollback_if_due(
+    attempt: Attempt, snapshot: Snapshot, now: float, me: str
+) -> tuple[Write, ...]:
+    """Return the write that forbids a rollback of the data, if there is a reason or this node has
+    rebooted. It is stored because the evidence, such as a deleted pod, may disappear."""
     history = snapshot.get(ProjectHistory, attempt.namespace, HISTORY)
     if history is None:
         return ()
-    reason = why_off(attempt, snapshot, now)
+    reason = why_forbidden(attempt, snapshot, now)
     if not reason and _has_rebooted(attempt, snapshot, me):
         reason = f"node {me} restarted during the probation"
     return forbid_rewind(history, attempt.group, reason) if reason else ()
 
 
-def keep_off_if_full(
+def forbid_rollback_if_disk_full(
     workload: Workload, snapshot: Snapshot, me: str, is_full: Callable[[str], bool]
 ) -> tuple[Write, ...]:
-    """Return the write that forbids a rewind, if the member fails while a disk with its group's
-    data on this node is full. A healthy version exits then too."""
+    """Return the write that forbids a rollback of the data, if the member fails while a disk here
+    with its group's data is full. A full disk also crashes a good version."""
     attempt = attempt_of(workload, snapshot)
     history = snapshot.get(ProjectHistory, workload.key.namespace, HISTORY)
     if attempt is None or history is None:
@@ -102,7 +106,7 @@ def keep_off_if_full(
     return ()
 
 
-def _allowed_s(attempt: Attempt, snapshot: Snapshot) -> float:
+def _longest_probation_s(attempt: Attempt, snapshot: Snapshot) -> float:
     """Return the longest sum of a member's deadline and its probation."""
     sums = [0.0]
     for part in attempt.parts:
@@ -139,7 +143,7 @@ def _was_killed(container: ContainerStatus, since: float) -> bool:
 
 
 def _has_rebooted(attempt: Attempt, snapshot: Snapshot, me: str) -> bool:
-    """Return whether this agent started during the probation, and a pod here did not outlive that.
+    """Return whether this agent started during the probation, and a pod here has restarted since.
 
     The pod's status does not tell, because a power cut can lose all trace of a young container."""
     started = snapshot.presence.started

@@ -1,4 +1,4 @@
-"""Lets edits that change no image pass an update that waits. The functions are pure."""
+"""Applies edits that change no image while an update is still waiting. The functions are pure."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from edgek.projects.updates.attempts.groups import Attempt, Part
 from edgek.util.classes import evolve
 
 
-def let_pass(
+def apply_early(
     plan: Attempt, waiting: Attempt, snapshot: Snapshot, *, is_stuck: bool
 ) -> Attempt | None:
     """Return the plan with such edits in its good templates, or None if there are none.
 
-    An edit loses the probation of a rollback policy only if the update `is_stuck`."""
+    An edit skips the probation of a rollback policy only if the update `is_stuck`."""
     if waiting.group.phase != FETCHING or plan.keeps_images():
         return None
     recorded = {part.uid: part for part in waiting.parts}

@@ -87,12 +87,12 @@ AHEAD = 10  # The leader's numbers exceed what a member's controller may have re
 
 
 def member_step(workload: Workload, snapshot: Snapshot, now: float, me: str) -> Result | None:
-    """Record that a member waits for its group's update, or that it no longer does. This takes the
-    place of `probation.step`. Return None if the workload updates by itself."""
+    """Record whether a member is waiting for its group's update. This replaces `probation.step` for
+    members. Return None if the workload updates by itself."""
     update = update_of(workload)
     policy = groups.policy_of(workload, snapshot)
     group = update.group if update else None
-    if update and _is_alone(update):
+    if update and _predates_group(update):
         return None
     is_waiting = group is not None and group.phase == WAITING
     is_led = group is not None and group.is_led
@@ -101,13 +101,13 @@ def member_step(workload: Workload, snapshot: Snapshot, now: float, me: str) -> 
     part = groups.part_of(workload, snapshot)
     if not (policy and part.changes and rollback_of(workload, snapshot)):
         leaves = is_waiting or (group and not part.changes)
-        return Result(_leave(part, now, me)) if leaves else None
+        return Result(_release(part, now, me)) if leaves else None
     if group and is_waiting and group.policy == policy:
         return DONE
     last_cause = group.cause if group else ""
     cause = part.uid if groups.is_retried(workload) else last_cause
     waiting = Group(policy=policy, cause=cause, claims=group.claims if group else ())
-    return Result(_put(part, waiting, update_record.PROBATION, now, me))
+    return Result(_write_record(part, waiting, update_record.PROBATION, now, me))
 
 
 def reconcile(snapshot: Snapshot, key: ObjectKey, now: float, me: str) -> Result:
@@ -115,7 +115,7 @@ def reconcile(snapshot: Snapshot, key: ObjectKey, now: float, me: str) -> Result
 
     Every node calls this with the key of the policy, which need not exist any more."""
     attempt = groups.current(key.namespace, key.name, snapshot)
-    if attempt is None or (attempt.group.is_over and not group_undo.asker(attempt)):
+    if attempt is None or (attempt.group.is_over and not group_undo.requester(attempt)):
         return DONE
     if project_attempts.under_way(key.namespace, snapshot):
         return DONE
@@ -124,7 +124,7 @@ def reconcile(snapshot: Snapshot, key: ObjectKey, now: float, me: str) -> Result
     if not (attempt.is_whole and group_waits.may_lead(attempt.parts[0].workload, snapshot)):
         return Result(requeue_after_s=home.RETRY_S)
     leader = Leader(attempt, snapshot, now, me)
-    if asker := group_undo.asker(attempt):
+    if asker := group_undo.requester(attempt):
         return leader.undo(asker)
     if attempt.group.phase in (WAITING, FETCHING, STOPPING):
         return leader.prepare()
@@ -160,10 +160,15 @@ class Leader:
         plan = groups.planned(attempt.namespace, group.policy, snapshot)
         if plan:
             needs_person = any(wait.remedy for wait in self.waits)
-            if edited := waiting_edits.let_pass(plan, attempt, snapshot, is_stuck=needs_person):
+            if edited := waiting_edits.apply_early(plan, attempt, snapshot, is_stuck=needs_person):
                 return self._begin(edited)
         is_stuck = group.phase == STOPPING and any(wait.remedy for wait in self.waits)
-        if plan is None or group.phase == WAITING or is_stuck or _aim(plan) != _aim(attempt):
+        if (
+            plan is None
+            or group.phase == WAITING
+            or is_stuck
+            or _comparison_key(plan) != _comparison_key(attempt)
+        ):
             return self._begin(plan)
         if group.phase == STOPPING:
             problems = (groups.problem_of(v, group) for v in attempt.volumes(snapshot).values())
@@ -181,7 +186,7 @@ class Leader:
                 return Result(tuple(requests))
         running = [part for part in attempt.parts if part.workload.desired()]
         judged = [part for part in running if part.changes or self._is_up(part)]
-        needed_s = self._delay_s(all_up=judged == running)
+        needed_s = self._min_fetching_s(all_up=judged == running)
         left_s = times.left_s(max(attempt.since, snapshot.presence.changed), needed_s, self.now)
         if self.waits or left_s:
             return Result(requeue_after_s=left_s or probation.RECHECK_S)
@@ -193,7 +198,7 @@ class Leader:
             group,
             judged=tuple(part.uid for part in judged if group.claims or part.changes),
             snapshot=f"update-{attempt.number}-{short_hash(group.members, self.now, length=8)}",
-            lacks=partial_points.lacks(attempt, snapshot),
+            lacks=partial_points.omissions(attempt, snapshot),
             jobs=tuple(job.metadata.uid or "" for job in ended),
             migrations=tuple(job.key.name for job in migrations.established(attempt, snapshot)),
         )
@@ -207,28 +212,28 @@ class Leader:
         skipped = groups.skipped_hosts(self.attempt, self.snapshot)
         return part.is_up(self.snapshot) and nodes.isdisjoint(skipped)
 
-    def _delay_s(self, *, all_up: bool) -> float:
-        """Return how long the attempt stays in Fetching at least.
+    def _min_fetching_s(self, *, all_up: bool) -> float:
+        """Return the minimum time that the attempt stays in Fetching.
 
         An edited file waits for no member, and only for a node with data that may be rebooting."""
-        if not groups.goes_ahead(self.attempt, self.snapshot):
+        if not groups.is_best_effort(self.attempt, self.snapshot):
             return STARTING_S if self.group.claims and not all_up else QUIET_S
         claims = coverage.of(self.attempt.namespace, self.snapshot).claims
         is_away = any(claim.volume.node() in self.snapshot.presence.away for claim in claims)
         return STARTING_S if is_away else QUIET_S
 
     def _take_point(self) -> Result:
-        """Enter Stopping for a new restore point, unless a node has just had one taken."""
+        """Enter Stopping to take a restore point, or reuse one that a node has just requested."""
         attempt = self.attempt
-        if point_requests.update_in_the_way(attempt.namespace, self.snapshot):
+        if point_requests.blocking_update(attempt.namespace, self.snapshot):
             return Result(requeue_after_s=home.RETRY_S)
         name = project_attempts.point_name(self.group.policy, attempt.number, self.now)
         is_on_one_host = len(attempt.hosts(self.snapshot)) <= 1
         # While a member is down, another one that needs it would not start again.
         all_up = all(part.changes or self._is_up(part) for part in attempt.parts)
-        must_run_on = groups.goes_ahead(attempt, self.snapshot) and not all_up
+        must_run_on = groups.is_best_effort(attempt, self.snapshot) and not all_up
         self.group = evolve(self.group, snapshot=name, freezes=is_on_one_host or must_run_on)
-        point = new_points.taken_for(attempt, self.snapshot, self.now)
+        point = new_points.reusable_point(attempt, self.snapshot, self.now)
         if point is None:
             return self._enter(STOPPING)
         self.group = evolve(self.group, snapshot=point.key.name, claims=self.group.rewound)
@@ -239,7 +244,9 @@ class Leader:
         if not self.group.purpose:
             return self._switch()
         images = new_points.new_images(self.attempt)
-        point = new_points.write(self.attempt, BEFORE_UPDATE, self.snapshot, self.now, images)
+        point = new_points.create_point(
+            self.attempt, BEFORE_UPDATE, self.snapshot, self.now, images
+        )
         self.group = evolve(self.group, claims=self.group.rewound)
         return Result((*point, *self._switch().writes))
 
@@ -258,10 +265,10 @@ class Leader:
             if self.waits:
                 return Result(requeue_after_s=probation.RECHECK_S)
             return self._enter(PROBATION) if group.phase == SWITCHING else self._end(ROLLED_BACK)
-        if noted := rewind_limits.keep_off(attempt, snapshot, self.now, self.me):
+        if noted := rewind_limits.forbid_rollback_if_due(attempt, snapshot, self.now, self.me):
             return Result(noted, requeue_after_s=home.RETRY_S)
-        may_rewind = not rewind_limits.why_off(attempt, snapshot, self.now)
-        parts, _ = groups.asked_of([part.workload for part in attempt.parts], snapshot)
+        may_rewind = not rewind_limits.why_forbidden(attempt, snapshot, self.now)
+        parts, _ = groups.requested_parts([part.workload for part in attempt.parts], snapshot)
         asked = evolve(attempt, parts=parts)
         pairs = zip(attempt.parts, parts, strict=True)
         withdrawn = [old for old, new in pairs if self._is_withdrawn(old, new)]
@@ -270,7 +277,9 @@ class Leader:
             return self._drop_change(unstarted[0])
         if any(tried_versions.keeps_data(p, attempt, snapshot, self.now) for p in withdrawn):
             return Result(self._end(PASSED).writes)  # The old version is the next update.
-        by_hand = (restored_by_hand.goes_back(part.workload, snapshot) for part in withdrawn)
+        by_hand = (
+            restored_by_hand.wants_restored_images(part.workload, snapshot) for part in withdrawn
+        )
         may_revert = not self.waits or any(by_hand)
         if withdrawn and group.claims and may_revert:  # It must not get the new data.
             return self._revert(withdrawn[0], "its new template was withdrawn during the probation")
@@ -280,11 +289,13 @@ class Leader:
                 return self._end(PASSED)
         if not (may_rewind or withdrawn) and _has_other_images(asked, attempt):
             return Result(self._end(PASSED).writes)  # They get a point with what was written since.
-        if _aim(asked) != _aim(attempt) and not (withdrawn and group.claims):
+        if _comparison_key(asked) != _comparison_key(attempt) and not (withdrawn and group.claims):
             more = (part.uid for part in asked.changed() if part.workload.desired())
             self.group = evolve(group, judged=tuple(dict.fromkeys((*group.judged, *more))))
             if group.purpose:
-                self.group = evolve(self.group, ran=tried_versions.members_run(attempt, snapshot))
+                self.group = evolve(
+                    self.group, ran=tried_versions.members_that_ran(attempt, snapshot)
+                )
             self.attempt = evolve(asked, number=attempt.number + 1)
             return self._switch()
         judged = [part for part in attempt.parts if part.uid in group.judged]
@@ -293,7 +304,7 @@ class Leader:
             return self._end(PASSED)
         fault = next(self._faults(judged), None) if may_rewind and not self.waits else None
         if fault:
-            if group.purpose and not tried_versions.members_run(attempt, snapshot):
+            if group.purpose and not tried_versions.members_that_ran(attempt, snapshot):
                 self.group = evolve(group, claims=(), rewound=())  # Only the templates go back.
             return self._revert(fault.member, fault.message, fault.writes)
         return Result(requeue_after_s=min(left_s, probation.RECHECK_S))
@@ -308,8 +319,8 @@ class Leader:
     def _is_withdrawn(self, tried: Part, asked: Part) -> bool:
         """Return whether a member asks for its good version again.
 
-        With a restore point the tags decide, whatever else was edited or restarted meanwhile."""
-        if self.group.purpose and self.group.claims and tried.is_tag_put_back(asked.new):
+        With a restore point only the tags are compared, whatever else was edited or restarted."""
+        if self.group.purpose and self.group.claims and tried.is_tag_reverted(asked.new):
             return True
         return tried.changes and not asked.changes
 
@@ -320,7 +331,7 @@ class Leader:
             self.group = evolve(group, cause=asker.uid, fault=UNDONE, reason=REQUESTED)
             return self._end(ROLLED_BACK)
         if group.purpose:
-            return Result(group_undo.ask_restore(self.attempt, asker, self.snapshot, self.now))
+            return Result(group_undo.request_restore(self.attempt, asker, self.snapshot, self.now))
         if group.phase == PROBATION and self.waits:
             return Result(group_undo.refuse(self.attempt, asker, self.waits[0].awaited))
         if group.phase == PROBATION:
@@ -349,12 +360,12 @@ class Leader:
         Changed members come first, because they are the likelier cause."""
         for job in self.attempt.jobs(self.snapshot):
             failed = get_condition(job.status.conditions, "Failed")
-            names = groups.containers(job.template().spec)
+            names = groups.container_names(job.template().spec)
             if not failed or failed.status != "True":
                 continue
             for part in judged:
                 if names & part.awaits("completed"):
-                    how, keep = migrations.keep_failed(job, self.group.policy, self.snapshot)
+                    how, keep = migrations.keep_failed_pod(job, self.group.policy, self.snapshot)
                     how = how or failed.message or ""
                     title = wording.title(job, self.snapshot)
                     message = f"the {title}, which it waits for, failed: {how}"
@@ -368,12 +379,12 @@ class Leader:
         """Begin the planned attempt in Fetching, and release the members that it leaves out."""
         gone = [p for p in self.attempt.parts if not plan or p.uid not in plan.group.members]
         parts = (groups.part_of(part.workload, self.snapshot) for part in gone)
-        writes = tuple(write for part in parts for write in _leave(part, self.now, self.me))
+        writes = tuple(write for part in parts for write in _release(part, self.now, self.me))
         if plan is None:
             return Result(writes)
         records = list(filter(None, (update_of(part.workload) for part in plan.parts)))
         led = (u.group for u in records if u.group and u.group.is_led)
-        if any(map(_is_alone, records)) or any(g.policy != self.group.policy for g in led):
+        if any(map(_predates_group, records)) or any(g.policy != self.group.policy for g in led):
             return Result(writes, requeue_after_s=probation.RECHECK_S)
         number = max((update.number for update in records), default=0) + AHEAD
         self.attempt = evolve(plan, number=number)
@@ -383,7 +394,7 @@ class Leader:
     def _revert(
         self, cause: Part, fault: str, first: tuple[Write, ...] = (), reason: str = FAILED
     ) -> Result:
-        """Begin the rollback, in one commit with the writes of `first`."""
+        """Begin the rollback, in one commit with the writes in `first`."""
         self.group = evolve(self.group, cause=cause.uid, fault=fault, reason=reason)
         if not (self.group.purpose and self.group.claims):
             return Result((*first, *self.revert_members()))
@@ -396,7 +407,7 @@ class Leader:
         snapshot = self.snapshot
         own = history.of(namespace, snapshot)
         point = snapshot.get(RestorePoint, namespace, self.group.snapshot)
-        if own is None or point is None or point_requests.update_in_the_way(namespace, snapshot):
+        if own is None or point is None or point_requests.blocking_update(namespace, snapshot):
             return ()
         rewound = self.attempt.volumes(snapshot).keys() & restore_plan.of(point, snapshot).claims
         covered = {claim.name for claim in coverage.of(namespace, snapshot).claims}
@@ -412,7 +423,7 @@ class Leader:
             fault=self.group.fault,
             reason=self.group.reason,
         )
-        restore = project_attempts.following(namespace, group, snapshot, self.now)
+        restore = project_attempts.next_attempt(namespace, group, snapshot, self.now)
         return project_attempts.enter(own, restore, STOPPING, self.now, self.me)
 
     def revert_members(self, phase: str = REVERTING) -> tuple[Write, ...]:
@@ -422,11 +433,11 @@ class Leader:
         writes = list(self._enter(phase).writes)
         if self.group.purpose != RESTORE:
             members = ((part.workload, part.good, part.new) for part in self.attempt.parts)
-            writes += versions.roll_back(self.attempt.namespace, members, self.snapshot)
+            writes += versions.mark_undone(self.attempt.namespace, members, self.snapshot)
         for job in self.attempt.jobs(self.snapshot):
             if job.metadata.uid not in self.group.jobs:
                 stays = job.key.name in self.group.migrations and not job.metadata.finalizers
-                copy = migrations.again(job, self.attempt.number, REVERTING)
+                copy = migrations.rerun(job, self.attempt.number, REVERTING)
                 writes += copy if stays else (delete(job),)
         return tuple(writes)
 
@@ -436,8 +447,8 @@ class Leader:
         jobs = list(migrations.outdated(self.attempt, self.snapshot))
         uids = (job.metadata.uid or "" for job in jobs)
         self.group = evolve(self.group, replaced=(*self.group.replaced, *uids))
-        copies = (w for job in jobs for w in migrations.again(job, self.attempt.number, phase))
-        dropped = migrations.drop_kept(self.attempt, self.snapshot)
+        copies = (w for job in jobs for w in migrations.rerun(job, self.attempt.number, phase))
+        dropped = migrations.delete_failed_pods(self.attempt, self.snapshot)
         return Result((*self._enter(phase).writes, *copies, *dropped))
 
     def _end(self, phase: str) -> Result:
@@ -445,7 +456,7 @@ class Leader:
         attempt = self.attempt
         subjects = sorted(attempt.changed(), key=lambda part: part.uid != self.group.cause)
         if phase == PASSED:
-            self.group = evolve(self.group, earlier=group_undo.earlier(attempt))
+            self.group = evolve(self.group, earlier=group_undo.earlier_templates(attempt))
             self.attempt = evolve(attempt, parts=[evolve(p, good=p.new) for p in attempt.parts])
         type_, text = probation.EVENTS[phase]
         subjects = subjects if phase == PASSED else subjects[:1]
@@ -465,14 +476,16 @@ class Leader:
             state = update_record.ROLLED_BACK if fault else update_record.PASSED
             if group.is_led and not (phase == REVERTING and fault):
                 state = update_record.PROBATION
-            writes += _put(evolve(part, fault=fault), group, state, self.now, self.me, number)
+            writes += _write_record(
+                evolve(part, fault=fault), group, state, self.now, self.me, number
+            )
         if group.claims and phase in (SWITCHING, REVERTING):
             replaced = evolve(self.attempt, group=group).replaced_pods(self.snapshot)
             writes += map(delete, filter(podstate.is_active, replaced))
         return Result(tuple(writes))
 
     def _fault_of(self, part: Part) -> str:
-        """Return why the member does not get the template that it wants, or ""."""
+        """Return why the member stays on its good template, or ""."""
         if not (self.group.fault and part.changes):
             return part.fault
         if not self.group.is_undone_by_hand and part.uid != self.group.cause:
@@ -482,7 +495,7 @@ class Leader:
         return self.group.fault
 
 
-def _aim(attempt: Attempt) -> object:
+def _comparison_key(attempt: Attempt) -> object:
     """Return the claims and revisions of an attempt, to compare it with another attempt."""
     revisions = [(part.uid, part.revision, bool(part.fault)) for part in attempt.parts]
     return attempt.group.purpose, attempt.group.claims, revisions
@@ -495,13 +508,13 @@ def _has_other_images(asked: Attempt, tried: Attempt) -> bool:
     return not evolve(asked, parts=steps).keeps_images()
 
 
-def _is_alone(update: Update) -> bool:
+def _predates_group(update: Update) -> bool:
     """Return whether an update that could be rolled back began before the group existed."""
     return update.is_open and update.good is not None and update.group is None
 
 
-def _leave(part: Part, now: float, me: str) -> tuple[Write, ...]:
-    """Record that the member runs its good template, whatever it may want."""
+def _release(part: Part, now: float, me: str) -> tuple[Write, ...]:
+    """Return the writes that take the member out of the attempt, on its good template."""
     last = group_of(part.workload)
     assert last is not None
     group = evolve(
@@ -509,10 +522,10 @@ def _leave(part: Part, now: float, me: str) -> tuple[Write, ...]:
     )
     if not part.fault and not probation.is_same(part.good, wanted(part.workload)):
         part = evolve(part, revision=template_hash(part.good))
-    return _put(part, group, group.phase, now, me)
+    return _write_record(part, group, group.phase, now, me)
 
 
-def _put(
+def _write_record(
     part: Part, group: Group, state: str, now: float, me: str, number: int = 0
 ) -> tuple[Write, ...]:
     """Return the writes that give the member a new update record with this group and state."""

@@ -1,4 +1,4 @@
-"""What a node decides about its own pods while their group updates. The functions are pure."""
+"""Decides whether a node's pods may run while their group updates. The functions are pure."""
 
 from __future__ import annotations
 
@@ -36,8 +36,8 @@ class Hold(NamedTuple):
 def why_held(pod: Pod, top: Object, snapshot: Snapshot) -> Hold:
     """Return why the pod may not start, or "", and whether it must stop too.
 
-    The leader leaves a phase only after it has heard from each volume's node. So what such a node
-    knows is never older than its own data."""
+    The leader leaves a phase only after it has heard from each volume's node. So such a node never
+    acts on a phase that is older than its own data."""
     if why := _why_project_stops(pod, top, snapshot):
         return Hold(why, stops=True)
     if is_one_off(pod) and _is_data_reverting(pod.key.namespace, snapshot):
@@ -59,7 +59,7 @@ def why_held(pod: Pod, top: Object, snapshot: Snapshot) -> Hold:
     attempt = None
     if group.phase == STOPPING and is_replaced:
         attempt = groups.recorded(top.key.namespace, group.policy, snapshot)
-    if attempt and _is_saved_beside(pod, attempt, snapshot):
+    if attempt and _node_has_saved(pod, attempt, snapshot):
         return Hold("its group is being updated", stops=True)
     own, others = ({p.key for p in some} for some in probation.pods_of(as_run(top), snapshot))
     stops = pod.key in others and group.phase not in (WAITING, FETCHING, STOPPING)
@@ -94,7 +94,7 @@ def _why_project_stops(pod: Pod, top: Object, snapshot: Snapshot) -> str:
         return "its group is being rolled back"
     if set(group.claims).isdisjoint(pod.claim_names()):
         return ""
-    if group.phase == REVERTING or _is_saved_beside(pod, attempt, snapshot):
+    if group.phase == REVERTING or _node_has_saved(pod, attempt, snapshot):
         return "its project is being " + ("restored" if group.purpose == RESTORE else "saved")
     return ""
 
@@ -102,7 +102,8 @@ def _why_project_stops(pod: Pod, top: Object, snapshot: Snapshot) -> str:
 def _is_data_reverting(namespace: str, snapshot: Snapshot) -> bool:
     """Return whether a restore or a rollback is replacing some of the project's data.
 
-    A one-off must end then even without a claim, since it may be migrating a peer's database."""
+    A one-off container must end then even without a claim, since it may be migrating a peer's
+    database."""
     restore = project_attempts.under_way(namespace, snapshot)
     attempts = filter(None, (restore, *project_attempts.open_updates(namespace, snapshot)))
     return any(attempt.group.phase == REVERTING and attempt.group.claims for attempt in attempts)
@@ -115,14 +116,14 @@ def _would_spoil_point(pod: Pod, top: Object, snapshot: Snapshot) -> bool:
     is_member = own is not None and own.phase == STOPPING
     if is_member or not (pod.claim_names() and snapshot.has(ProjectHistory, pod.key.namespace)):
         return False
-    attempt = point_requests.update_in_the_way(pod.key.namespace, snapshot)
+    attempt = point_requests.blocking_update(pod.key.namespace, snapshot)
     if attempt is None or attempt.group.phase != STOPPING or attempt.group.freezes:
         return False
     uses_claims = not set(attempt.group.claims).isdisjoint(pod.claim_names())
-    return uses_claims and _is_saved_beside(pod, attempt, snapshot)
+    return uses_claims and _node_has_saved(pod, attempt, snapshot)
 
 
-def _is_saved_beside(pod: Pod, attempt: groups.Attempt, snapshot: Snapshot) -> bool:
+def _node_has_saved(pod: Pod, attempt: groups.Attempt, snapshot: Snapshot) -> bool:
     """Return whether the pod's node has taken its snapshots for the attempt."""
     here = (v for v in attempt.volumes(snapshot).values() if v.node() == pod.spec.node_name)
     return any(groups.is_saved(volume, attempt.group) for volume in here)
@@ -137,7 +138,7 @@ def _why_job_waits(job: Job, snapshot: Snapshot) -> str:
         if not migrations.is_awaited(job, workload.template()):
             continue
         state = group_state.state_of(workload, snapshot)
-        if state and migrations.is_ahead(job, workload):
+        if state and migrations.is_newer_than_record(job, workload):
             return "its group is being updated"
         if state and state.phase not in (PROBATION, PASSED):
             members = filter(None, map(snapshot.find, state.members))

@@ -21,16 +21,16 @@ from edgek.projects.updates.attempts.groups import Attempt, Part
 from edgek.projects.updates.points import point_requests, restore_plan
 
 
-def asker(attempt: Attempt) -> Part | None:
+def requester(attempt: Attempt) -> Part | None:
     """Return the member on which a person has asked to undo this attempt, if any."""
     parts = attempt.parts if attempt.group.phase in (FETCHING, STOPPING, PROBATION, PASSED) else ()
     number = str(attempt.number)
     return next((p for p in parts if p.workload.metadata.annotations.get(UNDO) == number), None)
 
 
-def earlier(attempt: Attempt) -> tuple[str, ...]:
+def earlier_templates(attempt: Attempt) -> tuple[str, ...]:
     """Return "UID HASH" of each changed member's previous template, for `Group.earlier`."""
-    return tuple(f"{part.uid} {probation.identity(part.good)}" for part in attempt.changed())
+    return tuple(f"{part.uid} {probation.template_id(part.good)}" for part in attempt.changed())
 
 
 def reopened(attempt: Attempt, snapshot: Snapshot) -> Attempt | str:
@@ -44,7 +44,7 @@ def reopened(attempt: Attempt, snapshot: Snapshot) -> Attempt | str:
     before = dict(entry.split() for entry in group.earlier)
     for part in attempt.parts:
         known = probation.stored_templates(part.workload, snapshot)
-        good = next((t for t in known if probation.identity(t) == before.get(part.uid)), None)
+        good = next((t for t in known if probation.template_id(t) == before.get(part.uid)), None)
         if part.uid in before and good is None:
             return f"{part.title(snapshot)} no longer has its revision from before the update"
         parts.append(evolve(part, good=good or part.good))
@@ -54,7 +54,9 @@ def reopened(attempt: Attempt, snapshot: Snapshot) -> Attempt | str:
     return next((awaited for awaited, _ in group_waits.waits(on_probation, snapshot)), on_probation)
 
 
-def ask_restore(attempt: Attempt, part: Part, snapshot: Snapshot, now: float) -> tuple[Write, ...]:
+def request_restore(
+    attempt: Attempt, part: Part, snapshot: Snapshot, now: float
+) -> tuple[Write, ...]:
     """Return the writes that turn the member's undo request into one to restore the attempt's
     point, or that refuse it."""
     own = history.of(attempt.namespace, snapshot)

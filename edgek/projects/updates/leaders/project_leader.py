@@ -90,7 +90,7 @@ class ProjectLeader:
 
     def begin(self, request: PointRequest) -> Result:
         """Begin the attempt for a request, or refuse the request."""
-        if point_requests.update_in_the_way(self.namespace, self.snapshot):
+        if point_requests.blocking_update(self.namespace, self.snapshot):
             return _LATER
         plan = restore_plan.Plan()
         if request.purpose == RESTORE:
@@ -112,19 +112,19 @@ class ProjectLeader:
             target=request.target,
             discards=request.discards,
         )
-        attempt = project_attempts.following(self.namespace, group, self.snapshot, self.now)
+        attempt = project_attempts.next_attempt(self.namespace, group, self.snapshot, self.now)
         return Result(self._enter(attempt, FETCHING))
 
     def advance(self, attempt: Attempt) -> Result:
         """Take the attempt to its next phase once it waits for nothing, or give it up."""
         group = attempt.group
         request = self.requests.get(group.request)
-        wait = project_attempts.most_urgent(attempt, self.snapshot)
+        wait = project_attempts.most_urgent_wait(attempt, self.snapshot)
         if request and group.phase != REVERTING:
             if is_cancelled(self.history, request):
-                return self._give_up(attempt, _CANCELLED)
+                return self._abort(attempt, _CANCELLED)
             if wait and wait.remedy:
-                return self._give_up(attempt, wait)
+                return self._abort(attempt, wait)
         if wait:
             return self._unblock(attempt) if wait.remedy else _LATER
         if group.phase == FETCHING:
@@ -136,30 +136,30 @@ class ProjectLeader:
             return self._rewind(attempt)
         next_images = request.next_images if request else ()
         reason = BEFORE_UPDATE if next_images else MANUAL
-        point = new_points.write(attempt, reason, self.snapshot, self.now, next_images)
+        point = new_points.create_point(attempt, reason, self.snapshot, self.now, next_images)
         return Result((*point, *self._finish(attempt)))
 
     def refuse(self, request: PointRequest, why: Wait) -> tuple[Write, ...]:
         """Return the write that ends the request as refused."""
         refused = evolve(request, outcome=REFUSED, problem=why.awaited, remedy=why.remedy)
-        return point_requests.answer(self.history, refused)
+        return point_requests.record_outcome(self.history, refused)
 
     def _rewind(self, attempt: Attempt) -> Result:
-        """Create the point of the present, and enter Reverting in the same commit."""
+        """Create a point of the current data, and enter Reverting in the same commit."""
         group = attempt.group
         target = self.snapshot.get(RestorePoint, self.namespace, group.target)
         if target is None:
-            return self._give_up(attempt, Wait(f"the point {group.target} has been deleted", ""))
+            return self._abort(attempt, Wait(f"the point {group.target} has been deleted", ""))
         writes = list[Write]()
         if group.phase == STOPPING and not group.discards:
-            writes += new_points.write(attempt, BEFORE_RESTORE, self.snapshot, self.now)
+            writes += new_points.create_point(attempt, BEFORE_RESTORE, self.snapshot, self.now)
             removed = new_points.removed_folders(attempt, self.snapshot)
             attempt = evolve(attempt, group=evolve(group, without=removed))
         writes += rewind.begin(self.history, attempt, target, self.snapshot, self.now, self.me)
         return Result(tuple(writes))
 
     def _unblock(self, stuck: Attempt) -> Result:
-        """Go on without the claims that a person has left out since, or else try `_replace`."""
+        """Continue without the claims that a person has left out since, or else try `_replace`."""
         group = stuck.group
         lacks = coverage.of(self.namespace, self.snapshot).lacks
         left_out = {lack.name for lack in lacks if lack.is_accepted}
@@ -173,9 +173,10 @@ class ProjectLeader:
         return Result(self._enter(evolve(stuck, group=fewer, number=stuck.number + 1), group.phase))
 
     def _replace(self, stuck: Attempt) -> Result:
-        """Let a person's restore take the place of one that is stuck and cannot be given up.
+        """Replace a restore that is stuck and cannot be aborted with a person's newer request.
 
-        In Reverting, no pod has run since the present was saved, so only the target changes."""
+        In Reverting, no pod has run since the current data was saved, so only the target
+        changes."""
         group = stuck.group
         others = (
             r for r in self.requests.values() if r.purpose == RESTORE and r.id != group.request
@@ -192,7 +193,7 @@ class ProjectLeader:
             claim = wording.claim_title(self.namespace, unsaved[0], self.snapshot)
             why = f"the unfinished restore of {group.target} has not saved {claim}"
             return Result(self.refuse(request, Wait(why, "choose a point without that claim")))
-        if lacking := self._not_put_back(stuck, request.target, plan):
+        if lacking := self._not_restored_by(stuck, request.target, plan):
             place = wording.place_name(self.namespace, lacking[0], self.snapshot)
             why = f"the unfinished restore may have rewound {place}, which that point lacks"
             return Result(self.refuse(request, Wait(why, "choose a point that has it")))
@@ -202,7 +203,7 @@ class ProjectLeader:
             writes += self.refuse(replaced, Wait("another restore has taken its place", ""))
         return Result(writes)
 
-    def _not_put_back(self, stuck: Attempt, target: str, plan: restore_plan.Plan) -> list[str]:
+    def _not_restored_by(self, stuck: Attempt, target: str, plan: restore_plan.Plan) -> list[str]:
         """Return the claims and sub-folders that the attempt rewinds, and `target` would not.
 
         A folder that was removed has no earlier state to get back."""
@@ -216,13 +217,13 @@ class ProjectLeader:
         group = attempt.group
         surplus = retention.surplus(self.namespace, self.snapshot)
         writes = (*self._enter(attempt, PASSED), *map(delete, surplus))
-        served = (request for request in self.requests.values() if self._serves(group, request))
+        served = (request for request in self.requests.values() if self._satisfies(group, request))
         for request in served:
             done = evolve(request, outcome=SERVED, point="" if group.discards else group.snapshot)
-            writes += point_requests.answer(self.history, done)
+            writes += point_requests.record_outcome(self.history, done)
         return writes
 
-    def _serves(self, group: Group, request: PointRequest) -> bool:
+    def _satisfies(self, group: Group, request: PointRequest) -> bool:
         """Return whether the finished attempt has done all that the request asks for.
 
         A person may ask for the very restore that a rollback is carrying out."""
@@ -233,7 +234,7 @@ class ProjectLeader:
         plan = restore_plan.named(self.namespace, request.target, self.snapshot)
         return not plan.workloads and set(plan.claims) <= set(group.rewound)
 
-    def _give_up(self, attempt: Attempt, why: Wait) -> Result:
+    def _abort(self, attempt: Attempt, why: Wait) -> Result:
         """End an attempt that has changed nothing, so that the pods run again."""
         writes = self._enter(attempt, ROLLED_BACK)
         if request := self.requests.get(attempt.group.request):

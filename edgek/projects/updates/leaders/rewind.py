@@ -1,4 +1,4 @@
-"""Makes the commit in which a restore puts the versions back and reports its loss. It is pure.
+"""Builds the commit in which a restore reverts the versions and reports the lost writes. Pure.
 
 From that commit on, the restore can only go forward, and no pod runs until the data is back too.
 """
@@ -50,14 +50,15 @@ def begin(
 ) -> tuple[Write, ...]:
     """Return the writes with which the restore and the project's workloads enter Reverting.
 
-    The point's data may itself lack spans that the present data has. Those are lost again."""
+    The point's data may itself lack periods of writes that the current data has. Those are reported
+    as lost too."""
     inherited = point.metadata.annotations.get(new_points.GAPS, "").splitlines()
     gaps = (*inherited, f"{new_points.taken_at(point)} {now}")[-GAPS_MAX:]
     lost = [gap for gap in gaps if gap not in restore.group.gaps]
     restore = evolve(restore, group=evolve(restore.group, gaps=gaps))
     writes = [
         *project_attempts.enter(own, restore, REVERTING, now, me),
-        *overtaken.put_back(own, point),
+        *overtaken.restore_marks(own, point),
         *_report_losses(restore, lost, snapshot),
     ]
     if failed := _failed_update(restore, snapshot):
@@ -70,13 +71,13 @@ def begin(
     return tuple(writes)
 
 
-def at_once(
+def in_one_commit(
     restore: Attempt, point: RestorePoint, ahead: int, snapshot: Snapshot, now: float, me: str
 ) -> Iterator[Write]:
-    """Yield the writes that put the versions back and end every update, for a commit that also
-    replaces the data. The numbers of the records are higher by `ahead`."""
+    """Yield the writes that revert the versions and end every update, for a commit that also
+    replaces the data. The records' numbers are raised by `ahead`."""
     if own := history.of(restore.namespace, snapshot):
-        yield from overtaken.put_back(own, point)
+        yield from overtaken.restore_marks(own, point)
     back = versions.put_back(point, snapshot, me)
     yield from back.writes
     for attempt in _restored_groups(restore, back, snapshot):
@@ -85,7 +86,7 @@ def at_once(
 
 
 def _report_losses(restore: Attempt, gaps: list[str], snapshot: Snapshot) -> Iterator[Write]:
-    """Yield the writes that report the gaps on each rewound claim, until they are dismissed."""
+    """Yield the writes that report the periods of lost writes on each rewound claim."""
     group = restore.group
     cause = f"it was restored to {group.target}" if group.request else released_texts.ROLLED_BACK
     for name, volume in restore.volumes(snapshot).items():
@@ -161,7 +162,7 @@ def _restored_part(
 
 
 def _with_jobs(attempt: Attempt, point: RestorePoint, snapshot: Snapshot) -> Attempt:
-    """Return the attempt with the awaited Jobs that stay, and with those that run again.
+    """Return the attempt with the lists of awaited Jobs that are kept, and that run again.
 
     If a version goes back, what a Job did after the point is undone, as in any rollback."""
     staying = []

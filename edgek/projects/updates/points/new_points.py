@@ -22,7 +22,7 @@ GAPS = f"{records.PREFIX}gaps"  # on a point: the `Group.gaps` of its data, one 
 REUSE_S = 3600.0  # A rollback to an older point would rewind more than its owner expects.
 
 
-def write(
+def create_point(
     attempt: Attempt,
     reason: str,
     snapshot: Snapshot,
@@ -38,7 +38,7 @@ def write(
     for claim, volume in attempt.volumes(snapshot).items():
         if claim in removed:
             continue
-        taken = groups.taken_of(volume, attempt.group)
+        taken = groups.snapshot_record(volume, attempt.group)
         assert taken is not None
         moments.append(taken.at)
         claims.append(
@@ -52,7 +52,7 @@ def write(
             )
         )
     captured = versions.capture(namespace, name, snapshot)
-    lacks = coverage.of(namespace, snapshot).lack_names([claim.name for claim in claims])
+    lacks = coverage.of(namespace, snapshot).omitted_names([claim.name for claim in claims])
     spec = RestorePointSpec(
         taken_at=times.from_epoch(min(moments, default=now)),
         reason=reason,
@@ -75,7 +75,9 @@ def write(
 def removed_folders(attempt: Attempt, snapshot: Snapshot) -> tuple[str, ...]:
     """Return the claims of which a restore has saved nothing, because their folders are gone."""
     volumes = attempt.volumes(snapshot)
-    marks = {claim: groups.taken_of(volume, attempt.group) for claim, volume in volumes.items()}
+    marks = {
+        claim: groups.snapshot_record(volume, attempt.group) for claim, volume in volumes.items()
+    }
     return tuple(claim for claim, taken in marks.items() if taken and taken.is_removed)
 
 
@@ -90,14 +92,14 @@ def new_images(attempt: Attempt) -> list[ImageVersion]:
     return images
 
 
-def taken_for(attempt: Attempt, snapshot: Snapshot, now: float) -> RestorePoint | None:
-    """Return the recent point after which a new image has started ahead of the update.
+def reusable_point(attempt: Attempt, snapshot: Snapshot, now: float) -> RestorePoint | None:
+    """Return the recent point that was taken before a new image started ahead of the update.
 
     That image may have migrated the data since, so the update must go back to that point."""
     last = project_attempts.last(attempt.namespace, snapshot)
     if last is None or (last.group.purpose, last.group.phase) != (SNAPSHOT, PASSED):
         return None
-    point = _before_first_run(attempt, snapshot)
+    point = _point_before_first_run(attempt, snapshot)
     if point is None:
         point = snapshot.get(RestorePoint, attempt.namespace, last.group.snapshot)
         awaited = point.spec.next_images if point else ()
@@ -116,19 +118,21 @@ def taken_for(attempt: Attempt, snapshot: Snapshot, now: float) -> RestorePoint 
     return point if all(groups.is_saved(volume, group) for volume in volumes) else None
 
 
-def _before_first_run(attempt: Attempt, snapshot: Snapshot) -> RestorePoint | None:
-    """Return the point from before the first of the update's changed services was overtaken."""
+def _point_before_first_run(attempt: Attempt, snapshot: Snapshot) -> RestorePoint | None:
+    """Return the point from before any of the update's new images first ran on the data."""
     own = history.of(attempt.namespace, snapshot)
     marks = overtaken.pending(own, snapshot) if own else ()
-    changed = {name for part in attempt.changed() for name in groups.containers(part.good.spec)}
+    changed = {
+        name for part in attempt.changed() for name in groups.container_names(part.good.spec)
+    }
     names = (mark.point for mark in marks if mark.service in changed)
     points = (snapshot.get(RestorePoint, attempt.namespace, name) for name in names)
     return min(filter(None, points), key=taken_at, default=None)
 
 
-def restores(namespace: str, snapshot: Snapshot) -> list[tuple[float, float]]:
-    """Return when the project was restored and to which instant, oldest first, as far as the gaps
-    in its present data and in its points tell."""
+def past_restores(namespace: str, snapshot: Snapshot) -> list[tuple[float, float]]:
+    """Return when the project was restored and to which time, oldest first, as far as the lost
+    periods recorded for its current data and its points show."""
     last = project_attempts.last(namespace, snapshot)
     gaps = set(last.group.gaps if last else ())
     for point in snapshot.list(RestorePoint, namespace):

@@ -1,4 +1,4 @@
-"""Asks for a snapshot or a restore of a project, and says how far it is. The functions are pure."""
+"""Records requests for a project's snapshot or restore, and reports their progress. It is pure."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ ENDED_MAX = 8  # requests whose outcome can still be read
 
 @frozen
 class RequestState:
-    """Says how far a request is. It has ended once `request.outcome` is set."""
+    """The progress of a request. It has ended once `request.outcome` is set."""
 
     request: PointRequest
     phase: str = ""  # of its attempt; Waiting before that, and "" afterwards
@@ -69,7 +69,7 @@ def cancel(history: ProjectHistory, id: str) -> tuple[Write, ...]:
     return edit(history, with_annotations(history, {CANCEL_PREFIX + id: "true"}))
 
 
-def answer(history: ProjectHistory, ended: PointRequest) -> tuple[Write, ...]:
+def record_outcome(history: ProjectHistory, ended: PointRequest) -> tuple[Write, ...]:
     """Return the write that stores a request's outcome, and forgets the oldest outcomes."""
     others = [other for other in requests_of(history) if other.outcome]
     kept = {CANCEL_PREFIX + other.id for other in open_requests(history) if other.id != ended.id}
@@ -92,8 +92,8 @@ def state_of(namespace: str, id: str, snapshot: Snapshot) -> RequestState | None
         return RequestState(request)
     attempt = project_attempts.under_way(namespace, snapshot)
     if attempt is None:
-        return RequestState(request, WAITING, *_before_attempt(request, namespace, snapshot))
-    wait = project_attempts.most_urgent(attempt, snapshot) or Wait("", "")
+        return RequestState(request, WAITING, *_wait_before_attempt(request, namespace, snapshot))
+    wait = project_attempts.most_urgent_wait(attempt, snapshot) or Wait("", "")
     if attempt.group.request != id:
         return RequestState(
             request, WAITING, f"an earlier {attempt.group.purpose.lower()} is under way"
@@ -115,7 +115,7 @@ def points_in_use(namespace: str, snapshot: Snapshot) -> set[str]:
     return names - {""}
 
 
-def update_in_the_way(namespace: str, snapshot: Snapshot) -> Attempt | None:
+def blocking_update(namespace: str, snapshot: Snapshot) -> Attempt | None:
     """Return an update that is working on the data or the pods, which requests wait for."""
     for attempt in project_attempts.open_updates(namespace, snapshot):
         if attempt.group.phase in (STOPPING, SWITCHING, REVERTING) or not attempt.is_whole:
@@ -136,14 +136,14 @@ def _ask(history: ProjectHistory, request: PointRequest) -> tuple[Write, ...]:
     return edit(history, with_annotations(history, request.annotations()))
 
 
-def _before_attempt(request: PointRequest, namespace: str, snapshot: Snapshot) -> Wait:
+def _wait_before_attempt(request: PointRequest, namespace: str, snapshot: Snapshot) -> Wait:
     """Return what keeps the attempt for a request from beginning."""
     leader = leader_for(request, namespace, snapshot, "")
     if leader in snapshot.presence.away:
         return project_attempts.unreachable(leader)
-    if update := update_in_the_way(namespace, snapshot):
+    if update := blocking_update(namespace, snapshot):
         return next(group_waits.waits(update, snapshot), Wait("an update is under way", ""))
-    return next(group_waits.for_majority(namespace, snapshot), Wait("", ""))
+    return next(group_waits.majority_waits(namespace, snapshot), Wait("", ""))
 
 
 def _copied_bytes(history: ProjectHistory, attempt: Attempt) -> int:

@@ -1,6 +1,6 @@
-"""Says what a node must do to its volumes for a restore point, and how it notes that. It is pure.
+"""Decides what a node must do to its volumes for a restore point, and records the result. Pure.
 
-`storage/attempts/point_work.py` does the work. The leader reads the marks.
+`storage/attempts/point_work.py` does the work. The leader reads the records on the volumes.
 """
 
 from __future__ import annotations
@@ -28,10 +28,12 @@ def is_due(claim: str, volume: PersistentVolume, group: Group) -> bool:
     return is_rewound and not project_attempts.is_restored(volume, group)
 
 
-def saved(attempt: Attempt, taken: Mapping[str, Taken], snapshot: Snapshot) -> list[Write]:
+def record_snapshots(
+    attempt: Attempt, taken: Mapping[str, Taken], snapshot: Snapshot
+) -> list[Write]:
     """Return the commit that records the snapshots, which are given by the names of their claims.
 
-    The marks keep only the snapshots that an open attempt needs. The points list all."""
+    A volume's record keeps only the snapshots that an open attempt needs. The points list all."""
     needed = point_requests.points_in_use(attempt.namespace, snapshot) - {attempt.group.snapshot}
     volumes = attempt.volumes(snapshot)
     writes = list[Write]()
@@ -44,7 +46,7 @@ def saved(attempt: Attempt, taken: Mapping[str, Taken], snapshot: Snapshot) -> l
     return writes
 
 
-def restored(
+def record_restore(
     group: Group, successors: Sequence[PersistentVolume], snapshot: Snapshot
 ) -> Sequence[Write]:
     """Return the commit that switches the claims to their rewound volumes."""

@@ -1,7 +1,7 @@
-"""Says when a project's replicas must stay as they are. The functions are pure.
+"""Decides when a project's replicas must not be refreshed. The functions are pure.
 
 They keep the point from before an update until that has passed or is undone, because a failover
-would otherwise have only data that the new version may have damaged. They also never take a project
+would otherwise have only data that the new version may have damaged. They also never copy a project
 that is half restored. This holds for the projects that have a history.
 """
 
@@ -21,14 +21,14 @@ PATIENCE_S = 900.0  # An update or a restore that holds the replicas for longer 
 
 @frozen
 class Hold:
-    """Why no pass is made."""
+    """Why the replicas are not refreshed."""
 
     until: str  # a clause, such as "the restore has ended"
     remedy: str  # for a hold that lasts too long
 
 
 def of(namespace: str, snapshot: Snapshot) -> Hold | None:
-    """Return what keeps the project's replicas from being renewed, or None."""
+    """Return what keeps the project's replicas from being refreshed, or None."""
     own = history.of(namespace, snapshot)
     if own is None:
         return None

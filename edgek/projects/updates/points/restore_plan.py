@@ -97,7 +97,7 @@ def _changed_workloads(point: RestorePoint, snapshot: Snapshot) -> Iterator[Obje
 
 
 def _workload_notes(point: RestorePoint, snapshot: Snapshot) -> Iterator[str]:
-    """Say what happens to the workloads that were added or removed since the point."""
+    """Yield a note on each workload that was added or removed since the point."""
     namespace = point.key.namespace
     earlier = {ObjectKey(version.kind, namespace, version.name) for version in point.spec.workloads}
     present = {workload.key for workload in groups.workloads(namespace, snapshot)}
@@ -125,13 +125,13 @@ def _refusals(namespace: str, rewound: list[ClaimSnapshot], snapshot: Snapshot) 
         for node in sorted(pod.spec.node_name or "" for pod in part.pods(snapshot)):
             if node in snapshot.presence.away and snapshot.get(Node, "", node):
                 yield project_attempts.unreachable(node)
-    yield from group_waits.for_majority(namespace, snapshot)
+    yield from group_waits.majority_waits(namespace, snapshot)
 
 
 def _claim_refusals(
     namespace: str, claim: ClaimSnapshot, snapshot: Snapshot, *, spans_hosts: bool
 ) -> Iterator[Wait]:
-    """Yield why the claim cannot get its snapshot back, if there is a reason."""
+    """Yield each reason why the claim cannot be restored from its snapshot."""
     subject = wording.claim_title(namespace, claim.name, snapshot)
     volume = update_marks.volume_named(namespace, claim.name, snapshot.find)
     without = (

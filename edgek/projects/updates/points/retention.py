@@ -1,6 +1,6 @@
-"""Decides which of the restore points and snapshots that edgek took by itself may be removed.
+"""Decides which automatic restore points and snapshots may be removed.
 
-The functions are pure. `storage/volumes/point_room.py` removes them when a disk lacks room.
+The functions are pure. `storage/volumes/point_room.py` removes them when a disk is nearly full.
 """
 
 from __future__ import annotations
@@ -36,12 +36,12 @@ DAYS_KEPT = 14  # before the newest point; the first point of each is kept too
 DAY_S = 24 * 3600
 
 
-def expendable(namespace: str, snapshot: Snapshot) -> list[RestorePoint]:
-    """Return the project's points that may give way when room is short, oldest first."""
+def removable(namespace: str, snapshot: Snapshot) -> list[RestorePoint]:
+    """Return the project's points that may be removed when disk space is short, oldest first."""
     points = sorted(snapshot.list(RestorePoint, namespace), key=taken_at)
     needed = {point.key.name for point in (*points[-1:], *_before_last_change(points, snapshot))}
     needed |= point_requests.points_in_use(namespace, snapshot)
-    needed |= _last_whole(namespace, points, snapshot)
+    needed |= _newest_complete(namespace, points, snapshot)
     for claim in snapshot.list(PersistentVolumeClaim, namespace):
         needed |= {loss.point for loss in losses.of(claim)}
     return [point for point in points if _is_automatic(point) and point.key.name not in needed]
@@ -52,15 +52,17 @@ def surplus(namespace: str, snapshot: Snapshot) -> list[RestorePoint]:
     points = sorted(filter(_is_automatic, snapshot.list(RestorePoint, namespace)), key=taken_at)
     rules = (policy.spec.rollback for policy in snapshot.list(WorkloadPolicy, namespace))
     limits = [rule.keep_snapshots for rule in rules if rule and rule.keep_snapshots]
-    kept = points[-max(limits) :] if limits else [*points[-NEWEST_KEPT:], *_daily(points)]
+    kept = (
+        points[-max(limits) :] if limits else [*points[-NEWEST_KEPT:], *_first_of_each_day(points)]
+    )
     keys = {point.key for point in kept}
-    return [point for point in expendable(namespace, snapshot) if point.key not in keys]
+    return [point for point in removable(namespace, snapshot) if point.key not in keys]
 
 
-def update_snapshots(
+def removable_snapshots(
     volume: PersistentVolume, snapshot: Snapshot, *, with_newest: bool = False
 ) -> Iterator[Taken]:
-    """Yield the volume's snapshots from before updates that belong to no point and may give way.
+    """Yield the volume's snapshots from before updates that belong to no point and may be removed.
 
     The newest one stays until a later update has a snapshot or a point, unless `with_newest`.
     """
@@ -85,8 +87,10 @@ def update_snapshots(
                 yield taken
 
 
-def _last_whole(namespace: str, points: Sequence[RestorePoint], snapshot: Snapshot) -> set[str]:
-    """Return the name of the newest point that lacks no claim's data without a kept answer."""
+def _newest_complete(
+    namespace: str, points: Sequence[RestorePoint], snapshot: Snapshot
+) -> set[str]:
+    """Return the name of the newest point that omits only data which is permanently left out."""
     covered = coverage.of(namespace, snapshot)
     wanted = {claim.name for claim in covered.claims}
     wanted |= {lack.name for lack in covered.lacks if lack.is_once}
@@ -111,9 +115,9 @@ def _before_last_change(points: Sequence[RestorePoint], snapshot: Snapshot) -> l
     return list(filter(None, before))
 
 
-def _daily(points: Sequence[RestorePoint]) -> list[RestorePoint]:
-    """Return the first point of each of the last days. They count from the newest point, so that
-    the mere passing of time removes nothing."""
+def _first_of_each_day(points: Sequence[RestorePoint]) -> list[RestorePoint]:
+    """Return the first point of each of the last days. The days count from the newest point, so
+    that the mere passing of time removes nothing."""
     first_by_day = {taken_at(point) // DAY_S: point for point in reversed(points)}
     newest_day = max(first_by_day, default=0.0)
     return [point for day, point in first_by_day.items() if day > newest_day - DAYS_KEPT]

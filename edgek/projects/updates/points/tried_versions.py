@@ -34,20 +34,20 @@ def may_have_run(part: Part, attempt: Attempt, snapshot: Snapshot) -> bool:
     return any(map(groups.has_run, pods)) or _has_migrated(attempt, own, snapshot)
 
 
-def members_run(attempt: Attempt, snapshot: Snapshot) -> tuple[str, ...]:
-    """Return the members of which any new version may have run since the attempt's point."""
+def members_that_ran(attempt: Attempt, snapshot: Snapshot) -> tuple[str, ...]:
+    """Return the members whose new version may have run since the attempt's point."""
     run = (part for part in attempt.changed() if may_have_run(part, attempt, snapshot))
     return tuple(sorted({*attempt.group.ran, *(part.workload.key.name for part in run)}))
 
 
 def keeps_data(withdrawn: Part, attempt: Attempt, snapshot: Snapshot, now: float) -> bool:
-    """Return whether the member's old version returns without a rewind, as after the probation.
+    """Return whether the member's old version returns on the current data, without a restore.
 
     While a member was stopped or down, the owner may have put data back by hand."""
     if not (attempt.group.purpose and attempt.group.claims):
         return False
     was_stopped = withdrawn.uid not in attempt.group.judged
-    return was_stopped or bool(rewind_limits.why_off(attempt, snapshot, now))
+    return was_stopped or bool(rewind_limits.why_forbidden(attempt, snapshot, now))
 
 
 def _has_migrated(attempt: Attempt, own: ProjectHistory, snapshot: Snapshot) -> bool:

@@ -1,0 +1,1 @@
+"""Records the images, templates, configuration and files that a rollback must bring back."""

@@ -7,8 +7,8 @@ from edgek.cluster.cache.snapshot import Snapshot
 from edgek.projects import wording
 
 
-def caveat(namespace: str, name: str, snapshot: Snapshot) -> str:
-    """Return what follows any advice to restore this point: the claims that it empties, or ""."""
+def restore_warning(namespace: str, name: str, snapshot: Snapshot) -> str:
+    """Return a warning about the claims that a restore of this point would empty, or ""."""
     point = snapshot.get(RestorePoint, namespace, name)
     empty = [claim.name for claim in point.spec.claims if claim.size_bytes == 0] if point else []
     names = ", ".join(wording.place_name(namespace, claim, snapshot) for claim in empty)

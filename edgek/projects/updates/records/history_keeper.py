@@ -1,6 +1,6 @@
-"""Keeps a ProjectHistory's entries equal to what its services record. The functions are pure.
+"""Copies the update records of a project's services into its ProjectHistory. It is pure.
 
-While a service exists, its own records count. Its entry is for when it has been deleted.
+While a service exists, its own records count. Its entry serves once it has been deleted.
 """
 
 from __future__ import annotations
@@ -43,14 +43,14 @@ def reconcile(snapshot: Snapshot, key: ObjectKey, now: float) -> Result:
     own = history.of(key.namespace, snapshot)
     if own is None:
         return Result(tuple(writes))
-    entries = _remembered(own, snapshot)
+    entries = _entries_to_keep(own, snapshot)
     wait_s = None
     for workload in filter(compose_name, updatable(snapshot, key.namespace)):
         update = update_of(workload)
         if not (update and update.good):
             continue
         left_s = times.left_s(update.since, DELETING_S, now)
-        if left_s and _has_passed_without_a_member(update, entries, snapshot):
+        if left_s and _passed_without_member(update, entries, snapshot):
             wait_s = left_s
             continue
         version = versions.version_of(workload, update.good)
@@ -63,7 +63,7 @@ def reconcile(snapshot: Snapshot, key: ObjectKey, now: float) -> Result:
     return Result(tuple(writes), requeue_after_s=wait_s)
 
 
-def _remembered(own: ProjectHistory, snapshot: Snapshot) -> dict[ObjectKey, WorkloadVersion]:
+def _entries_to_keep(own: ProjectHistory, snapshot: Snapshot) -> dict[ObjectKey, WorkloadVersion]:
     """Return the history's entries, without those of deleted services whose data is deleted too.
     The data of a service without a claim is that of the whole project."""
     namespace = own.key.namespace
@@ -84,7 +84,7 @@ def _claims(entry: WorkloadVersion) -> set[str]:
     return {source.claim_name for source in sources if source}
 
 
-def _has_passed_without_a_member(
+def _passed_without_member(
     update: Update, entries: Mapping[ObjectKey, WorkloadVersion], snapshot: Snapshot
 ) -> bool:
     """Return whether the update has passed after one of its members was deleted."""

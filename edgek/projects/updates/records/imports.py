@@ -1,4 +1,4 @@
-"""Makes an update of a new import under an image's name, in a project with a history. Pure.
+"""Turns a newly imported image into an update, in a project with a history. It is pure.
 
 Such a project records an imported image by its id, so a crash or a reboot starts the same image.
 The newest import comes with `edgek compose up`, or with the workload's next template, as after
@@ -20,7 +20,7 @@ from edgek.util.classes import evolve
 
 
 def newest(reference: str, snapshot: Snapshot) -> dict[str, str]:
-    """Return the id of the import that the name means, for each architecture of the nodes."""
+    """Return the id of the newest import under this name, for each architecture of the nodes."""
     named = snapshot.indexed(Image, "reference", reference)
     hosts = sorted({architecture(node) for node in snapshot.list(Node)})
     images = {host: chosen(named, host) for host in hosts}
@@ -35,12 +35,12 @@ def version_of(reference: str, image_id: str) -> ImageVersion:
 def with_new_imports(workload: Workload, snapshot: Snapshot, node: str) -> Workload:
     """Return the workload with an update to its newer imports if its template is new, or else the
     workload itself."""
-    updated = taken(workload, snapshot, node)
+    updated = with_newest_imports(workload, snapshot, node)
     is_due = updated is not workload and _has_new_template(workload, snapshot)
     return updated if is_due else workload
 
 
-def taken(workload: Workload, snapshot: Snapshot, node: str) -> Workload:
+def with_newest_imports(workload: Workload, snapshot: Snapshot, node: str) -> Workload:
     """Return the workload with an update to its newer imports, or itself if it has none. An import
     that was undone is not taken."""
     project = history.of(workload.key.namespace, snapshot)
@@ -51,7 +51,7 @@ def taken(workload: Workload, snapshot: Snapshot, node: str) -> Workload:
     ids = dict(record.ids)
     for reference, recorded in digests.every(workload).items():
         imported = newest(reference, snapshot)
-        new_id = _other_id(imported, recorded[0], record)
+        new_id = _changed_import_id(imported, recorded[0], record)
         if not new_id or _is_adopted(recorded[0], record, snapshot):
             continue
         if not history.is_undone(project, version_of(reference, new_id)):
@@ -62,7 +62,7 @@ def taken(workload: Workload, snapshot: Snapshot, node: str) -> Workload:
     return digests.taken(digests.with_record(workload, evolve(record, ids=ids), node), due, node)
 
 
-def _other_id(imported: dict[str, str], digest: str, record: digests.Digests) -> str:
+def _changed_import_id(imported: dict[str, str], digest: str, record: digests.Digests) -> str:
     """Return the id of an import that differs from what its architecture has run, or ""."""
     for host, image_id in imported.items():
         if record.ids.get(f"{host} {digest}", image_id) != image_id:
@@ -73,7 +73,7 @@ def _other_id(imported: dict[str, str], digest: str, record: digests.Digests) ->
 def _is_adopted(digest: str, record: digests.Digests, snapshot: Snapshot) -> bool:
     """Return whether `edgek adopt` has named the image after its id.
 
-    It does so when the image's own name already means another project's import."""
+    It does so when the image's own name already refers to another project's import."""
     names = (image.spec.name for image in snapshot.list(Image))
     return record.is_import(digest) and any(name.endswith(f"/{digest}") for name in names)
 

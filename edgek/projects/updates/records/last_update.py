@@ -13,7 +13,7 @@ from edgek.projects.updates.records import versions
 
 
 def point_before(points: Sequence[RestorePoint], snapshot: Snapshot) -> RestorePoint | None:
-    """Return that point, of a project's points in the order of their age.
+    """Return the point before the last change of version, among points sorted by age.
 
     A restore is no such change. A point before an added service or a one-off container counts only
     if no workload has ever changed its image. A change begins when its first new image runs."""
@@ -34,7 +34,7 @@ def point_before(points: Sequence[RestorePoint], snapshot: Snapshot) -> RestoreP
 def _precedes_replacement(
     point: RestorePoint, points: Sequence[RestorePoint], snapshot: Snapshot
 ) -> bool:
-    """Return whether one of the point's next images was for a workload that the point has."""
+    """Return whether one of the point's next images replaced that of a workload in the point."""
     namespace = point.key.namespace
     own = history.of(namespace, snapshot)
     if own and any(history.is_undone(own, image) for image in point.spec.next_images):

@@ -1,8 +1,8 @@
-"""Keeps a service's image off data on which its successor has run before their update. Pure.
+"""Blocks a service's old image once its new image has run on the data ahead of the update. Pure.
 
-That happens in `edgek compose run`, which may have migrated the data. The history then has a mark
-until the service's update has passed. The mark describes the data, so each restore point has a
-copy of the marks of its instant, and a restore puts those back.
+That happens in `edgek compose run`, which may have migrated the data. The history then has an
+`Overtaken` mark until the service's update has passed. The mark describes the data, so each restore
+point has a copy of the marks of its time, and a restore brings those back.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ def pending(own: ProjectHistory, snapshot: Snapshot) -> list[Overtaken]:
 def caused_by(
     pod: Pod, image: ImageVersion, own: ProjectHistory, snapshot: Snapshot
 ) -> Overtaken | None:
-    """Return the mark that is due when the pod starts this image, unless the history has it."""
+    """Return the mark to record when the pod starts this image, unless the history has it."""
     if any(history.is_same(image, mark.new) for mark in pending(own, snapshot)):
         return None
     namespace = own.key.namespace
@@ -64,15 +64,15 @@ def record(own: ProjectHistory, mark: Overtaken, point: str) -> tuple[Write, ...
     return edit(own, with_annotations(own, {mark.key: evolve(mark, point=point).text()}))
 
 
-def put_back(own: ProjectHistory, point: RestorePoint) -> tuple[Write, ...]:
-    """Return the write that gives the history the marks of the point's data."""
+def restore_marks(own: ProjectHistory, point: RestorePoint) -> tuple[Write, ...]:
+    """Return the write that replaces the history's marks with those of the point."""
     changes: dict[str, str | None] = {mark.key: None for mark in history.overtaken(own)}
     changes |= {mark.key: mark.text() for mark in history.overtaken(point)}
     return edit(own, with_annotations(own, changes))
 
 
 def forget_finished(own: ProjectHistory, snapshot: Snapshot) -> tuple[Write, ...]:
-    """Return the write that removes the marks of services which no rollback takes back."""
+    """Return the write that removes the marks of services whose old image can no longer return."""
     still_old = pending(own, snapshot)
     finished = [
         mark.key
@@ -91,12 +91,12 @@ def problem(mark: Overtaken) -> str:
 
 
 def remedy(mark: Overtaken, namespace: str, snapshot: Snapshot) -> str:
-    """Return the commands that lead forward and, if the mark's point exists, back."""
+    """Return the advice to finish the update or, if the mark's point exists, to restore that."""
     forward = "finish the update with `edgek compose up -d`"
     if snapshot.get(RestorePoint, namespace, mark.point) is None:
         return forward
     restore = f"edgek project restore {namespace} {mark.point}"
-    caveat = empty_points.caveat(namespace, mark.point, snapshot)
+    caveat = empty_points.restore_warning(namespace, mark.point, snapshot)
     return f"{forward}, or take back all writes since that run with `{restore}`{caveat}"
 
 

@@ -52,7 +52,7 @@ def record(
 def latest(project: str, name: str, snapshot: Snapshot) -> ImageVersion | None:
     """Return the image that was last pulled under this name.
 
-    Return None if an update or an import has overtaken the pull, which would now be a downgrade."""
+    Return None if an update or an import came after the pull, which would now be a downgrade."""
     namespace = snapshot.get(Namespace, "", project)
     pull = _pulls(namespace).get(_key(name)) if namespace else None
     if pull is None or imports.newest(name, snapshot):
@@ -65,7 +65,7 @@ def latest(project: str, name: str, snapshot: Snapshot) -> ImageVersion | None:
 def for_one_off(service: ObjectKey, name: str, snapshot: Snapshot) -> ImageVersion:
     """Return the image that the next `up` would give the service for this name in its file.
 
-    Without digests, the returned image's name decides."""
+    If the returned image has no digests, its name is resolved as usual."""
     own = history.of(service.namespace, snapshot)
     pulled = latest(service.namespace, name, snapshot)
     if pulled and not (own and history.is_undone(own, pulled)):
@@ -75,7 +75,7 @@ def for_one_off(service: ObjectKey, name: str, snapshot: Snapshot) -> ImageVersi
     namesakes = (image for key in own_first for image in present[key].images if image.image == name)
     image = next(namesakes, None)
     if image is None and own:
-        image = history.stand_in(own, name)
+        image = history.substitute_for(own, name)
     if image is None:
         return ImageVersion(image=name)
     return ImageVersion(image=image.image) if imports.newest(image.image, snapshot) else image

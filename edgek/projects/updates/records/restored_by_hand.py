@@ -1,7 +1,8 @@
-"""Follows a person who goes back with `edgek volume restore` and `edgek rollout undo`. It is pure.
+"""Recognises a manual rollback by `edgek volume restore` and `edgek rollout undo`. It is pure.
 
-The history notes the restore point whose snapshot a claim has got. A stopped service that then asks
-for that point's images gets them without an update, during which the newer ones would run.
+The history records the restore point whose snapshot a claim was restored to. A stopped service that
+then asks for that point's images gets them without an update, during which the newer ones would
+run.
 """
 
 from __future__ import annotations
@@ -23,33 +24,35 @@ from edgek.projects.updates.records import overtaken, services, versions
 MARK = f"{records.PREFIX}restored-by-hand"  # on a history: the name of the restore point
 
 
-def note(point: ObjectKey, snapshot: Snapshot) -> tuple[Write, ...]:
-    """Return the write which notes that a claim gets its snapshot of this name, if that is part
-    of a restore point."""
+def record_restore(point: ObjectKey, snapshot: Snapshot) -> tuple[Write, ...]:
+    """Return the write that records a claim's restore to this snapshot, if the snapshot is part of
+    a restore point."""
     own = history.of(point.namespace, snapshot)
     if own is None:
         return ()
     restored = snapshot.get(RestorePoint, point.namespace, point.name)
     noted = edit(own, with_annotations(own, {MARK: point.name if restored else None}))
-    return noted + overtaken.put_back(own, restored) if restored else noted
+    return noted + overtaken.restore_marks(own, restored) if restored else noted
 
 
-def goes_back(workload: Workload, snapshot: Snapshot) -> bool:
-    """Return whether the workload asks for the noted point's images in place of others."""
+def wants_restored_images(workload: Workload, snapshot: Snapshot) -> bool:
+    """Return whether the workload asks for the restored point's images, but last ran others."""
     was_other = _differs(workload, history.running(workload, snapshot), snapshot)
     return was_other and not _differs(workload, wanted(workload), snapshot)
 
 
-def follow(workload: Workload, snapshot: Snapshot, now: float, me: str) -> tuple[Write, ...]:
+def accept_rollback(
+    workload: Workload, snapshot: Snapshot, now: float, me: str
+) -> tuple[Write, ...]:
     """Return the writes that make the wanted template good, and undo the images that last ran."""
     back = wanted(workload)
     change = (workload, back, history.running(workload, snapshot))
-    marks = versions.roll_back(workload.key.namespace, [change], snapshot)
+    marks = versions.mark_undone(workload.key.namespace, [change], snapshot)
     return *marks, *services.record_good(workload, back, now, me)
 
 
 def forget_if_outdated(own: ProjectHistory, snapshot: Snapshot) -> tuple[Write, ...]:
-    """Return the write that removes the note once an image that the point lacks is running."""
+    """Return the write that forgets the restored point once an image that it lacks is running."""
     if MARK not in own.metadata.annotations:
         return ()
     for workload in updatable(snapshot, own.key.namespace):
@@ -62,7 +65,7 @@ def forget_if_outdated(own: ProjectHistory, snapshot: Snapshot) -> tuple[Write, 
 
 
 def _differs(workload: Workload, template: PodTemplateSpec, snapshot: Snapshot) -> bool:
-    """Return whether a point is noted at which the workload had other images than the template."""
+    """Return whether a restored point is recorded at which the workload had other images."""
     namespace = workload.key.namespace
     own = history.of(namespace, snapshot)
     name = own.metadata.annotations.get(MARK, "") if own else ""

@@ -1,9 +1,10 @@
 """Saves what a template gets from ConfigMaps and Secrets, and says when a pod uses those copies.
 
-Values are saved while the spec has the template and a ready pod runs on them. They must have stood
-for a moment, because an apply writes them before the template that they belong to. A change that
-makes no new template is saved once the pods have had it for a probation. A Compose service
-with restore points and no rollback policy saves its file's values at once. The functions are pure.
+Values are saved while the spec has the template and a ready pod runs on them. They must have been
+unchanged for a moment, because an apply writes them before the template that they belong to. A
+change that makes no new template is saved once the pods have had it for a probation. A Compose
+service with restore points and no rollback policy saves its file's values at once. The functions
+are pure.
 """
 
 from __future__ import annotations
@@ -51,7 +52,7 @@ def step(workload: Workload, snapshot: Snapshot, now: float, me: str) -> Result:
     own = history.of(workload.key.namespace, snapshot)
     if own and is_busy(own):  # A restore's copies arrive before the records that need them.
         return DONE
-    for urgent in (_hand_over, _save_applied, _save_restored):
+    for urgent in (_transfer_to_history, _save_applied, _save_restored):
         if writes := tuple(urgent(workload, snapshot)):
             return Result(writes)
     saves = is_saving(workload, snapshot)
@@ -60,12 +61,12 @@ def step(workload: Workload, snapshot: Snapshot, now: float, me: str) -> Result:
         if snapshot.presence.back or snapshot.presence.starting:  # It may not know of a need yet.
             return Result(requeue_after_s=BACK_S)
         return Result(tuple(map(delete, surplus)))
-    due, needed_s = _due(workload, snapshot) if saves else ([], 0.0)
+    due, needed_s = _objects_to_save(workload, snapshot) if saves else ([], 0.0)
     if not due:
         return Result(edit(workload, with_annotations(workload, {mine: None})))
     metas = (obj.metadata for obj in map(snapshot.find, due) if obj)
     versions = [(meta.uid, meta.generation) for meta in metas]  # Viewers can read the note.
-    digest = short_hash(probation.identity(wanted(workload)), due, versions, length=10)
+    digest = short_hash(probation.template_id(wanted(workload)), due, versions, length=10)
     noted, _, since = workload.metadata.annotations.get(mine, "").partition(" ")
     if noted != digest or float(since) > now:
         return Result(edit(workload, with_annotations(workload, {mine: f"{digest} {now}"})))
@@ -98,29 +99,35 @@ def for_pod(
 ) -> dict[ObjectKey, saved_config.Values]:
     """Return the saved ConfigMaps and Secrets that the pod reads in place of the current ones."""
     template = _template_of(pod, workload, snapshot)
-    copies = in_force(workload, template, snapshot) if template else {}
+    copies = copies_in_use(workload, template, snapshot) if template else {}
     return {key: saved_config.original(copy) for key, copy in copies.items()}
 
 
-def may_be_late(pod: Pod, workload: Workload, snapshot: Snapshot) -> bool:
+def may_lack_copies(pod: Pod, workload: Workload, snapshot: Snapshot) -> bool:
     """Return whether the pod may have copies that this node, which is catching up, still lacks."""
     template = _template_of(pod, workload, snapshot) if is_saving(workload, snapshot) else None
-    return bool(template and _is_left(workload, template) and unsaved(workload, template, snapshot))
+    return bool(
+        template and _is_superseded(workload, template) and unsaved(workload, template, snapshot)
+    )
 
 
-def in_force(
+def copies_in_use(
     workload: Workload, template: PodTemplateSpec, snapshot: Snapshot
 ) -> dict[ObjectKey, Secret]:
     """Return the copies that the template's pods use."""
     copies = _copies(workload.key, template, snapshot)
-    is_left = _is_left(workload, template)
-    return {k: copy for k, copy in copies.items() if is_left or _is_tied(workload, k, snapshot)}
+    is_left = _is_superseded(workload, template)
+    return {
+        k: copy
+        for k, copy in copies.items()
+        if is_left or _changes_with_template(workload, k, snapshot)
+    }
 
 
 def differs(copy: Secret, snapshot: Snapshot) -> bool:
     """Return whether the stored ConfigMap or Secret has changed since this copy was saved."""
     template, key = saved_config.source_of(copy)
-    return _filled(copy, template, key, _stored(key, snapshot)) != copy
+    return _with_values(copy, template, key, _stored(key, snapshot)) != copy
 
 
 def unsaved(workload: Workload, template: PodTemplateSpec, snapshot: Snapshot) -> list[ObjectKey]:
@@ -137,13 +144,13 @@ def _used(workload: ObjectKey, template: PodTemplateSpec, snapshot: Snapshot) ->
     return [key for key, obj in found if not (obj and ISSUED_FOR in obj.metadata.annotations)]
 
 
-def _is_left(workload: Workload, template: PodTemplateSpec) -> bool:
+def _is_superseded(workload: Workload, template: PodTemplateSpec) -> bool:
     """Return whether the stored values belong to another template, or to a failed update."""
-    is_wanted = probation.identity(template) == probation.identity(wanted(workload))
+    is_wanted = probation.template_id(template) == probation.template_id(wanted(workload))
     return not is_wanted or _state(workload) == ROLLED_BACK
 
 
-def _is_tied(workload: Workload, key: ObjectKey, snapshot: Snapshot) -> bool:
+def _changes_with_template(workload: Workload, key: ObjectKey, snapshot: Snapshot) -> bool:
     """Return whether a change of the object comes with a new template that is on probation."""
     if history.takes_points(workload, snapshot) and not _has_group_rule(workload, snapshot):
         return False
@@ -154,8 +161,9 @@ def _is_tied(workload: Workload, key: ObjectKey, snapshot: Snapshot) -> bool:
 
 
 def _save_applied(workload: Workload, snapshot: Snapshot) -> Iterator[Write]:
-    """Yield the copies of what came with a service's template in one apply, which may be deleted or
-    updated before it has been ready. An edit that passed a waiting update is in the good one."""
+    """Yield the writes that save the values applied with a service's template at once, since it may
+    be deleted or updated before it is ready. An edit made while an update waits is in the good
+    one."""
     if not history.takes_points(workload, snapshot) or _state(workload) == ROLLED_BACK:
         return
     template = history.running(workload, snapshot)
@@ -165,7 +173,7 @@ def _save_applied(workload: Workload, snapshot: Snapshot) -> Iterator[Write]:
     ):
         stored = filter(None, map(snapshot.find, unsaved(workload, template, snapshot)))
         values = {obj.key: _stored(obj.key, snapshot) for obj in stored if compose_name(obj)}
-        yield from keep(values, workload.key, template, snapshot, Room(snapshot))
+        yield from save_values(values, workload.key, template, snapshot, Room(snapshot))
 
 
 def _has_stored_values(workload: Workload, template: PodTemplateSpec) -> bool:
@@ -175,18 +183,18 @@ def _has_stored_values(workload: Workload, template: PodTemplateSpec) -> bool:
 
 
 def _save_restored(workload: Workload, snapshot: Snapshot) -> Iterator[Write]:
-    """Yield the copies that a restored workload lacks, from its restore point. A node that had not
-    heard of the restore may have removed them."""
+    """Yield the writes that recreate a restored workload's missing copies from its restore point. A
+    node that had not heard of the restore may have removed them."""
     update = update_of(workload)
     group = update.group if update and update.state == ROLLED_BACK else None
     if update and update.good and group and group.purpose == RESTORE:
         lacking = unsaved(workload, update.good, snapshot)
         of_target = of_point(workload.key, group.snapshot, snapshot)
         values = {key: of_target[key] for key in lacking if key in of_target}
-        yield from keep(values, workload.key, update.good, snapshot, Room(snapshot))
+        yield from save_values(values, workload.key, update.good, snapshot, Room(snapshot))
 
 
-def _due(workload: Workload, snapshot: Snapshot) -> tuple[list[ObjectKey], float]:
+def _objects_to_save(workload: Workload, snapshot: Snapshot) -> tuple[list[ObjectKey], float]:
     """Return the objects to save for the wanted template, and for how long they must not change."""
     template = wanted(workload)
     state = _state(workload)
@@ -206,7 +214,7 @@ def _due(workload: Workload, snapshot: Snapshot) -> tuple[list[ObjectKey], float
     if new:
         return new, QUIET_S
     copies = _copies(workload.key, template, snapshot) if pods and state == PASSED else {}
-    free = (key for key in sorted(copies) if not _is_tied(workload, key, snapshot))
+    free = (key for key in sorted(copies) if not _changes_with_template(workload, key, snapshot))
     rule = probation.rule_of(workload, snapshot)
     needed_s = max(QUIET_S, rule.probation.seconds if rule and rule.probation else 0)
     return [key for key in free if runs_on(key) and differs(copies[key], snapshot)], needed_s
@@ -215,10 +223,10 @@ def _due(workload: Workload, snapshot: Snapshot) -> tuple[list[ObjectKey], float
 def _save(workload: Workload, due: list[ObjectKey], snapshot: Snapshot) -> Iterator[Write]:
     """Yield the writes that create or refresh the copies of the `due` objects."""
     values = {key: _stored(key, snapshot) for key in due}
-    return keep(values, workload.key, wanted(workload), snapshot, Room(snapshot))
+    return save_values(values, workload.key, wanted(workload), snapshot, Room(snapshot))
 
 
-def keep(
+def save_values(
     values: ValuesByKey,
     workload: ObjectKey,
     template: PodTemplateSpec,
@@ -228,23 +236,23 @@ def keep(
 ) -> Iterator[Write]:
     """Yield the writes that save these values for a workload's template, or for a restore point.
 
-    A copy that a quota has no room for is left out, so that the workload is not held up."""
+    A copy that would exceed a quota is left out, so that the workload is not held up."""
     owner = snapshot.find(workload)
     if point or owner is None or history.takes_points(owner, snapshot):
         owner = history.of(workload.namespace, snapshot)
     if owner is None:
         return
-    identity = probation.identity(template)
+    identity = probation.template_id(template)
     copies = {} if point else _copies(workload, template, snapshot)
     scope = (workload, point) if isinstance(owner, ProjectHistory) else ()
     for key, value in values.items():
         if key in copies:
-            yield from edit(copies[key], _filled(copies[key], identity, key, value))
+            yield from edit(copies[key], _with_values(copies[key], identity, key, value))
             continue
         name = short_hash(owner.metadata.uid, identity, key, *scope, length=12)
         meta = ObjectMeta(name=saved_config.NAME_PREFIX + name, namespace=key.namespace)
-        empty = _given_to(owner, Secret(metadata=meta, type="Opaque"), workload, point)
-        new = _filled(empty, identity, key, value)
+        empty = _with_owner(owner, Secret(metadata=meta, type="Opaque"), workload, point)
+        new = _with_values(empty, identity, key, value)
         if snapshot.find(new.key) is None and room.take(new) is None:
             yield create(new)
 
@@ -254,7 +262,7 @@ def values_of(key: ObjectKey, template: PodTemplateSpec, snapshot: Snapshot) -> 
     workload = snapshot.find(key)
     if not isinstance(workload, Workload):
         return _originals(_copies(key, template, snapshot).values())
-    saved = _originals(in_force(workload, template, snapshot).values())
+    saved = _originals(copies_in_use(workload, template, snapshot).values())
     if not _has_stored_values(workload, template):
         return saved
     last = _originals(_copies(key, template, snapshot).values())  # for those that were deleted
@@ -293,15 +301,15 @@ def remove_orphans(own: ProjectHistory, snapshot: Snapshot) -> Iterator[Write]:
             yield delete(copy)
 
 
-def _hand_over(workload: Workload, snapshot: Snapshot) -> Iterator[Write]:
+def _transfer_to_history(workload: Workload, snapshot: Snapshot) -> Iterator[Write]:
     """Yield the writes that give a service's copies to the history, so that they outlast it."""
     own = history.of(workload.key.namespace, snapshot)
     if own and history.takes_points(workload, snapshot):
         for copy in _owned_by(workload, snapshot):
-            yield from edit(copy, _given_to(own, copy, workload.key, ""))
+            yield from edit(copy, _with_owner(own, copy, workload.key, ""))
 
 
-def _given_to(owner: Object, copy: Secret, workload: ObjectKey, point: str) -> Secret:
+def _with_owner(owner: Object, copy: Secret, workload: ObjectKey, point: str) -> Secret:
     """Return the copy with this owner. A history's copy also names its workload and its point."""
     if isinstance(owner, ProjectHistory):
         title = f"{workload.kind} {workload.name}"
@@ -311,7 +319,9 @@ def _given_to(owner: Object, copy: Secret, workload: ObjectKey, point: str) -> S
     return evolve(copy, metadata=evolve(copy.metadata, owner_references=(controller_of(owner),)))
 
 
-def _filled(copy: Secret, template: str, key: ObjectKey, values: saved_config.Values) -> Secret:
+def _with_values(
+    copy: Secret, template: str, key: ObjectKey, values: saved_config.Values
+) -> Secret:
     """Return the copy with these values of the object at `key`."""
     record = saved_config.record_of(template, key, values)
     marked: Secret = with_annotations(copy, {saved_config.RECORD: record})
@@ -339,7 +349,7 @@ def _surplus(workload: Workload, snapshot: Snapshot, saves: bool) -> list[Secret
         revisions = probation.revisions(workload, snapshot)
         needed += (template for template, pods in revisions if any(map(podstate.is_active, pods)))
         needed.append(wanted(workload))
-    hashes = set(map(probation.identity, needed))
+    hashes = set(map(probation.template_id, needed))
     return [
         copy
         for copy in _owned(workload.key, snapshot)
@@ -351,7 +361,7 @@ def _copies(
     workload: ObjectKey, template: PodTemplateSpec, snapshot: Snapshot
 ) -> dict[ObjectKey, Secret]:
     """Return the copies that were saved for this template, by the keys of their originals."""
-    identity = probation.identity(template)
+    identity = probation.template_id(template)
     copies = {}
     for copy in _owned(workload, snapshot):
         saved_for, original = saved_config.source_of(copy)
@@ -361,7 +371,7 @@ def _copies(
 
 
 def _owned(workload: ObjectKey, snapshot: Snapshot) -> list[Secret]:
-    """Return all of the workload's saved copies, but for those of restore points."""
+    """Return all of the workload's saved copies, except those of restore points."""
     return [*_owned_by(snapshot.find(workload), snapshot), *_in_history(workload, "", snapshot)]
 
 

@@ -1,6 +1,6 @@
 """Keeps the good template of a Compose service that takes restore points. The functions are pure.
 
-Such a service always has an update record, whose good template the data belongs to. An edit that
+Such a service always has an update record, whose good template matches the data. An edit that
 changes no image becomes that template at once. A service that is created again gets its records
 from the history, where `history_keeper.py` has put them.
 """
@@ -29,10 +29,12 @@ from edgek.util.classes import evolve
 BEFORE_SWITCH = (WAITING, FETCHING, STOPPING)
 
 
-def take_up(workload: Workload, snapshot: Snapshot, now: float, me: str) -> tuple[Write, ...]:
+def init_good_template(
+    workload: Workload, snapshot: Snapshot, now: float, me: str
+) -> tuple[Write, ...]:
     """Return the writes that give a service its first good template, if one is known by now."""
     own = history.of(workload.key.namespace, snapshot)
-    entry = history.entry_to_take_up(workload, snapshot)
+    entry = history.inherited_entry(workload, snapshot)
     if own is None or entry is None:
         update = update_of(workload)
         is_due = (update is None or update.state == OFF) and not rollback_of(workload, snapshot)
@@ -52,7 +54,7 @@ def take_up(workload: Workload, snapshot: Snapshot, now: float, me: str) -> tupl
 def awaits_history(workload: Workload, snapshot: Snapshot) -> bool:
     """Return whether a service that was created again must wait, because the hosts with its
     project's data may have updated or restored that without this node's knowledge."""
-    entry = history.entry_to_take_up(workload, snapshot)
+    entry = history.inherited_entry(workload, snapshot)
     if entry is None or entry.uid == workload.metadata.uid:
         return False
     presence = snapshot.presence
@@ -74,7 +76,7 @@ def is_plain_edit(workload: Workload, snapshot: Snapshot) -> bool:
     return rollback_of(workload, snapshot) is None
 
 
-def is_returning(workload: Workload, snapshot: Snapshot) -> bool:
+def is_awaiting_first_pod(workload: Workload, snapshot: Snapshot) -> bool:
     """Return whether the service was created again or started, and has made no pod since."""
     if not history.entry_of(workload.key, snapshot):
         return False
@@ -94,7 +96,7 @@ def _is_starting(workload: Workload, snapshot: Snapshot) -> bool:
 def record_good(
     workload: Workload, good: PodTemplateSpec, now: float, me: str
 ) -> tuple[Write, ...]:
-    """Return the write of a record by which the data belongs to this template."""
+    """Return the write that records this template as the good one, which matches the data."""
     last = update_of(workload)
     number = last.number + 1 if last else 1
     if probation.is_same(good, wanted(workload)):

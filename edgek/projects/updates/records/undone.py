@@ -1,4 +1,4 @@
-"""Keeps undone images off a project's data, whatever its specs name. The functions are pure.
+"""Keeps rolled-back images from running on a project's data, whatever its specs name. It is pure.
 
 A workload that is rolled back runs its good template as a whole. Once it is edited, its record of
 digests gets the running image in place of each undone one, so the edit applies to that image.
@@ -60,9 +60,9 @@ def is_wanted(workload: Workload, snapshot: Snapshot) -> bool:
     return any(named.image.image in names for named in named_by(workload, snapshot))
 
 
-def kept_off(workload: Workload, snapshot: Snapshot, me: str) -> Workload:
-    """Return the workload with a record by which it wants no undone image. That is the workload
-    itself if no change is due."""
+def without_undone_images(workload: Workload, snapshot: Snapshot, me: str) -> Workload:
+    """Return the workload with a record of digests that replaces each undone image, or the workload
+    itself if nothing changes."""
     if history.of(workload.key.namespace, snapshot) is None:
         return without_failed_digests(workload, me)
     update = update_of(workload)
@@ -79,8 +79,8 @@ def kept_off(workload: Workload, snapshot: Snapshot, me: str) -> Workload:
 
 
 def retry(workload: Workload, snapshot: Snapshot, me: str) -> tuple[Write, ...]:
-    """Return the writes that release the undone images of the workload and of those that update
-    with it, if a person has asked for a retry."""
+    """Return the writes that allow the undone images of the workload and of those that update with
+    it again, if a person has asked for a retry."""
     own = history.of(workload.key.namespace, snapshot)
     if own is None or not _is_retried(workload):
         return ()
@@ -97,7 +97,7 @@ def retry(workload: Workload, snapshot: Snapshot, me: str) -> tuple[Write, ...]:
                 new = digests.taken(new, failed, me)
         asked = history.images_in(wanted(new), digests.record_of(new))
         asked += tuple(_next_images(new, snapshot))
-        released = history.without(released, history.UNDONE, asked)
+        released = history.without_images(released, history.UNDONE, asked)
         writes += edit(member, new, expected=True)
     return *edit(own, released), *writes
 

@@ -52,7 +52,9 @@ class PutBack:
     writes: tuple[Write, ...]
 
 
-def begin(namespace: str, snapshot: Snapshot, first: Iterable[str] = ()) -> tuple[Write, ...]:
+def create_history(
+    namespace: str, snapshot: Snapshot, first: Iterable[str] = ()
+) -> tuple[Write, ...]:
     """Return the writes that create the project's history from what has run, unless it has one.
     `first` names the images that may start without a restore point."""
     if history.of(namespace, snapshot):
@@ -64,7 +66,7 @@ def begin(namespace: str, snapshot: Snapshot, first: Iterable[str] = ()) -> tupl
         if good := good_template(workload, snapshot):
             entries.append(version_of(workload, good))
             values = saved_config.values_of(workload.key, good, snapshot)
-            copies += saved_config.keep(values, workload.key, good, snapshot, room)
+            copies += saved_config.save_values(values, workload.key, good, snapshot, room)
     new = ProjectHistory(
         metadata=ObjectMeta(name=HISTORY, namespace=namespace),
         spec=ProjectHistorySpec(workloads=tuple(entries)),
@@ -90,7 +92,7 @@ def good_template(workload: Workload, snapshot: Snapshot) -> PodTemplateSpec | N
 
 
 def images_of(workload: Workload, template: PodTemplateSpec) -> tuple[ImageVersion, ...]:
-    """Return what the image names stand for in one of the workload's templates."""
+    """Return the digests and ids of the images in one of the workload's templates."""
     return history.images_in(template, digests.record_of(workload))
 
 
@@ -106,12 +108,12 @@ def version_of(workload: Workload, template: PodTemplateSpec) -> WorkloadVersion
 
 
 def present(namespace: str, snapshot: Snapshot) -> dict[ObjectKey, WorkloadVersion]:
-    """Return the versions that last had the project's data, also of services that are down."""
+    """Return the versions that last ran on the project's data, also of services that are down."""
     own = history.of(namespace, snapshot)
     entries = own.spec.workloads if own else ()
     versions = {entry.key_in(namespace): last_run(entry) for entry in entries}
     for workload in updatable(snapshot, namespace):
-        if not history.entry_to_take_up(workload, snapshot):
+        if not history.inherited_entry(workload, snapshot):
             versions[workload.key] = version_of(workload, history.running(workload, snapshot))
     return {key: _with_started_images(version, own) for key, version in sorted(versions.items())}
 
@@ -123,7 +125,7 @@ def capture(namespace: str, point: str, snapshot: Snapshot) -> Captured:
     room = Room(snapshot)
     for key, version in versions.items():
         values = saved_config.values_of(key, version.template, snapshot)
-        writes += saved_config.keep(values, key, version.template, snapshot, room, point)
+        writes += saved_config.save_values(values, key, version.template, snapshot, room, point)
     return Captured((*versions.values(), *_job_versions(namespace, snapshot)), tuple(writes))
 
 
@@ -133,16 +135,16 @@ def files_of(point: RestorePoint, snapshot: Snapshot) -> ProjectRecord | None:
 
 
 def put_back(point: RestorePoint, snapshot: Snapshot, me: str) -> PutBack:
-    """Return what gives the project the versions of a restore point.
+    """Return the workloads and writes that revert the project to the versions of a restore point.
 
-    Every image that this displaces becomes undone, and the point's own images stop being so."""
+    Every image that this replaces is marked as undone, and the point's own images are unmarked."""
     namespace = point.key.namespace
     before = present(namespace, snapshot)
     existing = {workload.key: workload for workload in updatable(snapshot, namespace)}
     workloads = dict[ObjectKey, Workload]()
     restored = dict[ObjectKey, WorkloadVersion]()
     other_values = set[ObjectKey]()
-    writes = list(saved_files.put_back(namespace, point.key.name, snapshot))
+    writes = list(saved_files.record_restore(namespace, point.key.name, snapshot))
     room = Room(snapshot)
     for version in point.spec.workloads:
         key = version.key_in(namespace)
@@ -158,15 +160,15 @@ def put_back(point: RestorePoint, snapshot: Snapshot, me: str) -> PutBack:
             if saved_config.any_changed(values, snapshot):
                 other_values.add(key)
         restored[key] = evolve(version, template=template, uid=before[key].uid)
-        writes += saved_config.keep(values, key, template, snapshot, room)
+        writes += saved_config.save_values(values, key, template, snapshot, room)
     if old := history.of(namespace, snapshot):
         displaced = [image for key in restored for image in before[key].images]
-        writes += edit(old, _rewound(old, point, restored, displaced))
+        writes += edit(old, _history_after_restore(old, point, restored, displaced))
     templates = {key: restored[key].template for key in workloads}
     return PutBack(workloads, templates, frozenset(other_values), tuple(writes))
 
 
-def roll_back(
+def mark_undone(
     namespace: str,
     members: Iterable[tuple[Workload, PodTemplateSpec, PodTemplateSpec]],
     snapshot: Snapshot,
@@ -194,7 +196,7 @@ def with_restart_of(workload: Workload, template: PodTemplateSpec) -> PodTemplat
 
 
 def pinned(record: Digests, template: PodTemplateSpec, images: Iterable[ImageVersion]) -> Digests:
-    """Return the record with which the template's tags stand for these images."""
+    """Return the record of digests that pins the template's tags to these images."""
     keys = digests.keys_of(template)
     stamp = digests.stamp_of(template)
     first = dict(record.first)
@@ -238,10 +240,10 @@ def _restored_digests(
     named = digests.keys_of(workload.template()).values()
     asked = {key: digest for key, digest in old.taken.items() if key in named}
     new = evolve(new, taken=new.taken | asked)
-    return evolve(new, failed=new.failed | _no_longer_asked(workload, new))
+    return evolve(new, failed=new.failed | _overwritten_digests(workload, new))
 
 
-def _no_longer_asked(workload: Workload, restored: Digests) -> dict[str, list[str]]:
+def _overwritten_digests(workload: Workload, restored: Digests) -> dict[str, list[str]]:
     """Return the digests that a pod pulled by itself, as after a restart, and that the restored
     record has overwritten. Nothing else would tell a retry which image to bring back."""
     after = digests.run_by(wanted(workload), restored)
@@ -249,22 +251,22 @@ def _no_longer_asked(workload: Workload, restored: Digests) -> dict[str, list[st
     return {image: own for image, own in before if set(own).isdisjoint(after.get(image, own))}
 
 
-def _rewound(
+def _history_after_restore(
     old: ProjectHistory,
     point: RestorePoint,
     restored: Mapping[ObjectKey, WorkloadVersion],
     displaced: Iterable[ImageVersion],
 ) -> ProjectHistory:
-    """Return the history of data that has gone back to the point."""
+    """Return the history as it must be once the data has been restored to the point."""
     images = [image for version in point.spec.workloads for image in version.images]
     images += (mark.new for mark in history.overtaken(point))
     later = [image for image in history.started(old) if not history.is_among(image, images)]
-    new = history.without(old, history.STARTED, later)
+    new = history.without_images(old, history.STARTED, later)
     new = history.with_started(new, (image for image in images if image.ids))
     names = {image.image for image in images if image.ids}
     displaced = [*displaced, *(image for image in later if image.image in names)]
     new = history.with_undone(new, (i for i in displaced if not history.is_among(i, images)))
-    new = history.without(new, history.UNDONE, images)
+    new = history.without_images(new, history.UNDONE, images)
     namespace = old.key.namespace
     entries = (restored.get(entry.key_in(namespace), entry) for entry in old.spec.workloads)
     return evolve(new, spec=evolve(new.spec, workloads=tuple(entries)))
@@ -281,7 +283,8 @@ def last_run(entry: WorkloadVersion) -> WorkloadVersion:
 
 
 def _with_started_images(version: WorkloadVersion, own: ProjectHistory | None) -> WorkloadVersion:
-    """Return the version with what nodes have started for each image that has no digest."""
+    """Return the version with each image that has no digest replaced by the one that nodes
+    started."""
     started = {image.image: image for image in history.started(own)} if own else {}
     images = (i if i.digests else started.get(i.image, i) for i in version.images)
     return evolve(version, images=tuple(images))

@@ -1,4 +1,4 @@
-"""Finds the workloads that follow their tags, and records their offers. The functions are pure."""
+"""Finds the workloads that follow their tags, and records the newer images on offer. It is pure."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def record(workload: Workload, changes: Mapping[str, Offer], node: str) -> tuple
     return edit(workload, with_annotations(workload, {annotation: offers.text(workload, new)}))
 
 
-def listed(entries: Iterable[tuple[str, Offer]]) -> str:
+def describe(entries: Iterable[tuple[str, Offer]]) -> str:
     """Name images with their offered versions, as in "postgres:17 (17.2), web (1.4 to 1.5)"."""
     names = set()
     for image, offer in entries:

@@ -43,7 +43,7 @@ class Decision:
     remedy: str = ""  # if a person must act
 
 
-def guarding_history(pod: Pod, container: str, snapshot: Snapshot) -> ProjectHistory | None:
+def history_to_check(pod: Pod, container: str, snapshot: Snapshot) -> ProjectHistory | None:
     """Return the project's history if the container can change a Compose project's data.
 
     A service without volumes can too, since it may migrate another service's database."""
@@ -88,7 +88,7 @@ def decide(
     if mark is None:
         if ImageVersion(image=image.image) in history.started(project):
             return start  # A new project's first start. Unrecorded, it would let any image pass.
-        if history.is_among(image, _known_to_data(project, snapshot)):
+        if history.is_among(image, _images_run_on_data(project, snapshot)):
             return Decision()
     covered = coverage.of(namespace, snapshot)
     if not covered.claims:
@@ -107,23 +107,25 @@ def decide(
     return decision if decision.reason else evolve(decision, writes=decision.writes + marking)
 
 
-def stand_in(image: ImageVersion, project: ProjectHistory, *, is_job: bool) -> ImageVersion | None:
-    """Return the data's own image of the same name, if the one that the name now means is undone.
+def substitute_for(
+    image: ImageVersion, project: ProjectHistory, *, is_job: bool
+) -> ImageVersion | None:
+    """Return the image that last ran on the data under this name, if the name's image is undone.
 
     A Job may also get a service's image with another tag, as a migration must after a rollback."""
     if not history.is_undone(project, image):
         return None
-    of_service = history.stand_in(project, image.image) if is_job else None
-    namesakes = (other for other in _identified(project) if other.image == image.image)
+    of_service = history.substitute_for(project, image.image) if is_job else None
+    namesakes = (other for other in _identified_images(project) if other.image == image.image)
     candidates = filter(None, (*namesakes, of_service))
     return next((other for other in candidates if not history.is_undone(project, other)), None)
 
 
-def note_running(
+def record_running(
     image: ImageVersion, project: ProjectHistory, snapshot: Snapshot
 ) -> tuple[Write, ...]:
     """Return the write that records a running image which started before the history began."""
-    known = _identified(project)
+    known = _identified_images(project)
     has_name = any(other.image == image.image for other in history.started(project) if other.ids)
     if has_name or history.is_among(image, known) or history.is_undone(project, image):
         return ()
@@ -132,14 +134,14 @@ def note_running(
     return history.record_start(project, image)
 
 
-def _identified(project: ProjectHistory) -> list[ImageVersion]:
-    """Return the images that have run on the data, without those of which only a name is known."""
+def _identified_images(project: ProjectHistory) -> list[ImageVersion]:
+    """Return the images that have run on the data, and whose digest or id is known."""
     of_services = (image for entry in project.spec.workloads for image in entry.images)
     ran = (*history.started(project), *of_services)
     return [image for image in ran if image.digests or image.ids]
 
 
-def _known_to_data(project: ProjectHistory, snapshot: Snapshot) -> list[ImageVersion]:
+def _images_run_on_data(project: ProjectHistory, snapshot: Snapshot) -> list[ImageVersion]:
     """Return the identified images, without those that were only pulled for an added service.
 
     Such a service records its digest before its first start, and its image's id only after it."""
@@ -148,7 +150,7 @@ def _known_to_data(project: ProjectHistory, snapshot: Snapshot) -> list[ImageVer
         pull = None if image.ids else pulled.latest(project.key.namespace, image.image, snapshot)
         return pull is not None and history.is_same(pull, image)
 
-    return [image for image in _identified(project) if not is_only_pulled(image)]
+    return [image for image in _identified_images(project) if not is_only_pulled(image)]
 
 
 def _point_for(
@@ -187,7 +189,9 @@ def _is_edited_file(image: ImageVersion, project: ProjectHistory, snapshot: Snap
     """Return whether a person has newly named the image, in a project without a rollback policy.
     Such an image starts even if no point can be taken."""
     policies = snapshot.list(WorkloadPolicy, project.key.namespace)
-    is_new_name = all(other.image != image.image for other in _known_to_data(project, snapshot))
+    is_new_name = all(
+        other.image != image.image for other in _images_run_on_data(project, snapshot)
+    )
     return is_new_name and not any(policy.spec.rollback for policy in policies)
 
 
@@ -200,7 +204,7 @@ def _await_point(
     *,
     goes_ahead: bool,
 ) -> Decision:
-    """Ask for a point or wait for it. With `goes_ahead`, the image starts if none can be taken."""
+    """Request a point or wait for it. With `goes_ahead`, the image starts if none can be taken."""
     own_id = _request_id(pod, image)
     awaited_id = next((r.id for r in open_requests(project) if r.next_images), own_id)
     state = point_requests.state_of(pod.key.namespace, awaited_id, snapshot)

@@ -1,4 +1,4 @@
-"""What an apply adds for the histories of its Compose projects. The functions are pure."""
+"""Computes what an apply adds to the histories of its Compose projects. The functions are pure."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def writes(
     A project without data needs no point for the images of its applied services, nor for
     `first_images`, which are those of the services that `compose run` does not apply yet. Nor does
     one that comes from Docker, where the same images have run on the data, which is still there."""
-    if not keeps_histories(snapshot, config):
+    if not supports_histories(snapshot, config):
         return []
     services = list(_services(applied))
     added = list[Write]()
@@ -66,14 +66,14 @@ def writes(
         own = (service.template() for service in services if service.key.namespace == project)
         first = {name for template in own for name in digests.names_in(template)}
         first.update(first_images)
-        needs_point = has_data and not _is_taken_over(project, applied)
-        added += versions.begin(project, snapshot, () if needs_point else sorted(first))
+        needs_point = has_data and not _is_adoption(project, applied)
+        added += versions.create_history(project, snapshot, () if needs_point else sorted(first))
         if any(write.key == project_record.key_of(project) for write in applied):
-            added += saved_files.before_change(project, snapshot)
+            added += saved_files.save_before_apply(project, snapshot)
     return added
 
 
-def _is_taken_over(project: str, applied: Sequence[Write]) -> bool:
+def _is_adoption(project: str, applied: Sequence[Write]) -> bool:
     """Return whether an apply is the one with which `edgek adopt` starts a project."""
     return any(
         project_record.ADOPTION in (write.doc["metadata"].get("annotations") or ())
@@ -82,7 +82,7 @@ def _is_taken_over(project: str, applied: Sequence[Write]) -> bool:
     )
 
 
-def keeps_histories(snapshot: Snapshot, config: Config) -> bool:
+def supports_histories(snapshot: Snapshot, config: Config) -> bool:
     """Return whether every member is known to have the feature level of a ProjectHistory."""
     is_unlisted = config.joined and snapshot.get(Member, "", config.node_name) is None
     return not (is_unlisted or levels.lacking(LEVEL, snapshot.list(Member), config.node_name))
@@ -98,8 +98,8 @@ def warnings(
         entry = versions.present(service.key.namespace, snapshot).get(service.key)
         if own is None or entry is None:
             continue
-        if point_name := _point_rewound_to(service, snapshot, now):
-            caveat = empty_points.caveat(service.key.namespace, point_name, snapshot)
+        if point_name := _rollback_point(service, snapshot, now):
+            caveat = empty_points.restore_warning(service.key.namespace, point_name, snapshot)
             yield (
                 f"{service.key.name}: the old version is back during the probation of the new one, "
                 f"so the data is rewound to {point_name}{caveat}; the present is saved first, and "
@@ -131,7 +131,7 @@ def warnings(
             elif runs in unstarted:
                 continue
             elif point := _last_point_with(name, service, snapshot):
-                caveat = empty_points.caveat(point.key.namespace, point.key.name, snapshot)
+                caveat = empty_points.restore_warning(point.key.namespace, point.key.name, snapshot)
                 yield (
                     f"{container.name}: {name} is an earlier version, and may not understand the "
                     f"data of {runs}; to take the data back too, run "
@@ -152,14 +152,14 @@ def stays_undone(service: Workload, snapshot: Snapshot) -> bool:
     return probation.is_current(update, asked)
 
 
-def _point_rewound_to(service: Workload, snapshot: Snapshot, now: float) -> str:
+def _rollback_point(service: Workload, snapshot: Snapshot, now: float) -> str:
     """Return the name of the point to which applying the service rolls its project back, or ""."""
     stored = snapshot.get(type(service), service.key.namespace, service.key.name)
     attempt = rewind_limits.attempt_of(stored, snapshot) if stored else None
     if not (attempt and attempt.group.purpose and attempt.group.claims):
         return ""
     part = next((it for it in attempt.parts if it.workload.key == service.key), None)
-    if part is None or not part.is_tag_put_back(service.template()):
+    if part is None or not part.is_tag_reverted(service.template()):
         return ""
     if tried_versions.keeps_data(part, attempt, snapshot, now):
         return ""
@@ -176,7 +176,7 @@ def _services(applied: Iterable[Write]) -> Iterator[Workload]:
 
 
 def _last_point_with(image: str, service: Workload, snapshot: Snapshot) -> RestorePoint | None:
-    """Return the newest point at which the service ran the image, of data that was kept."""
+    """Return the newest point at which the service ran the image, except those before a restore."""
     namespace = service.key.namespace
     points = [
         point

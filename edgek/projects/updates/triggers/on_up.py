@@ -29,7 +29,7 @@ def with_next_images(
 
     `service` is as the apply leaves it. `warn` is told of each image that stays undone."""
     own = history.of(service.key.namespace, snapshot)
-    entry = history.entry_to_take_up(service, snapshot)
+    entry = history.inherited_entry(service, snapshot)
     known = service
     if own and entry and entry.uid != service.metadata.uid:
         known = digests.with_record(service, services.digests_from(entry, own, service), node)
@@ -49,7 +49,7 @@ def with_next_images(
     if not on_apply.stays_undone(service, snapshot):  # Every apply warns of that.
         for name in undone:
             warn(_undone_warning(service, name))
-    updated = imports.taken(known, snapshot, node)
+    updated = imports.with_newest_imports(known, snapshot, node)
     if due:
         updated = digests.taken(updated, due, node)
     return service if updated is known else updated

@@ -15,13 +15,13 @@ from edgek.api.stored.update_record import OFF, PASSED, group_of, update_of, wan
 from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.policies import policy_for, rollback_of, takes_points
-from edgek.projects.updates.probation import identity, pods_of, stored_templates
+from edgek.projects.updates.probation import pods_of, stored_templates, template_id
 
 OLD_MAX = 10  # entries that no template needs any more: for an undo, and to remove their images
 Ran = Mapping[str, tuple[str, Sequence[str]]]  # by image as written: its id and its digests
 
 
-def noted(
+def with_pod_digests(
     workload: Workload,
     pod: Pod,
     ran: Ran,
@@ -31,7 +31,7 @@ def noted(
     labels: Mapping[str, str] | None = None,
 ) -> Workload:
     """Return the workload with the digests and image ids that this pod ran added to its record. A
-    tag that was never updated is released when no policy keeps it any more. `labels` has the
+    tag that was never updated is unpinned when no policy pins it any more. `labels` has the
     versions of the host's images, by id."""
     old = digests.record_of(workload)
     annotations = workload.metadata.annotations
@@ -77,11 +77,13 @@ def noted(
 def _restorable(workload: Workload, snapshot: Snapshot) -> list[PodTemplateSpec]:
     """Return the earlier templates that an undo can bring back together with their data.
 
-    They keep their digests, because their tags may mean other images by then."""
+    They keep their digests, because their tags may refer to other images by then."""
     if group := group_of(workload):
         stored = stored_templates(workload, snapshot)
         return [
-            each for each in stored if f"{workload.metadata.uid} {identity(each)}" in group.earlier
+            each
+            for each in stored
+            if f"{workload.metadata.uid} {template_id(each)}" in group.earlier
         ]
     rule = rollback_of(workload, snapshot)
     return stored_templates(workload, snapshot) if rule and rule.data == RESTORE else []

@@ -39,7 +39,7 @@ SLEEP_MAX_S = 900.0  # The clock may be set meanwhile.
 
 
 class Rounds:
-    """One node's view. Times are seconds since the epoch."""
+    """One node's schedule of tag checks and updates. Times are seconds since the epoch."""
 
     def __init__(self, node: str, cluster: str) -> None:
         self._node = node
@@ -56,7 +56,7 @@ class Rounds:
         leads = _leads(by_policy, snapshot)
         old = self._due
         to_check = []
-        times = {rule: self._next(rule, now) for rule in {rule for _, rule in followed}}
+        times = {rule: self._next_check_at(rule, now) for rule in {rule for _, rule in followed}}
         self._due = {}
         for workload, rule in followed:
             at = min(old.get((workload.key, rule), math.inf), times[rule])
@@ -90,13 +90,13 @@ class Rounds:
         return min((now + pause_s, *times)) if self._due else math.inf
 
     def act(self, snapshot: Snapshot, now: float) -> Result:
-        """Return one commit: what became of an update, or else the beginning of the next one."""
+        """Return one commit that records the outcome of an update, or else begins the next one."""
         by_policy = followed_tags.by_policy(snapshot)
         is_busy = self._is_busy(snapshot, now)
         if not _leads(by_policy, snapshot):
             return DONE
         for key, followers in by_policy.items():
-            result = _outcome(snapshot.find(key), followers, snapshot, self._node)
+            result = _record_outcome(snapshot.find(key), followers, snapshot, self._node)
             if result.writes:
                 return result
         if is_busy or not home.prevails(snapshot):
@@ -104,13 +104,13 @@ class Rounds:
         for followers in by_policy.values():
             keys = {workload.key for workload, _ in followers}
             if keys & self._confirmed and not keys & self._failures.keys():
-                result = self._take(followers, snapshot, now)
+                result = self._start_update(followers, snapshot, now)
                 if result.writes:
                     return result
                 self._confirmed -= keys
         return DONE
 
-    def _take(self, followers: list[Follower], snapshot: Snapshot, now: float) -> Result:
+    def _start_update(self, followers: list[Follower], snapshot: Snapshot, now: float) -> Result:
         """Start an update to the offered images that are old enough, or record why not. A digest
         that was taken once is not taken again, also after a person has undone it."""
         due: dict[ObjectKey, dict[str, Offer]] = {}
@@ -146,7 +146,7 @@ class Rounds:
                 self._busy[attempt] = old.get(attempt, now + limit_s)
         return any(now < until for until in self._busy.values())
 
-    def _next(self, rule: PolicyImages, now: float) -> float:
+    def _next_check_at(self, rule: PolicyImages, now: float) -> float:
         """Return the time of the rule's next check, with this cluster's fixed delay."""
         times = schedule.parse(rule.schedule or CHECK_SCHEDULE, schedule.time_zone(rule.time_zone))
         late_s = self._share * (times.interval_s or SPREAD_S) // 1
@@ -162,7 +162,7 @@ def _leads(keys: Iterable[ObjectKey], snapshot: Snapshot) -> bool:
     return first is not None and snapshot.owns(first)
 
 
-def _outcome(
+def _record_outcome(
     policy: Object | None, followers: list[Follower], snapshot: Snapshot, node: str
 ) -> Result:
     """Record which offers were taken, and how the update ended once it has for all followers."""
@@ -190,10 +190,12 @@ def _outcome(
                 faults.add(update.fault)
         writes += followed_tags.record(workload, changes, node)
     notices = []
-    updated = followed_tags.listed(
+    updated = followed_tags.describe(
         (image, offer) for image, offer in ended if offer.state == UPDATED
     )
-    undone = followed_tags.listed((image, offer) for image, offer in ended if offer.state == UNDONE)
+    undone = followed_tags.describe(
+        (image, offer) for image, offer in ended if offer.state == UNDONE
+    )
     if policy and updated:
         notices.append(Notice(policy, "Normal", UPDATED, f"Updated {updated}"))
     if policy and undone:

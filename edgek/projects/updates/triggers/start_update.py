@@ -1,4 +1,4 @@
-"""Takes the newer images of some workloads in one commit, or says why not. The functions are pure.
+"""Updates workloads to their newer images in one commit, or says why not. The functions are pure.
 
 Only the record of digests is written. The controllers do the rest, as for any new template.
 """
@@ -79,7 +79,7 @@ def take(
         new = digests.taken(workload, {image: offer.digest for image, offer in due.items()}, node)
         own = history.of(workload.key.namespace, snapshot)
         if own and named:
-            writes += edit(own, history.without(own, history.UNDONE, undone.values()))
+            writes += edit(own, history.without_images(own, history.UNDONE, undone.values()))
         writes += edit(snapshot.find(workload.key) or workload, new, expected=True)
         updated.append(new)
         changes = (
@@ -109,9 +109,9 @@ def _why_wait(workload: Workload, snapshot: Snapshot) -> str:
 
 def _why_skip(workload: Workload, snapshot: Snapshot, *, named: bool) -> str:
     """Return why an update leaves this workload out, or ""."""
-    if not named and spared(workload):
-        return spared(workload)
-    return hindrance(workload, snapshot)
+    if not named and why_only_by_name(workload):
+        return why_only_by_name(workload)
+    return why_unsafe(workload, snapshot)
 
 
 def under_way(workload: Workload, snapshot: Snapshot) -> str:
@@ -127,7 +127,7 @@ def under_way(workload: Workload, snapshot: Snapshot) -> str:
     return "it is on probation" if update.is_open and update.good else ""
 
 
-def spared(workload: Workload) -> str:
+def why_only_by_name(workload: Workload) -> str:
     """Return why the workload is updated only when a person names it, with that command, or ""."""
     reason = workload.metadata.annotations.get(offers.SPARED)
     if not reason:
@@ -135,7 +135,7 @@ def spared(workload: Workload) -> str:
     return f"it has {reason}; to update it anyway, run `{command('update', workload.key)}`"
 
 
-def hindrance(workload: Workload, snapshot: Snapshot) -> str:
+def why_unsafe(workload: Workload, snapshot: Snapshot) -> str:
     """Return why an update of this workload could not be judged or undone, with the remedy."""
     if workload.SCALES and not workload.desired():
         return f"it is stopped; run `{command('start', workload.key)}` first"
@@ -166,7 +166,7 @@ def _unrepeatable_migration(workload: Workload, snapshot: Snapshot) -> str:
     """Return the name of the workload's migration Job if no update would run it again, or ""."""
     for job in snapshot.list(Job, workload.key.namespace):
         can_rerun = not job.metadata.finalizers and group_policy(workload, snapshot) is not None
-        shared = migrations.shared(job, workload.template())
+        shared = migrations.shared_tags(job, workload.template())
         if not can_rerun and shared.intersection(digests.pullable(job.template())):
             return job.key.name
     return ""

@@ -8,12 +8,12 @@ from tests.unit.controllers.storage.test_switch import commit, current, places, 
 
 def test_only_the_named_volumes_are_handed_over_and_their_pods_follow():
     bench = running()
-    (left,) = replacement.left_by("n2", bench.snapshot)["volumes"]
+    (left,) = replacement.inventory("n2", bench.snapshot)["volumes"]
     assert (left["claim"], left["isBound"]) == ("data", True)
     assert not list(replacement.hand_over_data("n2", "n3", [], [], bench.snapshot))
     bench.commit(*replacement.hand_over_data("n2", "n3", [left["name"]], [], bench.snapshot))
     assert (current(bench).key.name, current(bench).node()) == (left["name"], "n3")
-    assert replacement.left_by("n2", bench.snapshot)["volumes"] == []
+    assert replacement.inventory("n2", bench.snapshot)["volumes"] == []
 
 
 def test_a_volume_that_its_claim_has_left_meanwhile_stays():
@@ -44,9 +44,9 @@ def test_pins_by_name_are_listed_and_renamed():
     template = {"metadata": {"labels": labels}, "spec": spec}
     spec = {"selector": {"matchLabels": labels}, "template": template}
     bench.apply(manifest("Deployment", "pinned", "apps/v1", spec=spec))
-    assert replacement.left_by("n2", bench.snapshot)["pins"] == ["deployment/pinned in default"]
+    assert replacement.inventory("n2", bench.snapshot)["pins"] == ["deployment/pinned in default"]
     commit(bench, list(replacement.hand_over_pins("n2", "n3", bench.snapshot)))
     moved = bench.snapshot.get(Deployment, "default", "pinned").template().spec
     assert moved.node_selector == {"kubernetes.io/hostname": "n3", "room": "n2"}
     assert "('n1', 'n3')" in repr(moved.affinity)
-    assert replacement.left_by("n2", bench.snapshot)["pins"] == []
+    assert replacement.inventory("n2", bench.snapshot)["pins"] == []

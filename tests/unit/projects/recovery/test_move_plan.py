@@ -70,7 +70,7 @@ def test_the_claim_becomes_a_folder_at_the_new_place_and_nothing_is_left_to_do()
     assert (bound(bench).node(), bound(bench).path()) == ("n2", "/mnt/ssd/blog/data")
     assert claim(bench).folder() == "/mnt/ssd/blog/data"
     assert state(bench, claim(bench)).startswith("Settled")
-    assert not move_plan.under_way("default", bench.snapshot)
+    assert not move_plan.moving_volumes("default", bench.snapshot)
     assert planned(bench, "n2").is_done(bench.snapshot)
 
 
@@ -90,8 +90,8 @@ def test_only_an_administrators_record_names_the_folder(by_administrator, path):
     bench.run_all()
     plan = move_plan.of("default", "n3", "", bench.snapshot)
     assert plan.change.path == path
-    assert not new_home.follow_record("default", plan.change, bench.snapshot)
-    homes = replacement.left_by(bound(bench, "rows").node(), bench.snapshot)["projects"]
+    assert not new_home.move_record("default", plan.change, bench.snapshot)
+    homes = replacement.inventory(bound(bench, "rows").node(), bench.snapshot)["projects"]
     assert [home["path"] for home in homes.values()] == ([path] if path else [])
     bench.commit(*planned(bench, "n3", "/mnt/blog").following(bench.snapshot))
     assert Project("default", bench.snapshot).own_files().folder == "/mnt/blog"

@@ -331,7 +331,7 @@ def test_a_new_image_is_not_taken_if_its_migration_would_not_run(image, is_skipp
     job = member("migrate", kind="Job").replace("migrate:1", image)
     bench = Project(*database(), job, web(1, needs="migrate=completed"))
     bench.delete(WorkloadPolicy, "project")
-    why = start_update.hindrance(bench.deployment("web"), bench.snapshot)
+    why = start_update.why_unsafe(bench.deployment("web"), bench.snapshot)
     assert ("would not run again" in why) == is_skipped
 
 

@@ -68,7 +68,9 @@ class Site(Project):
         self.started.append(image)
         digest = "sha256:" + image.encode().hex()
         old = self.deployment(pod.metadata.labels["app"])
-        new = pins.noted(old, pod, {image: (f"id-{image}", [digest])}, self.snapshot, NODE, "amd64")
+        new = pins.with_pod_digests(
+            old, pod, {image: (f"id-{image}", [digest])}, self.snapshot, NODE, "amd64"
+        )
         self.commit(*edit(old, new))
 
     def up(self, *texts):

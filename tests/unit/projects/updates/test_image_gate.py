@@ -31,7 +31,7 @@ class Gate(Bench):
         self.apply(*(claim_yaml(name, meta) for name in claims))
         self.apply(*(pod_yaml(name, claims, containers=containers) for name in ("app", "other")))
         self.settle()
-        self.commit(*versions.begin("default", self.snapshot, first=["app:1"]))
+        self.commit(*versions.create_history("default", self.snapshot, first=["app:1"]))
         assert not self.decide(OLD).reason
 
     @property
@@ -47,7 +47,9 @@ class Gate(Bench):
 
     def answer(self, outcome, **more):
         (request,) = open_requests(self.project)
-        self.commit(*point_requests.answer(self.project, evolve(request, outcome=outcome, **more)))
+        self.commit(
+            *point_requests.record_outcome(self.project, evolve(request, outcome=outcome, **more))
+        )
 
 
 def test_an_image_that_has_run_starts_with_no_write():
@@ -90,9 +92,9 @@ def test_an_undone_image_starts_under_no_name_until_it_is_retried():
     gate = Gate()
     gate.commit(*edit(gate.project, history.with_undone(gate.project, [NEW])))
     assert gate.decide(NEW).reason == IMAGE_UNDONE
-    assert image_gate.stand_in(NEW, gate.project, is_job=False) == OLD
+    assert image_gate.substitute_for(NEW, gate.project, is_job=False) == OLD
     assert gate.decide(evolve(NEW, image="app:2")).reason == IMAGE_UNDONE
-    retried = history.without(gate.project, history.UNDONE, [ImageVersion(image="app:2")])
+    retried = history.without_images(gate.project, history.UNDONE, [ImageVersion(image="app:2")])
     assert not history.undone(retried)
 
 
@@ -101,4 +103,4 @@ def test_an_undone_image_starts_under_no_name_until_it_is_retried():
 )
 def test_only_a_writer_of_a_compose_claim_is_checked(how, is_guarded):
     gate = Gate(**how)
-    assert bool(image_gate.guarding_history(pod(gate), "main", gate.snapshot)) == is_guarded
+    assert bool(image_gate.history_to_check(pod(gate), "main", gate.snapshot)) == is_guarded

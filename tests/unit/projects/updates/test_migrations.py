@@ -34,7 +34,9 @@ class Wiki(Project):
     def run_pod(self, pod, **how):
         name, template = pod.metadata.labels["app"], pod
         if name == "migrate":
-            template = as_run(migrations.source(self.job(), "web:1", self.snapshot)).template()
+            template = as_run(
+                migrations.digest_source(self.job(), "web:1", self.snapshot)
+            ).template()
         if name != "db":
             self.starts.append(
                 f"{name} {template.metadata.annotations.get(digests.STAMP, '-')[-1]}"
@@ -51,7 +53,7 @@ class Wiki(Project):
     def take(self, digit):
         self.work(PROBATION_S + 1)
         old = self.deployment("web")
-        assert start_update.hindrance(old, self.snapshot) == ""
+        assert start_update.why_unsafe(old, self.snapshot) == ""
         self.commit(*edit(old, digests.taken(old, {"web:1": "sha256:" + digit * 64}, NODE)))
         self.work()
 

@@ -224,7 +224,9 @@ class AlwaysPulling(Gated):
             old = self.deployment("web")
             digest = digests.run_by(pod, digests.record_of(old)).get("web:1", [self.latest])[0]
             ran = {"web:1": (f"id-{digest}", [digest])}
-            self.commit(*edit(old, pins.noted(old, pod, ran, self.snapshot, NODE, "amd64")))
+            self.commit(
+                *edit(old, pins.with_pod_digests(old, pod, ran, self.snapshot, NODE, "amd64"))
+            )
         HistoryBench.run_pod(self, pod, **how)
 
 

@@ -105,7 +105,7 @@ def test_a_late_update_saves_the_present_and_only_a_person_rewinds_it():
     assert (site.restored, site.state().phase) == ([], "Probation")
     first, late = (site.snapshot.get(RestorePoint, "default", name) for name in site.points())
     assert last_update.point_before([first, late], site.snapshot) == first
-    assert first not in retention.expendable("default", site.snapshot)
+    assert first not in retention.removable("default", site.snapshot)
 
 
 def test_migrated_data_that_is_restored_holds_the_old_image_again():

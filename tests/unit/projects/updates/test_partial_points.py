@@ -60,7 +60,7 @@ class Host(Site):
             marks = evolve(
                 groups.marks_of(old, step.group),
                 problem=f"{step.group.snapshot} Stopping: the disk is full",
-                scope=partial_points.scope("default", self.snapshot),
+                scope=partial_points.coverage_id("default", self.snapshot),
                 **self.failure,
             )
             self.commit(*edit(old, groups.with_marks(old, step.group, marks)))
@@ -146,7 +146,7 @@ def test_the_last_whole_point_does_not_give_way_to_partial_ones():
         host.work(600)
         host.failure = {"lacks_room": False}
     assert host.lacked() == [(), ("tables",), ("tables",)]
-    expendable = retention.expendable("default", host.snapshot)
+    expendable = retention.removable("default", host.snapshot)
     assert [point.spec.lacks for point in expendable] == [("tables",)]
 
 
@@ -156,7 +156,7 @@ def test_a_lack_of_room_needs_an_answer_each_time():
     host.edit_tag()
     assert (host.running(), host.why_held(host.pod_of("db"))) == (OLD, "")
     assert "--leave-out tables --once`" in host.state().remedy
-    occasion = coverage.occasion("default", host.snapshot)
+    occasion = coverage.next_point_id("default", host.snapshot)
     host.apply(answers(leaveOutOnce=["tables"], occasion=occasion))
     host.work()
     host.work(600)
@@ -183,4 +183,4 @@ def test_a_project_that_is_down_keeps_its_claims_and_lacks():
     host.down()
     covered = coverage.of("default", host.snapshot)
     assert [claim.name for claim in covered.claims] == ["tables"]
-    assert covered.lack_names() == ("/home/pi/Documents",)
+    assert covered.omitted_names() == ("/home/pi/Documents",)

@@ -29,7 +29,9 @@ PIN = {"targets": {"selector": {}}, "images": {"follow": "Pin"}}
 def note(bench, digest):
     (pod,) = bench.live()
     ran = {pod.spec.containers[0].image: (digest[-64:], [digest])}
-    bench.commit(*edit(bench.web, pins.noted(bench.web, pod, ran, bench.snapshot, "n1", "amd64")))
+    bench.commit(
+        *edit(bench.web, pins.with_pod_digests(bench.web, pod, ran, bench.snapshot, "n1", "amd64"))
+    )
     bench.run_all()
 
 

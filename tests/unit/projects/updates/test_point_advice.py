@@ -37,7 +37,7 @@ def question(bench, name, *, discards=False):
 async def test_a_snapshot_is_refused_while_the_host_with_the_data_is_away(monkeypatch):
     bench = WithHistory()
     bench.see_away("other")
-    assert project_attempts.for_data_hosts("default", bench.snapshot) is None
+    assert project_attempts.data_host_wait("default", bench.snapshot) is None
     bench.see_away(NODE)
     monkeypatch.setattr(projects.project_rights, "require_snapshot", lambda *_: None)
     context = SimpleNamespace(config=bench.config, rights=None)

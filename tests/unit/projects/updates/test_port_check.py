@@ -2,7 +2,7 @@
 
 import pytest
 
-from edgek.projects.updates.port_check import STEADY_S, Continuity, required
+from edgek.projects.updates.port_check import STEADY_S, Continuity, required_ports
 
 
 @pytest.mark.parametrize(
@@ -17,7 +17,7 @@ from edgek.projects.updates.port_check import STEADY_S, Continuity, required
     ],
 )
 def test_the_ports_that_are_required(new, named, of_image, expected):
-    assert required({22, 3000}, new, named, of_image) == expected
+    assert required_ports({22, 3000}, new, named, of_image) == expected
 
 
 def test_without_a_required_port_any_will_do():

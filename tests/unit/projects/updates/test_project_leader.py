@@ -57,7 +57,7 @@ class WithPoints(Project):
             left_out = partial_points.left_out(step.attempt, self.snapshot)
             taken = evolve(taken, left_out=coverage.sub_folders("tables", left_out))
             taken = evolve(taken, is_removed=self.is_removed)
-            return point_steps.saved(step.attempt, {"tables": taken}, self.snapshot)
+            return point_steps.record_snapshots(step.attempt, {"tables": taken}, self.snapshot)
         else:
             self.restored.append(group.target)
             marks = evolve(marks, problem="", restored=project_attempts.restore_id(group))
@@ -93,7 +93,7 @@ class WithPoints(Project):
 class WithHistory(WithPoints):
     def __init__(self, policy=None):
         super().__init__(*database(), web(1), policy=policy)
-        self.commit(*versions.begin("default", self.snapshot))
+        self.commit(*versions.create_history("default", self.snapshot))
         self.settle()
 
 

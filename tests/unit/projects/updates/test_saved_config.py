@@ -251,5 +251,5 @@ async def test_they_come_back_with_a_backup():
 def test_the_stored_format_is_still_read():
     workload, stored, copy = map(structure_lenient, json.loads(FIXTURE.read_text()))
     assert isinstance(stored, ConfigMap)
-    assert saved_config.source_of(copy) == (probation.identity(workload.template()), stored.key)
+    assert saved_config.source_of(copy) == (probation.template_id(workload.template()), stored.key)
     assert (saved_config.original(copy), saved_config.data_of(stored)) == (stored, copy.data)

@@ -148,7 +148,7 @@ def test_the_running_image_is_shown_by_its_version_label():
     web = digests.with_record(web, evolve(digests.record_of(web), count=1), "n1")
     image = responses.stored({"Id": "a", "Labels": {"org.opencontainers.image.version": "1.4"}})
     ran, labels = {"img:1": ("a", [OLD])}, {image.id: image.version}
-    web = pins.noted(web, site.live()[0], ran, site.snapshot, "n1", "amd64", labels)
+    web = pins.with_pod_digests(web, site.live()[0], ran, site.snapshot, "n1", "amd64", labels)
     assert item(web, site.snapshot, site.now, None)["images"][0]["running"] == "1.4"
 
 

@@ -11,7 +11,7 @@ from tests.unit.status.behaviours.delivered.case import Case
 
 def _has_history(cluster):
     cluster.apply(claim_yaml())
-    cluster.commit(*versions.begin("default", cluster.snapshot))
+    cluster.commit(*versions.create_history("default", cluster.snapshot))
     cluster.settle()
 
 
