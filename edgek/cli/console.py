@@ -26,6 +26,10 @@ class Terminal:
     def can_ask(self) -> bool:
         return options.on_terminal(sys.stdin)
 
+    @property
+    def is_live(self) -> bool:
+        return options.on_terminal(sys.stderr)
+
     def say(self, text: str) -> None:
         self._live.clear()
         click.echo(printable(text), err=self._is_document)

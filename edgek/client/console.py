@@ -21,6 +21,10 @@ class Console(Protocol):
     def can_ask(self) -> bool:
         """Whether a person is there to answer."""
 
+    @property
+    def is_live(self) -> bool:
+        """Whether progress is redrawn in place. A log keeps every line of it."""
+
     def say(self, text: str) -> None:
         """Print a part of the result."""
 

@@ -9,18 +9,9 @@ import click
 
 from edgek.cli import options
 from edgek.cli.output import formats as output
-from edgek.client.http import Client
-
-BASE = "/apis/edgek.dev/v1"
-
-
-def post(client: Client, path: str, document: dict[str, Any]) -> dict[str, Any]:
-    """Raises Failure."""
-    return client.request("POST", f"{BASE}/{path}", json.dumps(document).encode()).json()
-
-
-def get(client: Client, path: str) -> dict[str, Any]:
-    return client.get(f"{BASE}/{path}")
+from edgek.client.cluster import BASE as BASE
+from edgek.client.cluster import get as get
+from edgek.client.cluster import post as post
 
 
 def form_option(command: Any, *forms: str) -> Any:

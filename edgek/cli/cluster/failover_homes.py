@@ -15,6 +15,7 @@ from pathlib import PurePosixPath
 from typing import TYPE_CHECKING, NamedTuple
 
 from edgek.api.document import Doc
+from edgek.cli.console import Terminal
 from edgek.cli.projects import move
 from edgek.client.failure import INTERRUPTED, Failure
 from edgek.client.http import Client
@@ -66,7 +67,7 @@ def plan(stack: ExitStack, client: Client, planned: Doc) -> dict[str, Home]:
             record = move.recorded_files(client, item["project"])
             if not record.trusted_folder():
                 raise Failure("no administrator has applied it from a folder")
-            targets[node] = targets.get(node) or home.reach(stack, client, node)
+            targets[node] = targets.get(node) or home.reach(stack, client, Terminal(), node)
             root = _plan_root(client, targets[node], record, item, planned["node"])
             _refuse_shared(root, homes.values())
         except Failure as failure:

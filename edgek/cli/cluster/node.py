@@ -13,6 +13,7 @@ from edgek.cli import options
 from edgek.cli.client import complete
 from edgek.cli.cluster import common as cluster
 from edgek.cli.cluster import stranded
+from edgek.cli.console import Terminal
 from edgek.cli.output import formats as output
 from edgek.client.failure import Failure, printable
 from edgek.client.http import Client
@@ -93,7 +94,7 @@ def add(
         chosen = command.Flags(old, name, flags, yes, dry_run, form)
         command.replace(destination, builds.Builds(file), chosen)
         return
-    name = node_add.add(destination, builds.Builds(file), name, flags)
+    name = node_add.add(destination, builds.Builds(file), name, flags, Terminal())
     output.write(printable(f"node {name} is ready\n"))
 
 
@@ -110,9 +111,12 @@ def upgrade(
     ssh tries each member's name and then its address, so name only the logins that differ. It stops
     when the cluster does not settle after a host. It is safe to repeat, and never downgrades.
     """
+    from edgek.cli.output.causes import cause_lines
     from edgek.procedures.hosts import builds, node_upgrade
 
-    node_upgrade.upgrade(destinations, builds.Builds(file), allow_unsettled, timeout_s)
+    found = builds.Builds(file)
+    chosen = node_upgrade.Options(destinations, found, allow_unsettled, timeout_s, cause_lines)
+    node_upgrade.upgrade(Client(), chosen, Terminal())
 
 
 @node.command(short_help="Go on without a host that has died.")

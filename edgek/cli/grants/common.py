@@ -8,8 +8,8 @@ from pathlib import Path
 import click
 
 from edgek.api.grant import Grant
-from edgek.cli.host.install import as_failure as as_failure
 from edgek.host.install.grants import ledger
+from edgek.procedures.hosts.install_errors import as_failure as as_failure
 
 
 def give(grant: Grant, secrets: Mapping[Path, str] = {}) -> None:

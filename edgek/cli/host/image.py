@@ -76,8 +76,8 @@ def convert() -> None:
     import signal
     from contextlib import suppress
 
-    from edgek.cli.host.install import as_failure
     from edgek.host.install import storage_conversion
+    from edgek.procedures.hosts.install_errors import as_failure
 
     def report(message: str) -> None:
         with suppress(OSError):

@@ -7,7 +7,6 @@ import json
 import signal
 import subprocess
 import sys
-from collections.abc import Iterator
 from pathlib import Path
 
 import click
@@ -29,6 +28,7 @@ from edgek.host.install.system import (
     has_systemd,
     run,
 )
+from edgek.procedures.hosts.install_errors import as_failure
 
 _DOCKER_BLOCKS = (
     "Docker is on this host, and its firewall rules can block the traffic of edgek's pods"
@@ -254,15 +254,3 @@ def _edgek(*argv: str, stdin: bytes = b"") -> None:
 def _step(message: str) -> None:
     with contextlib.suppress(OSError):  # The work must go on when an SSH connection is lost.
         click.echo(f"==> {message}")
-
-
-@contextlib.contextmanager
-def as_failure() -> Iterator[None]:
-    try:
-        yield
-    except InstallError as error:
-        raise Failure(str(error)) from error
-    except BrokenPipeError:
-        raise
-    except OSError as error:
-        raise Failure(str(error), "Correct this and run the command again.") from error

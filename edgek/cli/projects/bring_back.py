@@ -18,6 +18,7 @@ from edgek.cli import options
 from edgek.cli.backup import restore as from_backup
 from edgek.cli.backup.repository import Repository
 from edgek.cli.cluster import common as cluster
+from edgek.cli.console import Terminal
 from edgek.cli.projects import agent, common, move
 from edgek.cli.projects.choice import Wishes
 from edgek.client.failure import Failure, printable
@@ -42,7 +43,7 @@ def run(client: Client, plan: Doc, wishes: Wishes) -> None:
     record, docs = _saved(plan) if plan["isDeleted"] else _present(client, project)
     with ExitStack() as stack:
         has_home = record and record.folder and (record.by_administrator or wishes.path)
-        target = home.reach(stack, client, plan["node"]) if has_home else None
+        target = home.reach(stack, client, Terminal(), plan["node"]) if has_home else None
         root = _plan_home(client, plan, target, record, docs, wishes) if target and record else None
         common.say([*_plan_lines(plan), *(root.lines if root else ())], form)
         if wishes.dry_run:

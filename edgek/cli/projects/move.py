@@ -15,6 +15,7 @@ import click
 from edgek.api.document import Doc
 from edgek.cli import options
 from edgek.cli.cluster import common as cluster
+from edgek.cli.console import Terminal
 from edgek.cli.output.live import Live
 from edgek.cli.projects import agent, common, naming
 from edgek.client.failure import INTERRUPTED, Failure, one_line
@@ -63,7 +64,13 @@ edgek project move blog --cancel
     "--bandwidth", metavar="RATE", default="", help="Copy at most so many bytes a second, as 10Mi."
 )
 @click.option("--cancel", is_flag=True, help="End the move, and keep the project where it is.")
-@home.login_option
+@click.option(
+    "--ssh",
+    "login",
+    default="",
+    metavar="[USER@]HOST",
+    help="How you log in to that node. The default is its name, and then its address.",
+)
 @naming.namespace_option
 @common.yes_option
 @common.dry_run_option
@@ -98,7 +105,9 @@ def move(
     with ExitStack() as stack:
         planned = plan(client, project, node, path, bandwidth=bandwidth)
         if planned.answer["path"] and planned.answer["state"] not in (DONE, UNDER_WAY):
-            target = home.reach(stack, client, node, login or (user and f"{user}@{node}"))
+            target = home.reach(
+                stack, client, Terminal(), node, login or (user and f"{user}@{node}")
+            )
             planned = plan(client, project, node, path, target)
         common.say(planned.lines, form)
         if dry_run:

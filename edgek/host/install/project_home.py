@@ -15,9 +15,8 @@ import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path, PurePosixPath
-from typing import NamedTuple
+from typing import NamedTuple, NotRequired, TypedDict
 
-from edgek.api.document import Doc
 from edgek.api.grant import Grant
 from edgek.host.install import record
 from edgek.host.install.grants import folder as folder_grant
@@ -49,6 +48,35 @@ class Request(NamedTuple):
     is_trusted: bool = True  # An administrator has made the files.
 
 
+class FolderGrant(TypedDict):
+    path: str
+    close: str  # a folder that must be closed to other users first, or ""
+    risk: str  # what the person accepts with the grant, or ""
+
+
+class Survey(TypedDict):
+    path: str  # without links
+    firstMissing: str  # the highest folder that `write` creates, or ""
+    owner: str
+    files: dict[str, str]  # whether each is "new", the "same" or "differs"
+    freeBytes: int
+    changedAt: dict[str, float | None]  # by data folder, when its newest file was written
+    leadsTo: NotRequired[dict[str, str]]  # by data folder, its path without links
+    absent: list[str]
+    givesGrants: bool
+    granted: dict[str, dict[str, str]]  # the options of each grant
+    folderGrants: list[FolderGrant]  # those that are lacking
+
+
+class Examined(TypedDict):
+    """What this host has at the path of a dead host's volume."""
+
+    changedAt: float | None  # when the newest file was written, if there is one
+    foundBytes: int | None  # None if the path is missing, or too large to measure
+    isKnownDisk: bool  # An installation of edgek has used the disk.
+    snapshots: list[str]  # the names of the copies on that disk
+
+
 class _Owner(NamedTuple):
     uid: int
     gid: int
@@ -59,7 +87,7 @@ def gives_grants() -> bool:
     return has_systemd() and record.FILE.parent.is_dir()
 
 
-def survey(request: Request) -> Doc:
+def survey(request: Request) -> Survey:
     """Say what `write` would do, and which grants are lacking. Raises InstallError or OSError."""
     path = _checked_path(request)
     nearest = _nearest(path)
@@ -111,12 +139,12 @@ def write(request: Request) -> dict[str, str]:
     return kept
 
 
-def examine(paths: Sequence[str]) -> dict[str, Doc]:
+def examine(paths: Sequence[str]) -> dict[str, Examined]:
     """Say which of a dead host's data paths have files here, as when its data disk has survived."""
     return {path: _examined(Path(path)) for path in paths}
 
 
-def _examined(path: Path) -> Doc:
+def _examined(path: Path) -> Examined:
     changed_at, size_bytes = _contents(path)
     return {
         "changedAt": changed_at,
@@ -332,7 +360,7 @@ def _contents(path: Path) -> tuple[float | None, int | None]:
     return newest, size_bytes
 
 
-def _folder_grants(path: Path, request: Request, granted: list[Grant]) -> list[Doc]:
+def _folder_grants(path: Path, request: Request, granted: list[Grant]) -> list[FolderGrant]:
     """Return the folders to grant. One grant serves the whole project, unless that is a home."""
     data = [path / name for name in request.data]
     used = [path / name for name in request.used]
@@ -352,7 +380,7 @@ def _folder_grants(path: Path, request: Request, granted: list[Grant]) -> list[D
     return [_folder_grant(top.parent if top.is_file() else top, path, granted) for top in lacking]
 
 
-def _folder_grant(top: Path, home: Path, granted: list[Grant]) -> Doc:
+def _folder_grant(top: Path, home: Path, granted: list[Grant]) -> FolderGrant:
     """Check one grant, and say what its setuid files call for. Raises InstallError."""
     folder = folder_grant.describe_keeping(top, granted)
     if Folders(granted).holding(folder.path):
@@ -361,7 +389,7 @@ def _folder_grant(top: Path, home: Path, granted: list[Grant]) -> Doc:
             f"keep the owners there: {folder.command()}"
         )
     _refuse_missing_disk(folder.path, "")
-    found = {"path": str(folder.path), "close": "", "risk": ""}
+    found: FolderGrant = {"path": str(folder.path), "close": "", "risk": ""}
     try:
         folder_grant.TYPE.check(folder.grant(), granted)
     except folder_grant.Exposed as exposed:

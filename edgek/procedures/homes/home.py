@@ -1,48 +1,36 @@
 """Plans and prepares a project's home on any host: its folder, its recorded files and its grants.
 
 Root's part is `install/project_home.py`, which runs by sudo on this host and by the person's SSH
-on another. It does not move data. All progress goes to standard error.
+on another. It does not move data. All that it tells on the way are notes.
 """
 
 from __future__ import annotations
 
 import posixpath
 import shlex
-import sys
-import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, redirect_stdout
+from contextlib import ExitStack
 from functools import partial
 from pathlib import Path, PurePosixPath
-from typing import TYPE_CHECKING, NamedTuple
-
-import click
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from edgek.api.document import Doc
-from edgek.cli.cluster import common as cluster
-from edgek.client import kinds
+from edgek.client import cluster, following, kinds
+from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.client.watching import Deadline
 from edgek.util.humanize import binary_size
 
 if TYPE_CHECKING:
     from edgek.api.stored.project_record import ProjectRecord
-    from edgek.host.install.project_home import Request
+    from edgek.host.install.project_home import Examined, Request, Survey
     from edgek.procedures.hosts.ssh import Host
 
 GRANT_S = 30.0  # for the agent to publish a grant
-POLL_S = 0.2
 _KINDS = ("Deployment", "StatefulSet", "DaemonSet", "Job", "CronJob", "PersistentVolumeClaim")
 _BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 _FIRST_HIGH_PORT = 1024
-
-login_option = click.option(
-    "--ssh",
-    "login",
-    default="",
-    metavar="[USER@]HOST",
-    help="How you log in to that node. The default is its name, and then its address.",
-)
 
 
 class Target(NamedTuple):
@@ -62,7 +50,7 @@ class Plan(NamedTuple):
     command: str  # It applies the project from its new home.
     root_commands: list[list[str]]  # They give the grants.
     request: Request
-    found: Doc  # the answer of `project_home.survey`
+    found: Survey
 
     def changed_at(self) -> dict[str, float]:
         """Return the data folders that already hold files, and when the newest was written."""
@@ -83,15 +71,15 @@ class Plan(NamedTuple):
         }
 
 
-def this_host(stack: ExitStack, node: str = "this host") -> Target:
+def this_host(stack: ExitStack, console: Console, node: str = "this host") -> Target:
     """Return this host as a target, without asking any agent. Raises Failure."""
     from edgek.host.install import project_home
     from edgek.procedures.hosts.ssh import Host
 
-    return Target(node, Host(stack, None) if project_home.gives_grants() else None)
+    return Target(node, Host(stack, None, console) if project_home.gives_grants() else None)
 
 
-def reach(stack: ExitStack, client: Client, node: str, login: str = "") -> Target:
+def reach(stack: ExitStack, client: Client, console: Console, node: str, login: str = "") -> Target:
     """Log in to a node until `stack` ends. Raises Failure."""
     from edgek.procedures.hosts import ssh
 
@@ -100,13 +88,12 @@ def reach(stack: ExitStack, client: Client, node: str, login: str = "") -> Targe
     if member is None or member["witness"]:
         raise Failure(f"there is no node {node}", "`edgek get nodes` lists them")
     if not login and not client.remote and (node == membership["me"] or _is_here(client, node)):
-        return this_host(stack, node)
-    with redirect_stdout(sys.stderr):
-        host = ssh.reach(stack, member, [login] if login else [node, member["address"]])
+        return this_host(stack, console, node)
+    destinations = [login] if login else [node, member["address"]]
+    host = ssh.reach(stack, member, destinations, console, console.note)
     if host is None:
         hint = f"say how you log in to it, as in: --ssh pi@{member['address'] or node}"
         raise Failure(f"nothing was changed: ssh does not reach the node {node}", hint)
-    client.close()  # The agent may have dropped the connection while a person was asked.
     return Target(node, host)
 
 
@@ -179,7 +166,7 @@ def plan(
     given = home_files.at(record, path, name)
     data, used = _host_paths(docs, record.folder)
     request = Request(path, given.files, data, used, former_disk, record.by_administrator)
-    found = _ask(target, "survey", request)
+    found: Survey = _ask(target, "survey", request)
     if found["path"] != path:  # The name of the folder that a link leads to may be another.
         again = partial(plan, needs_bytes=needs_bytes, former_disk=former_disk, writes=writes)
         return again(target, record, found["path"], docs)
@@ -200,8 +187,8 @@ def plan(
     return Plan(record.project, target.node, path, lines, given.command, commands, request, found)
 
 
-def examine(target: Target, paths: Sequence[str]) -> Doc:
-    """Return what the target has at these paths: see `project_home.examine`. Raises Failure."""
+def examine(target: Target, paths: Sequence[str]) -> dict[str, Examined]:
+    """Return what the target has at these paths. Raises Failure."""
     from edgek.host.install.project_home import Request
 
     return _ask(target, "examine", Request("", {}, paths)) if paths else {}
@@ -227,16 +214,16 @@ def _host_paths(docs: Sequence[Doc], home: str) -> tuple[list[str], list[str]]:
     return sorted(_relative(p, home) for p in data), sorted(_relative(p, home) for p in used)
 
 
-def _ask(target: Target, step: str, request: Request) -> Doc:
+def _ask(target: Target, step: str, request: Request) -> Any:
     """Have root take one step. Raises Failure."""
-    from edgek.cli.grants import home
+    from edgek.procedures.homes import as_root
 
     if target.host is None:
-        return home.carry_out(step, request)
-    return target.host.call("host", "home", step, data=home.encode(request))
+        return as_root.carry_out(step, request)
+    return target.host.call("host", "home", step, data=as_root.encode(request))
 
 
-def _root_commands(found: Doc, docs: Sequence[Doc], used: Sequence[str]) -> Iterator[list[str]]:
+def _root_commands(found: Survey, docs: Sequence[Doc], used: Sequence[str]) -> Iterator[list[str]]:
     """Yield the commands for the grants that the host lacks."""
     from edgek.api.grant import HOST_NETWORK, LOWEST_PORT
     from edgek.api.podspec.devices import ALWAYS_REFUSED, is_device
@@ -270,7 +257,7 @@ def _host_network_ports(pods: Sequence[Doc]) -> Iterator[int]:
             yield from (port["containerPort"] for port in container.get("ports", ()))
 
 
-def _folder_lines(node: str, found: Doc) -> Iterator[str]:
+def _folder_lines(node: str, found: Survey) -> Iterator[str]:
     path, first, owner = found["path"], found["firstMissing"], found["owner"]
     if first:
         above = "" if first == path else f", from {first} down,"
@@ -284,7 +271,7 @@ def _folder_lines(node: str, found: Doc) -> Iterator[str]:
         yield f"{_joined(path, name)}, which the project mounts, is not on {node}."
 
 
-def _grant_lines(found: Doc, commands: Sequence[list[str]]) -> Iterator[str]:
+def _grant_lines(found: Survey, commands: Sequence[list[str]]) -> Iterator[str]:
     if commands:
         yield "These commands give it its grants there:"
     yield from (f"  sudo {shlex.join(words)}" for words in commands)
@@ -304,30 +291,26 @@ def prepare(target: Target, plan: Plan, client: Client | None = None) -> list[st
     kept = _ask(target, "write", plan.request)["keptAside"]
     for words in plan.root_commands:
         assert target.host is not None  # A host without grants needs no commands.
-        with redirect_stdout(sys.stderr):
-            is_done = target.host.show(EDGEK if words[0] == "edgek" else words[0], *words[1:])
-        if not is_done:
+        program = EDGEK if words[0] == "edgek" else words[0]
+        if not target.host.show(program, *words[1:], say=target.host.console.note):
             message = f"`sudo {shlex.join(words)}` failed on {plan.node}"
             raise Failure(message, "correct what it says above, and run the command again")
     if client is not None and plan.found["givesGrants"]:
-        _wait_for_grants(client, plan.node, _ask(target, "survey", plan.request)["granted"])
+        _wait_for_grants(client, plan.node, set(_ask(target, "survey", plan.request)["granted"]))
     return [
         f"The former {_joined(plan.path, name)} on {plan.node} is kept as {aside}."
         for name, aside in kept.items()
     ]
 
 
-def _wait_for_grants(client: Client, node: str, granted: Doc) -> None:
+def _wait_for_grants(client: Client, node: str, granted: set[str]) -> None:
     """Wait until the node's status has the grants that root has recorded. Raises Failure."""
     from edgek.api.grant import Grant
 
-    client.close()  # The agent may have dropped the idle connection.
-    deadline = time.monotonic() + GRANT_S
-    while True:
-        status = client.get(kinds.find("Node").path("", node)).get("status", {})
-        if granted.keys() <= {str(Grant(**grant)) for grant in status.get("grants", ())}:
+    path = kinds.find("Node").path("", node)
+    for found in following.poll(partial(client.get, path), Deadline(GRANT_S)):
+        grants = found.get("status", {}).get("grants", ())
+        if granted <= {str(Grant(**grant)) for grant in grants}:
             return
-        if time.monotonic() > deadline:
-            message = f"the agent of {node} has not taken up the grants"
-            raise Failure(message, "run there: sudo edgek doctor")
-        time.sleep(POLL_S)
+    message = f"the agent of {node} has not taken up the grants"
+    raise Failure(message, "run there: sudo edgek doctor")

@@ -121,7 +121,8 @@ class Builds:
 
     def install(self, host: Host, *options: str) -> None:
         data = (file := self.find(host)).read_bytes()
-        step(f"Copying {file} ({len(data) / 1e6:.0f} MB) to {host.name}, and installing it")
+        size = f"{len(data) / 1e6:.0f} MB"
+        step(host.console, f"Copying {file} ({size}) to {host.name}, and installing it")
         if not host.show(
             "sh", "-c", _INSTALL, hashlib.sha256(data).hexdigest(), *options, data=data
         ):

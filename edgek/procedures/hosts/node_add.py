@@ -7,7 +7,9 @@ from contextlib import ExitStack
 from typing import Any
 
 from edgek.api import released_texts
+from edgek.client.console import Console
 from edgek.client.failure import Failure
+from edgek.client.http import Client
 from edgek.procedures.hosts.builds import Builds, number
 from edgek.procedures.hosts.ssh import EDGEK, Cluster, Host, step
 
@@ -17,15 +19,15 @@ _PORTS = (
 )
 
 
-def add(destination: str, builds: Builds, name: str, flags: list[str]) -> str:
+def add(destination: str, builds: Builds, name: str, flags: list[str], console: Console) -> str:
     """Return the node's name once it is ready. `flags` are for `edgek join`."""
-    cluster = Cluster()
+    cluster = Cluster(Client(), console)
     members = cluster.ask("members")["members"]
     with ExitStack() as stack:
-        host = Host(stack, destination)
+        host = Host(stack, destination, console)
         found = install_if_needed(cluster, host, host.ask("init"), builds)
         if any(member["nodeID"] == found["nodeID"] for member in members):
-            step(f"{host.name} is already a member")
+            step(console, f"{host.name} is already a member")
             name = found["node"]
         else:
             name = name or found["node"]
@@ -37,7 +39,7 @@ def add(destination: str, builds: Builds, name: str, flags: list[str]) -> str:
                 )
             check_ports(host)
             join(cluster, host, [f"--name={name}", *flags])
-    wait_until_ready(cluster, name)
+    wait_until_ready(cluster, name, console)
     return name
 
 
@@ -53,9 +55,9 @@ def install_if_needed(cluster: Cluster, host: Host, found: Any, builds: Builds) 
     return found
 
 
-def wait_until_ready(cluster: Cluster, name: str) -> None:
+def wait_until_ready(cluster: Cluster, name: str, console: Console) -> None:
     if not any(m["name"] == name and m["witness"] for m in cluster.ask("members")["members"]):
-        step(f"Waiting until node {name} is ready")
+        step(console, f"Waiting until node {name} is ready")
         for state in ("create", "condition=Ready"):
             if cluster.run("wait", f"--for={state}", f"node/{name}", "--timeout=90s").returncode:
                 raise Failure(f"{name} has joined, but is not ready", _PORTS)
@@ -69,7 +71,8 @@ def _install(host: Host, builds: Builds) -> Any:
     there = re.search(r"^edgek (\S+)$", host.output(EDGEK, "--version"), re.MULTILINE)
     if not there or not _older(builds.version, there[1]):  # A newer one stays.
         builds.find(host)
-        step(f"The system packages that edgek needs and {host.name} lacks will be installed")
+        lacking = f"The system packages that edgek needs and {host.name} lacks"
+        step(host.console, f"{lacking} will be installed")
         builds.install(host, "--packages")
     if not (found := host.ask("init")):
         raise Failure(f"no agent answers on {host.name}", "run there: sudo edgek install")
@@ -84,7 +87,7 @@ def check_ports(host: Host) -> None:
 
 
 def join(cluster: Cluster, host: Host, flags: list[str]) -> None:
-    step(f"Joining {host.name} to the cluster")
+    step(host.console, f"Joining {host.name} to the cluster")
     token, joined = cluster.ask("token", "create", "--ttl=10m"), False
     try:
         joined = host.show(EDGEK, "join", "-", *flags, data=token["token"].encode())

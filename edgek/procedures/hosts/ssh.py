@@ -4,24 +4,22 @@ from __future__ import annotations
 
 import json
 import os
-import pwd
 import shlex
 import shutil
 import subprocess
 import sys
 import tempfile
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import ExitStack, suppress
 from typing import Any
 
-import click
-
-from edgek.cli.cluster import common
-from edgek.cli.output.live import Live
-from edgek.client.failure import Failure, printable
+from edgek.client import cluster
+from edgek.client.console import Console
+from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.host.install import packages
 from edgek.host.install.system import VENV
+from edgek.procedures.hosts import person
 
 EDGEK = str(VENV / "bin" / "edgek")
 SSH_FAILED = 255
@@ -30,25 +28,25 @@ _OPTIONS = "ControlMaster=auto ControlPersist=15m ServerAliveInterval=15 RemoteC
 _FACTS = "echo; echo $(id -u) $(uname -s) $(uname -m) $(getconf LONG_BIT)"
 _ARCHITECTURES = {"Linux x86_64 64": "amd64", "Linux aarch64 64": "arm64"}
 _CHUNK = 1 << 18
+Say = Callable[[str], None]
 
 
-def step(message: str) -> None:
-    click.echo(printable(f"==> {message}"))
+def step(console: Console, message: str) -> None:
+    console.say(f"==> {message}")
 
 
 class Cluster:
     """Queries the cluster by running the CLI, with sudo if the user is not in the group edgek."""
 
-    def __init__(self) -> None:
-        client = Client()
+    def __init__(self, client: Client, console: Console) -> None:
         self.is_here = not client.remote
         self._edgek = [sys.executable, "-PBm", "edgek.cli.main"]
         try:
-            common.get(client, "tokens")
+            cluster.get(client, "tokens")
         except Failure as failure:
             if failure.reason != "Forbidden" or client.remote or not shutil.which("sudo"):
                 raise
-            step("This login is not in the group edgek, so sudo is used on this host")
+            step(console, "This login is not in the group edgek, so sudo is used on this host")
             self._edgek = ["sudo", *self._edgek, "--socket", client.path]
             if subprocess.run(["sudo", "true"]).returncode != 0:
                 raise Failure(
@@ -68,16 +66,21 @@ class Cluster:
 
 
 class Host:
-    """One login, which ends with `stack`. Without a destination, it is this host."""
+    """One login, which ends with `stack`. Without a destination, it is this host.
 
-    def __init__(self, stack: ExitStack, destination: str | None) -> None:
+    The login is told by `say`, which is the console's unless it is given."""
+
+    def __init__(
+        self, stack: ExitStack, destination: str | None, console: Console, say: Say | None = None
+    ) -> None:
+        self.console = console
         self.name = "this host" if destination is None else destination
         self._ssh: list[str] = []
         self._sudo: list[str] = []
         self._password = b""
         self._person: dict[str, Any] = {}
         if destination is not None:
-            self._prepare(stack)
+            self._prepare(stack, say or console.say)
         done = self._run(["sh", "-c", _FACTS], stderr=None)
         if done.returncode != 0:
             hint = f"make this work first: ssh -- {shlex.quote(self.name)} true"
@@ -93,22 +96,19 @@ class Host:
         if uid != "0":
             self._become_root()
 
-    def _prepare(self, stack: ExitStack) -> None:
+    def _prepare(self, stack: ExitStack, say: Say) -> None:
         if not shutil.which("ssh"):
             raise Failure(
                 "this host has no ssh", f"run: {packages.install_command([packages.SSH])}"
             )
         # A socket's path must be short, which one in TMPDIR may not be.
         folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="edgek-ssh", dir="/tmp"))
-        if os.geteuid() == 0 and (uid := int(os.environ.get("SUDO_UID", 0))):
-            user = pwd.getpwuid(uid)
-            os.chown(folder, uid, user.pw_gid)
-            env = os.environ | {"HOME": user.pw_dir, "USER": user.pw_name, "LOGNAME": user.pw_name}
-            groups = os.getgrouplist(user.pw_name, user.pw_gid)
-            self._person = {"user": uid, "group": user.pw_gid, "extra_groups": groups, "env": env}
-        step(
-            f"Logging in to {self.name}" + (f" with {user.pw_name}'s keys" if self._person else "")
-        )
+        keys = ""
+        if os.geteuid() == 0 and int(os.environ.get("SUDO_UID", 0)):
+            user, self._person = person.login(), person.process_options()
+            os.chown(folder, user.pw_uid, user.pw_gid)
+            keys = f" with {user.pw_name}'s keys"
+        say(f"==> Logging in to {self.name}{keys}")
         ssh = ["ssh", "-T", "-S", f"{folder}/socket", *(f"-o{o}" for o in _OPTIONS.split())]
         self._ssh = [*ssh, "--", self.name]
         leave = [*ssh, "-O", "exit", "--", self.name]
@@ -120,14 +120,14 @@ class Host:
         self._sudo = ["sudo", "-kn"] if self._ssh else ["sudo"]
         done = self._run(["sh", "-c", ":"])
         for _ in range(3):
-            if done.returncode != 1 or not self._ssh or not sys.stdin.isatty():
+            if done.returncode != 1 or not self._ssh or not self.console.can_ask:
                 break
-            password = click.prompt(f"Password for sudo on {self.name}", hide_input=True, err=True)
+            password = self.console.prompt(f"Password for sudo on {self.name}", hidden=True)
             self._sudo, self._password = ["sudo", "-kSp", ""], os.fsencode(password) + b"\n"
             done = self._run(["sh", "-c", ":"])
         if done.returncode != 0:
             said = done.stderr.decode(errors="replace").strip()
-            how = "check the password" if sys.stdin.isatty() else "a password needs a terminal"
+            how = "check the password" if self.console.can_ask else "a password needs a terminal"
             hint = f"{how}; or log in as root, or as a user who may use sudo"
             raise Failure(f"sudo does not work on {self.name}: {said}", hint)
 
@@ -167,9 +167,9 @@ class Host:
         _, brace, rest = done.stdout.partition(b"{\n")  # after a greeting
         return dict(json.loads(brace + rest))
 
-    def show(self, *argv: str, data: bytes = b"") -> bool:
+    def show(self, *argv: str, data: bytes = b"", say: Say | None = None) -> bool:
         """Run a command with `data` as its input, print its output, and say if it succeeded."""
-        pipe, live, data = subprocess.PIPE, Live(), self._password + data
+        pipe, data, say = subprocess.PIPE, self._password + data, say or self.console.say
         process: Any
         with subprocess.Popen(
             self._command(list(argv)),
@@ -180,12 +180,12 @@ class Host:
         ) as process:
             with suppress(BrokenPipeError), process.stdin:  # Its output says why.
                 for at in range(0, len(data), _CHUNK):
-                    if at and sys.stderr.isatty():
-                        live.show([f"    {100 * at // len(data)}%"])
+                    if at and self.console.is_live:
+                        self.console.progress([f"    {100 * at // len(data)}%"])
                     process.stdin.write(data[at : at + _CHUNK])
-            live.clear()
+            self.console.progress(())
             for line in process.stdout:
-                click.echo(printable(f"    {self.name}: {line.decode(errors='replace').rstrip()}"))
+                say(f"    {self.name}: {line.decode(errors='replace').rstrip()}")
         if self._ssh and process.returncode == SSH_FAILED:
             hint = "what was started there may go on; run the command again in a minute"
             raise Failure(f"the connection to {self.name} was lost", hint)
@@ -193,17 +193,21 @@ class Host:
 
 
 def reach(
-    stack: ExitStack, member: dict[str, Any], destinations: Iterable[str | None]
+    stack: ExitStack,
+    member: dict[str, Any],
+    destinations: Iterable[str | None],
+    console: Console,
+    say: Say,
 ) -> Host | None:
     """Log in to the first destination on which the member runs. Raises Failure."""
     for destination in destinations:
         try:
-            host = Host(stack, destination)
+            host = Host(stack, destination, console, say)
         except Failure as failure:
             if failure.reason != "Unreachable":
                 raise
             continue
         if host.ask("init").get("nodeID") == member["nodeID"]:
             return host
-        step(f"The member {member['name']} does not run on {host.name}")
+        say(f"==> The member {member['name']} does not run on {host.name}")
     return None

@@ -41,7 +41,7 @@ class NewHost:
         host = SimpleNamespace(name="new", ask=self._init)
         stand_ins = [
             (command, "Host", lambda *_: host),
-            (command, "Cluster", lambda: None),
+            (command, "Cluster", lambda *_: None),
             (node_add, "install_if_needed", lambda _, __, found, ___: found),
             (node_add, "check_ports", lambda _: None),
             (node_add, "join", self._join),

@@ -7,6 +7,7 @@ from collections.abc import Collection
 from edgek.api.document import Doc
 from edgek.api.kinds.persistentvolume import NODE
 from edgek.cli.cluster.replacing import copies
+from edgek.cli.console import Terminal
 from edgek.cli.projects import agent
 from edgek.client import kinds
 from edgek.client.failure import Failure
@@ -31,7 +32,7 @@ def restore(client: Client, project: str, claims: Collection[str], node: str, pa
     by_name = {point["name"]: point for point in points.values() if point}
     node = _node_of_the_rest(client, project, claims, node)
     for name in sorted(by_name, key=lambda name: by_name[name]["takenAt"], reverse=True):
-        step(f"Restoring {project} from its backup")
+        step(Terminal(), f"Restoring {project} from its backup")
         _switch(client, project, name, claims, node, path)
     if lacking := sorted(claim for claim in claims if not points[claim]):
         commands = "; ".join(f"edgek volume recover {project}/{claim}" for claim in lacking)

@@ -25,6 +25,7 @@ from edgek.cli.cluster.replacing import backups, planning
 from edgek.cli.cluster.replacing import handover as notes
 from edgek.cli.cluster.replacing.handover import Handover
 from edgek.cli.cluster.replacing.planning import Plan
+from edgek.cli.console import Terminal
 from edgek.cli.projects import bring_back, common, move
 from edgek.client import kinds
 from edgek.client.failure import Failure, printable
@@ -74,9 +75,9 @@ class _Replacement:
 
     def run(self, destination: str, builds: Builds) -> Doc:
         """Take all steps, and return the result for `-o json`."""
-        old, commands = self._old, Cluster()
+        old, commands = self._old, Cluster(self._client, Terminal())
         with ExitStack() as stack:
-            host = Host(stack, destination)
+            host = Host(stack, destination, Terminal())
             found = host.ask("init")
             self._client.close()  # The agent drops a connection that is idle for long.
             is_member = any(m["nodeID"] == found.get("nodeID") for m in self._members.values())
@@ -84,9 +85,14 @@ class _Replacement:
             has_followed = is_member and (name == old or old not in self._members)
             if has_followed and self._earlier is not None:
                 handover = self._earlier
-                step(f"{host.name} has joined as {name}, and the steps after that are left")
+                step(
+                    Terminal(),
+                    f"{host.name} has joined as {name}, and the steps after that are left",
+                )
             elif has_followed and (name == old or not self._has_left_something()):
-                step(f"{host.name} is the member {name}, and there is nothing to replace")
+                step(
+                    Terminal(), f"{host.name} is the member {name}, and there is nothing to replace"
+                )
                 return {"node": name, "replaces": old, "projects": []}
             else:
                 self._check_old(host, name)
@@ -97,14 +103,14 @@ class _Replacement:
                 return self._document(name, handover)
             if not is_member:
                 node_add.join(commands, host, [f"--name={name}", *self._flags.join])
-        node_add.wait_until_ready(commands, name)
+        node_add.wait_until_ready(commands, name, Terminal())
         self._client.close()
         self._take_over(name, handover)
         return self._document(name, handover)
 
     def _make_way(self, target: home.Target) -> Handover:
         """Show the plan, ask, and take the steps before the join."""
-        step(f"Planning how {target.node} replaces {self._old}")
+        step(Terminal(), f"Planning how {target.node} replaces {self._old}")
         plan = planning.make(self._client, target, self._old, self._earlier)
         common.say(plan.lines)
         if not self._flags.dry_run:
@@ -187,7 +193,7 @@ class _Replacement:
         common.say(home.set_aside(target, plan.stale))
         self._write_note(plan.handover)
         for each in plan.homes:
-            step(f"Preparing {each.path} for {each.project}")
+            step(Terminal(), f"Preparing {each.path} for {each.project}")
             common.say(home.prepare(target, each))
         self._client.close()
 
@@ -195,7 +201,7 @@ class _Replacement:
         """Fail over, remove the old member, and wait until its name is free."""
         client, old = self._client, self._old
         if plan.fails_over:
-            step(f"Going on without {old}")
+            step(Terminal(), f"Going on without {old}")
             result = failover.carry_out(client, old, Deadline(0), plan.keep)
             for item in result["projects"]:
                 if item["problem"]:
@@ -204,7 +210,7 @@ class _Replacement:
                 if item["state"] != "Stays" and not item["final"]:
                     self._with_losses.add(item["project"])
         if old in self._members:
-            step(f"Removing {old}")
+            step(Terminal(), f"Removing {old}")
             cluster.post(client, f"removals/{quote(old, safe='')}", {"force": True})
         deadline = Deadline(WAIT_S)
         while any(self._get(kinds.find(kind).path("", old)) for kind in ("Member", "Node")):
@@ -224,7 +230,7 @@ class _Replacement:
     def _take_over(self, name: str, handover: Handover) -> None:
         """Give the new member what the old one had. Raises Failure if a part is left."""
         client, old = self._client, self._old
-        step(f"Handing over to {name}")
+        step(Terminal(), f"Handing over to {name}")
         self._mark_node(name, handover)
         if name != old:
             body = {"node": name, "volumes": handover.volumes, "snapshots": handover.snapshots}
@@ -296,7 +302,7 @@ class _Replacement:
 
     def _move(self, project: str, name: str, handover: Handover) -> None:
         """Advise no removal of a folder from an earlier failover, which may have lost writes."""
-        step(f"Bringing {project} to {handover.homes[project]}")
+        step(Terminal(), f"Bringing {project} to {handover.homes[project]}")
         plan = move.plan(self._client, project, name, handover.homes[project])
         result = move.carry_out(self._client, plan)
         left = {(claim["node"], claim["oldFolder"]) for claim in result["claims"]}
@@ -315,7 +321,7 @@ class _Replacement:
         members = {member["name"] for member in cluster.get(self._client, "membership")["members"]}
         wanted = sorted({name} | members.intersection(voters))
         if voters and cluster.get(self._client, "voters")["voters"] != wanted:
-            step(f"Giving {name} the vote, which takes as long as a lease")
+            step(Terminal(), f"Giving {name} the vote, which takes as long as a lease")
             cluster.post(self._client, "voters", {"voters": wanted})
 
     # --- the note for later runs -----------------------------------------------------------------

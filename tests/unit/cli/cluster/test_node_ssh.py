@@ -10,9 +10,11 @@ import pytest
 
 from edgek import __version__
 from edgek.api.grant import Grant
-from edgek.cli.cluster import common
+from edgek.cli.console import Terminal
 from edgek.cli.root import run
+from edgek.client import cluster
 from edgek.client.failure import Failure
+from edgek.client.http import Client
 from edgek.host.facts import grant_file
 from edgek.host.install import record
 from edgek.procedures.hosts import builds, node_add, node_upgrade, ssh
@@ -96,10 +98,10 @@ def site(tmp_path, monkeypatch):
         monkeypatch.setattr(module, "EDGEK", "edgek")
     monkeypatch.setattr(builds, "VENV", tmp_path)
     monkeypatch.setattr(record, "FILE", tmp_path / "record.json")
-    monkeypatch.setattr(common, "get", lambda *_: {})
+    monkeypatch.setattr(cluster, "get", lambda *_: {})
     monkeypatch.setattr(ssh.Cluster, "run", lambda _, *argv: site.answer(*argv))
-    monkeypatch.setattr(node_upgrade, "POLL_S", 0)
-    monkeypatch.setattr(node_upgrade, "BEGIN_S", 0)
+    monkeypatch.setattr(node_upgrade, "POLL_S", 0.001)
+    monkeypatch.setattr(node_upgrade, "BEGIN_S", 0.001)
     site.build()
     return site
 
@@ -270,8 +272,9 @@ def test_sudo_stands_in_for_the_group(monkeypatch, tmp_path):
     (tmp_path / "sudo").write_text('#!/bin/sh\necho "$*"')
     (tmp_path / "sudo").chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path))
-    monkeypatch.setattr(common, "get", refuse)
-    assert ssh.Cluster().run("init").stdout.endswith(f"{tmp_path}/none.sock init\n".encode())
+    monkeypatch.setattr(cluster, "get", refuse)
+    done = ssh.Cluster(Client(), Terminal()).run("init")
+    assert done.stdout.endswith(f"{tmp_path}/none.sock init\n".encode())
 
 
 def test_upgrade_takes_this_host_last_and_skips_what_is_not_older(site, node):

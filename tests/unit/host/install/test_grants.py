@@ -12,7 +12,7 @@ import pytest
 from click.testing import CliRunner
 
 from edgek.api.grant import Grant
-from edgek.cli.grants import group, home, lock
+from edgek.cli.grants import group, lock
 from edgek.client.failure import Failure
 from edgek.config import Config
 from edgek.host.facts import grant_file
@@ -20,6 +20,7 @@ from edgek.host.install.grants import access, ledger, refusals, text
 from edgek.host.install.grants.base import GrantType, file_name
 from edgek.host.install.grants.folder import refuse_home
 from edgek.host.install.system import InstallError
+from edgek.procedures.homes import as_root
 from edgek.util import atomic
 
 FIXTURE = Path(__file__).parents[4] / "fixtures/grants/v1.json"
@@ -283,7 +284,7 @@ def test_help_and_usage_errors_do_not_wait(other_command, monkeypatch, option, c
 
 def test_the_steps_for_a_projects_home_do_not_wait(other_command, monkeypatch):
     monkeypatch.setattr(lock, "WAIT_S", 0)
-    monkeypatch.setattr(home, "carry_out", lambda step, request: {"step": step})
-    request = json.dumps({**dict.fromkeys(home.Request._fields), "files": {}})
+    monkeypatch.setattr(as_root, "carry_out", lambda step, request: {"step": step})
+    request = json.dumps({**dict.fromkeys(as_root.Request._fields), "files": {}})
     done = CliRunner().invoke(group.host, ["home", "survey"], request, catch_exceptions=False)
     assert json.loads(done.output) == {"step": "survey"}
