@@ -8,7 +8,6 @@ import shlex
 from collections.abc import Sequence
 from contextlib import redirect_stderr
 
-from edgek.api import share
 from edgek.api.document import Doc
 from edgek.cli.manifests import compose
 from edgek.client.http import Client
@@ -16,7 +15,6 @@ from edgek.procedures.manifests import survey
 from edgek.projects.compose import needs
 
 _APPLY = "/apis/edgek.dev/v1/apply"
-_SETTINGS = {"host-network": "hostNetwork", "host-pid": "hostPID", "privileged": "privileged: true"}
 
 
 def find(client: Client, docs: Sequence[Doc], project: str, node: str) -> list[str]:
@@ -25,19 +23,11 @@ def find(client: Client, docs: Sequence[Doc], project: str, node: str) -> list[s
         return []
     local = [doc for doc in docs if needs.pod_of(doc).get("nodeName", node) == node]
     paths = {mount.path for mount in needs.mounts(local, {})}
-    grants = asked_grants([needs.pod_of(doc) for doc in local])
+    grants = needs.asked_grants([needs.pod_of(doc) for doc in local])
     planned = _planned_lacks(client, docs) if paths or grants else []
     lacks = [lack for lack in planned if _is_asked_for(lack["command"], paths, grants)]
     lacks = survey.with_grants(lacks, {project: compose.ungranted()[project]})
     return list(dict.fromkeys(lack["command"] for lack in lacks))
-
-
-def asked_grants(pods: Sequence[Doc]) -> set[str]:
-    """Return the grants without a path that the pod specs need, as arguments of `edgek host`."""
-    settings = {need.subject for need in needs.settings(pods)}
-    grants = {grant for grant, setting in _SETTINGS.items() if setting in settings}
-    exports = (v["nfs"] for pod in pods for v in pod.get("volumes", ()) if "nfs" in v)
-    return grants | {f"share {share.nfs_source(nfs['server'], nfs['path'])}" for nfs in exports}
 
 
 def _planned_lacks(client: Client, docs: Sequence[Doc]) -> list[Doc]:

@@ -71,11 +71,13 @@ class Plan(NamedTuple):
         }
 
 
-def this_host(stack: ExitStack, console: Console, node: str = "this host") -> Target:
+def this_host(stack: ExitStack, node: str, console: Console | None = None) -> Target:
     """Return this host as a target, without asking any agent. Raises Failure."""
+    from edgek.cli.console import Terminal
     from edgek.host.install import project_home
     from edgek.procedures.hosts.ssh import Host
 
+    console = console or Terminal()
     return Target(node, Host(stack, None, console) if project_home.gives_grants() else None)
 
 
@@ -88,7 +90,7 @@ def reach(stack: ExitStack, client: Client, console: Console, node: str, login: 
     if member is None or member["witness"]:
         raise Failure(f"there is no node {node}", "`edgek get nodes` lists them")
     if not login and not client.remote and (node == membership["me"] or _is_here(client, node)):
-        return this_host(stack, console, node)
+        return this_host(stack, node, console)
     destinations = [login] if login else [node, member["address"]]
     host = ssh.reach(stack, member, destinations, console, console.note)
     if host is None:
@@ -227,7 +229,6 @@ def _root_commands(found: Survey, docs: Sequence[Doc], used: Sequence[str]) -> I
     """Yield the commands for the grants that the host lacks."""
     from edgek.api.grant import HOST_NETWORK, LOWEST_PORT
     from edgek.api.podspec.devices import ALWAYS_REFUSED, is_device
-    from edgek.cli.manifests import lacking_grants
     from edgek.projects.compose import needs
 
     for grant in found["folderGrants"]:
@@ -239,7 +240,7 @@ def _root_commands(found: Survey, docs: Sequence[Doc], used: Sequence[str]) -> I
     pods = [needs.pod_of(doc) for doc in docs]
     port = min(_host_network_ports(pods), default=_FIRST_HIGH_PORT)
     lacks_port = port < int(granted.get(HOST_NETWORK, {}).get(LOWEST_PORT, _FIRST_HIGH_PORT))
-    for grant in sorted(lacking_grants.asked_grants(pods)):
+    for grant in sorted(needs.asked_grants(pods)):
         if grant == HOST_NETWORK and lacks_port:
             yield ["edgek", "host", grant, "--lowest-port", str(port)]
         elif grant not in granted:

@@ -9,6 +9,7 @@ from typing import NamedTuple
 from edgek.api.document import Doc
 from edgek.api.kinds.persistentvolumeclaim import FOLDER
 from edgek.api.podspec.validation_security import DOCKER_CAPABILITIES, capability
+from edgek.api.share import nfs_source
 
 # The kinds of needs. Records store them.
 READ, VARIABLE, NAME, FILE, OUTPUT = "read", "variable", "name", "file", "output"
@@ -24,6 +25,7 @@ _PHRASES = {
     SETTING: "run a service with {}",
 }
 _PLAIN_RESOURCES = {"cpu", "memory", "ephemeral-storage"}
+_GRANTED = {"host-network": "hostNetwork", "host-pid": "hostPID", "privileged": "privileged: true"}
 
 
 class Need(NamedTuple):
@@ -122,3 +124,11 @@ def _of_container(container: Doc) -> Iterator[str]:
     for port in (port for port in container.get("ports", ()) if port.get("hostPort")):
         address = port.get("hostIP") or "0.0.0.0"
         yield f"port {address}:{port['hostPort']}/{port.get('protocol', 'TCP')}"
+
+
+def asked_grants(pods: Sequence[Doc]) -> set[str]:
+    """Return the grants without a path that the pod specs need, as arguments of `edgek host`."""
+    subjects = {need.subject for need in settings(pods)}
+    grants = {grant for grant, setting in _GRANTED.items() if setting in subjects}
+    exports = (v["nfs"] for pod in pods for v in pod.get("volumes", ()) if "nfs" in v)
+    return grants | {f"share {nfs_source(nfs['server'], nfs['path'])}" for nfs in exports}
