@@ -144,6 +144,11 @@ class _CommandLine(caller.Caller):
         context = click.get_current_context(silent=True)
         return " ".join(("edgek", *(context.command_path.split()[1:] if context else ())))
 
+    def warn(self, text: str) -> None:
+        from edgek.cli.output import formats
+
+        formats.warn(text)
+
     def show_progress(self, report: str) -> None:
         from edgek.cli.output import progress
 

@@ -8,6 +8,9 @@ class Caller:
         """For example, "edgek scale". The agent records it as the writer of a change."""
         return "edgek"
 
+    def warn(self, text: str) -> None:
+        """Pass on a warning that came with an answer."""
+
     def show_progress(self, report: str) -> None:
         """Show the agent's report on a slow answer, which is JSON. An empty one erases it."""
 

@@ -12,7 +12,6 @@ import os
 import selectors
 import socket
 import struct
-import sys
 import time
 from collections.abc import Iterator
 from contextlib import suppress
@@ -29,6 +28,7 @@ PROGRESS_HEADER = "edgek-progress"  # as in `util/progress.py`, which is slow to
 WAIT_S_MAX = 86_400.0  # the kernel counts milliseconds in 31 bits
 READ_BYTES = 65_536
 HEAD_BYTES_MAX = 65_536
+MERGE_PATCH = "application/merge-patch+json"
 
 
 class Answer:
@@ -105,6 +105,13 @@ class Client:
 
     def get(self, path: str) -> dict:  # type: ignore[type-arg]
         return self.request("GET", path).json()
+
+    def post(self, path: str, document: object) -> dict:  # type: ignore[type-arg]
+        return self.request("POST", path, _encoded(document)).json()
+
+    def patch(self, path: str, changes: object) -> dict:  # type: ignore[type-arg]
+        """Send a JSON merge patch, and return the changed object."""
+        return self.request("PATCH", path, _encoded(changes), kind=MERGE_PATCH).json()
 
     def exists(self, path: str) -> bool:
         try:
@@ -287,7 +294,7 @@ class Client:
             name, _, value = line.decode("latin-1").partition(":")
             headers[name.lower()] = value.strip()
             if name.lower() == "warning":  # There may be several.
-                warn(value.strip())
+                caller.current.warn(_warning_text(value.strip()))
         if status == 100:
             return self._read_any_head()
         return Answer(self, status, headers)
@@ -378,8 +385,18 @@ class Client:
 
 
 def warn(warning: str) -> None:
-    """Print an HTTP Warning header (299 - "text") on stderr, as kubectl does."""
-    sys.stderr.write(f"Warning: {warning.partition(' - ')[2].strip(chr(34)) or warning}\n")
+    caller.current.warn(warning)
+
+
+def _warning_text(header: str) -> str:
+    """Return the text of an HTTP Warning header, which reads: 299 - "text"."""
+    return header.partition(" - ")[2].strip('"') or header
+
+
+def _encoded(document: object) -> bytes:
+    import json
+
+    return json.dumps(document).encode()
 
 
 def _limit_sending(made: socket.socket, seconds: float) -> None:

@@ -49,6 +49,10 @@ def write(text: str) -> None:
     sys.stdout.flush()
 
 
+def warn(text: str) -> None:
+    sys.stderr.write(f"Warning: {text}\n")
+
+
 def paint(text: str) -> Verbatim:
     """Colour status words green, yellow or red."""
     states = (("good", _GOOD), ("busy", _BUSY), ("bad", _BAD))

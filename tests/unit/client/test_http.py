@@ -7,6 +7,8 @@ from unittest.mock import Mock
 
 import pytest
 
+from edgek.cli import root
+from edgek.client import caller
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 
@@ -103,7 +105,8 @@ def test_a_100_before_the_answer_is_passed_over(answering):
     client.close()
 
 
-def test_a_warning_goes_to_stderr(answering, capsys):
+def test_a_warning_goes_to_stderr(answering, capsys, monkeypatch):
+    monkeypatch.setattr(caller, "current", root._CommandLine())
     head = b'warning: 299 - "no events from n2 (it is away)"\r\ncontent-length: 2\r\n\r\n'
     client = answering(OK + head + b"ok")
     assert client.request("GET", "/").body() == b"ok"
