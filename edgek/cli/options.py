@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 
 import click
 
-from edgek.cli.client import complete
+from edgek.cli import complete
 from edgek.client import destination
 from edgek.client.durations import seconds
 from edgek.client.failure import Failure

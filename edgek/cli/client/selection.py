@@ -6,11 +6,10 @@ import sys
 from collections.abc import Sequence
 from urllib.parse import urlencode
 
-from edgek.cli.client import targets
-from edgek.cli.client.targets import Target
-from edgek.client import kinds
+from edgek.client import kinds, targets
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.client.targets import Target
 
 Chosen = tuple[Target, str]  # an object and its namespace, "" for what has none
 

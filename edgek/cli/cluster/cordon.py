@@ -7,8 +7,7 @@ from urllib.parse import urlencode
 
 import click
 
-from edgek.cli import options
-from edgek.cli.client import complete
+from edgek.cli import complete, options
 from edgek.cli.output import formats as output
 from edgek.client import kinds
 from edgek.client.failure import Failure

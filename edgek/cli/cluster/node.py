@@ -9,8 +9,7 @@ from urllib.parse import quote
 
 import click
 
-from edgek.cli import options
-from edgek.cli.client import complete
+from edgek.cli import complete, options
 from edgek.cli.cluster import common as cluster
 from edgek.cli.cluster import stranded
 from edgek.cli.console import Terminal

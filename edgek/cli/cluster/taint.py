@@ -8,10 +8,9 @@ from typing import Any
 import click
 
 from edgek.api.document import Doc
-from edgek.cli import options
-from edgek.cli.client import complete
+from edgek.cli import complete, options
 from edgek.cli.client.selection import chosen
-from edgek.cli.client.updating import update_all
+from edgek.cli.objects.updating import update_all
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 

@@ -8,10 +8,9 @@ from functools import partial
 import click
 
 from edgek.api import released_texts
-from edgek.cli import options
-from edgek.cli.client import complete, pods
+from edgek.cli import complete, options
 from edgek.cli.containers.exec import Printer, has_terminal, open_in, pump, raw_terminal, resizes
-from edgek.client import kinds
+from edgek.client import kinds, pods
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 

@@ -10,14 +10,13 @@ from typing import NamedTuple
 
 import click
 
-from edgek.cli import options
-from edgek.cli.client import complete, pods
-from edgek.cli.client.containers import default_of_several
+from edgek.cli import complete, options
 from edgek.cli.containers import container_path
+from edgek.cli.containers.choosing import default_of_several
 from edgek.cli.containers.container_path import ContainerPath
 from edgek.cli.volumes import places
 from edgek.cli.volumes.files import own_name
-from edgek.client import kinds
+from edgek.client import kinds, pods
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.storage.file_access import Record

@@ -9,11 +9,10 @@ from typing import Any
 
 import click
 
-from edgek.cli import options
-from edgek.cli.client import complete, pods, targets
+from edgek.cli import complete, options
 from edgek.cli.containers.attach import attach_from_start
 from edgek.cli.output import formats as output
-from edgek.client import kinds
+from edgek.client import kinds, pods, targets
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.client.watching import Deadline, timed_out, until

@@ -21,10 +21,9 @@ from urllib.parse import urlencode
 import click
 
 from edgek.api import released_texts
-from edgek.cli import options
-from edgek.cli.client import complete, pods
-from edgek.cli.client.containers import or_first
-from edgek.client import kinds
+from edgek.cli import complete, options
+from edgek.cli.containers.choosing import or_first
+from edgek.client import kinds, pods
 from edgek.client.failure import Failure
 from edgek.client.http import Client, failure_of
 

@@ -10,10 +10,9 @@ from urllib.parse import urlencode
 
 import click
 
-from edgek.cli import options
-from edgek.cli.client import complete, pods
-from edgek.cli.client.containers import or_first
-from edgek.client import durations, kinds
+from edgek.cli import complete, options
+from edgek.cli.containers.choosing import or_first
+from edgek.client import durations, kinds, pods
 from edgek.client.failure import Failure
 from edgek.client.fan_in import merged
 from edgek.client.http import Answer, Client

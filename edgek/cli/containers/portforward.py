@@ -14,13 +14,12 @@ from typing import Any, NamedTuple
 import click
 
 from edgek.api import released_texts
-from edgek.cli import options
-from edgek.cli.client import complete, pods
-from edgek.cli.client.targets import Target
+from edgek.cli import complete, options
 from edgek.cli.containers.exec import open_socket
-from edgek.client import kinds
+from edgek.client import kinds, pods
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.client.targets import Target
 
 READ_BYTES = 65_536
 CONNECTIONS_MAX = 100  # at once; the agent has 256 for everybody

@@ -7,8 +7,7 @@ from collections.abc import Iterator
 import click
 
 from edgek.api.document import Doc
-from edgek.cli import options
-from edgek.cli.client import complete
+from edgek.cli import complete, options
 from edgek.cli.export import convert
 from edgek.cli.host.image import PATH as IMAGES
 from edgek.cli.output import formats as output

@@ -9,9 +9,8 @@ from typing import Any
 import click
 
 from edgek.cli import options
-from edgek.cli.client import targets
 from edgek.cli.output import formats as output
-from edgek.client import kinds
+from edgek.client import kinds, targets
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 

@@ -8,8 +8,7 @@ from urllib.parse import quote, urlencode
 
 import click
 
-from edgek.cli import options
-from edgek.cli.client import complete
+from edgek.cli import complete, options
 from edgek.cli.output import formats as output
 from edgek.client import kinds
 from edgek.client.failure import Failure

@@ -8,13 +8,13 @@ from urllib.parse import quote
 
 import click
 
-from edgek.cli import options
-from edgek.cli.client import complete, pods
-from edgek.cli.client.targets import Target
+from edgek.cli import complete, options
 from edgek.cli.output import formats as output
 from edgek.cli.output.causes import age, named
+from edgek.client import pods
 from edgek.client.failure import one_line
 from edgek.client.http import Client
+from edgek.client.targets import Target
 
 
 @click.command(

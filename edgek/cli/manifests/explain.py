@@ -6,8 +6,7 @@ import sys
 
 import click
 
-from edgek.cli import options
-from edgek.cli.client import complete
+from edgek.cli import complete, options
 from edgek.cli.output import formats as output
 from edgek.client import kinds
 

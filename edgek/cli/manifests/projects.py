@@ -8,14 +8,13 @@ from collections.abc import Iterator, Sequence
 import click
 
 from edgek.api.document import Doc
-from edgek.cli.client import pods
-from edgek.cli.client.targets import Target
 from edgek.cli.manifests.compose import local_node
 from edgek.cli.manifests.files import Loaded
 from edgek.cli.objects.pruning import Leftover, key_of, listed
-from edgek.client import kinds
+from edgek.client import kinds, pods
 from edgek.client.failure import Failure, printable
 from edgek.client.http import Client
+from edgek.client.targets import Target
 from edgek.controllers.admission.reserved import RECORDS_NAMESPACE
 from edgek.projects import stopping
 from edgek.projects.compose import changes

@@ -8,8 +8,7 @@ from typing import Any
 
 import click
 
-from edgek.cli import options
-from edgek.cli.client import complete
+from edgek.cli import complete, options
 from edgek.cli.output import formats as output
 from edgek.cli.output.documents import json_text
 

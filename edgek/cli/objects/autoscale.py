@@ -8,9 +8,9 @@ from urllib.parse import quote
 
 import click
 
-from edgek.cli import options
-from edgek.cli.client import complete, pods
+from edgek.cli import complete, options
 from edgek.cli.output import formats as output
+from edgek.client import pods
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 

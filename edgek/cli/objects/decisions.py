@@ -7,11 +7,11 @@ import math
 
 from edgek.api.document import Doc
 from edgek.api.stored.decisions import ACCEPT, EXTEND
-from edgek.cli.client.targets import Target
 from edgek.cli.objects.rollout_progress import update_of
 from edgek.cli.output.live import ago
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.client.targets import Target
 
 
 def accept(client: Client, target: Target, doc: Doc, title: str = "") -> str:

@@ -11,15 +11,14 @@ from typing import Any
 import click
 
 from edgek.api.document import Doc
-from edgek.cli import options
-from edgek.cli.client import complete, pods
+from edgek.cli import complete, options
 from edgek.cli.client.selection import Chosen, chosen
-from edgek.cli.client.targets import Target
 from edgek.cli.objects import ending
 from edgek.cli.output import formats as output
-from edgek.client import kinds
+from edgek.client import kinds, pods
 from edgek.client.failure import Failure
 from edgek.client.http import Client, warn
+from edgek.client.targets import Target
 from edgek.client.watching import Deadline, timed_out, until
 from edgek.projects.membership import SERVICE, USED_BY_PODS, compose_project
 

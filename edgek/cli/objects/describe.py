@@ -6,8 +6,7 @@ from urllib.parse import quote
 
 import click
 
-from edgek.cli import options
-from edgek.cli.client import complete
+from edgek.cli import complete, options
 from edgek.cli.client.selection import chosen
 from edgek.cli.output import formats as output
 from edgek.client.http import Client

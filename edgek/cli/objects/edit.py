@@ -20,12 +20,12 @@ from pathlib import Path
 import click
 
 from edgek.api.document import Doc
-from edgek.cli import options
-from edgek.cli.client import complete, targets
-from edgek.cli.client.targets import Target
+from edgek.cli import complete, options
 from edgek.cli.output import formats as output
+from edgek.client import targets
 from edgek.client.failure import INTERRUPTED, Failure
 from edgek.client.http import Client, failure_of
+from edgek.client.targets import Target
 
 MARK = "#:"  # Starts our header lines, to tell them apart from the user's comments.
 HEADER = (

@@ -7,9 +7,8 @@ import time
 from collections.abc import Callable
 
 from edgek.api.document import Doc
-from edgek.cli.client import pods
 from edgek.cli.output.live import Live
-from edgek.client import kinds
+from edgek.client import kinds, pods
 from edgek.client.failure import Failure
 from edgek.client.http import Client, warn
 from edgek.client.watching import Deadline, timed_out, until

@@ -8,10 +8,9 @@ from typing import Any
 import click
 
 from edgek.api.document import Doc
-from edgek.cli import options
-from edgek.cli.client import complete, pods, targets
+from edgek.cli import complete, options
 from edgek.cli.objects.create import creation_options, make, new_object
-from edgek.client import kinds
+from edgek.client import kinds, pods, targets
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 

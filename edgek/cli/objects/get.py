@@ -9,13 +9,13 @@ from urllib.parse import urlencode
 
 import click
 
-from edgek.cli import options
-from edgek.cli.client import complete, targets
-from edgek.cli.client.targets import Target
+from edgek.cli import complete, options
 from edgek.cli.output import formats as output
 from edgek.cli.output.documents import Printer
+from edgek.client import targets
 from edgek.client.failure import Failure
 from edgek.client.http import Answer, Client
+from edgek.client.targets import Target
 
 TABLE = "text/plain;as=Table"
 STREAMS_MAX = 20  # The agent accepts 256 connections from all clients together.

@@ -15,13 +15,13 @@ from edgek.api.stored.digests import RESTARTED
 from edgek.api.stored.group_record import FETCHING, PASSED, STOPPING, UNDO, UPDATE, WAITING, Group
 from edgek.api.stored.update_record import ROLLED_BACK
 from edgek.cli import options
-from edgek.cli.client.targets import Target
 from edgek.cli.objects.rollout_progress import READERS, update_of
 from edgek.cli.output import formats as output
 from edgek.cli.projects import agent, common
 from edgek.client import kinds
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.client.targets import Target
 from edgek.client.watching import Deadline, until
 from edgek.procedures.restore import missing_images
 

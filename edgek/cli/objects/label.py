@@ -12,10 +12,9 @@ from typing import Any
 import click
 
 from edgek.api.document import Doc
-from edgek.cli import options
-from edgek.cli.client import complete
+from edgek.cli import complete, options
 from edgek.cli.client.selection import chosen
-from edgek.cli.client.updating import update
+from edgek.cli.objects.updating import update
 from edgek.cli.output import formats as output
 from edgek.client.failure import Failure
 from edgek.client.http import Client

@@ -8,13 +8,12 @@ from typing import Any
 
 import click
 
-from edgek.cli import options
-from edgek.cli.client import complete
+from edgek.cli import complete, options
 from edgek.cli.client.selection import chosen
-from edgek.cli.client.targets import Target
 from edgek.cli.output import formats as output
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.client.targets import Target
 
 TYPES = {
     "strategic": "application/strategic-merge-patch+json",

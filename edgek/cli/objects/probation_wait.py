@@ -20,13 +20,12 @@ import click
 from edgek.api.document import Doc
 from edgek.api.stored.group_record import PROBATION
 from edgek.cli import options
-from edgek.cli.client import pods
-from edgek.cli.client.targets import Target
 from edgek.cli.objects import decisions
 from edgek.cli.objects.rollout_progress import is_on_probation, update_of
-from edgek.client import kinds
+from edgek.client import kinds, pods
 from edgek.client.failure import Failure, printable
 from edgek.client.http import Client
+from edgek.client.targets import Target
 from edgek.client.watching import Deadline
 
 POLL_S = 1.0

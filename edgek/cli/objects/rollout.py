@@ -15,10 +15,8 @@ import click
 
 from edgek.api import revisions
 from edgek.api.document import Doc
-from edgek.cli import options
-from edgek.cli.client import complete, targets
+from edgek.cli import complete, options
 from edgek.cli.client.selection import chosen
-from edgek.cli.client.targets import Target
 from edgek.cli.objects.rollout_progress import (
     READERS,
     ROLLED_BACK,
@@ -27,9 +25,10 @@ from edgek.cli.objects.rollout_progress import (
     update_of,
 )
 from edgek.cli.output import formats as output
-from edgek.client import kinds
+from edgek.client import kinds, targets
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.client.targets import Target
 from edgek.client.watching import Deadline, timed_out, until
 
 RESTARTED = "kubectl.kubernetes.io/restartedAt"  # the same key, so that either tool's restart shows

@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING
 
 from edgek.api.document import Doc
 from edgek.api.stored.decisions import extension_s
-from edgek.cli.client.targets import namespace_flag
 from edgek.client.failure import Failure
+from edgek.client.targets import namespace_flag
 from edgek.util.humanize import counted
 
 if TYPE_CHECKING:

@@ -18,9 +18,9 @@ from edgek.api.stored.update_record import (
     wanted,
 )
 from edgek.api.workload import Workload
-from edgek.cli.client.targets import Target
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.client.targets import Target
 from edgek.client.watching import Deadline, until
 from edgek.projects.updates import history
 

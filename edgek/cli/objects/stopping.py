@@ -14,15 +14,14 @@ from typing import Any
 import click
 
 from edgek.api.document import Doc, Document
-from edgek.cli import options
-from edgek.cli.client import complete, pods
+from edgek.cli import complete, options
 from edgek.cli.client.selection import chosen
-from edgek.cli.client.targets import Target
 from edgek.cli.objects import ending
 from edgek.cli.output import formats as output
-from edgek.client import kinds
+from edgek.client import kinds, pods
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.client.targets import Target
 from edgek.client.watching import Deadline
 from edgek.projects import stopping
 from edgek.projects.membership import compose_project, service_of

@@ -9,12 +9,13 @@ import click
 from click.core import ParameterSource
 
 from edgek.api.document import Doc
-from edgek.cli import options
-from edgek.cli.client import complete, point_question, targets
+from edgek.cli import complete, options
+from edgek.cli.client import point_question
 from edgek.cli.cluster import common as cluster
 from edgek.cli.objects.probation_wait import ProbationWait
 from edgek.cli.objects.rollout import undo_open
 from edgek.cli.output import formats as output
+from edgek.client import targets
 from edgek.client.failure import Failure, printable
 from edgek.client.http import Client
 from edgek.client.watching import Deadline, timed_out

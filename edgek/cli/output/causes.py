@@ -7,9 +7,8 @@ from collections.abc import Iterator, Sequence
 from itertools import groupby
 from typing import Any
 
-from edgek.cli.client import targets
 from edgek.cli.output.live import ago
-from edgek.client import kinds
+from edgek.client import kinds, targets
 from edgek.client.failure import one_line
 
 Entry = dict[str, Any]

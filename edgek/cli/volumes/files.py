@@ -14,8 +14,8 @@ import click
 from click.shell_completion import CompletionItem
 
 from edgek.cli import options
-from edgek.cli.client.containers import default_of_several
 from edgek.cli.cluster import common as cluster
+from edgek.cli.containers.choosing import default_of_several
 from edgek.cli.output import formats as output
 from edgek.cli.output.bar import progress_bar
 from edgek.cli.volumes import places, status

@@ -7,7 +7,7 @@ from typing import NamedTuple
 import click
 
 from edgek.api.document import Doc
-from edgek.cli.client import complete
+from edgek.cli import complete
 from edgek.client.failure import Failure
 from edgek.util.humanize import binary_size
 

@@ -1,9 +1,9 @@
 """`edgek dismiss` says which losses it accepts, and accepts none by the way."""
 
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
-from edgek.cli.client.targets import Target
 from edgek.cli.inspect import dismiss
 from edgek.client.kinds import named
+from edgek.client.targets import Target
 from edgek.controllers.storage import losses
 from tests.integration.cli.test_verbs import edgek  # noqa: F401
 from tests.support.storagekit import claim_yaml

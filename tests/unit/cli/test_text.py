@@ -9,7 +9,6 @@ from click.testing import CliRunner
 
 from edgek.agent.configload import FIELDS
 from edgek.api.files import yamltext
-from edgek.cli.client import targets
 from edgek.cli.containers.exec import exit_code
 from edgek.cli.host.agent import agent
 from edgek.cli.inspect.conflicts import restoring
@@ -24,7 +23,7 @@ from edgek.cli.output.status_page import lines
 from edgek.cli.root import edgek as root
 from edgek.cli.root import run
 from edgek.cli.verbs import SECTIONS, VERBS, overview
-from edgek.client import kinds
+from edgek.client import kinds, targets
 from edgek.client.durations import seconds
 from edgek.client.failure import Failure
 from edgek.client.watching import condition_is

@@ -14,7 +14,7 @@ from edgek.api.document import Doc
 from edgek.api.kinds.pod_state import AWAITS_CLIENT, AWAITS_POINT
 from edgek.cli.compose import progress
 from edgek.cli.compose.context import Context
-from edgek.cli.compose.starting.waiting import CONFIRM_S, MERGE, SLOW_S
+from edgek.cli.compose.waiting import CONFIRM_S, MERGE, SLOW_S
 from edgek.cli.containers.exec import Printer, Program, open_in, pump, raw_terminal, resizes
 from edgek.client import kinds, watching
 from edgek.client.failure import Failure, printable

@@ -99,7 +99,7 @@ def run(context: Context, /, service: str, **given: Any) -> None:
 def _prepare_project(context: Context, project: Project, service: str, given: Doc) -> None:
     """Start the service's dependencies, and provide its image, volumes and networks."""
     from edgek.cli.compose.starting.applying import ApplyFlags, ServiceApply
-    from edgek.cli.compose.starting.waiting import StartWait
+    from edgek.cli.compose.waiting import StartWait
 
     active = project.doc["services"]
     depends_on = {} if given["no_deps"] else active[service].get("depends_on", {})

@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING, NamedTuple, cast
 from edgek.api import records
 from edgek.api.document import Doc
 from edgek.cli.client import point_question
-from edgek.cli.compose import progress, services
+from edgek.cli.compose import progress, services, waiting
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.images import build, pull
-from edgek.cli.compose.starting import grants, selection, waiting
+from edgek.cli.compose.starting import grants, selection
 from edgek.cli.compose.starting.selection import containers_of, key_of
 from edgek.cli.manifests import compose, one_project, projects, trust
 from edgek.cli.manifests.files import Loaded

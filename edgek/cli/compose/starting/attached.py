@@ -8,10 +8,10 @@ from typing import NamedTuple
 
 import click
 
-from edgek.cli.compose import progress, services
+from edgek.cli.compose import progress, services, waiting
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.inspect import logs
-from edgek.cli.compose.starting import exits, waiting
+from edgek.cli.compose.starting import exits
 from edgek.cli.compose.stopping import lifecycle
 from edgek.client.failure import INTERRUPTED
 from edgek.projects.compose.names import dns_name

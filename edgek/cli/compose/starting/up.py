@@ -15,7 +15,7 @@ from edgek.cli.compose import flags, services
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.inspect import logs
 from edgek.cli.compose.starting import grants
-from edgek.cli.compose.starting.waiting import StartWait
+from edgek.cli.compose.waiting import StartWait
 from edgek.cli.options import F
 from edgek.client.failure import Failure
 

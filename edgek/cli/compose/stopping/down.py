@@ -11,7 +11,6 @@ from urllib.parse import urlencode
 import click
 
 from edgek.api.document import Doc
-from edgek.cli.client import pods
 from edgek.cli.compose import flags, progress, services
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.services import Service
@@ -19,7 +18,7 @@ from edgek.cli.compose.stopping import lifecycle, volumes
 from edgek.cli.manifests import one_project, projects, trust
 from edgek.cli.objects import ending
 from edgek.cli.objects.delete import delete_all, warn_of_pull
-from edgek.client import kinds
+from edgek.client import kinds, pods
 from edgek.client.failure import Failure
 from edgek.client.http import warn
 from edgek.client.watching import Deadline

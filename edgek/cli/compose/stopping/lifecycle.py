@@ -217,7 +217,7 @@ def _start(context: Context, chosen: Sequence[Service], *, with_dependencies: bo
 
 def _require_start_reports(context: Context) -> None:
     """Raise Failure, before anything changes, if the agent is too old to report on a start."""
-    from edgek.cli.compose.starting import waiting
+    from edgek.cli.compose import waiting
 
     waiting.current(context)
 
@@ -231,7 +231,7 @@ def _wait_started(
     timeout_s: int = 0,
 ) -> None:
     """Wait for the services to start, and report each. Raises Failure."""
-    from edgek.cli.compose.starting import waiting
+    from edgek.cli.compose import waiting
 
     if context.dry_run:
         for name in names:

@@ -12,13 +12,13 @@ from typing import TYPE_CHECKING
 import click
 
 from edgek.api.document import Doc
-from edgek.cli.client.targets import Target
 from edgek.cli.compose import progress, services
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.inspect import logs
 from edgek.client import kinds, watching
 from edgek.client.failure import Failure, printable
 from edgek.client.http import Client, warn
+from edgek.client.targets import Target
 from edgek.projects.compose.names import dns_name
 from edgek.projects.start_report import Report, Stage, Start
 from edgek.projects.stopping import DEPENDS_ON

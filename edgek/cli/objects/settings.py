@@ -13,12 +13,12 @@ from typing import Any
 import click
 
 from edgek.api.document import Doc
-from edgek.cli import options
-from edgek.cli.client import complete, pods, targets
+from edgek.cli import complete, options
 from edgek.cli.client.selection import chosen
-from edgek.cli.client.updating import update_all
 from edgek.cli.objects.label import split
+from edgek.cli.objects.updating import update_all
 from edgek.cli.output import formats as output
+from edgek.client import pods, targets
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 

@@ -7,10 +7,9 @@ from urllib.parse import urlencode
 import click
 
 from edgek.cli import options
-from edgek.cli.client import targets
 from edgek.cli.objects.get import TABLE
 from edgek.cli.output import formats as output
-from edgek.client import kinds
+from edgek.client import kinds, targets
 from edgek.client.http import Client
 
 

@@ -11,11 +11,10 @@ import sys
 from urllib.parse import urlencode
 
 from edgek.api.document import Doc
-from edgek.cli.client import targets
-from edgek.cli.client.targets import Target
-from edgek.client import kinds
+from edgek.client import kinds, targets
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.client.targets import Target
 from edgek.util.selector_text import selector_text
 
 _BEFORE_OTHER_NAMES = ("-c", "--container", "--target", "-n", "--namespace")
