@@ -6,6 +6,7 @@ Every function raises Failure.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Literal, cast
 from urllib.parse import quote, urlencode
@@ -19,6 +20,7 @@ from edgek.util.humanize import binary_size
 
 if TYPE_CHECKING:
     from edgek.api.answers import projects as answers
+    from edgek.api.stored.project_record import ProjectRecord
 
 _BASE = "/apis/edgek.dev/v1"
 _PHASES = {
@@ -55,6 +57,23 @@ def history(
 ) -> answers.History:
     """Return the local points, and with `stores` also those of replicas or of all stores."""
     return cast("answers.History", call(client, "GET", project, "history", stores=stores))
+
+
+def recorded_files(client: Client, project: str) -> ProjectRecord:
+    """Return the record of the project's last apply, or else one without a folder and files."""
+    from edgek.api.stored import project_record
+
+    key = project_record.key_of(project)
+    try:
+        secret = client.get(f"/api/v1/namespaces/{key.namespace}/secrets/{key.name}")
+    except Failure as failure:
+        if failure.reason != "NotFound":
+            raise
+    else:
+        if project_record.MARK in secret["metadata"].get("annotations", {}):
+            with suppress(ValueError):
+                return project_record.decode(secret.get("data"))
+    return project_record.ProjectRecord(project, "", {}, {}, (), {}, {}, by_administrator=True)
 
 
 def readiness(client: Client, project: str) -> answers.Readiness:

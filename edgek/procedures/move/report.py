@@ -5,13 +5,31 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterator
 
+from edgek.api.answers.moves import MovedClaim, MovePlan, OldFolder, StayingPlace
+from edgek.api.answers.projects import Unready
 from edgek.api.document import Doc
 from edgek.api.grant import host_command
 from edgek.client.failure import one_line
 from edgek.util.humanize import binary_size
 
 
-def plan_lines(plan: Doc) -> Iterator[str]:
+class PlanDocument(MovePlan):
+    home: Doc | None  # what root prepares
+
+
+class Result(PlanDocument):
+    notes: list[str]
+    oldFolders: list[OldFolder]
+    unready: list[Unready]
+
+
+def is_left_waiting(plan: MovePlan, service: Unready) -> bool:
+    """Return whether the plan has said that a service would wait for a place that stays."""
+    name = service["workload"].partition("/")[2]
+    return any(name in place["workloads"] for place in plan["staying"])
+
+
+def plan_lines(plan: MovePlan) -> Iterator[str]:
     """Say what moves and what stays, from the agent's plan."""
     project = plan["project"]
     node = plan["node"]
@@ -42,23 +60,23 @@ def plan_lines(plan: Doc) -> Iterator[str]:
         yield "Of its other files, only those of the last apply follow, as they were then."
 
 
-def _returns_to_its_folder(plan: Doc) -> bool:
+def _returns_to_its_folder(plan: MovePlan) -> bool:
     """Return whether the data goes from ordinary volumes back into the project's own folder."""
     returns = any(claim["returns"] for claim in plan["claims"])
     leaves_a_folder = any(claim["oldFolder"] for claim in plan["claims"])
     return returns and not leaves_a_folder and plan["path"] == plan["formerPath"]
 
 
-def _home(plan: Doc) -> str:
-    return f"{plan['path']} on {plan['node']}" if plan["path"] else str(plan["node"])
+def _home(plan: MovePlan) -> str:
+    return f"{plan['path']} on {plan['node']}" if plan["path"] else plan["node"]
 
 
-def _source(plan: Doc) -> str:
+def _source(plan: MovePlan) -> str:
     nodes = (*(claim["node"] for claim in plan["claims"]), *plan["formerNodes"], plan["node"])
-    return str(nodes[0])
+    return nodes[0]
 
 
-def _claim_line(claim: Doc) -> str:
+def _claim_line(claim: MovedClaim) -> str:
     what = claim["oldFolder"] or f"claim {claim['name']}"
     line = f"{what} on {claim['node']} ({binary_size(claim['sizeBytes'])})"
     if claim["folder"]:
@@ -66,7 +84,7 @@ def _claim_line(claim: Doc) -> str:
     return f"{line}, which becomes an ordinary volume" if claim["oldFolder"] else line
 
 
-def _staying_line(place: Doc, node: str) -> str:
+def _staying_line(place: StayingPlace, node: str) -> str:
     users = ", ".join(place["workloads"])
     name = place["name"]
     if place["kind"] == "device":
@@ -78,28 +96,27 @@ def _staying_line(place: Doc, node: str) -> str:
     return f"{line} {users} will stay with it, or wait if other data has moved." if users else line
 
 
-def waiting_line(project: str, service: Doc) -> str:
+def waiting_line(project: str, service: Unready) -> str:
     """Name a service that is not ready after the move, with the reason if it is failing."""
     line = f"{project}: waiting for {service['workload']}"
     return f"{line}: {one_line(service['reason'])}" if service["failing"] else line
 
 
-def result_lines(result: Doc) -> Iterator[str]:
+def result_lines(result: Result) -> Iterator[str]:
     """Say where the project is now, and what is left of its old home."""
     project = result["project"]
     yield f"{project} is {'already' if result['state'] == 'Done' else 'now'} at {_home(result)}."
     yield from result["notes"]
-    waiting = {name for place in result["staying"] for name in place["workloads"]}
     for service in result["unready"]:
         kind, _, name = service["workload"].partition("/")
-        if name in waiting:
+        if is_left_waiting(result, service):
             yield f"{name} is not running yet. See: edgek why {kind}/{name} -n {project}"
     if result["home"]:
         yield f"To change it, edit it there and run: {result['home']['command']}"
     yield from _old_home_lines(result)
 
 
-def _old_home_lines(result: Doc) -> Iterator[str]:
+def _old_home_lines(result: Result) -> Iterator[str]:
     """Name only the data folders for removal, because the folder around them may hold anything."""
     for node in sorted({old["node"] for old in result["oldFolders"]}):
         there = [old for old in result["oldFolders"] if old["node"] == node]

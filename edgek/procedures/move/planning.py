@@ -1,0 +1,158 @@
+"""Plans a project's new home: what the agents move, and what root prepares for that."""
+
+from __future__ import annotations
+
+import posixpath
+import shlex
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import PurePosixPath
+from typing import NamedTuple
+
+from edgek.api.answers.moves import Destination, MovePlan
+from edgek.api.document import Doc
+from edgek.client import moves, projects
+from edgek.client.console import Console
+from edgek.client.failure import Failure
+from edgek.client.http import Client
+from edgek.procedures.homes import home
+from edgek.procedures.move import report
+from edgek.util.classes import evolve
+
+
+class MoveOptions(NamedTuple):
+    project: str
+    node: str
+    path: str = ""  # Without one, the project keeps its path.
+    login: str = ""  # [USER@]HOST for SSH, if the node's name and address do not serve
+    bandwidth: str = ""
+
+
+class Plan(NamedTuple):
+    """What `running.run` will do. If it `is_new`, a person must have agreed to its `lines`."""
+
+    answer: MovePlan
+    bandwidth: str
+    target: home.Target | None = None
+    root: home.Plan | None = None  # what root prepares on the target
+    notes: tuple[str, ...] = ()  # those of the lines that the result repeats
+
+    @property
+    def is_new(self) -> bool:
+        return self.answer["state"] == "New"
+
+    def lines(self) -> list[str]:
+        root_lines = self.root.lines if self.root else ()
+        return [*report.plan_lines(self.answer), *root_lines, *self.notes]
+
+    def document(self) -> report.PlanDocument:
+        return {**self.answer, "home": self.root.document() if self.root else None}
+
+
+def plan(stack: ExitStack, client: Client, options: MoveOptions, console: Console) -> Plan:
+    """Plan the move. If that makes a folder, log in to its node until `stack` ends.
+
+    Raises Failure, and changes nothing."""
+    if options.path:
+        options = options._replace(path=posixpath.normpath(f"/{options.path.lstrip('/')}"))
+    planned = plan_on(client, options, None)
+    if not (planned.answer["path"] and planned.is_new):
+        return planned
+    return plan_on(client, options, home.reach(stack, client, console, options.node, options.login))
+
+
+def plan_on(client: Client, options: MoveOptions, target: home.Target | None) -> Plan:
+    """Plan the move to a node that has been reached. Raises Failure, and changes nothing.
+
+    Without a `target`, the caller sees to the folder, its files and its grants."""
+    to = Destination(project=options.project, node=options.node, path=options.path)
+    answer = moves.plan(client, to, bandwidth=options.bandwidth)
+    if target is None or not answer["path"] or answer["state"] == "UnderWay":
+        return Plan(answer, options.bandwidth, target)
+    docs = home.objects(client, options.project)
+    root = _plan_home(client, answer, target, docs)
+    answer = moves.plan(client, {**to, "path": root.path}, granted=not root.found["folderGrants"])
+    _refuse_links(answer, root)
+    _refuse_other_files(answer, root)
+    return Plan(answer, options.bandwidth, target, root, tuple(_link_notes(answer, docs)))
+
+
+def room_needed(answer: MovePlan) -> int:
+    """Return the bytes that the new home needs. For a moment it has each folder twice: as that
+    arrives, and in its place."""
+    inside = (c for c in answer["claims"] if _is_in(c["folder"], answer["path"]))
+    return 2 * sum(claim["sizeBytes"] for claim in inside)
+
+
+def _plan_home(client: Client, answer: MovePlan, target: home.Target, docs: list[Doc]) -> home.Plan:
+    former = next(iter(answer["formerNodes"]), answer["node"])
+    path, former_path = PurePosixPath(answer["path"]), PurePosixPath(answer["formerPath"])
+    if str(path) in answer["folders"] and path.name != former_path.name:
+        raise Failure(
+            f"a service mounts all of {former_path}, so the folder must keep its name",
+            f"write {answer['node']}:{path.parent / former_path.name}",
+        )
+
+    def is_written(name: str, _state: str) -> bool:
+        """Return whether root writes a recorded file. A claim may bring its present version."""
+        return not any(_is_in(str(path / name), top) for top in answer["folders"])
+
+    return home.plan(
+        target,
+        evolve(projects.recorded_files(client, answer["project"]), folder=answer["formerPath"]),
+        answer["path"],
+        docs,
+        needs_bytes=room_needed(answer),
+        former_disk=home.disk_of(client, former, answer["formerPath"]),
+        writes=is_written,
+    )
+
+
+def _is_in(path: str, top: str) -> bool:
+    return bool(path) and PurePosixPath(path).is_relative_to(top)
+
+
+def _refuse_links(answer: MovePlan, root: home.Plan) -> None:
+    """Raise Failure if data would go through a symbolic link, which a claim's folder never has."""
+    for folder in (claim["folder"] for claim in answer["claims"]):
+        real = root.found.get("leadsTo", {}).get(folder, folder)  # An older host does not say.
+        if real != folder:
+            raise Failure(
+                f"nothing was changed: {folder} on {answer['node']} leads to {real}, and data is "
+                "not moved through a symbolic link",
+                "remove that link, or name a path on the disk that is to have the data",
+            )
+
+
+def _link_notes(answer: MovePlan, docs: list[Doc]) -> Iterator[str]:
+    """Name the links through which the Compose file reaches its data, since they stay behind."""
+    from edgek.api.kinds.persistentvolume import ONLY
+    from edgek.api.kinds.persistentvolumeclaim import FOLDER
+    from edgek.projects.compose.host import SOURCE
+
+    former = answer["formerPath"]
+    for marks in (doc["metadata"].get("annotations") or {} for doc in docs):
+        source = marks.get(SOURCE, "")
+        if FOLDER not in marks or source.split("/")[0] in ("", ".", ".."):
+            continue
+        folder = posixpath.normpath(posixpath.join(marks[FOLDER], marks.get(ONLY, "")))
+        if folder != posixpath.join(former, source):
+            real = home.relocated(folder, former, answer["path"])
+            command = shlex.join(("ln", "-sT", real, posixpath.join(answer["path"], source)))
+            if "/" in source:
+                above = posixpath.join(answer["path"], posixpath.dirname(source))
+                command = f"mkdir -p {shlex.quote(above)} && {command}"
+            yield (
+                f"./{source} reaches its data through a link, which does not move. Before the "
+                f"next `edgek compose up` on {answer['node']}, run there: {command}"
+            )
+
+
+def _refuse_other_files(answer: MovePlan, root: home.Plan) -> None:
+    """Raise Failure if data would go into a folder with files that were never the claim's."""
+    for claim in answer["claims"]:
+        if claim["folder"] in root.changed_at() and not claim["returns"]:
+            raise Failure(
+                f"nothing was changed: {claim['folder']} on {answer['node']} holds other files",
+                "move them away, or name another path",
+            )
