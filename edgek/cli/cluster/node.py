@@ -88,10 +88,10 @@ def add(
     if old == "" or (old is None and (dry_run or form != "text")):
         raise click.UsageError("--dry-run and --output need --replace with the name of a node")
     if old is not None:
-        from edgek.cli.cluster.replacing import command
+        from edgek.procedures.replace import procedure
 
-        chosen = command.Flags(old, name, flags, yes, dry_run, form)
-        command.replace(destination, builds.Builds(file), chosen)
+        chosen = procedure.Flags(old, name, flags, yes, dry_run, form)
+        procedure.replace(destination, builds.Builds(file), chosen)
         return
     name = node_add.add(destination, builds.Builds(file), name, flags, Terminal())
     output.write(printable(f"node {name} is ready\n"))
@@ -130,7 +130,7 @@ def failover(name: str, yes: bool, dry_run: bool, timeout_s: float, form: str) -
     It shows what would be lost, and asks whether the host is switched off. That host may return
     later, and starts nothing on its old data. After an interruption, run it again.
     """
-    from edgek.cli.cluster.failover import run
+    from edgek.procedures.failover.procedure import run
 
     run(name, yes=yes, dry_run=dry_run, timeout_s=timeout_s, form=form)
 

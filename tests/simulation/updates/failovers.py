@@ -21,10 +21,10 @@ from edgek.api.kinds.restorepoint import RestorePoint
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.podspec.options import COMPOSE_PROJECT, COMPOSE_SERVICE
 from edgek.api.stored import failovers
-from edgek.cli.cluster import failover_homes
 from edgek.cluster.cache import claims
 from edgek.controllers.partition.home import home_of
 from edgek.controllers.settled import UNSETTLED, Cause
+from edgek.procedures.failover import homes
 from edgek.projects.updates.attempts import groups, project_attempts
 from edgek.projects.updates.records import versions
 from edgek.status.behaviours import registry as behaviours
@@ -197,7 +197,7 @@ def into_its_folders(world: FailoverWorld, accident: Callable | None = None, at:
         mounted(agent, mount, volume)
 
     world.data.mounted = checked
-    with mock.patch.object(failover_homes, "prepare", return_value={PROJECT: {}}):
+    with mock.patch.object(homes, "prepare", return_value={PROJECT: {}}):
         count = dead_host(world, accident, at)
     for claim in world.spare.agent.snapshot.list(PersistentVolumeClaim):
         node = claim.metadata.annotations[FOLDER_NODE]
@@ -208,7 +208,7 @@ def into_its_folders(world: FailoverWorld, accident: Callable | None = None, at:
 def there_and_back(world: FailoverWorld) -> None:
     """The plan of a second failover knows that the first host's stale folders are the project's."""
     world.kill(world.home)
-    with mock.patch.object(failover_homes, "prepare", return_value={PROJECT: {}}):
+    with mock.patch.object(homes, "prepare", return_value={PROJECT: {}}):
         world.fail_over(world.home, world.spare)
     world.start(world.home)
     world.net.run(2 * PASS_S)

@@ -9,10 +9,10 @@ from types import SimpleNamespace
 from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.cli.cluster import common
-from edgek.cli.cluster.replacing import command
 from edgek.host.install import project_home
 from edgek.procedures.homes import home
 from edgek.procedures.hosts import node_add
+from edgek.procedures.replace import procedure
 from tests.simulation.cluster_world import node_id
 from tests.simulation.storage import drive, terminal
 from tests.simulation.storage.tasks import Patched
@@ -40,8 +40,8 @@ class NewHost:
         get, post = common.get, common.post
         host = SimpleNamespace(name="new", ask=self._init)
         stand_ins = [
-            (command, "Host", lambda *_: host),
-            (command, "Cluster", lambda *_: None),
+            (procedure, "Host", lambda *_: host),
+            (procedure, "Cluster", lambda *_: None),
             (node_add, "install_if_needed", lambda _, __, found, ___: found),
             (node_add, "check_ports", lambda _: None),
             (node_add, "join", self._join),

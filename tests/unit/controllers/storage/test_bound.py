@@ -11,12 +11,12 @@ from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PROTECTION, SELECTED_NODE, PersistentVolumeClaim
 from edgek.api.meta import ObjectKey
 from edgek.api.registry import KINDS
-from edgek.cli.cluster.replacing.handover import name_for
 from edgek.cluster.security.pending import AGREED_FILE, IMPORT_FILE
 from edgek.cluster.store.api import Create, Delete
 from edgek.controllers.nodes.disk_pressure import leaving
 from edgek.controllers.partition.failover import may_fail_over
 from edgek.errors import EdgekError
+from edgek.procedures.replace.handover import name_for
 from edgek.status.behaviours import registry
 from edgek.status.printers.describe import describe
 from tests.support.controllerkit import Bench

@@ -12,13 +12,13 @@ from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.api.podspec.options import COMPOSE_SERVICE
 from edgek.api.stored import failovers
-from edgek.cli.cluster.failover import plan_lines
 from edgek.cluster.cache.node_liveness import Away, NodeLiveness
 from edgek.cluster.store.api import PutStatus
 from edgek.controllers.claims import known_copies
 from edgek.controllers.runtime.writes import create, edit, with_annotations
 from edgek.controllers.settled import UNSETTLED
 from edgek.controllers.storage import losses, promotion, superseded, switch
+from edgek.procedures.failover.procedure import plan_lines
 from edgek.projects.recovery import takeover
 from edgek.status.behaviours.registry import settled, summary
 from edgek.status.explain.failovers import of_claim

@@ -10,15 +10,15 @@ from urllib.parse import quote
 from edgek.api.document import Doc
 from edgek.api.stored.project_record import ProjectRecord
 from edgek.cli.cluster import common as cluster
-from edgek.cli.cluster import failover
-from edgek.cli.cluster.replacing import backups, copies
-from edgek.cli.cluster.replacing.copies import Choice
-from edgek.cli.cluster.replacing.handover import Handover
 from edgek.client import kinds, project_objects
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.procedures import local_time
+from edgek.procedures.failover import procedure
 from edgek.procedures.homes import home
+from edgek.procedures.replace import backups, copies
+from edgek.procedures.replace.copies import Choice
+from edgek.procedures.replace.handover import Handover
 from edgek.util.classes import evolve
 
 _OWN_PREFIXES = ("kubernetes.io/", "beta.kubernetes.io/", "node.kubernetes.io/", "edgek.dev/")
@@ -113,7 +113,7 @@ def _choices(
 
 def _replicas(client: Client, old: str, keep: Sequence[str] = ()) -> dict[str, Doc]:
     """Return the failover's plan for each project that has a usable replica."""
-    items = failover.plan(client, old, keep)["projects"]
+    items = procedure.plan(client, old, keep)["projects"]
     return {item["project"]: item for item in items if item["state"] == "Planned"}
 
 
@@ -121,7 +121,7 @@ def _replica_lines(client: Client, old: str, item: Doc, choice: Choice) -> Itera
     """The failover's remarks are about what stays behind, so they fit only if it takes all."""
     if keep := list(map(_claim_name, (*choice.kept, *choice.lost))):
         item = {**_replicas(client, old, keep).get(item["project"], item), "lines": []}
-    return failover.project_lines(item)
+    return procedure.project_lines(item)
 
 
 def _cautions(project: str, new: str, choice: Choice, history: Doc) -> Iterator[str]:

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from edgek.cli.cluster.replacing import copies, handover
 from edgek.client.failure import Failure
+from edgek.procedures.replace import copies, handover
 
 AT = datetime(2026, 12, 1, 12, tzinfo=UTC).timestamp()
 NOTE = json.loads((Path(__file__).parents[4] / "fixtures/replace/v1.json").read_text())

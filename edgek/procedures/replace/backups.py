@@ -6,13 +6,13 @@ from collections.abc import Collection
 
 from edgek.api.document import Doc
 from edgek.api.kinds.persistentvolume import NODE
-from edgek.cli.cluster.replacing import copies
 from edgek.cli.console import Terminal
 from edgek.cli.projects import agent
 from edgek.client import kinds
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.procedures.hosts.ssh import step
+from edgek.procedures.replace import copies
 
 
 def history_of(client: Client, project: str) -> Doc:

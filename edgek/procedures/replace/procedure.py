@@ -20,21 +20,21 @@ from edgek.api.document import Doc
 from edgek.api.kinds.persistentvolume import LOST, RESTORED_WITHOUT_DATA
 from edgek.cli import options
 from edgek.cli.cluster import common as cluster
-from edgek.cli.cluster import failover
-from edgek.cli.cluster.replacing import backups, planning
-from edgek.cli.cluster.replacing import handover as notes
-from edgek.cli.cluster.replacing.handover import Handover
-from edgek.cli.cluster.replacing.planning import Plan
 from edgek.cli.console import Terminal
 from edgek.cli.projects import bring_back, common, move
 from edgek.client import kinds
 from edgek.client.failure import Failure, printable
 from edgek.client.http import Client
 from edgek.client.watching import Deadline
+from edgek.procedures.failover import procedure
 from edgek.procedures.homes import home
 from edgek.procedures.hosts import node_add
 from edgek.procedures.hosts.builds import Builds
 from edgek.procedures.hosts.ssh import Cluster, Host, step
+from edgek.procedures.replace import backups, planning
+from edgek.procedures.replace import handover as notes
+from edgek.procedures.replace.handover import Handover
+from edgek.procedures.replace.planning import Plan
 
 WAIT_S = 60.0  # for a removed member's objects to go, and for a new one's first report
 POLL_S = 0.3
@@ -202,10 +202,10 @@ class _Replacement:
         client, old = self._client, self._old
         if plan.fails_over:
             step(Terminal(), f"Going on without {old}")
-            result = failover.carry_out(client, old, Deadline(0), plan.keep)
+            result = procedure.carry_out(client, old, Deadline(0), plan.keep)
             for item in result["projects"]:
                 if item["problem"]:
-                    message = failover.problem_line(item)
+                    message = procedure.problem_line(item)
                     raise Failure(message, "correct this, and run the command again")
                 if item["state"] != "Stays" and not item["final"]:
                     self._with_losses.add(item["project"])

@@ -2,9 +2,9 @@
 
 import pytest
 
-from edgek.cli.cluster import failover
 from edgek.client.failure import Failure
 from edgek.client.watching import Deadline
+from edgek.procedures.failover import procedure
 
 ORDERED = {
     "project": "shop", "state": "Switching", "node": "n1", "takenAt": "2026-12-01T10:00:00Z",
@@ -17,12 +17,12 @@ def outcome(monkeypatch, nodes, homes=()):
     """Return what the command prints, and why it fails."""
     ordered = {"node": "n2", "projects": [ORDERED]}
     answers = iter([ordered, {"node": "n2", "projects": [], "claimNodes": nodes}])
-    monkeypatch.setattr(failover, "_call", lambda *_, **__: next(answers))
-    monkeypatch.setattr(failover.agent, "POLL_S", 0)
-    result = failover.carry_out(None, "n2", Deadline(60), homes=homes)
+    monkeypatch.setattr(procedure, "_call", lambda *_, **__: next(answers))
+    monkeypatch.setattr(procedure.agent, "POLL_S", 0)
+    result = procedure.carry_out(None, "n2", Deadline(60), homes=homes)
     with pytest.raises(Failure) as failure:
-        failover.require_done(result)
-    return "\n".join(failover.result_lines(result)), failure.value.message
+        procedure.require_done(result)
+    return "\n".join(procedure.result_lines(result)), failure.value.message
 
 
 @pytest.mark.parametrize(

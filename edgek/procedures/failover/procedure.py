@@ -13,14 +13,14 @@ import click
 from edgek.api.document import Doc
 from edgek.cli import options
 from edgek.cli.cluster import common as cluster
-from edgek.cli.cluster import failover_homes
-from edgek.cli.cluster.failover_homes import Home
 from edgek.cli.output.live import Live
 from edgek.cli.projects import agent, common
 from edgek.client.failure import INTERRUPTED, Failure, one_line, printable
 from edgek.client.http import Client
 from edgek.client.watching import Deadline
 from edgek.procedures import local_time
+from edgek.procedures.failover import homes as failover_homes
+from edgek.procedures.failover.homes import Home
 
 FAILING_S = 120.0  # A service may fail for a while, until the database beside it has started.
 _UNDER_WAY = ("Switching", "Starting")
