@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import AbstractContextManager
 from typing import NamedTuple, Protocol
 
-from edgek.client.failure import Failure
+from edgek.client.failure import Failure, one_line
 
 
 class Bar(NamedTuple):
@@ -49,6 +49,12 @@ class Console(Protocol):
         hidden: bool = False,
     ) -> str:
         """Ask for a text, or for one of the `choices`. A `hidden` answer is not echoed."""
+
+
+def say_lines(console: Console, lines: Iterable[str]) -> None:
+    """Say each as one line, so that a name with a line break cannot pass for another."""
+    for line in lines:
+        console.say(one_line(line))
 
 
 def require_consent(console: Console, question: str = "Go on?", *, yes: bool) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 
 INTERRUPTED = 130  # The exit code after Ctrl-C: 128 + SIGINT.
+UNREACHABLE = frozenset({"ServiceUnavailable", "Timeout", "Disconnected"})  # reasons
 
 
 class Failure(Exception):

@@ -16,8 +16,11 @@ from __future__ import annotations
 
 import io
 import json
+import os
 import re
+import stat
 import tarfile
+import time
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from itertools import groupby
@@ -25,6 +28,7 @@ from typing import IO, Any
 
 from edgek.api.document import Doc
 from edgek.cli.backup import age
+from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.storage import archive as volume_archive
 
@@ -45,13 +49,49 @@ class Damaged(Exception):
 @dataclass(frozen=True)
 class Backup:
     header: Doc  # format, cluster, node, version, created, withVolumes
-    authority: Doc  # certificate, key
-    objects: list[Doc]
+    authority: Doc = field(repr=False)  # certificate, key
+    objects: list[Doc] = field(repr=False)  # The Secrets are among them.
     images: list[Doc]  # path, name, id, sizeBytes
     volumes: list[Doc]  # path, name, namespace, claim, node, sizeBytes, perhaps replica
     missing: list[str]
     # The `image` or `namespace` of each of `missing`. Older versions do not record it.
     missing_facts: dict[str, Doc] = field(default_factory=dict)
+
+
+@dataclass(frozen=True)
+class BackupFile:
+    """A backup that is open for reading."""
+
+    file: IO[bytes]
+    name: str
+    passphrase: bytes = field(repr=False)
+    bytes_per_s: int = 0  # the limit for sending its data
+
+    def verified(self, console: Console) -> Backup:
+        with console.bar("Verifying", os.fstat(self.file.fileno()).st_size) as bar:
+            return verify(self.file, self.passphrase, self.name, bar.advance)
+
+
+def opened(path: str) -> IO[bytes]:
+    """Open a backup. It is read several times, so it cannot be a pipe."""
+    if not stat.S_ISREG(os.stat(path).st_mode):
+        raise Failure(f"read {path}: it is not a regular file")
+    return open(path, "rb")
+
+
+def transfer(
+    console: Console, what: str, chunks: Iterable[bytes], bytes_per_s: int, total: int | None = None
+) -> Iterator[bytes]:
+    """Pass the chunks on, with progress and no faster than `bytes_per_s` (0 is unlimited)."""
+    due, step = time.monotonic(), bytes_per_s or PART_BYTES  # No pause exceeds a second.
+    with console.bar(what, total) as bar:
+        for chunk in (whole[n : n + step] for whole in chunks for n in range(0, len(whole), step)):
+            yield chunk
+            bar.advance(len(chunk))
+            if bytes_per_s:
+                now = time.monotonic()
+                due = max(due, now - 0.1) + len(chunk) / bytes_per_s
+                time.sleep(max(0.0, due - now))
 
 
 class Writer:

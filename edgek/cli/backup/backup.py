@@ -2,40 +2,23 @@
 
 from __future__ import annotations
 
-import functools
-import json
-import os
 import sys
-import time
 from collections import Counter
-from collections.abc import Callable, Iterator
-from contextlib import closing, suppress
-from datetime import datetime
-from itertools import chain
-from typing import Any
-from urllib.parse import urlencode
 
 import click
 
 from edgek.api.document import Doc
 from edgek.cli import options
-from edgek.cli.backup import age, archive, common, repository
+from edgek.cli.backup import age, archive, common, listing, writing
+from edgek.cli.backup import options as shared
 from edgek.cli.backup.archive import Backup
 from edgek.cli.cluster import common as cluster
+from edgek.cli.console import Terminal
 from edgek.cli.output import formats as output
-from edgek.client import kinds
-from edgek.client.failure import Failure, printable
+from edgek.client.failure import printable
 from edgek.client.http import Client
-from edgek.procedures.hosts import local_files
 from edgek.storage.offsite import layout
 from edgek.util.humanize import binary_size, counted
-
-RESTARTS_MAX = 3  # of a backup whose volumes are moved or restored meanwhile
-ARRIVAL_S, POLL_S = 120.0, 0.5
-
-
-class _VolumeChanged(Exception):
-    """A volume was replaced after the backup had listed it."""
 
 
 @click.command(
@@ -48,7 +31,7 @@ edgek backup list --repository /mnt/usb --credentials keys/   those in any repos
 """)
 )
 @click.argument("words", metavar="[verify] FILE | list", nargs=-1, required=True)
-@common.passphrase_option
+@shared.passphrase_option
 @click.option("--volumes", is_flag=True, help="Include the data in volumes and projects' folders.")
 @click.option(
     "--skip-static",
@@ -60,8 +43,8 @@ edgek backup list --repository /mnt/usb --credentials keys/   those in any repos
     is_flag=True,
     help="Write a new file even if an image or volume cannot be read, and exit with 3.",
 )
-@common.bandwidth_option
-@repository.source_options
+@shared.bandwidth_option
+@shared.source_options
 @cluster.form_option
 def backup(
     words: tuple[str, ...],
@@ -78,35 +61,24 @@ def backup(
     The file gets its name only when it is complete, verified and on disk. `edgek restore` reads it.
     `list` shows the points in time that BackupSchedules have saved; see `edgek help backup`.
     """
+    names_source = any(value is not None for value in source.values())
     if words == ("list",) and passphrase_file is None:  # With one, it is the name of a file.
-        repository.show(source["schedule"], source["repository"], source["credentials"], form)
+        listing.show(shared.access(bytes_per_s=0, **source) if names_source else None, form)
         return
-    if any(value is not None for value in source.values()):
+    if names_source:
         raise click.UsageError("a repository is only for `list`, which takes no --passphrase-file")
     *verb, path = words
     if verb not in ([], ["verify"]) or words == ("verify",):
         raise click.UsageError("expected FILE, verify FILE or list")
-    passphrase = common.passphrase(passphrase_file)
-    about: Doc = {"warnings": [], "volumeWarnings": []}  # `_create` adds the agent's listing.
+    passphrase, console = shared.passphrase(passphrase_file), Terminal()
+    about: Doc = {"warnings": [], "volumeWarnings": []}
     if verb:
-        with common.opened(path) as file:
-            found = common.verified(file, passphrase, path)
+        with archive.opened(path) as file:
+            found = archive.BackupFile(file, path, passphrase).verified(console)
     else:
         sys.stderr.write(age.warning(passphrase))
-        for left in reversed(range(RESTARTS_MAX + 1)):
-            write = functools.partial(
-                _write,
-                volumes=volumes,
-                skip_static=skip_static,
-                partial=partial,
-                bytes_per_s=bytes_per_s,
-                may_restart=left > 0,
-            )
-            try:
-                found = _create(path, passphrase, about, write)
-                break
-            except _VolumeChanged as change:
-                sys.stderr.write(printable(f"Starting again, because {change}.\n"))
+        wanted = writing.Options(path, passphrase, volumes, skip_static, partial, bytes_per_s)
+        found, about = writing.run(Client(), wanted, console)
     left_out = common.left_out(found)
     if form != "text":
         cluster.show({**_summary(found), "leftOut": left_out}, form)
@@ -119,11 +91,11 @@ def backup(
         notes += layout.other_notes(about, {place["volume"] for place in left_out})
     notes += _moments_note(found)
     for gap in (*notes, *(place["message"] for place in left_out), *common.gaps(found).values()):
-        sys.stderr.write(printable(f"Warning: {gap}\n"))
+        console.note(f"Warning: {gap}")
     for problem in found.missing:
-        sys.stderr.write(printable(f"edgek: the backup lacks {problem}\n"))
+        console.note(f"edgek: the backup lacks {problem}")
     if found.missing:
-        raise SystemExit(common.PARTIAL)
+        raise SystemExit(shared.PARTIAL)
 
 
 def _moments_note(found: Backup) -> list[str]:
@@ -136,143 +108,6 @@ def _moments_note(found: Backup) -> list[str]:
         f"the volumes of {projects} are from different moments, so a database may not fit its "
         "uploads; the backups of `edgek protect --to REPOSITORY` are of one instant"
     ]
-
-
-def _create(
-    path: str, passphrase: bytes, about: Doc, write: Callable[[archive.Writer], Doc]
-) -> Backup:
-    _check_target(path)
-    with local_files.draft(path) as file:
-        with age.encrypting(file, passphrase, path) as plain:
-            about.update(write(archive.Writer(plain)))
-        os.fsync(file.fileno())
-        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)  # Verify what the disk has.
-        found = common.verified(file, passphrase, path)
-        if found.missing and os.path.exists(path):
-            raise Failure(
-                f"write {path}: it exists, and the new backup lacks {found.missing[0]}",
-                "a partial backup never replaces a file; choose another name",
-            )
-        _keep_newer(path, found)
-    return found
-
-
-def _keep_newer(path: str, found: Backup) -> None:
-    """A file that was written after a replica's last pass may have what the replica lacks."""
-    for item in (item for item in found.volumes if "replica" in item and os.path.exists(path)):
-        if os.path.getmtime(path) > datetime.fromisoformat(item["replica"]["time"]).timestamp():
-            gap, hint = common.gaps(found)[item["name"]], "choose another name"
-            raise Failure(f"write {path}: it exists and may have newer data: {gap}", hint)
-
-
-def _check_target(path: str) -> None:
-    if path == "-" or path.endswith("/") or (os.path.exists(path) and not os.path.isfile(path)):
-        raise Failure(f"write {path}: expected the name of a regular file")
-    with suppress(FileNotFoundError), open(path, "rb") as file:
-        if not b"age-encryption.org/".startswith(file.read(19)):
-            hint = "choose another name, or remove that file"
-            raise Failure(f"write {path}: it exists and is not a backup", hint)
-
-
-def _write(
-    writer: archive.Writer,
-    volumes: bool,
-    skip_static: bool,
-    partial: bool,
-    bytes_per_s: int,
-    may_restart: bool = False,
-) -> Doc:
-    """Return the agent's listing. With `may_restart`, raises _VolumeChanged."""
-    with closing(Client()) as client:
-        lines = client.stream(f"{common.PATH}/cluster").lines()
-        about: Doc = json.loads(next(lines))
-        header = {"format": archive.FORMAT, **about["header"], "withVolumes": volumes}
-        writer.add_json(archive.HEADER, header)
-        writer.add_stream(archive.CLUSTER, (line + b"\n" for line in lines))
-    contents: dict[str, list[Any]] = {"images": [], "volumes": [], "missing": []}
-    facts = dict(about.get("missingFacts", {}))
-
-    def lack(problem: str) -> None:
-        if not partial:
-            raise Failure(f"cannot back up {problem}", "--partial writes a backup without it")
-        contents["missing"].append(problem)
-
-    def add(group: str, path: str, what: str, item: Doc, **query: str) -> None:
-        try:
-            with closing(Client()) as client:
-                source, more = _open(client, group, urlencode(query))
-                size = writer.add_stream(path, common.transfer(what, source, bytes_per_s))
-        except Failure as failure:
-            if may_restart and group == "volumes" and _wait_if_replaced(item["name"]):
-                raise _VolumeChanged(f"{what} was moved, restored or deleted meanwhile") from None
-            cut = f"the transfer broke off; `journalctl -u edgek` on node {item['node']} says why"
-            problem = f"{what}: {cut if failure.reason == 'Disconnected' else failure.message}"
-            lack(problem)
-            facts[problem] = layout.subject(group, item)
-        else:
-            contents[group].append({**item, **more, "path": path, "sizeBytes": size})
-
-    for problem in about["missing"]:
-        lack(problem)
-    # Volumes come first, so that their data is as close as possible to the objects in time.
-    for item in about["volumes"] if volumes else ():
-        if not (skip_static and item.get("unasked")):
-            add("volumes", f"volumes/{item['name']}", _title(item), item, volume=item["name"])
-    for number, item in enumerate(about["images"]):
-        query = {"id": item["id"], "node": item["node"]}
-        add("images", f"images/{number}", f"image {item['name']}", item, **query)
-    writer.finish({**contents, "missingFacts": facts})
-    return about
-
-
-def _wait_if_replaced(name: str) -> bool:
-    """Return whether a volume is gone, was given up, or has only now received its data. Wait a
-    while for data that is still being put in place."""
-    from edgek.api.kinds.persistentvolume import DISCARD, FROM_COPY  # It is slow to import.
-
-    deadline = time.monotonic() + ARRIVAL_S
-    was_arriving = False
-    while time.monotonic() < deadline:
-        try:
-            with closing(Client()) as client:
-                meta = client.get(kinds.find("PersistentVolume").path("", name))["metadata"]
-        except Failure as failure:
-            return failure.reason == "NotFound"
-        marks = meta.get("annotations", {})
-        if FROM_COPY not in marks:
-            return was_arriving or DISCARD in marks or "deletionTimestamp" in meta
-        was_arriving = True
-        time.sleep(POLL_S)
-    return False
-
-
-def _open(client: Client, group: str, query: str) -> tuple[Iterator[bytes], Doc]:
-    """Return the archive of an image or a volume. If a volume is lost, return that of its replica,
-    and the replica's description."""
-    try:
-        chunks = client.stream(f"{common.PATH}/{group}?{query}").chunks()
-        return chain([next(chunks, b"")], chunks), {}
-    except Failure as failure:
-        if group != "volumes":
-            raise
-        first = failure
-    client.close()
-    try:
-        chunks, head = client.stream(f"{common.PATH}/replicas?{query}").chunks(), b""
-        for chunk in chunks:
-            line, end, rest = (head := head + chunk).partition(b"\n")
-            if end:
-                return chain([rest], chunks), {"replica": json.loads(line)}
-    except Failure as failure:
-        if failure.reason != "NotFound":
-            raise Failure(
-                f"{first.message}; nor can its replica be read: {failure.message}"
-            ) from None
-    raise first
-
-
-def _title(volume: Doc) -> str:
-    return f"the volume {common.volume_name(volume)}"
 
 
 def _summary(found: Backup) -> Doc:

@@ -1,80 +1,13 @@
-"""The options, transfer and reading of a file that the backup verbs share."""
+"""Says what a backup lacks: volumes and images, places with data, and the latest writes."""
 
 from __future__ import annotations
 
-import os
-import stat
-import time
-from collections.abc import Iterable, Iterator
-from typing import IO
-
-import click
+from collections.abc import Iterator
 
 from edgek.api import released_texts
 from edgek.api.document import Doc
-from edgek.cli.backup import age, archive
-from edgek.cli.cluster.common import BASE
-from edgek.cli.output.bar import progress_bar
-from edgek.client.failure import Failure
+from edgek.cli.backup import archive
 from edgek.host.runtime import image_names
-
-PATH = f"{BASE}/backup"
-PARTIAL = 3  # the exit code after a backup or a restore that lacks something
-
-
-def _bandwidth(_context: click.Context, _parameter: click.Parameter, text: str) -> int:
-    from edgek.network.bandwidth import bandwidth
-
-    try:
-        return bandwidth(text)
-    except ValueError as error:
-        raise click.BadParameter(str(error)) from error
-
-
-passphrase_option = click.option(
-    "--passphrase-file", metavar="FILE", help="The file with the passphrase of the backup's FILE."
-)
-bandwidth_option = click.option(
-    "--bandwidth",
-    "bytes_per_s",
-    default="0",
-    metavar="RATE",
-    callback=_bandwidth,
-    help="Transfer at most this many bytes a second, for example 10M.",
-)
-
-
-def passphrase(path: str | None) -> bytes:
-    if path is None:
-        raise click.UsageError("Missing option '--passphrase-file'.")
-    return age.read_passphrase(path)
-
-
-def transfer(
-    what: str, chunks: Iterable[bytes], bytes_per_s: int, total: int | None = None
-) -> Iterator[bytes]:
-    """Pass the chunks on, with progress and no faster than `bytes_per_s` (0 is unlimited)."""
-    due, step = time.monotonic(), bytes_per_s or archive.PART_BYTES  # No pause exceeds a second.
-    with progress_bar(what, total) as bar:
-        for chunk in (whole[n : n + step] for whole in chunks for n in range(0, len(whole), step)):
-            yield chunk
-            bar.advance(len(chunk))
-            if bytes_per_s:
-                now = time.monotonic()
-                due = max(due, now - 0.1) + len(chunk) / bytes_per_s
-                time.sleep(max(0.0, due - now))
-
-
-def opened(path: str) -> IO[bytes]:
-    """Open a backup. It is read several times, so it cannot be a pipe."""
-    if not stat.S_ISREG(os.stat(path).st_mode):
-        raise Failure(f"read {path}: it is not a regular file")
-    return open(path, "rb")
-
-
-def verified(file: IO[bytes], passphrase: bytes, name: str) -> archive.Backup:
-    with progress_bar("Verifying", os.fstat(file.fileno()).st_size) as bar:
-        return archive.verify(file, passphrase, name, bar.advance)
 
 
 def volume_name(item: Doc) -> str:

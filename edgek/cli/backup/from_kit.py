@@ -19,7 +19,6 @@ from typing import NamedTuple
 from edgek.api.document import Doc
 from edgek.api.kinds.backupschedule import FOLDERS
 from edgek.cli.backup import (
-    common,
     homes,
     kit_plan,
     kit_point,
@@ -32,9 +31,12 @@ from edgek.cli.backup import (
 from edgek.cli.backup import kit as kits
 from edgek.cli.backup.archive import Backup
 from edgek.cli.backup.kit import Kit
+from edgek.cli.backup.options import PARTIAL
 from edgek.cli.backup.repository import Repository
+from edgek.cli.console import Terminal
 from edgek.cli.output.live import Live
 from edgek.cli.projects.common import confirm, say
+from edgek.client.backups import Access
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.client.watching import Deadline
@@ -74,7 +76,9 @@ def restore(file: str, address: str | None, credentials: str | None, wishes: Wis
     node = here["node"]
     agree = partial(_agree, wishes)
     kit_point.require_access(kit, node, agree)
-    source = Repository(None, kit.repository, bytes_per_s=wishes.bytes_per_s, secret=kit.secret)
+    source = Repository(
+        Client(), Access("", kit.repository, kit.secret, wishes.bytes_per_s), Terminal()
+    )
     # A run that was killed at its very end has already started this cluster's backups.
     ignored_cluster = here["cluster"] if unfinished.is_marked() else ""
     choice = kit_point.choose(kit, source, wishes.point, ignored_cluster)
@@ -101,7 +105,7 @@ def restore(file: str, address: str | None, credentials: str | None, wishes: Wis
         message = "\n  ".join(["the restore has ended, but these are not ready", *problems])
         raise Failure(message, "`edgek status` says what each needs")
     if unread:
-        raise SystemExit(common.PARTIAL)
+        raise SystemExit(PARTIAL)
 
 
 def _arguments(
@@ -160,15 +164,17 @@ def _carry_out(
 ) -> None:
     """The grants come before the data, which is then fetched to its folders' own disks."""
     found = plan.backup
-    sending.send_authority(found)
+    sending.send_authority(Client(), found)
     for survivor in plan.aside:
         survivors.set_aside(survivor)
-    homes.prepare_all(target, plan.homes)
-    answer = sending.send_objects(found, None, {}, plan.moves, dry_run=True)
-    staged, imported = sending.take_finished(found, answer, True)
-    staged |= sending.fetch_data(found, answer, source, unread)
-    done = sending.send_objects(found, None, staged, plan.moves, dry_run=False)
-    done |= {"images": imported + answer["images"], "warnings": []}  # The plan has had them.
+    homes.prepare_all(Client(), target, plan.homes, Terminal())
+    answer = sending.send_objects(Client(), found, None, plan.moves, None)
+    sent = sending.fetch_data(
+        Client(), found, answer, source, Terminal(), partial=unread is not None
+    )
+    done = sending.send_objects(Client(), found, None, plan.moves, sent)
+    if unread is not None:
+        unread += sent.unread
     say(f"Warning: {warning}" for warning in unread or ())
     say(sending.result_lines(found, done, None, dry_run=False))
 
@@ -190,7 +196,7 @@ def _finish_homes(target: home.Target, found: Backup, wishes: Wishes) -> list[ho
     due = [plan for plan in plans if plan.request.files or plan.root_commands]
     begun = "This host has the site's objects already. No data is restored, only what is left."
     _agree(wishes, [begun, *(line for plan in due for line in plan.lines)])
-    homes.prepare_all(target, due)
+    homes.prepare_all(Client(), target, due, Terminal())
     return plans
 
 

@@ -1,22 +1,21 @@
-"""Gives a backup's projects their folders, files and grants on this host (`projects/home.py`)."""
+"""Gives a backup's projects their folders, files and grants on this host."""
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Collection, Mapping, Sequence
-from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
+from edgek.api.answers.backups import Restoration
 from edgek.api.document import Doc
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds import persistentvolumeclaim as pvc
 from edgek.api.stored import project_record
 from edgek.api.stored.project_record import ProjectRecord
 from edgek.cli.backup.archive import Backup
-from edgek.cli.projects import common
-from edgek.client.failure import INTERRUPTED, Failure, printable
+from edgek.client.console import Console, say_lines
+from edgek.client.failure import INTERRUPTED, Failure
 from edgek.client.http import Client
 from edgek.procedures.homes import home
 from edgek.projects.compose import needs
@@ -101,16 +100,17 @@ def _unwritten(project: str, node: str, failure: Failure) -> str:
     )
 
 
-def prepare_all(target: home.Target, plans: Sequence[home.Plan]) -> None:
+def prepare_all(
+    client: Client, target: home.Target, plans: Sequence[home.Plan], console: Console
+) -> None:
     """Carry out the plans. Raises Failure, but never because of an editor's files."""
     for plan in plans:
         try:
-            with closing(Client()) as client:
-                common.say(home.prepare(target, plan, client))
+            say_lines(console, home.prepare(target, plan, client))
         except Failure as failure:
             if plan.request.is_trusted or failure.code == INTERRUPTED:
                 raise
-            common.say([f"Warning: {_unwritten(plan.project, plan.node, failure)}"])
+            say_lines(console, [f"Warning: {_unwritten(plan.project, plan.node, failure)}"])
 
 
 def _plan(
@@ -146,11 +146,17 @@ def _claim(data: Data) -> Doc:
     return {"kind": pvc.PersistentVolumeClaim.KIND, "metadata": meta, "spec": {}}
 
 
-def write_files(found: Backup, done: Doc, namespace: str | None, moves: Mapping[str, str]) -> None:
+def write_files(
+    found: Backup,
+    done: Restoration,
+    namespace: str | None,
+    moves: Mapping[str, str],
+    console: Console,
+) -> None:
     """After a restore without a kit, write the files that the projects' folders lack. That restore
     asks nothing, so it replaces no file and gives no grant."""
     recorded = records(found)
-    if Client().remote or not recorded:
+    if not recorded:
         return
     data = new_host.data_of(found.objects, found.volumes, moves)
     for name, record in sorted(recorded.items()):
@@ -160,13 +166,17 @@ def write_files(found: Backup, done: Doc, namespace: str | None, moves: Mapping[
         if namespace not in (None, name) or not is_new:
             continue
         try:
-            _write_lacking(found, record, [each for each in own if each.folder], done["node"])
+            _write_lacking(
+                found, record, [each for each in own if each.folder], done["node"], console
+            )
         except Failure as failure:
             warning = f"the Compose files of {name} were not written: {failure.message}"
-            sys.stderr.write(printable(f"Warning: {warning}\n"))
+            console.note(f"Warning: {warning}")
 
 
-def _write_lacking(found: Backup, record: ProjectRecord, data: Sequence[Data], node: str) -> None:
+def _write_lacking(
+    found: Backup, record: ProjectRecord, data: Sequence[Data], node: str, console: Console
+) -> None:
     if not record.by_administrator:
         raise Failure(f"{record.author or 'somebody'} applied them, who is no administrator")
     target = home.Target(node, None)
@@ -174,4 +184,4 @@ def _write_lacking(found: Backup, record: ProjectRecord, data: Sequence[Data], n
     if not plan.request.files:
         return
     home.prepare(target, plan._replace(root_commands=[]))
-    common.say([f"wrote {', '.join(sorted(plan.request.files))} into {plan.path}"])
+    say_lines(console, [f"wrote {', '.join(sorted(plan.request.files))} into {plan.path}"])

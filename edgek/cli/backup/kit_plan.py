@@ -20,6 +20,7 @@ from edgek.cli.backup.survivors import Survivor
 from edgek.cli.inspect.dismiss import lost_spans
 from edgek.cli.output.live import ago
 from edgek.client.failure import Failure
+from edgek.client.http import Client
 from edgek.procedures import local_time
 from edgek.procedures.homes import home
 from edgek.procedures.restore.own_files import read_text
@@ -56,7 +57,7 @@ def make(
     stopped = {name: reason for name, reason in reasons.items() if reason}
     sent = _for_this_host(found, target.node, data, kept, stopped)
     used_moves = _used(moves, choice.backup, sent)
-    answer = sending.send_objects(sent, None, {}, used_moves, dry_run=True)
+    answer = sending.send_objects(Client(), sent, None, used_moves, None)
     plans, unwritten = homes.plan_all(target, sent, data, alive)
     _check_room([each for each in data if each.volume in answer["volumes"]], answer)
     lines = [

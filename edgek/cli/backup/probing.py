@@ -11,7 +11,6 @@ from contextlib import closing
 from urllib.parse import urlencode
 
 from edgek.api.document import Doc
-from edgek.cli.backup import common
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.storage.offsite import states
@@ -29,7 +28,7 @@ def probe(node: str, address: str, secret: Mapping[str, str], *, create: bool = 
     query = urlencode({"node": node, **({"create": "true"} if create else {})})
     body = json.dumps({"repository": address, "secret": dict(secret)}).encode()
     with closing(Client()) as client:
-        return client.request("POST", f"{common.PATH}/probe?{query}", body).json()
+        return client.request("POST", f"/apis/edgek.dev/v1/backup/probe?{query}", body).json()
 
 
 def require_programs(answers: Sequence[Doc]) -> None:

@@ -4,71 +4,41 @@ from __future__ import annotations
 
 import json
 import os
-import sys
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import closing
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
-from typing import Any
-from urllib.parse import urlencode
 
-import click
-
+from edgek.api.answers.backups import RepositoryPoint
 from edgek.api.document import Doc
 from edgek.cli.backup import common
 from edgek.cli.backup.archive import Backup
-from edgek.cli.cluster import common as cluster
-from edgek.cli.output import formats as output
-from edgek.cli.output.bar import progress_bar
-from edgek.client.failure import Failure, escaped, printable
+from edgek.client import backups
+from edgek.client.backups import Access
+from edgek.client.console import Bar, Console
+from edgek.client.failure import Failure, escaped
 from edgek.client.http import Client
 from edgek.client.reading import content
-from edgek.client.records import read_records
 from edgek.storage.offsite import layout
-from edgek.util.humanize import counted
 
 _VARIABLES = ("RESTIC_PASSWORD", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_DEFAULT_REGION")
 SECRET_KEYS = (*_VARIABLES, "identity", "known_hosts", "ca.crt")
 
 
-def source_options(command: Callable[..., None]) -> Callable[..., None]:
-    for option in (
-        click.option(
-            "--credentials",
-            metavar="DIR",
-            type=click.Path(exists=True, file_okay=False),
-            help="A folder with a file for each key of the repository's Secret.",
-        ),
-        click.option("--repository", metavar="ADDRESS", help="Read this restic repository."),
-        click.option("--schedule", metavar="NAME", help="Read this BackupSchedule's repository."),
-    ):
-        command = option(command)
-    return command
-
-
 class Repository:
-    def __init__(
-        self,
-        schedule: str | None,
-        repository: str | None = None,
-        credentials: str | None = None,
-        bytes_per_s: int = 0,
-        secret: Mapping[str, str] | None = None,
-    ) -> None:
-        if bool(schedule) == bool(repository) or (schedule and credentials):
-            raise click.UsageError("expected either --schedule, or --repository with --credentials")
-        self._sizes = dict[str, str]()  # of the listed snapshots, which the agent may forget
-        self._body: Doc = {"bandwidth": bytes_per_s}
-        if repository:
-            self._body["repository"] = address_of(repository)
-            self._body["secret"] = dict(secret or _secret(credentials))
-        else:
-            self._body["schedule"] = schedule
+    """Its methods raise Failure."""
 
-    def points(self) -> list[Doc]:
-        *_, done = self._ask("Listing")
-        for point in done["items"]:
+    def __init__(self, client: Client, access: Access, console: Console) -> None:
+        self._client = client
+        self._access = access
+        self._console = console
+        self._sizes = dict[str, str]()  # of the listed snapshots, which the agent may forget
+
+    def points(self) -> list[RepositoryPoint]:
+        with self._progress("Listing") as bar:
+            points = backups.points(self._client, self._access, bar.show)
+        for point in points:
             self._sizes |= point.get("sizes", {})
-        return list(done["items"])
+        return points
 
     def read(self, point: str | None, claim: str | None) -> Backup:
         """Return the objects and the contents of a point in time."""
@@ -92,28 +62,29 @@ class Repository:
             raise Failure(f"the snapshot {point} is not an edgek backup") from error
 
     def file(self, what: str, snapshot: str, name: str) -> Iterator[bytes]:
-        answer = self._ask(what, snapshot=snapshot, file=name)
-        return (record["data"] for record in answer if record["op"] == "data")
+        with self._progress(what) as bar:
+            for data in backups.snapshot_file(self._client, self._access, snapshot, name, bar.show):
+                bar.advance(len(data))
+                yield data
 
     def fetch(self, item: Doc, directory: str) -> str:
         """Have the agent fetch a volume, and return the name of its copy."""
         query = {"snapshot": item["snapshot"], "volume": item["name"], "directory": directory}
         if size := self._sizes.get(item["snapshot"]):
             query["size"] = size
-        *_, done = self._ask(f"volume {common.volume_name(item)}", **query)
-        return str(done["copy"])
+        with self._progress(f"volume {common.volume_name(item)}") as bar:
+            return backups.fetch_volume(self._client, self._access, bar.show, **query)
 
-    def _ask(self, what: str, **query: str) -> Iterator[Doc]:
-        path, body = f"{common.PATH}/repository?{urlencode(query)}", json.dumps(self._body).encode()
-        with progress_bar(escaped(what)) as bar, closing(Client()) as client:
+    @contextmanager
+    def _progress(self, what: str) -> Iterator[Bar]:
+        """Yield a bar that keeps its title, and takes the agent's figures once they are known."""
+        with self._console.bar(escaped(what)) as bar:
 
             def show(_phase: str, done_bytes: int, total_bytes: int) -> None:
                 if total_bytes:
                     bar.show(escaped(what), done_bytes, total_bytes)
 
-            for record in read_records(client, "POST", path, show, body):
-                bar.advance(record.get("size", 0))
-                yield record
+            yield bar._replace(show=show)
 
 
 def given_credentials(folder: str | None) -> dict[str, str]:
@@ -128,15 +99,7 @@ def address_of(repository: str) -> str:
     return repository if ":" in repository else os.path.abspath(repository)
 
 
-def _secret(folder: str | None) -> dict[str, str]:
-    found = given_credentials(folder)
-    if "RESTIC_PASSWORD" not in found:
-        hint = "give --credentials a folder with the file RESTIC_PASSWORD, or set that variable"
-        raise Failure("the repository's password is missing", hint)
-    return found
-
-
-def _chosen(points: list[Doc], wanted: str | None, claim: str | None = None) -> str:
+def _chosen(points: list[RepositoryPoint], wanted: str | None, claim: str | None = None) -> str:
     """By default, take the newest that has the `claim`, unless another one might be better."""
     hint = "choose one with --point; `edgek backup list` with the same repository shows them"
     if wanted is not None:
@@ -157,58 +120,4 @@ def _chosen(points: list[Doc], wanted: str | None, claim: str | None = None) -> 
             f"the newest complete one is {whole[-1]}",
             "choose one with --point; with --dry-run, it says what the point lacks",
         )
-    return str(newest["id"])
-
-
-def show(schedule: str | None, address: str | None, credentials: str | None, form: str) -> None:
-    """`edgek backup list`. Without a repository, it lists those of all BackupSchedules."""
-    failures, points = list[Failure](), dict[str, Any]()
-    if (schedule, address, credentials) != (None, None, None):
-        points = {p["id"]: p for p in Repository(schedule, address, credentials).points()}
-    else:
-        with closing(Client()) as client:
-            schedules = cluster.get(client, "backupschedules")["items"]
-        if not schedules:
-            raise Failure("the cluster has no BackupSchedule", "name a --repository to list")
-        for name in (each["metadata"]["name"] for each in schedules):
-            try:
-                found = Repository(name).points()
-                points |= {p["id"]: p for p in found if p["own"] or p["id"] not in points}
-            except Failure as failure:
-                failures.append(failure)
-                sys.stderr.write(printable(f"edgek: backupschedule/{name}: {failure}\n"))
-    items = sorted(points.values(), key=lambda point: point["time"])
-    if form != "text":
-        cluster.show({"items": items}, form)
-    elif items:
-        head = ("POINT", "TIME", "SCHEDULE", "CLUSTER", "VOLUMES", "IMAGES", "PATHS", "STATE")
-        output.write(output.table([head, *map(_row, items)]))
-        output.write(printable("".join(_gaps(items))))
-    elif not failures:
-        sys.stderr.write("No backups found.\n")
-    if failures:
-        raise SystemExit(1)
-
-
-def _row(point: Doc) -> tuple[str, ...]:
-    names = (escaped(point[key]) for key in ("id", "time", "schedule", "cluster"))
-    counts = (str(len(point[key])) for key in ("claims", "images", "paths"))
-    state = "complete" if point["complete"] else "partial"
-    if left_out := point.get("gaps", 0) - len(point.get("notCrashConsistent", ())):
-        state += f", but {counted(left_out, 'place')} left out"
-    return (*names, *counts, state)
-
-
-def _gaps(points: list[Doc]) -> Iterator[str]:
-    """Name each place once, with the newest point that has no consistent copy of it."""
-    found = dict[tuple[str, str], list[str]]()
-    for point in points:
-        for key, how in (
-            ("leftOut", "Left out of"),
-            ("notCrashConsistent", "Not crash-consistent in"),
-        ):
-            for title in point.get(key, ()):
-                found.setdefault((how, title), []).append(point["id"])
-    for (how, title), (*earlier, last) in sorted(found.items()):
-        more = f" and {counted(len(earlier), 'earlier point')}" * bool(earlier)
-        yield f"{how} {last}{more}: {escaped(title)}\n"
+    return newest["id"]

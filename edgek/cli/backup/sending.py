@@ -6,46 +6,44 @@ that was interrupted can be run again. It continues with what the agent has kept
 
 from __future__ import annotations
 
-import json
-import sys
-import time
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
-from typing import IO
-from urllib.parse import urlencode
+from contextlib import contextmanager
+from typing import NamedTuple
 
+from edgek.api.answers.backups import Restoration
 from edgek.api.document import Doc
-from edgek.cli.backup import archive, common
-from edgek.cli.backup.archive import Backup
+from edgek.cli.backup import age, archive, common
+from edgek.cli.backup.archive import Backup, BackupFile
 from edgek.cli.backup.repository import Repository
-from edgek.cli.cluster import common as cluster
-from edgek.cli.cluster.join import UNREACHABLE, watching_folder_of
-from edgek.cli.output import formats as output
-from edgek.client.failure import Failure, printable
+from edgek.client import backups
+from edgek.client.console import Console
+from edgek.client.failure import UNREACHABLE, Failure
+from edgek.client.following import poll
 from edgek.client.http import Client
+from edgek.client.watching import Deadline
 from edgek.storage.offsite import layout
 from edgek.util.humanize import counted
 
 RESTART_S = 120.0
 
 
-def report(
-    found: Backup, plan: Doc, namespace: str | None, unread: list[str], *, dry_run: bool
-) -> None:
+class Sent(NamedTuple):
+    """The data that the agent has for a restore."""
+
+    staged: dict[str, str]  # the name of each volume's copy
+    images: list[str]  # their paths in the backup
+    unread: list[str]  # a sentence for each volume and image that the restore goes without
+
+
+def warnings(found: Backup, plan: Restoration, namespace: str | None) -> list[str]:
     gaps = [gap for name, gap in common.gaps(found).items() if name in plan["volumes"]]
-    left_out = common.left_out(found, namespace)
-    gaps += (f"in this backup, {place['message']}" for place in left_out)
-    for warning in (*plan["warnings"], *gaps, *common.lacks(found, namespace), *unread):
-        sys.stderr.write(printable(f"Warning: {warning}\n"))
-    lines = result_lines(found, plan, namespace, dry_run=dry_run)
-    if namespace is None and not dry_run:
-        lines.append(
-            "To add the other hosts, run `edgek token create` here and `edgek join` there."
-        )
-    output.write(printable("\n".join(lines) + "\n"))
+    gaps += (f"in this backup, {place['message']}" for place in common.left_out(found, namespace))
+    return [*plan["warnings"], *gaps, *common.lacks(found, namespace)]
 
 
-def result_lines(found: Backup, plan: Doc, namespace: str | None, *, dry_run: bool) -> list[str]:
+def result_lines(
+    found: Backup, plan: Restoration, namespace: str | None, *, dry_run: bool
+) -> list[str]:
     left_out = common.left_out(found, namespace)
     lines = [f"{name} exists and is left as it is" for name in plan["kept"]]
     lines.append(
@@ -65,7 +63,7 @@ def result_lines(found: Backup, plan: Doc, namespace: str | None, *, dry_run: bo
     return lines
 
 
-def _access(plan: Doc, namespace: str | None) -> Iterator[str]:
+def _access(plan: Restoration, namespace: str | None) -> Iterator[str]:
     if users := plan.get("users"):
         yield f"These users have access again, even if revoked since the backup: {', '.join(users)}"
         yield "To revoke one, run `edgek user revoke NAME`."
@@ -75,85 +73,102 @@ def _access(plan: Doc, namespace: str | None) -> Iterator[str]:
 
 
 def send_objects(
-    found: Backup,
-    namespace: str | None,
-    staged: dict[str, str],
-    moves: dict[str, str],
-    *,
-    dry_run: bool,
-) -> Doc:
+    client: Client, found: Backup, namespace: str | None, moves: dict[str, str], sent: Sent | None
+) -> Restoration:
+    """Create the objects, with the data that was `sent`. Without that, it is a dry run."""
     request = {
         "namespace": namespace or "",
-        "volumes": dict.fromkeys((v["name"] for v in found.volumes), "") if dry_run else staged,
-        "backups": {item["name"]: item["snapshot"] for item in found.volumes if dry_run},
+        "volumes": sent.staged if sent else {item["name"]: "" for item in found.volumes},
+        "backups": {} if sent else {item["name"]: item["snapshot"] for item in found.volumes},
         "images": found.images,
         "moves": moves,
         "authority": found.authority["certificate"],
     }
-    lines = (json.dumps(doc).encode() + b"\n" for doc in (request, *found.objects))
-    return _upload("backup/objects" + ("?dryRun=All" if dry_run else ""), lines)
+    answer = backups.restore_objects(client, request, found.objects, dry_run=sent is None)
+    if sent:
+        answer["images"] = sent.images
+    return answer
 
 
-def send_authority(found: Backup) -> None:
+def send_authority(client: Client, found: Backup) -> None:
     """Give the host the backup's CA, and wait for the restart of its agent."""
-    with closing(Client()) as client, watching_folder_of(client.path) as wait:
-        if not cluster.post(client, "backup/authority", found.authority)["restarting"]:
-            return
-        deadline = time.monotonic() + RESTART_S
-        client.wait_closed(RESTART_S)
-        while time.monotonic() < deadline:
-            try:
-                cluster.get(client, "cluster")
-                return
-            except Failure as failure:
-                if failure.reason not in UNREACHABLE:
-                    raise
-            wait(1.0)
-    raise Failure(
-        "the agent has not restarted with the backup's keys",
-        "start it (see journalctl -u edgek), and run this command again",
-    )
+    if not backups.replace_authority(client, found.authority):
+        return
+    deadline = Deadline(RESTART_S)
+    if not (client.wait_closed(RESTART_S) and any(poll(lambda: _is_back(client), deadline))):
+        raise Failure(
+            "the agent has not restarted with the backup's keys",
+            "start it (see journalctl -u edgek), and run this command again",
+        )
 
 
-def take_finished(found: Backup, plan: Doc, is_off_site: bool) -> tuple[dict[str, str], list[str]]:
-    """Take the volumes and images that an earlier attempt has finished out of the plan, and return
-    them."""
+def _is_back(client: Client) -> bool:
+    """An absent agent is no Failure here, since this start may take longer than `poll` allows."""
+    try:
+        client.get("/apis/edgek.dev/v1/cluster")
+    except Failure as failure:
+        if failure.reason not in UNREACHABLE:
+            raise
+        return False
+    return True
+
+
+def _finished_earlier(
+    found: Backup, plan: Restoration, console: Console, *, is_off_site: bool
+) -> Sent:
+    """Return the volumes and images that an earlier attempt has finished."""
     begun, staged = plan.get("begun", {}), {}
     for item in (item for item in found.volumes if item["name"] in begun):
         what = f"volume {common.volume_name(item)}"
         if copy := begun[item["name"]]:
             staged[item["name"]], text = copy, f"{what} is complete from an earlier attempt"
-            del plan["volumes"][item["name"]]
         else:
             text = f"continuing {what}" + " (restic before 0.17 begins it again)" * is_off_site
-        sys.stderr.write(printable(f"{text}\n"))
-    imported = [path for path in plan["images"] if path in plan.get("imported", ())]
-    plan["images"] = [path for path in plan["images"] if path not in imported]
-    return staged, imported
+        console.note(text)
+    return Sent(staged, [path for path in plan["images"] if path in plan.get("imported", ())], [])
 
 
-def send_data(found: Backup, plan: Doc, plain: IO[bytes], bytes_per_s: int) -> dict[str, str]:
-    """Return the name of the copy that the agent has made of each volume."""
-    images = {item["path"]: item for item in found.images if item["path"] in plan["images"]}
-    volumes = {item["path"]: item for item in found.volumes if item["name"] in plan["volumes"]}
-    staged = {}
-    for path, chunks in archive.streams(plain):
-        if item := images.get(path):
-            what = f"image {item['name']}"
-            data = common.transfer(what, chunks, bytes_per_s, item["sizeBytes"])
-            _upload(f"images?{urlencode({'name': item['name']})}", data)
-        elif item := volumes.get(path):
-            what, name = f"volume {common.volume_name(item)}", item["name"]
-            place = {"volume": name, "backup": item["snapshot"], "directory": plan["volumes"][name]}
-            data = common.transfer(what, chunks, bytes_per_s, item["sizeBytes"])
-            staged[name] = _upload(f"backup/volumes?{urlencode(place)}", data)["copy"]
-    return staged
+def _due(found: Backup, plan: Restoration, sent: Sent) -> tuple[list[Doc], list[Doc]]:
+    """Return the volumes and the images that the agent still needs."""
+    names = plan["volumes"].keys() - sent.staged.keys()
+    paths = {*plan["images"]} - {*sent.images}
+    volumes = [item for item in found.volumes if item["name"] in names]
+    return volumes, [item for item in found.images if item["path"] in paths]
+
+
+def send_data(
+    client: Client, found: Backup, plan: Restoration, source: BackupFile, console: Console
+) -> Sent:
+    """Send the volumes and images that the plan asks for from a file."""
+    sent = _finished_earlier(found, plan, console, is_off_site=False)
+    volumes, images = ({item["path"]: item for item in due} for due in _due(found, plan, sent))
+    rate = source.bytes_per_s
+    with age.decrypting(source.file, source.passphrase, source.name) as plain:
+        for path, chunks in archive.streams(plain):
+            if item := images.get(path):
+                what = f"image {item['name']}"
+                data = archive.transfer(console, what, chunks, rate, item["sizeBytes"])
+                backups.import_image(client, item["name"], data)
+                sent.images.append(path)
+            elif item := volumes.get(path):
+                what, name = f"volume {common.volume_name(item)}", item["name"]
+                place = {"backup": item["snapshot"], "directory": plan["volumes"][name]}
+                data = archive.transfer(console, what, chunks, rate, item["sizeBytes"])
+                sent.staged[name] = backups.unpack_volume(client, data, volume=name, **place)
+    return sent
 
 
 def fetch_data(
-    found: Backup, plan: Doc, source: Repository, unread: list[str] | None
-) -> dict[str, str]:
-    """As `send_data`. With `unread`, what cannot be read is noted there and left out."""
+    client: Client,
+    found: Backup,
+    plan: Restoration,
+    source: Repository,
+    console: Console,
+    *,
+    partial: bool,
+) -> Sent:
+    """As `send_data`, from a repository. With `partial`, what cannot be read is left out."""
+    sent = _finished_earlier(found, plan, console, is_off_site=True)
 
     @contextmanager
     def reading(what: str) -> Iterator[None]:
@@ -163,23 +178,18 @@ def fetch_data(
             message = f"nothing was restored: {what}: {failure.message}"
             if failure.reason in UNREACHABLE:  # The agent is gone; the repository may well have it.
                 raise Failure(message, failure.hint) from None
-            if unread is None:
+            if not partial:
                 hints = failure.hint, "try again or another --point, or add --partial to go without"
                 raise Failure(message, "; ".join(filter(None, hints))) from None
-            unread.append(f"{what} is not restored: {failure.message}")
+            sent.unread.append(f"{what} is not restored: {failure.message}")
 
-    staged, wanted, plan["images"] = dict[str, str](), plan["images"], []
-    for item in (item for item in found.volumes if item["name"] in plan["volumes"]):
+    volumes, images = _due(found, plan, sent)
+    for item in volumes:
         with reading(f"the volume {common.volume_name(item)}"):
-            staged[item["name"]] = source.fetch(item, plan["volumes"][item["name"]])
-    for item in (item for item in found.images if item["path"] in wanted):
+            sent.staged[item["name"]] = source.fetch(item, plan["volumes"][item["name"]])
+    for item in images:
         with reading(what := f"image {item['name']}"):
             data = source.file(what, item["snapshot"], layout.IMAGE)
-            _upload(f"images?{urlencode({'name': item['name']})}", data)
-            plan["images"].append(item["path"])
-    return staged
-
-
-def _upload(path: str, chunks: Iterator[bytes]) -> Doc:
-    with closing(Client()) as client:
-        return client.upload(f"{cluster.BASE}/{path}", chunks).json()
+            backups.import_image(client, item["name"], data)
+            sent.images.append(item["path"])
+    return sent

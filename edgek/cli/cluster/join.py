@@ -16,7 +16,7 @@ from edgek.cli.cluster import common as cluster
 from edgek.cli.cluster import stranded
 from edgek.cli.output import formats as output
 from edgek.cli.output.live import Live
-from edgek.client.failure import Failure
+from edgek.client.failure import UNREACHABLE, Failure
 from edgek.client.http import Client
 from edgek.client.watching import Deadline
 from edgek.util.humanize import counted
@@ -26,7 +26,6 @@ TOKEN_CHARS_MAX = 4096  # of standard input; a token has a few hundred
 ASK_S_MAX = 20.0  # The longest wait for one response before the progress line is updated.
 RETRY_S = 5.0  # inotify misses a socket whose folder was created again.
 STARTS = "the agent is restarting"
-UNREACHABLE = frozenset({"ServiceUnavailable", "Timeout", "Disconnected"})
 
 
 @click.command(

@@ -8,19 +8,20 @@ from __future__ import annotations
 import shlex
 import sys
 from collections.abc import Iterator
-from contextlib import ExitStack, redirect_stdout
+from contextlib import ExitStack
 
 import click
 
 from edgek.api.document import Doc
 from edgek.api.stored import project_record
 from edgek.cli import options
-from edgek.cli.backup import restore as from_backup
+from edgek.cli.backup import restoring
 from edgek.cli.backup.repository import Repository
 from edgek.cli.cluster import common as cluster
 from edgek.cli.console import Terminal
 from edgek.cli.projects import agent, common, move
 from edgek.cli.projects.choice import Wishes
+from edgek.client.backups import Access
 from edgek.client.failure import Failure, printable
 from edgek.client.http import Client
 from edgek.client.watching import Deadline
@@ -40,7 +41,7 @@ def run(client: Client, plan: Doc, wishes: Wishes) -> None:
     if "needsHomeOn" in plan:
         _finish_earlier(project, plan["needsHomeOn"], wishes)
         return
-    record, docs = _saved(plan) if plan["isDeleted"] else _present(client, project)
+    record, docs = _saved(client, plan) if plan["isDeleted"] else _present(client, project)
     with ExitStack() as stack:
         has_home = record and record.folder and (record.by_administrator or wishes.path)
         target = home.reach(stack, client, Terminal(), plan["node"]) if has_home else None
@@ -57,7 +58,9 @@ def run(client: Client, plan: Doc, wishes: Wishes) -> None:
         path = root.path if root else ""
         deadline = Deadline(wishes.timeout_s)
         if plan["isDeleted"]:
-            _restore_namespace(plan, {record.folder: path} if record and wishes.path else {})
+            _restore_namespace(
+                client, plan, {record.folder: path} if record and wishes.path else {}
+            )
         else:
             switch(client, project, plan["point"]["name"], plan["node"], path)
         try:
@@ -97,10 +100,12 @@ def _present(client: Client, project: str) -> tuple[project_record.ProjectRecord
     return move.recorded_files(client, project), home.objects(client, project)
 
 
-def _saved(plan: Doc) -> tuple[project_record.ProjectRecord | None, list[Doc]]:
+def _saved(client: Client, plan: Doc) -> tuple[project_record.ProjectRecord | None, list[Doc]]:
     """Return the same as `_present`, from the backup."""
     point = plan["point"]
-    objects = Repository(point["schedule"]).contents(_id_of(point)).objects
+    objects = (
+        Repository(client, Access(point["schedule"]), Terminal()).contents(_id_of(point)).objects
+    )
     key = project_record.key_of(plan["project"])
     record = None
     for doc in objects:
@@ -192,18 +197,14 @@ def _confirm(plan: Doc, wishes: Wishes) -> None:
         raise Failure("nothing was changed")
 
 
-def _restore_namespace(plan: Doc, moves: dict[str, str]) -> None:
+def _restore_namespace(client: Client, plan: Doc, moves: dict[str, str]) -> None:
     """Do what `edgek restore -n` does."""
     point = plan["point"]
-    with redirect_stdout(sys.stderr):
-        click.get_current_context().invoke(
-            from_backup.restore,
-            schedule=point["schedule"],
-            point=_id_of(point),
-            namespace=plan["project"],
-            moves=moves,
-            bytes_per_s=0,
-        )
+    console = Terminal(is_document=True)
+    wanted = restoring.Options(
+        Access(point["schedule"]), _id_of(point), plan["project"], moves=moves
+    )
+    restoring.run(client, restoring.plan(client, wanted, console), console)
 
 
 def await_data(client: Client, project: str, deadline: Deadline) -> None:

@@ -5,7 +5,10 @@ from __future__ import annotations
 from edgek.cli.backup import kit_point, probing, site
 from edgek.cli.backup.kit import Kit
 from edgek.cli.backup.repository import Repository
+from edgek.cli.console import Terminal
+from edgek.client.backups import Access
 from edgek.client.failure import Failure
+from edgek.client.http import Client
 from edgek.storage.offsite import states
 
 
@@ -17,7 +20,9 @@ def read_back(kit: Kit) -> str:
     point = site.native(f"backupschedules/{kit.schedule}").get("status", {}).get("point")
     node = site.hosts()[0]["name"]
     if point and node == site.native("cluster")["node"]:
-        backup = Repository(None, kit.repository, secret=kit.secret).contents(point)
+        backup = Repository(Client(), Access("", kit.repository, kit.secret), Terminal()).contents(
+            point
+        )
         if kit_point.site_of(backup) != kit.site:
             raise Failure(f"the backup {point} is of another site than the kit")
         return f"With nothing but the kit, a file of the backup {point} was read back."

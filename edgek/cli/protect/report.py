@@ -11,7 +11,7 @@ from datetime import datetime
 from edgek.api.document import Doc
 from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.api.stored import project_record
-from edgek.cli.backup import common, site
+from edgek.cli.backup import site
 from edgek.cli.output import formats as output
 from edgek.cli.output.live import ago
 from edgek.client.failure import Failure
@@ -68,7 +68,7 @@ def gather() -> Doc:
 
 def _unsaved_images() -> list[Doc]:
     try:
-        return list(site.get(f"{common.PATH}/unsaved-images")["items"])
+        return list(site.get("/apis/edgek.dev/v1/backup/unsaved-images")["items"])
     except Failure as failure:
         if not (failure.is_unknown_route() or failure.reason == "Forbidden"):
             raise

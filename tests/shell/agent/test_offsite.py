@@ -9,7 +9,7 @@ from edgek.api.kinds.persistentvolumeclaim import INBOX
 from edgek.api.manifest import load
 from edgek.api.meta import ObjectKey
 from edgek.api.stored.home import HOME
-from edgek.cli.backup.repository import _gaps, _row
+from edgek.cli.backup.listing import _gaps, _row
 from edgek.cluster.store.api import Apply, Replace
 from edgek.controllers.storage import emptied, losses
 from edgek.errors import Invalid

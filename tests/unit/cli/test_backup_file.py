@@ -10,13 +10,14 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from edgek.cli.backup import age, archive, backup, common
+from edgek.cli.backup import age, archive, backup, common, writing
 from edgek.client.failure import Failure
 from edgek.storage.offsite import layout
 from edgek.util.atomic import draft
 
 needs_age = pytest.mark.skipif(not shutil.which("age"), reason="needs the program age")
 FIXTURES = Path(__file__).parents[3] / "fixtures" / "backup"
+LISTING = {"warnings": [], "volumeWarnings": []}
 SAMPLE, PASSPHRASE = FIXTURES / "v1.age", b"correct horse battery staple"
 
 
@@ -160,8 +161,8 @@ def test_an_unusable_passphrase_is_refused(tmp_path, text):
     [("a", True), ("ab" * 20, True), ("äöüßéèêë", True), (PASSPHRASE.decode(), False)],
 )
 def test_a_weak_passphrase_draws_a_warning(tmp_path, monkeypatch, text, warned):
-    header = {"withVolumes": False}
-    monkeypatch.setattr(backup, "_create", lambda *_: archive.Backup(header, {}, [], [], [], []))
+    found = archive.Backup({"withVolumes": False}, {}, [], [], [], [])
+    monkeypatch.setattr(writing, "_create", lambda *_: (found, LISTING))
     (tmp_path / "pass").write_text(text)
     done = CliRunner().invoke(backup.backup, ["FILE", f"--passphrase-file={tmp_path}/pass"])
     assert (done.exit_code, "easy to guess" in done.output) == (0, warned)
@@ -171,7 +172,7 @@ def test_a_project_with_several_volumes_is_said_to_be_of_different_moments(tmp_p
     claims = ("blog", "db"), ("blog", "uploads"), ("shop", "db")
     volumes = [{"name": "-".join(c), "namespace": c[0], "claim": c[1]} for c in claims]
     found = archive.Backup({"withVolumes": True}, {}, [], [], volumes, [])
-    monkeypatch.setattr(backup, "_create", lambda *_: found)
+    monkeypatch.setattr(writing, "_create", lambda *_: (found, LISTING))
     (tmp_path / "pass").write_bytes(PASSPHRASE)
     done = CliRunner().invoke(backup.backup, ["FILE", f"--passphrase-file={tmp_path}/pass"])
     assert "Warning: the volumes of blog are from different moments" in done.output
@@ -195,19 +196,19 @@ def test_a_file_is_replaced_only_by_a_finished_one(tmp_path, monkeypatch, unname
 def test_a_file_that_is_no_backup_is_not_replaced(tmp_path):
     (tmp_path / "pass").write_text("correct horse\n")
     with pytest.raises(Failure, match="is not a backup"):
-        backup._check_target(str(tmp_path / "pass"))
+        writing._check_target(str(tmp_path / "pass"))
 
 
 def test_a_replica_replaces_no_newer_file(tmp_path):
     replica = {"name": "spare", "node": "n3", "time": "1970-01-01T00:01:00Z"}
     volume = {"name": "v", "namespace": "shop", "claim": "db", "node": "n2", "replica": replica}
     found = archive.Backup({"created": "1970-01-01T00:09:00Z"}, {}, [], [], [volume], [])
-    backup._keep_newer(str(path := tmp_path / "shelf.age"), found)
+    writing._keep_newer(str(path := tmp_path / "shelf.age"), found)
     path.touch()
     with pytest.raises(Failure, match=r"shop/db .* from 1970-01-01T00:01:00Z to 1970-01-01T00:09"):
-        backup._keep_newer(str(path), found)
+        writing._keep_newer(str(path), found)
     os.utime(path, (59, 59))
-    backup._keep_newer(str(path), found)
+    writing._keep_newer(str(path), found)
 
 
 def test_the_restore_of_a_namespace_warns_only_of_what_that_namespace_lacks():

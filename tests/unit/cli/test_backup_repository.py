@@ -4,8 +4,9 @@ import re
 
 import pytest
 
-from edgek.cli.backup import repository, sending
+from edgek.cli.backup import repository, restoring, sending
 from edgek.cli.backup.archive import Backup
+from edgek.cli.console import Terminal
 from edgek.cli.root import run
 from edgek.client.failure import Failure
 from tests.support.offsitekit import writer
@@ -63,7 +64,8 @@ def test_only_a_damaged_volume_is_left_out_and_on_request(monkeypatch, capsys, p
             raise Failure("it is damaged", reason=reason)
         return "copy"
 
-    def send(_found, _namespace, staged, _moves, *, dry_run):
+    def send(_client, _found, _namespace, _moves, sent):
+        dry_run, staged = sent is None, sent and sent.staged
         created.extend([] if dry_run else [staged])
         plan = {"volumes": {"bad": "/v", "good": "/v"} if dry_run else staged, "images": []}
         return plan | {"kept": [], "warnings": [], "created": 4, "node": "a"}
@@ -101,7 +103,9 @@ def test_a_restore_names_the_places_that_it_leaves_empty(capsys):
     pods = [writer("/srv/a", "/srv/b", nodeName="n"), writer("/srv/c", namespace="shop")]
     header = {"created": "T", "paths": [{"node": "n", "path": "/srv/b", "snapshot": "5ce1e573"}]}
     plan = {"volumes": {}, "images": [], "kept": [], "warnings": [], "created": 1, "node": "n"}
-    sending.report(Backup(header, {}, pods, [], [], []), plan, "default", [], dry_run=False)
+    options = restoring.Options(None, namespace="default")
+    found = Backup(header, {}, pods, [], [], [])
+    restoring.show(restoring.Plan(options, None, found, plan), Terminal())
     out, err = capsys.readouterr()
     assert "without the data of 2 places" in out
     assert "restic restore 5ce1e573" in out

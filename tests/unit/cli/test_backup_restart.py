@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from edgek.api.kinds.persistentvolume import DISCARD, FROM_COPY
-from edgek.cli.backup import age, archive, backup, common
+from edgek.cli.backup import age, archive, backup
 from edgek.cli.root import run
 from edgek.client.failure import Failure
 from tests.unit.cli.test_backup_file import tar
@@ -37,6 +37,9 @@ class Agent:
             raise Failure("not found", reason="NotFound")
         return {"metadata": {"annotations": self.states.pop(0)}}
 
+    def another(self):
+        return self
+
     def close(self):
         pass
 
@@ -53,9 +56,8 @@ def verified(file, *_):
 def test_only_a_replaced_volume_restarts_it(tmp_path, monkeypatch, capfd, states, code):
     agent = Agent(states)
     monkeypatch.setattr(backup, "Client", lambda: agent)
-    monkeypatch.setattr(backup, "POLL_S", 0)
     monkeypatch.setattr(age, "encrypting", lambda file, *_: nullcontext(file))  # That is slow.
-    monkeypatch.setattr(common, "verified", verified)
+    monkeypatch.setattr(archive, "verify", verified)
     monkeypatch.chdir(tmp_path)
     (tmp_path / "pass").write_text("a long enough passphrase")
     assert run(["backup", "b.age", "--passphrase-file=pass", "--volumes"]) == code

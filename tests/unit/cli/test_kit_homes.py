@@ -7,6 +7,8 @@ from edgek.api.stored import project_record
 from edgek.api.stored.project_record import ProjectRecord
 from edgek.cli.backup import homes
 from edgek.cli.backup.archive import Backup
+from edgek.cli.console import Terminal
+from edgek.client.http import Client
 from edgek.host.install import project_home
 from edgek.host.install.grants import folder as folder_grant
 from edgek.procedures.homes import home
@@ -32,7 +34,7 @@ def restore(top, folder, **changes):
         {"kind": "Deployment", "metadata": {"name": "proxy", "namespace": "proxy"}, "spec": proxy},
     ]
     planned = homes.plan_all(HERE, Backup({}, {}, objects, [], [], []), [], ())
-    homes.prepare_all(HERE, planned.plans)
+    homes.prepare_all(Client(), HERE, planned.plans, Terminal())
     return planned
 
 

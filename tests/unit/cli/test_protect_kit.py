@@ -47,7 +47,9 @@ class FakeSite:
         monkeypatch.setattr(progress, "follow", lambda *_, **__: [])
         monkeypatch.setattr(report, "gather", dict)
         monkeypatch.setattr(report, "text", lambda _: "")
-        monkeypatch.setattr(Repository, "contents", lambda source, _: self.read(source._body))
+        monkeypatch.setattr(
+            Repository, "contents", lambda source, _: self.read(source._access.body())
+        )
         monkeypatch.setattr(kit_point, "site_of", lambda _: SITE)
         for module, name in ((os, "replace"), (os, "unlink")):
             monkeypatch.setattr(module, name, self._as_step(getattr(module, name)))

@@ -11,10 +11,11 @@ from types import SimpleNamespace
 import click
 import pytest
 
-from edgek.cli.backup import backup, kit
+from edgek.cli.backup import age, archive, kit, writing
 from edgek.cli.compose.inspect import config
 from edgek.cli.compose.programs import cp as compose_cp
 from edgek.cli.compose.starting import grants
+from edgek.cli.console import Terminal
 from edgek.cli.containers import container_path
 from edgek.cli.manifests import schema
 from edgek.cli.volumes import archives, files
@@ -75,16 +76,16 @@ def write(request, site, monkeypatch):
     monkeypatch.setattr(files, "session", Container(site.dump).download)
     monkeypatch.setattr(archives, "exported", exported)
     monkeypatch.setattr(archives.snapshots, "atomicity", lambda _: "")
-    monkeypatch.setattr(
-        backup.common, "verified", lambda *_: SimpleNamespace(missing=(), volumes=())
-    )
-    monkeypatch.setattr(backup.age, "encrypting", lambda *_: io.BytesIO())
+    monkeypatch.setattr(archive, "verify", lambda *_: SimpleNamespace(missing=(), volumes=()))
+    monkeypatch.setattr(age, "encrypting", lambda *_: io.BytesIO())
     monkeypatch.setattr(kit, "encode", lambda _: b"x")
     return {
         "compose cp": lambda path: copy_out(site.dump, path),
         "volume cp": lambda path: files.download(Place("claim", "a", "b", "dump"), str(path)),
         "export": lambda path: run(archives.export, "data", path, "-n", "a"),
-        "backup": lambda path: backup._create(str(path), b"", {}, lambda _: {}),
+        "backup": lambda path: writing._create(
+            writing.Options(str(path), b""), lambda _: {}, Terminal()
+        ),
         "kit": lambda path: kit.write(path, None),
         "config": lambda path: config._save(str(path), "x"),
         "schema": lambda path: run(schema.schema, "--save", path),

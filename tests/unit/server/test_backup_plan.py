@@ -8,7 +8,7 @@ from edgek.api.meta import ObjectKey
 from edgek.api.registry import KINDS
 from edgek.api.stored.home import HOME
 from edgek.cli.backup.archive import Backup
-from edgek.cli.backup.restore import _only_claim
+from edgek.cli.backup.restoring import _only_claim
 from edgek.client.failure import Failure
 from edgek.errors import BadRequest, NotFound
 from edgek.storage.backup import plan as planning

@@ -1,0 +1,72 @@
+"""The options that `edgek backup` and `edgek restore` share."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import click
+
+from edgek.cli.backup import age
+from edgek.cli.backup.repository import address_of, given_credentials
+from edgek.client.backups import Access
+from edgek.client.failure import Failure
+
+PARTIAL = 3  # the exit code after a backup or a restore that lacks something
+
+
+def _bandwidth(_context: click.Context, _parameter: click.Parameter, text: str) -> int:
+    from edgek.network.bandwidth import bandwidth
+
+    try:
+        return bandwidth(text)
+    except ValueError as error:
+        raise click.BadParameter(str(error)) from error
+
+
+passphrase_option = click.option(
+    "--passphrase-file", metavar="FILE", help="The file with the passphrase of the backup's FILE."
+)
+bandwidth_option = click.option(
+    "--bandwidth",
+    "bytes_per_s",
+    default="0",
+    metavar="RATE",
+    callback=_bandwidth,
+    help="Transfer at most this many bytes a second, for example 10M.",
+)
+
+
+def passphrase(path: str | None) -> bytes:
+    if path is None:
+        raise click.UsageError("Missing option '--passphrase-file'.")
+    return age.read_passphrase(path)
+
+
+def source_options(command: Callable[..., None]) -> Callable[..., None]:
+    for option in (
+        click.option(
+            "--credentials",
+            metavar="DIR",
+            type=click.Path(exists=True, file_okay=False),
+            help="A folder with a file for each key of the repository's Secret.",
+        ),
+        click.option("--repository", metavar="ADDRESS", help="Read this restic repository."),
+        click.option("--schedule", metavar="NAME", help="Read this BackupSchedule's repository."),
+    ):
+        command = option(command)
+    return command
+
+
+def access(
+    schedule: str | None, repository: str | None, credentials: str | None, bytes_per_s: int
+) -> Access:
+    """Return the repository that the `source_options` name."""
+    if bool(schedule) == bool(repository) or (schedule and credentials):
+        raise click.UsageError("expected either --schedule, or --repository with --credentials")
+    if not repository:
+        return Access(schedule or "", bytes_per_s=bytes_per_s)
+    secret = given_credentials(credentials)
+    if "RESTIC_PASSWORD" not in secret:
+        hint = "give --credentials a folder with the file RESTIC_PASSWORD, or set that variable"
+        raise Failure("the repository's password is missing", hint)
+    return Access(address=address_of(repository), secret=secret, bytes_per_s=bytes_per_s)

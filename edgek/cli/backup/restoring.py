@@ -1,0 +1,132 @@
+"""Restores a backup from a file or a repository: all of it, one namespace, or one claim.
+
+It replaces nothing, and so it asks nothing.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+from dataclasses import dataclass, field, replace
+
+from edgek.api.answers.backups import Restoration
+from edgek.api.document import Doc
+from edgek.cli.backup import sending
+from edgek.cli.backup.archive import Backup, BackupFile
+from edgek.cli.backup.repository import Repository
+from edgek.client.backups import Access
+from edgek.client.console import Console
+from edgek.client.failure import Failure
+from edgek.client.http import Client
+
+CLAIM = "PersistentVolumeClaim"
+
+
+@dataclass(frozen=True)
+class Options:
+    source: Access | BackupFile
+    point: str | None = None  # of a repository, if not its newest
+    namespace: str | None = None  # Without one, all is restored onto an empty host.
+    claim: str | None = None  # of that namespace
+    moves: dict[str, str] = field(default_factory=dict)  # the new path for each former folder
+    partial: bool = False  # It goes on without what the repository cannot give.
+
+
+@dataclass(frozen=True)
+class Plan:
+    options: Options
+    source: Repository | BackupFile
+    backup: Backup  # as it is to be sent
+    expected: Restoration
+
+    def lines(self) -> list[str]:
+        namespace = self.options.namespace
+        return sending.result_lines(self.backup, self.expected, namespace, dry_run=True)
+
+
+def plan(client: Client, options: Options, console: Console) -> Plan:
+    """Read the backup, and ask the agent what it would restore. Raises Failure."""
+    from edgek.cli.backup import homes  # It is slow to import.
+
+    claim = options.claim and f"{options.namespace}/{options.claim}"
+    source: Repository | BackupFile
+    if isinstance(options.source, Access):
+        source = Repository(client, options.source, console)
+        found = source.read(options.point, claim)
+    else:
+        source = options.source
+        found = source.verified(console)
+        # The header of an age file is random, so it tells the file from all others.
+        header = hashlib.sha256(os.pread(source.file.fileno(), 256, 0)).hexdigest()
+        found = replace(found, volumes=[item | {"snapshot": header} for item in found.volumes])
+    found = _only_claim(found, claim) if claim else homes.with_moved_records(found, options.moves)
+    expected = sending.send_objects(client, found, options.namespace, options.moves, None)
+    if options.moves and "moves" not in expected:
+        raise Failure("restore: the agent does not know --folder", "upgrade edgek on its host")
+    if claim and f"{CLAIM} {claim}" in expected["kept"]:
+        hint = f"`edgek volume recover {claim}` gives it the data of a copy"
+        raise Failure(f"the claim {claim} exists, and is left as it is", hint)
+    return Plan(options, source, found, expected)
+
+
+def show(plan: Plan, console: Console) -> None:
+    """Report a dry run."""
+    _report(plan, plan.expected, [], plan.lines(), console)
+
+
+def run(client: Client, plan: Plan, console: Console) -> list[str]:
+    """Bring the data, create the objects, and report. Raises Failure.
+
+    Return a sentence for each volume and image that a partial restore has gone without."""
+    from edgek.cli.backup import homes  # It is slow to import.
+
+    found, source, options = plan.backup, plan.source, plan.options
+    if options.namespace is None:
+        sending.send_authority(client, found)
+    if isinstance(source, Repository):
+        sent = sending.fetch_data(
+            client, found, plan.expected, source, console, partial=options.partial
+        )
+    else:
+        sent = sending.send_data(client, found, plan.expected, source, console)
+    done = sending.send_objects(client, found, options.namespace, options.moves, sent)
+    lines = sending.result_lines(found, done, options.namespace, dry_run=False)
+    if options.namespace is None:
+        lines.append(
+            "To add the other hosts, run `edgek token create` here and `edgek join` there."
+        )
+    _report(plan, done, sent.unread, lines, console)
+    if not (options.claim or client.remote):
+        homes.write_files(found, done, options.namespace, options.moves, console)
+    return sent.unread
+
+
+def _report(
+    plan: Plan, answer: Restoration, unread: list[str], lines: list[str], console: Console
+) -> None:
+    namespace = plan.options.namespace
+    for warning in (*sending.warnings(plan.backup, answer, namespace), *unread):
+        console.note(f"Warning: {warning}")
+    console.say("\n".join(lines))
+    if namespace and any(name.startswith(f"{CLAIM} ") for name in answer["kept"]):
+        console.note(
+            f"The claims of {namespace} that exist keep their present data. To put that back, "
+            f"choose a point in `edgek project history {namespace}`, and run "
+            f"`edgek project restore {namespace} POINT`."
+        )
+
+
+def _only_claim(found: Backup, name: str) -> Backup:
+    """The claim loses its owners, which are not restored. The agent picks its volume and class."""
+    objects, claims = list[Doc](), list[Doc]()
+    for doc in found.objects:
+        meta = doc["metadata"]
+        if not meta.get("namespace"):
+            objects.append(doc)
+        elif (doc["kind"], f"{meta['namespace']}/{meta['name']}") == (CLAIM, name):
+            claims.append({**doc, "metadata": {**meta, "ownerReferences": []}})
+    volumes = {claim["spec"].get("volumeName") for claim in claims}
+    if not volumes.intersection(item["name"] for item in found.volumes):
+        hint = f"`edgek volume recover {name}` lists the copies that have some"
+        raise Failure(f"the backup of {found.header['created']} has no data of claim {name}", hint)
+    return replace(found, objects=objects + claims, missing=[])
