@@ -90,7 +90,7 @@ from edgek.pods.usage import Gauge
 from edgek.pods.volume_users import VolumeUsers
 from edgek.pods.worker import PodWorker, stub
 from edgek.storage.context import Connect, Context
-from edgek.storage.obstacles import are_rivals
+from edgek.storage.obstacles import may_conflict
 from edgek.storage.task import Storage
 from edgek.util import inotify
 from edgek.util.on_demand import OnDemand
@@ -550,7 +550,7 @@ class _PodManager:
         if not is_terminal(pod):
             self._deps.addresses.kept.note(pod, pod.status.pod_ip or "")
         for other in self._pods.workers.values():
-            if other is not worker and are_rivals(pod, other.state.pod):
+            if other is not worker and may_conflict(pod, other.state.pod):
                 worker.rivals.add(other)
                 other.rivals.add(worker)
         listed = tuple(listed)

@@ -79,7 +79,7 @@ def pack(root: str, copied: Copied | None = None) -> Iterator[bytes]:
             if first != name:
                 info.type = tarfile.LNKTYPE
                 info.linkname = first
-        if info.isreg() and copied and copied.get(name) == _version(status):
+        if info.isreg() and copied and copied.get(name) == _change_key(status):
             info.pax_headers = {**info.pax_headers, UNCHANGED: str(status.st_size)}
         elif info.isreg():
             yield from _pack_file(path, info, status.st_size)
@@ -102,17 +102,17 @@ def pack_live(root: str, copied: Copied, settled_at: float) -> Iterator[bytes]:
             fd = os.open(path, os.O_PATH)
             stack.callback(os.close, fd)
             # Its writer may have put a link to another file in its place since.
-            if _version(os.fstat(fd)) == _version(status):
+            if _change_key(os.fstat(fd)) == _change_key(status):
                 info = tarfile.TarInfo(name)  # The update sets its attributes.
                 info.mode = 0o600
                 yield from _pack_file(f"/proc/self/fd/{fd}", info, status.st_size)
-                copied[name] = _version(status)
+                copied[name] = _change_key(status)
                 inodes.add(status.st_ino)
     yield bytes(2 * BLOCK)
 
 
-def _version(status: os.stat_result) -> tuple[int, ...]:
-    """Return what differs after any change to a file. No program can set a ctime."""
+def _change_key(status: os.stat_result) -> tuple[int, ...]:
+    """Return a key that differs after any change to a file. No program can set a ctime."""
     return status.st_dev, status.st_ino, status.st_size, status.st_ctime_ns
 
 
@@ -249,7 +249,7 @@ def unpack(
 
 
 class _StrictInfo(tarfile.TarInfo):
-    """`tarfile` takes a missing or damaged header for the end of the archive."""
+    """A header that rejects damage, which `tarfile` would take for the end of the archive."""
 
     @classmethod
     def fromtarfile(cls, tar: tarfile.TarFile) -> Any:

@@ -41,7 +41,7 @@ def _call(function: str, *arguments: object) -> None:
 
 
 def _enter(job: Record) -> bool:
-    """Make the container's root that of the job. Return False if the container does not run.
+    """Use the container's root directory for the job. Return False if the container does not run.
 
     Outside its mount namespace, a rename would detach a mounted file instead of failing. The root
     of this process is put back, so that nothing is ever loaded from the image."""
@@ -82,8 +82,8 @@ def _enter_empty_dir(job: Record, path: str) -> str:
     return str(normal.relative_to(mount["path"]))
 
 
-def _become(job: Record) -> None:
-    """Take the job's ids and capabilities for good."""
+def _drop_privileges(job: Record) -> None:
+    """Switch to the job's ids and capabilities irreversibly."""
     uid = job["uid"]
     gid = job["gid"]
     held = sum(1 << n for n, name in enumerate(_CAPABILITIES) if f"CAP_{name}" in job["holds"])
@@ -135,7 +135,7 @@ class _IntoContainer(Receiver):
             super()._tree(record, directory, name, path, depth)
 
     def _written(self, target: str) -> AbstractContextManager[tuple[int, str]]:
-        """The file may be in a directory that was merged through a link."""
+        """Locate an earlier file, which may be in a directory that was merged through a link."""
         request = {"path": posixpath.join(self._top_path, target), "follow": False}
         return file_access.requested({"root": self._root, "isContainer": True}, request)
 
@@ -162,7 +162,7 @@ def _upload(records: Records, job: Record, request: Record) -> None:
 
     records.on_data = check_running
     if request.get("owner"):
-        file_access.on_host(request["owner"])
+        file_access.host_ids(request["owner"])
     with file_access.requested(job, request) as (directory, name):
         receiver = _IntoContainer(records, job["root"], request)
         receiver.receive(directory, name, request["path"], request["name"])
@@ -174,7 +174,7 @@ def _in_container(verb: Verb, records: Records, job: Record, request: Record) ->
     path = posixpath.join(job["cwd"], request["path"])
     if not _enter(job):
         path = _enter_empty_dir(job, path)
-    _become(job)
+    _drop_privileges(job)
     verb(records, job, request | {"path": path})
 
 

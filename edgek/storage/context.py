@@ -70,7 +70,7 @@ class Leases(Protocol):
     """See `edgek.agent.leases.Leases`."""
 
     def outlook(self) -> float | None:
-        """Return the seconds that an unrenewed lease can last, or None without a majority."""
+        """Return how many seconds a lease lasts without renewal, or None without a majority."""
 
     def seize(self, owner: str, identities: Collection[str]) -> float:
         """Take the leases of another node's pods, which proves that those have stopped. Return 0

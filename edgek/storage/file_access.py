@@ -455,8 +455,8 @@ class Receiver:
     """Writes a tree. Each file appears complete or not at all, and no link is followed.
 
     A file that is replaced keeps its owner and mode. In a volume, a new one gets `owner` or else
-    the owner of its directory. Elsewhere it belongs to the caller, and `umask` applies. Root gives
-    links to nobody there, so that no later command takes them for its own.
+    the owner of its directory. Elsewhere it belongs to the caller, and `umask` applies. Root makes
+    `nobody` the owner of links there, so that no later command trusts them as root's.
     """
 
     def __init__(
@@ -511,7 +511,7 @@ class Receiver:
                     os.unlink(temporary, dir_fd=directory)
 
     def _hard_link(self, target: str, directory: int, name: str) -> None:
-        """Give a file of the tree another name."""
+        """Create a hard link to an earlier file of the tree."""
         with self._written(target) as (parent, first):
             os.link(first, name, src_dir_fd=parent, dst_dir_fd=directory, follow_symlinks=False)
 
@@ -697,7 +697,7 @@ def _check_changeable(directory: int, name: str, path: str) -> None:
                 os.chown(f"/proc/self/fd/{fd}", file_stat.st_uid, file_stat.st_gid)
 
 
-def on_host(owner: Owner) -> list[int]:
+def host_ids(owner: Owner) -> list[int]:
     """Return the host's ids for a container's. Raises Refused if one has none."""
     ids = []
     for id, kind in zip(owner, ("uid", "gid"), strict=True):
@@ -776,7 +776,7 @@ def _upload(records: Records, job: Record, request: Record) -> None:
     path = request["path"]
     owner = request.get("owner")
     if owner:
-        on_host(owner)
+        host_ids(owner)
     with located(job["root"], path) as (directory, name):
         receiver = Receiver(records, in_volume=True, owner=owner)
         receiver.receive(directory, name, path, request["name"])
@@ -813,7 +813,7 @@ def _chown(records: Records, job: Record, request: Record) -> None:
     """
     path = request["path"]
     owner = request["owner"]
-    host_owner = on_host(owner)
+    host_owner = host_ids(owner)
     if job.get("provisioned"):
         with located(job["root"], path, follow=False) as (directory, name):
             records.send("changed", files=chown_tree(directory, name, path, owner))

@@ -27,7 +27,7 @@ class Obstacle:
     unheard: str = ""  # why nothing starts before this node has heard from others
 
 
-def are_rivals(one: Pod, other: Pod) -> bool:
+def may_conflict(one: Pod, other: Pod) -> bool:
     """Return whether one of the pods might have to wait for the other."""
     if one.metadata.namespace != other.metadata.namespace:
         return False

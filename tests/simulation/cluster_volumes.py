@@ -139,7 +139,7 @@ class Volumes:
         boxes = self.agent.machine.containers.values()
         others = (box.pod for box in boxes if box.uid != pod.metadata.uid)
         with self.tasks:  # It may begin a snapshot or a restore.
-            return self.storage.obstacle(pod, [o for o in others if obstacles.are_rivals(pod, o)])
+            return self.storage.obstacle(pod, [o for o in others if obstacles.may_conflict(pod, o)])
 
     def prepare(self, pod: Pod, then: Callable[[tuple[Mount, ...] | None], None]) -> None:
         """Call `then` with the pod's mounts, or with None if a volume cannot be used."""

@@ -47,5 +47,5 @@ def test_a_failover_finds_one_instant_after_an_accident_at_any_step_of_a_pass(ac
 
 @pytest.mark.long
 def test_the_checker_finds_a_switch_that_is_not_finished(monkeypatch):
-    monkeypatch.setattr(staged, "_overdue", lambda *_: {})
+    monkeypatch.setattr(staged, "_half_switched", lambda *_: {})
     assert run(0, TWO, trials.half_a_switch).startswith("one instant: ")

@@ -176,7 +176,7 @@ class FakeHosts:
                 raise error.with_facts(volume=volume) from None
         if not self.reaches(node):
             raise Unavailable("it is unreachable")
-        objects, _ = projects.objects_of(it.docs)
+        objects, _ = projects.decode_objects(it.docs)
         projects.check(job.project, job.versions, objects)
         ids = {}
         for volume in job.parents:

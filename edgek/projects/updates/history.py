@@ -1,7 +1,6 @@
-"""Reads and writes a ProjectHistory: which images have run on the data, and which were undone.
+"""Reads and writes a ProjectHistory: which images have run on the data, and which are undone.
 
-Each started or undone image is an annotation of its own, so the sides of a partition lose none. The
-functions are pure.
+Each image is an annotation of its own, so the sides of a partition lose none. The module is pure.
 """
 
 from __future__ import annotations
@@ -77,8 +76,7 @@ def is_edited_file(workload: Workload, snapshot: Snapshot) -> bool:
 
 
 def _wants_moved_tag(workload: Workload) -> bool:
-    """Return whether a tag's new digest has yet to pass probation, even after an edit of the
-    file."""
+    """Return whether a tag's new digest is still untested, even if the file was edited since."""
     update = update_of(workload)
     if not (update and update.good):
         return False
@@ -111,8 +109,7 @@ def inherited_entry(workload: Workload, snapshot: Snapshot) -> WorkloadVersion |
 
 
 def images_in(template: PodTemplateSpec, record: Digests) -> tuple[ImageVersion, ...]:
-    """Return the digests, ids and versions of the template's images, from this record of
-    digests."""
+    """Return the digests and ids of the template's images, according to this record."""
     pinned = digests.run_by(template, record)
     images = []
     for name in sorted(digests.names_in(template)):
@@ -147,12 +144,12 @@ def is_among(image: ImageVersion, others: Iterable[ImageVersion]) -> bool:
 
 def started(history: ProjectHistory) -> list[ImageVersion]:
     """Return the image that nodes last started on the data under each name."""
-    return list(_annotated_images(history, STARTED).values())
+    return list(_images(history, STARTED).values())
 
 
 def undone(history: ProjectHistory) -> list[ImageVersion]:
     """Return the images that were rolled back, and may not start until a person retries them."""
-    return list(_annotated_images(history, UNDONE).values())
+    return list(_images(history, UNDONE).values())
 
 
 def overtaken(holder: Object) -> list[Overtaken]:
@@ -224,12 +221,8 @@ def without_images(
     """Return the history without the STARTED or UNDONE annotations of these images."""
     asked = list(images)
     # A name leads to the marks that the same image has under its other names.
-    dropped = [
-        image for image in _annotated_images(history, mark).values() if is_among(image, asked)
-    ]
-    keys = (
-        key for key, image in _annotated_images(history, mark).items() if is_among(image, dropped)
-    )
+    dropped = [image for image in _images(history, mark).values() if is_among(image, asked)]
+    keys = (key for key, image in _images(history, mark).items() if is_among(image, dropped))
     changed: ProjectHistory = with_annotations(history, dict.fromkeys(keys))
     return changed
 
@@ -240,7 +233,7 @@ def _repository(name: str) -> str:
     return path + slash + last.partition(":")[0]
 
 
-def _annotated_images(history: ProjectHistory, mark: str) -> dict[str, ImageVersion]:
+def _images(history: ProjectHistory, mark: str) -> dict[str, ImageVersion]:
     """Return the images in the annotations with this prefix, by the annotations' names."""
     annotations = sorted(history.metadata.annotations.items())
     return {key: _decode(text) for key, text in annotations if key.startswith(mark)}

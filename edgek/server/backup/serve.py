@@ -200,7 +200,7 @@ async def _authority(context: Context, request: Request) -> Answer:
     body = await read_fields(request)
     restore.require_empty(context)  # This refusal comes before that of a malformed body.
     saved = Authority(read_text(body, "certificate").encode(), read_text(body, "key").encode())
-    return Reply.json({"restarting": restore.authority(context, saved)})
+    return Reply.json({"restarting": restore.restore_authority(context, saved)})
 
 
 async def _unpack(context: Context, request: Request) -> Answer:

@@ -85,7 +85,7 @@ class GroupKey(NamedTuple):
 
 
 def step_of(namespace: str, policy: str, node: str, snapshot: Snapshot) -> Step | None:
-    """Return what this node must do to its volumes in the group's present phase, or None."""
+    """Return what this node must do to its volumes in the group's current phase, or None."""
     if policy == PROJECT:
         attempt = project_attempts.last(namespace, snapshot)
     else:
@@ -167,7 +167,7 @@ class Groups:
             last = step
             work = self._point_work(key, step)
             try:
-                if step.group.phase == REVERTING and _may_be_promoted(
+                if step.group.phase == REVERTING and _may_fail_over(
                     key.namespace, self._context.snapshot
                 ):
                     await trio.sleep(RETRY_S)
@@ -277,15 +277,15 @@ class Groups:
             await self._volumes().snapshots.commit(writes)
 
 
-def _may_be_promoted(namespace: str, snapshot: Snapshot) -> bool:
-    """Return whether unheard nodes may use a replica, which a restore would compete with."""
+def _may_fail_over(namespace: str, snapshot: Snapshot) -> bool:
+    """Return whether unreachable nodes may be promoting a replica, which a restore would race."""
     presence = snapshot.presence
     is_apart = presence.cut_off or presence.unheard or presence.starting or presence.back
     return bool(is_apart and snapshot.list(VolumeReplica, namespace))
 
 
 def _with_snapshot(volume: PersistentVolume, group: Group, now: float) -> PersistentVolume:
-    """Return the volume with the attempt's snapshot added to its marks."""
+    """Return the volume with the attempt's snapshot added to its record."""
     marks = groups.marks_of(volume, group)
     taken = Taken(name=group.snapshot, epoch=volume.epoch(), at=now, attempt=1)
     earlier = (each for each in marks.snapshots if each.name != taken.name)
@@ -297,7 +297,7 @@ def _restored(
 ) -> Sequence[Write]:
     """Return the commit that switches the claims to the restored volumes.
 
-    The members are each other's clients, so what is replaced stays until it is dismissed."""
+    The members use each other's data, so the replaced data is kept until it is dismissed."""
     marked = []
     since = now
     for old, new in zip(step.volumes.values(), successors, strict=True):

@@ -1,4 +1,4 @@
-"""Does this node's part of an attempt with a restore point: it saves or rewinds the claims."""
+"""Does this node's part of an attempt with a restore point: it saves or restores the claims."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ PROGRESS_S = 3.0  # Shorter work reports no progress, since each report is a com
 
 
 class PointWork:
-    """One try at a step. `volumes` are by claim, and `is_due` says whether the step still is."""
+    """One try at a step. `volumes` are by claim, and `is_due` says whether it is still due."""
 
     def __init__(
         self,
@@ -59,7 +59,7 @@ class PointWork:
         self.scope = partial_points.coverage_id(attempt.namespace, context.snapshot)
 
     async def run(self) -> None:
-        """Save the claims in Stopping, or begin their rewind in Reverting."""
+        """Snapshot the claims in Stopping, or begin to restore them in Reverting."""
         group = self._group
         if group.phase == FETCHING:
             await self._check_room_again()
@@ -69,7 +69,7 @@ class PointWork:
             return
         await self._require_room()
         if group.discards or not self._present:
-            await self._local.snapshots.commit(lambda: self._saved({}))
+            await self._local.snapshots.commit(lambda: self._record_saved({}))
             return
         if self._local.renew_replicas and self._precedes_new_images():
             await self._local.renew_replicas(self._attempt.namespace)
@@ -98,7 +98,7 @@ class PointWork:
         return list(size["once"])
 
     async def _check_room_again(self) -> None:
-        """End the update's wait for room. Raises Unavailable while the point still does not fit."""
+        """End the wait for disk space. Raises Unavailable while the point still does not fit."""
         for shortage in await self._local.room.shortages([*self._volumes.values()], self._left_out):
             raise Unavailable(shortage.describe())
 
@@ -120,7 +120,7 @@ class PointWork:
         await self._local.points.take(
             [*self._present.values()],
             group.snapshot,
-            self._saved,
+            self._record_saved,
             stops=self._is_replaced if group.freezes else None,
             left_out=self._left_out,
             progress=self._note_progress,
@@ -137,8 +137,8 @@ class PointWork:
                 await self._local.snapshots.commit(self._progress_writes)
 
     async def _require_room(self) -> None:
-        """Raise an error unless there is room for the point, and a restore can rewind every claim
-        here. Nothing has been copied or stopped yet."""
+        """Raise an error unless there is disk space for the point, and a restore can rewind every
+        claim here. Nothing has been copied or stopped yet."""
         group = self._group
         room = self._local.room
         if group.purpose != RESTORE:
@@ -147,12 +147,12 @@ class PointWork:
         rewound = [volume for claim, volume in self._volumes.items() if claim in group.rewound]
         growth = await room.require_for_restore(rewound, group.target, self._left_out)
         if not group.discards:
-            await self._pass_over_removed()
+            await self._skip_removed()
             self.is_saving_present = True
             await room.require_for_present([*self._present.values()], self._left_out, growth)
 
-    async def _pass_over_removed(self) -> None:
-        """Take the folders that were removed out of what is to be saved. Raises Unavailable."""
+    async def _skip_removed(self) -> None:
+        """Exclude the folders that were removed from the snapshot. Raises Unavailable."""
         for claim, volume in self._volumes.items():
             must_return = claim in self._group.rewound
             if await self._local.folder_restore.is_removed(volume, must_return=must_return):
@@ -181,8 +181,8 @@ class PointWork:
             left_out=self._left_out,
         )
 
-    def _saved(self, copies: Mapping[str, Copy]) -> Sequence[Write]:
-        """Return the commit that marks the claims as saved. A discard has no `copies`."""
+    def _record_saved(self, copies: Mapping[str, Copy]) -> Sequence[Write]:
+        """Return the commit that records the snapshots. A discard has no `copies`."""
         self._check_due()
         by_claim = {}
         for claim, volume in self._volumes.items():
@@ -214,7 +214,7 @@ class PointWork:
         return any(other.key == pod.key for other in replaced)
 
     def _check_due(self) -> None:
-        """Raise Conflict if the attempt has been given up or replaced."""
+        """Raise Conflict if the attempt has been aborted or replaced."""
         if not self._is_due():
             raise Conflict("the attempt has changed meanwhile")
 

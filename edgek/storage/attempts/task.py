@@ -50,7 +50,7 @@ class Updates:
         self._resting = set[tuple[str, Do]]()
 
     def obstacle(self, pod: Pod, found: Obstacle) -> Obstacle:
-        """Add to `found` what keeps the pod from running, and begin to remove that."""
+        """Add to `found` what keeps the pod from running, and queue the step that resolves it."""
         snapshot = self._context.snapshot
         if (step := steps.next_step(pod, snapshot)) is None:
             return found
@@ -58,7 +58,7 @@ class Updates:
         # Other nodes may have promoted a replica, which a restore here would compete with.
         is_apart = snapshot.presence.cut_off is not None and on_partition(pod, snapshot) != "run"
         is_free = names and self._busy.isdisjoint(names) and not snapshot.presence.behind
-        is_due = is_free and (names[0], step.do) not in self._resting and self._latest(pod, step)
+        is_due = is_free and (names[0], step.do) not in self._resting and self._refreshed(pod, step)
         if is_due and not (step.do is Do.RESTORE and (found.unheard or is_apart)):
             self._busy.update(names)
             self._send.send_nowait((pod, step))
@@ -79,7 +79,7 @@ class Updates:
                 nursery.start_soon(self._try, pod, step)
 
     async def _follow_workloads(self) -> None:
-        """Make the pods ask again whenever a workload, a policy or a Service changes."""
+        """Wake the pods whenever a workload, a policy or a Service changes."""
         kinds = (Deployment, ReplicaSet, StatefulSet, ControllerRevision, WorkloadPolicy, Service)
         with self._context.cache.changes(kinds) as changes:
             while True:
@@ -122,12 +122,12 @@ class Updates:
 
         def snapshotted() -> Sequence[Write]:
             """Return the commit that records the snapshots. Raises Conflict if they are not due."""
-            if (latest := self._latest(pod, step)) is None:
+            if (latest := self._refreshed(pod, step)) is None:
                 raise Conflict("the update has changed meanwhile")
             return steps.record_snapshots(latest, pod, time.time())
 
         if step.do is Do.NOTE:
-            await self._note(pod, step, "")
+            await self._record(pod, step, "")
         elif step.do is Do.SNAPSHOT:
             await self._volumes.room.require_for_update(volumes)
             await snapshots.take_stopped(volumes, names, snapshotted)
@@ -143,35 +143,35 @@ class Updates:
                 with suppress(NotFound):
                     await snapshots.remove(item.volume.claim_uid(), item.taken.name)
 
-    def _latest(self, pod: Pod, step: Step) -> Step | None:
+    def _refreshed(self, pod: Pod, step: Step) -> Step | None:
         """Return the step with the volumes as they are stored now, if it is still due."""
         stored = self._context.snapshot.find(pod.key)
         if not isinstance(stored, Pod) or stored.metadata.uid != pod.metadata.uid:
             return None
         latest = steps.next_step(stored, self._context.snapshot)
-        return latest if latest is not None and _aim(latest) == _aim(step) else None
+        return latest if latest is not None and _key(latest) == _key(step) else None
 
-    async def _note(self, pod: Pod, step: Step, problem: str) -> None:
+    async def _record(self, pod: Pod, step: Step, problem: str) -> None:
         """Store the step's marks and the problem on its volumes, if the step is still due."""
 
         def writes() -> Sequence[Write]:
             """Return the writes of the marks, for the volumes as they are stored now."""
-            latest = self._latest(pod, step)
+            latest = self._refreshed(pod, step)
             return steps.record_marks(latest, problem) if latest is not None else ()
 
         await self._volumes.snapshots.commit(writes)
 
     async def _report(self, pod: Pod, step: Step, error: EdgekError | OSError) -> None:
-        """Log a failed step. A failed snapshot or restore also gets an Event and a mark."""
+        """Log a failed step. A failed snapshot or restore is also recorded and gets an Event."""
         text = f"cannot {step.do.value} of {_claims(step)}: {with_hint(error)}"
         log.warning("volumes.update_step_failed pod=%s error=%s", pod.key, text)
-        if step.do in (Do.SNAPSHOT, Do.RESTORE) and self._latest(pod, step):
+        if step.do in (Do.SNAPSHOT, Do.RESTORE) and self._refreshed(pod, step):
             self._context.emit(step.workload or pod, "Warning", "UpdateWaits", text)
             with suppress(EdgekError):  # The store's disk may be the full one.
-                await self._note(pod, step, f"the update waits: {text}")
+                await self._record(pod, step, f"the update waits: {text}")
 
 
-def _aim(step: Step) -> object:
+def _key(step: Step) -> object:
     """Return the action, volumes and snapshot names of a step, to compare it with another step."""
     return step.do, [(item.volume.key, item.taken and item.taken.name) for item in step.items]
 

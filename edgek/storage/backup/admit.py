@@ -1,7 +1,7 @@
 """Passes the objects of a restore through the admission chain.
 
-A refused object is left out, with two exceptions. What a claim or a Service merely cannot have (a
-size, an address) keeps neither out, because pods would then start on an empty volume or be out of
+A refused object is left out, with two exceptions. A claim or a Service that is only refused its
+size or its address is still restored, because pods would then start on an empty volume or be out of
 reach. And a Namespace always comes back, because its claims need it.
 """
 

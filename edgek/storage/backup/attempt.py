@@ -1,8 +1,8 @@
 """One try at completing a run of a BackupSchedule.
 
-It takes the objects, has each node send its sources in turn, and writes a point in time of whatever
-has been saved. The status names the snapshots that are done, so the next try goes on from there,
-also after a restart or a change of the schedule's home.
+It reads the objects, has each node send its sources in turn, and writes a point in time for all
+that was saved. The status names the snapshots that are done, so the next try goes on from there,
+also after a restart or a change of the schedule's node.
 """
 
 from __future__ import annotations
@@ -43,10 +43,10 @@ class Attempt:
     """Tries once, and records Succeeded or Failed in the status."""
 
     def __init__(self, reporter: Reporter, hosts: Hosts, large: set[str]) -> None:
-        """`large` is that of `Turns`, which the attempts of a schedule share."""
+        """`large` is passed on to `Turns`, and is shared by the attempts of a schedule."""
         self._reporter = reporter
         self._hosts = hosts
-        self._turns = Turns(large, self._tell, lambda: hosts.listing(reporter.schedule))
+        self._turns = Turns(large, self._report_failure, lambda: hosts.listing(reporter.schedule))
         self._cleanup: Cleanup | None = None  # once the repository has opened
         self._problems = list[str]()
         self._full = set[str]()  # the `Source.unit` of each that found it full; "" for all else
@@ -101,7 +101,7 @@ class Attempt:
             self._full.clear()
             await self._back_up()
 
-    async def _tell(self, source: Source, error: EdgekError) -> None:
+    async def _report_failure(self, source: Source, error: EdgekError) -> None:
         """Put a source's failure into the status before the attempt ends, which may take hours."""
         told = self._reporter.schedule.status.problems
         if not any(problem.startswith(shown(source.problem(""))) for problem in told):
@@ -130,8 +130,8 @@ class Attempt:
             await self._confirm(run)
 
     async def _send(self, *, is_limited: bool) -> tuple[Run, Parts, list[Saved]]:
-        """Take the objects and send the sources, again if a project changes in between. Return
-        also the snapshots that the repository had before."""
+        """Read the objects and send the sources, again if a project changes in between. Also return
+        the snapshots that the repository had before."""
         reporter = self._reporter
         for left in reversed(range(ROUNDS_MAX)):
             await reporter.until_allowed()
@@ -187,7 +187,7 @@ class Attempt:
         await reporter.report({"emptyPaths": ""}, point=point, warnings=listed(run.warnings()))
 
     async def _mark_emptied(self, saved: Sequence[Saved], ids: Collection[str]) -> None:
-        """Note on each claim whose new part is the first without files that it was emptied."""
+        """Report on each claim that had files in its last backup, and has none in the new one."""
         reporter = self._reporter
         for part, before, point in layout.emptied(saved, ids):
             namespace, _, name = part.get("claim").partition("/")
@@ -199,7 +199,7 @@ class Attempt:
                 await reporter.store.commit(writes)
 
     async def _confirm(self, run: Run) -> None:
-        """Record the success, if the repository has the new point with all its parts."""
+        """Record the success, if the repository has the new point and all its snapshots."""
         assert self._cleanup is not None
         reporter = self._reporter
         status = reporter.schedule.status

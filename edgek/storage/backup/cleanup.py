@@ -1,7 +1,7 @@
 """Checks a BackupSchedule's repository, and only then removes what has expired.
 
-A full repository loses no more than any other. It only needs more steps, because restic writes a
-lock and a new index before it frees anything.
+The same snapshots expire in a full repository as in any other. It only needs more steps, because
+restic writes a lock and a new index before it frees anything.
 """
 
 from __future__ import annotations
@@ -60,13 +60,13 @@ class Cleanup:
         return self._saved
 
     async def run(self, *, is_complete: bool) -> None:
-        """Read data back if that is due, and remove what has expired."""
+        """Verify a part of the data if that is due, and remove what has expired."""
         old = await self._expired(self._keep)
         if not (is_complete or layout.points(old)):  # The drafts of retries can wait.
             old = []
         prunes = bool(old or self._reporter.fact(PRUNE) == OWED) and not self._is_resuming()
         try:
-            if not await self._read_back() and (old or prunes):
+            if not await self._verify_data() and (old or prunes):
                 await self._restic("check", "--with-cache")
             if old:
                 await self._forget(old)
@@ -80,8 +80,9 @@ class Cleanup:
     async def make_room(self, *, holds_up_others: bool) -> bool:
         """Remove from a full repository what has expired, and what failed transfers have left.
 
-        Return False if only the latter is there, and it stays because it would be sent again: it is
-        removed once in a run, and that of a long transfer only if it `holds_up_others`."""
+        Return False if there are only such leftovers, and they stay because they would be sent
+        again. They are removed once in a run, and those of a long transfer only if it
+        `holds_up_others`."""
         old = await self._expired(self._keep)
         state = self._reporter.fact(PRUNE)
         is_spared = state == DONE or (self._is_resuming() and not holds_up_others)
@@ -106,7 +107,7 @@ class Cleanup:
         if self._may_replace_index() or self._reporter.fact(NO_INDEX):  # All has been tried.
             remedy = f"restic has no room to finish removing the expired backups; {_MORE_ROOM}"
         else:
-            remedy = await self._lower_keep() or f"no lower `keep` would free room; {_MORE_ROOM}"
+            remedy = await self._keep_advice() or f"no lower `keep` would free room; {_MORE_ROOM}"
         await self._reporter.report({REMEDY: remedy})
 
     def _is_resuming(self) -> bool:
@@ -114,8 +115,8 @@ class Cleanup:
         interrupted_at = self._reporter.fact(INTERRUPTED)
         return bool(interrupted_at) and abs(self._reporter.wall() - int(interrupted_at)) < RESUME_S
 
-    async def _lower_keep(self) -> str:
-        """Return advice on the highest of the lower counts that frees room, or ""."""
+    async def _keep_advice(self) -> str:
+        """Return advice on the mildest reduction of `keep` that frees disk space, or ""."""
         saved = await self.listing()
         total_bytes = 0
         removed = 0
@@ -144,7 +145,7 @@ class Cleanup:
         return int(json.loads(output)["total_size"])
 
     async def _expired(self, keep: Keep) -> list[Saved]:
-        """Return the snapshots that these counts do not cover."""
+        """Return the snapshots that are not retained under the counts in `keep`."""
         saved = self._own(await self.listing())
         await self._reporter.until_allowed()  # The cache then has the notes on emptied claims.
         schedule = self._reporter.schedule
@@ -161,8 +162,8 @@ class Cleanup:
         )
         return retention.expired(saved, self._reporter.wall(), keep, present)
 
-    async def _read_back(self) -> bool:
-        """Check the repository and the next part of its data, if that is due. Return whether."""
+    async def _verify_data(self) -> bool:
+        """Verify the repository and the next part of its data if due, and return whether so."""
         reporter = self._reporter
         spec = reporter.schedule.spec
         last = reporter.schedule.status.last_check_time
@@ -176,7 +177,7 @@ class Cleanup:
         return True
 
     async def _forget(self, old: Sequence[Saved]) -> None:
-        """Remove the snapshots. Their data takes room until the repository is pruned."""
+        """Remove the snapshots. Their data uses space until the repository is pruned."""
         ids = [each.id for each in old]
         if any(layout.POINT not in each.tags for each in old):  # A point itself is small.
             await self._reporter.report({PRUNE: OWED})
@@ -215,13 +216,13 @@ class Cleanup:
                 return
 
     def _may_replace_index(self) -> bool:
-        """Nothing can be restored while a repository has no index. So that is risked only to free
-        the room of expired backups, in a run that a person has started."""
+        """Return whether the index may be dropped to free space. Nothing can be restored without
+        one, so that is risked only for expired backups, in a run that a person has started."""
         is_owed = self._reporter.fact(PRUNE) == OWED
         return is_owed and bool(self._reporter.schedule.status.requested)
 
     async def _restic(self, *args: str) -> bytes:
-        """Run a restic command once this node may, and return its output."""
+        """Wait until this node may act, run a restic command, and return its output."""
         await self._reporter.until_allowed()
         return await self._hosts.restic(self._reporter.schedule, *args)
 

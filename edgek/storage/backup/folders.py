@@ -1,4 +1,4 @@
-"""What a restore does about folders: those that a backup has, and those that it lacks. It is pure.
+"""Plans the restore of host folders, both those in a backup and those that it lacks. It is pure.
 
 A folder's files are first restored as a provisioned volume. Its node then puts them at the path of
 `pv.INTO_FOLDER`, and switches the claim to a static volume there.
@@ -101,7 +101,9 @@ def check_disks(targets: Iterable[Target], is_mounted: Callable[[str], bool]) ->
             )
 
 
-def grants(targets: Iterable[Target], own: folders.Folders, denied: Collection[Path]) -> list[str]:
+def grant_commands(
+    targets: Iterable[Target], own: folders.Folders, denied: Collection[Path]
+) -> list[str]:
     """Return the commands for the grants that this node lacks: those that the folders had, and
     those for the paths to which it is `denied` access."""
     needed = dict[Path, bool]()  # whether each grant must keep the files' owners
@@ -122,8 +124,8 @@ def grants(targets: Iterable[Target], own: folders.Folders, denied: Collection[P
 
 
 def lacking(docs: Iterable[Document]) -> dict[ObjectKey, list[str]]:
-    """Return the host folders of each workload, which no backup restores. An image's VOLUME is not
-    among them, because every new pod finds that empty."""
+    """Return each workload's host folders that no backup contains. An image's VOLUME is not among
+    them, because it is empty in every new pod."""
     by_workload = dict[ObjectKey, list[str]]()
     for place in places.of_documents(docs):
         if place.kind == places.FOLDER and not place.waived:

@@ -73,7 +73,7 @@ def _belongs_to_history(doc: Document) -> bool:
 
 
 def _records(project: str, snapshot: Snapshot) -> Iterator[Object]:
-    """Yield the project's points, its history and the history's Secrets."""
+    """Yield the project's restore points, its history and the history's Secrets."""
     yield from snapshot.list(RestorePoint, project)
     if own := history.of(project, snapshot):
         yield from snapshot.owned(Secret, own.metadata.uid or "")

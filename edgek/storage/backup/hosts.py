@@ -1,4 +1,4 @@
-"""Reaches the nodes and the repository for the runs of BackupSchedules."""
+"""The access to the nodes and the repository that the runs of BackupSchedules need."""
 
 from __future__ import annotations
 

@@ -54,7 +54,7 @@ async def listing(context: Context, members: Members) -> Listing:
     is_saved = saved_names(context.cache.snapshot)
     chosen = dict[tuple[str, str], Document]()
     missing = dict[str, Document]()
-    shared = _shared(context)
+    shared = _image_specs(context)
     for spec in (spec for spec in shared if is_saved(spec["name"])):
         holder = next((copy["node"] for copy in copies if copy["id"] == spec["id"]), "")
         if holder:
@@ -71,7 +71,7 @@ async def listing(context: Context, members: Members) -> Listing:
 
 
 async def unsaved(context: Context, members: Members) -> list[Document]:
-    """Return the images that no backup has, because they come from a registry."""
+    """Return the images that are not backed up because they come from a registry."""
     found = await listing(context, members)
     imported = {image["name"] for image in found.images}
     imported |= {facts["image"] for facts in found.missing.values()}  # A backup reports these.
@@ -80,7 +80,7 @@ async def unsaved(context: Context, members: Members) -> list[Document]:
 
 
 def saved_names(snapshot: Snapshot) -> Callable[[str], bool]:
-    """Return a function that says whether a backup has the imported image of a name."""
+    """Return a function that says whether the imported image of a name is backed up."""
     needed = adopted.needed(snapshot)
     return lambda name: name in needed or not name.startswith(image_names.BY_DIGEST)
 
@@ -88,13 +88,13 @@ def saved_names(snapshot: Snapshot) -> Callable[[str], bool]:
 async def wanted(
     context: Context, saved: Sequence[Document], plan: Plan, namespace: str
 ) -> tuple[list[str], list[str]]:
-    """Return the paths of the backup's images to import, and the names that must keep another
-    meaning. A namespace brings only the images that its objects name."""
+    """Return the paths of the backup's images to import, and the names that already refer to
+    another image. A namespace brings only the images that its objects name."""
     if not namespace:
         return [item["path"] for item in saved], []
     references = {text for write in plan.writes for text in strings(write.doc, "image")}
     used = {name for reference in references for name in image_names.meanings(reference)}
-    known = [*_shared(context), *(item for item in await local(context) if item["imported"])]
+    known = [*_image_specs(context), *(item for item in await local(context) if item["imported"])]
     paths = []
     kept = []
     for item in (item for item in saved if item["name"] in used):
@@ -108,7 +108,7 @@ async def wanted(
 
 async def imported(context: Context, saved: Sequence[Document]) -> list[str]:
     """Return the paths of the backup's images that an earlier attempt has imported here."""
-    shared = {(*_key(spec), spec["id"]) for spec in _shared(context)}
+    shared = {(*_key(spec), spec["id"]) for spec in _image_specs(context)}
     published = [item for item in saved if (*_key(item), item["id"]) in shared]
     here = (
         {image["id"].removeprefix("sha256:") for image in await local(context)} if published else ()
@@ -121,9 +121,9 @@ def _key(image: Document) -> tuple[str, str]:
     return image["name"], image.get("architecture", architectures.OWN)
 
 
-def _shared(context: Context) -> list[Document]:
-    """Return the specs of the Image objects, by precedence. Importing in this order gives short
-    names their meaning."""
+def _image_specs(context: Context) -> list[Document]:
+    """Return the specs of the Image objects, by precedence. Importing in this order makes short
+    names resolve as before."""
     specs = (doc["spec"] for doc in context.store.list("Image").docs)
     return sorted(specs, key=lambda spec: spec.get("precedence", 0))
 

@@ -1,4 +1,4 @@
-"""Changes a backup's objects for a host that takes the place of the old ones. It is pure."""
+"""Adapts a backup's objects to a host that replaces the old ones. It is pure."""
 
 from __future__ import annotations
 
@@ -114,7 +114,8 @@ def stopped(doc: Document) -> Document:
 
 
 def on_surviving_folder(docs: Sequence[Document], data: Data, node: str) -> list[Document]:
-    """Return the objects with the claim unbound, so that it takes its folder on `node` as it is."""
+    """Return the objects with the claim unbound, so that it reuses its existing folder on
+    `node`."""
     claim = next(doc for doc in docs if key_of(doc) == (CLAIM, data.project, data.claim))
     marks = claim["metadata"].get("annotations", {})
     marks = {key: value for key, value in marks.items() if key not in released.BINDING}

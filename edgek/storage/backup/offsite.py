@@ -58,18 +58,18 @@ def _args(context: Context, tags: str, parent: str) -> Sequence[str]:
     return f"--host={host}", f"--tag={tags}", f"--parent={parent}" if parent else "--force"
 
 
-async def _unwatched(*_: object) -> None:
+async def _no_progress(*_: object) -> None:
     """Ignore a report of progress."""
 
 
-async def send(context: Context, job: Job, show: Show = _unwatched) -> str:
+async def send(context: Context, job: Job, show: Show = _no_progress) -> str:
     """Save the job's image, path or volume to the repository, and return the snapshot's id."""
     schedule = lookup.named(context.cache.snapshot, BackupSchedule, job.schedule)
     if job.image:
         export = partial(_export, context, job.image, show)
         return await put(context, schedule, layout.IMAGE, job.tags, export)
     if job.path:
-        source, excluded = await _listed(context, job.path, schedule.spec.repository)
+        source, excluded = await _resolve_path(context, job.path, schedule.spec.repository)
         task = {"do": "path", "source": str(source), "excluded": excluded, "had_files": job.filled}
         task["args"] = _args(context, job.tags, job.parent)
         start = context.pod_io.start_as_root
@@ -79,7 +79,7 @@ async def send(context: Context, job: Job, show: Show = _unwatched) -> str:
     limit_s = _limit_s(schedule)
     work = _Work(context, schedule, job.tags, lambda _, *size: show(*size), had_files=job.filled)
     freeze = partial(local.copies.freeze, part.volume, limit_s)
-    async with _turn([job.volume]):
+    async with _volume_locks([job.volume]):
         await Sender(local, [part], work.run, freeze, limit_s).send(keeps_drafts=False)
     return part.snapshot
 
@@ -95,13 +95,13 @@ async def send_project(context: Context, job: ProjectJob, show: Progress) -> dic
     work = _Work(context, schedule, job.tags, show)
     freeze = partial(local.freeze_project, job.project, limit_s)
     check = partial(projects.check, job.project, job.versions, context.cache.snapshot)
-    async with _turn(job.parents):
+    async with _volume_locks(job.parents):
         await Sender(local, parts, work.run, freeze, limit_s, check).send(keeps_drafts=True)
     return {part.volume.key.name: part.snapshot for part in parts}
 
 
 @asynccontextmanager
-async def _turn(volumes: Iterable[str]) -> AsyncIterator[None]:
+async def _volume_locks(volumes: Iterable[str]) -> AsyncIterator[None]:
     """Wait for another schedule that is saving these volumes, but not if its repository is slow.
 
     A pass ends by touching the files that are being written. If that falls into the freeze of
@@ -141,7 +141,7 @@ class _Work:
             origin = f"origin={volume.claim_uid()}:{volume.epoch()}"
             tags = ",".join(dict.fromkeys((*self.tags.split(","), *own, origin)))
             task |= {"args": _args(self.context, tags, part.snapshot), "had_files": self.had_files}
-        show = _unwatched if is_frozen else partial(self.show, f"claim {claim}")
+        show = _no_progress if is_frozen else partial(self.show, f"claim {claim}")
         start = self.context.pod_io.start_as_root
         return await sender.watch(start, access(self.context, self.schedule), task, show)
 
@@ -176,8 +176,8 @@ async def _export(context: Context, image: str, show: Show, send: Send) -> None:
     await images.export(context, image, counted)
 
 
-async def _listed(context: Context, path: str, repository: str) -> tuple[Path, list[str]]:
-    """Return where a listed path is read, and the places below it that are left out."""
+async def _resolve_path(context: Context, path: str, repository: str) -> tuple[Path, list[str]]:
+    """Return the real path of an entry of `spec.paths`, and the paths below it to exclude."""
     local = await node_volumes(context)
     inspected = await local.disks.inspect(local.reach(path))  # It fails if a file server is down.
     if problem := checks.disk(inspected):

@@ -1,8 +1,8 @@
 """Closes the updates that were under way when a backup was made. The functions are pure.
 
 Their leader and their restore point are gone, so they could neither end nor be rolled back. Each
-workload goes on with the version that had its data. One that had yet to switch begins its update
-again, with a new point.
+workload continues with the version that last ran on its data. One that had yet to switch begins its
+update again, with a new point.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ def warning(doc: Document) -> str:
 
 
 def _of_history(doc: Document) -> Document:
-    """Return the history, in which a service that is down has the version that it ran last."""
+    """Return the history, with each service that is down set to the version that it ran last."""
     history = structure_lenient(doc)
     assert isinstance(history, ProjectHistory)
     entries = tuple(

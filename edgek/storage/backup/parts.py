@@ -1,7 +1,7 @@
-"""Has the nodes send the parts of a point in time, for one attempt of a run.
+"""Has the nodes send the restic snapshots (the parts) of a point in time, for one attempt.
 
-A part that an earlier attempt has sent is used again. For a project that holds only if all its
-volumes were sent together, and under the versions that the present objects have.
+A part that an earlier attempt has sent is reused. For a project that applies only if all its
+volumes were sent together, and under the versions that the current objects have.
 """
 
 from __future__ import annotations
@@ -60,12 +60,12 @@ class Parts:
                 self.errors[name] = error
 
     def has_project_changed(self) -> bool:
-        """Return whether something is missing, and newer objects may be all that it needs."""
+        """Return whether the only failures are projects that changed, so a retry may succeed."""
         causes = {error.facts.get("cause") for error in self.errors.values()}
         return causes - {POSTPONED} == {projects.CHANGED}
 
     def has_postponed(self) -> bool:
-        """Return whether a source has been left for after the others."""
+        """Return whether a source has been postponed until after the others."""
         return any(error.facts.get("cause") == POSTPONED for error in self.errors.values())
 
     async def _send(self, source: Source) -> str:
@@ -107,8 +107,8 @@ class Parts:
     async def _send_together(
         self, node: str, job: ProjectJob, sources: Sequence[Source], *, tries_others: bool
     ) -> dict[str, str]:
-        """Have a node save these volumes as of one instant, and return their ids. If one is to
-        blame for a failure, `tries_others` has the rest saved without it."""
+        """Have a node save these volumes as of one instant, and return their ids. If one causes a
+        failure, `tries_others` has the rest saved without it."""
         while sources:
             parents = {source.job.volume: self._parent(source) for source in sources}
             await self._show(sources[0].title, 0, 0)
@@ -141,7 +141,7 @@ class Parts:
         return next(parts, None)
 
     def _parent(self, source: Source) -> str:
-        """Return the snapshot by which restic tells the source's unchanged files, or ""."""
+        """Return the parent snapshot with which restic skips unchanged files, or ""."""
         previous = self._previous(source)
         if previous is None:
             return ""

@@ -139,7 +139,7 @@ class Folder:
         return self._path / f"{self._prefix}{number:06}-{stamp}{_PARTIAL}"
 
     def keep(self, new: Path, complete: bool) -> None:
-        """Name a verified backup as complete if it is, and remove the files that it supersedes. A
+        """Rename a verified backup if it is complete, and remove the files that it supersedes. A
         partial backup supersedes no complete one."""
         if complete:
             new = new.rename(str(new).removesuffix(_PARTIAL) + ".age")

@@ -132,13 +132,15 @@ def make(
         marks = created[key]["metadata"]["annotations"]
         target = folders.target(docs, marks[pv.NODE], path, moves)
         plan.targets.append(target)
-        _for_folder(plan, created, key, node, str(target.path), default_class, not existing(key))
-        created[key] = _marked(created[key], {pv.GRANT_AT: str(target.top)})
+        _restore_to_folder(
+            plan, created, key, node, str(target.path), default_class, not existing(key)
+        )
+        created[key] = _annotated(created[key], {pv.GRANT_AT: str(target.top)})
     for key in volumes:
         path = "" if key in homes else folders.path_of(created[key])
         if path:
             had = folders.target(docs, created[key]["metadata"]["annotations"][pv.NODE], path, {})
-            created[key] = _marked(created[key], {pv.GRANT_AT: str(had.top)})
+            created[key] = _annotated(created[key], {pv.GRANT_AT: str(had.top)})
         _place_volume(plan, created, key, node, key.name in with_data, directory, token)
     for key, doc in created.items():
         if key.kind == VolumeReplica.KIND:
@@ -156,7 +158,7 @@ def make(
         is_new = namespace or doc in plan.filled.values()
         born = "" if is_new else doc["metadata"].get("creationTimestamp", "")
         if doc["kind"] == VOLUME and not is_new:
-            doc = _marked(doc, {pv.RESTORED_AT: str(int(now))})
+            doc = _annotated(doc, {pv.RESTORED_AT: str(int(now))})
         plan.writes.append(Create(key_of(doc), doc, referents=referents, born=born))
     return plan
 
@@ -315,7 +317,7 @@ def _portable(doc: Document, node: str) -> Document:
     return made
 
 
-def _for_folder(
+def _restore_to_folder(
     plan: Plan,
     created: dict[ObjectKey, Document],
     key: ObjectKey,
@@ -333,7 +335,7 @@ def _for_folder(
     claim = ObjectKey(CLAIM, ref["namespace"], ref["name"])
     is_made = claim in created and pvc.FOLDER in created[claim]["metadata"]["annotations"]
     if is_made:
-        created[claim] = _marked(created[claim], {pvc.FOLDER: path, pvc.FOLDER_NODE: node})
+        created[claim] = _annotated(created[claim], {pvc.FOLDER: path, pvc.FOLDER_NODE: node})
     if not (pv.PROVISIONED_BY in marks and pv.EPOCH in marks):
         if is_free and not is_made:
             created[key._replace(namespace="static")] = folders.static_at(doc, node, path)
@@ -342,7 +344,7 @@ def _for_folder(
         own = {k: v for k, v in marks.items() if k.startswith((HOME, pv.NODE, pv.ONLY))}
         doc = {**doc, "metadata": {**doc["metadata"], "labels": {}, "annotations": own}}
     more = {pv.PROVISIONED_BY: PROVISIONER, pv.EPOCH: marks.get(pv.EPOCH, "1")}
-    created[key] = _marked({**doc, "spec": spec}, {**more, pv.INTO_FOLDER: path})
+    created[key] = _annotated({**doc, "spec": spec}, {**more, pv.INTO_FOLDER: path})
     data = Path(path, marks.get(pv.ONLY, ""))
     plan.notes.append(f"the data of claim {claim.namespace}/{claim.name} goes to {data}")
 
@@ -354,13 +356,13 @@ def _note_waiting(
     node: str,
     existing: Callable[[ObjectKey], Document | None],
 ) -> None:
-    """Mark the workloads whose data the backup lacks, and name those that cannot run."""
+    """Mark the workloads whose data the backup lacks, and add notes on those that cannot run."""
     lacking = folders.lacking(docs)
     refs = (doc["spec"].get("claimRef") or {} for doc in plan.filled.values())
     here = {(ref.get("namespace"), ref.get("name")) for ref in refs}
     for key, doc in created.items():
         if lines := lacking.get(key):
-            created[key] = _marked(doc, {RESTORED_WITHOUT: "\n".join(dict.fromkeys(lines))})
+            created[key] = _annotated(doc, {RESTORED_WITHOUT: "\n".join(dict.fromkeys(lines))})
             plan.notes.append(
                 f"the pods of {key} wait while there are no files in {', '.join(sorted({*lines}))}"
                 f"; to start them without: {command('annotate', key, f'{RESTORED_WITHOUT}-')}"
@@ -394,9 +396,9 @@ def _place_volume(
     was_on = marks.get(pv.NODE)
     if not (provisioned and was_on and (has_data or pv.CREATED not in marks)):
         if ref.get("uid") and not provisioned:
-            created[key] = _marked(doc, {pv.CREATED: "true"})
+            created[key] = _annotated(doc, {pv.CREATED: "true"})
         if ref.get("uid") and was_on:
-            created[key] = _marked(created[key], {pv.RESTORED_WITHOUT_DATA: "true"})
+            created[key] = _annotated(created[key], {pv.RESTORED_WITHOUT_DATA: "true"})
         if ref.get("uid") and was_on and claim_key in created:  # No pod waits for a deleted claim.
             volume = structure_lenient(doc)
             assert isinstance(volume, pv.PersistentVolume)
@@ -408,7 +410,7 @@ def _place_volume(
     name = f"pvc-{token}-{len(plan.filled)}-{node}"[:NAME_CHARS_MAX].rstrip("-.")
     name = name if has_data else key.name
     of_class = doc["spec"].get("storageClassName") or ""
-    doc = _marked(doc, {pv.NODE: node, pv.EPOCH: str(int(marks[pv.EPOCH]) + 1)})
+    doc = _annotated(doc, {pv.NODE: node, pv.EPOCH: str(int(marks[pv.EPOCH]) + 1)})
     for mark in (pv.RESTORED_WITHOUT_DATA, pv.FROM_COPY):
         doc["metadata"]["annotations"].pop(mark, None)
     doc["metadata"]["name"] = name
@@ -422,7 +424,7 @@ def _place_volume(
         plan.filled[key.name] = doc
     claim = created.get(claim_key)
     if claim is not None and claim["spec"].get("volumeName") == key.name:
-        claim = _marked(claim, {pvc.SELECTED_NODE: node})
+        claim = _annotated(claim, {pvc.SELECTED_NODE: node})
         created[claim_key] = {**claim, "spec": {**claim["spec"], "volumeName": name}}
 
 
@@ -447,7 +449,7 @@ def _losses(doc: Document) -> list[str]:
     ]
 
 
-def _marked(doc: Document, marks: Mapping[str, str]) -> dict[str, Any]:
+def _annotated(doc: Document, marks: Mapping[str, str]) -> dict[str, Any]:
     """Return a copy of the document with these annotations added."""
     meta = doc["metadata"]
     return {**doc, "metadata": {**meta, "annotations": {**meta["annotations"], **marks}}}

@@ -1,8 +1,8 @@
-"""Makes a project's share of a backup a restore point. The functions are pure.
+"""Makes a project's part of a backup usable as a restore point. The functions are pure.
 
-A run takes the objects first, and the data later. They fit each other only if the same versions
-ran at both times. So the leader names the objects' versions in its job, and the node with the data
-compares them with its own at the instant. If they differ, the leader takes the objects again.
+A run reads the objects first, and the data later. They match only if the same versions ran at both
+times. So the leader names the objects' versions in its job, and the node with the data compares
+them with its own during the freeze. If they differ, the leader reads the objects again.
 """
 
 from __future__ import annotations
@@ -36,14 +36,14 @@ CHANGED = "ProjectChanged"  # the `cause` of an error that newer objects may end
 _NOT_NEEDED = ("ConfigMap", "Endpoints", "EndpointSlice", "Pod", "Secret", "Service")
 
 
-def are_points(snapshot: Snapshot) -> bool:
+def supports_points(snapshot: Snapshot) -> bool:
     """Return whether every member can save a project's volumes as of one instant."""
     return not levels.lacking(restorepoint.LEVEL, snapshot.list(Member))
 
 
-def objects_of(docs: Iterable[Document]) -> tuple[Snapshot, list[str]]:
-    """Return those of a backup's objects that say which versions run, and a warning for each that
-    this version cannot read. The backup has such an object too, as it is stored."""
+def decode_objects(docs: Iterable[Document]) -> tuple[Snapshot, list[str]]:
+    """Decode those of a backup's objects that say which versions run, and return them with
+    warnings. An object that cannot be decoded gives a warning, but is still backed up."""
     objects = Index()
     warnings = []
     for doc in (doc for doc in docs if doc["kind"] not in _NOT_NEEDED):
@@ -65,8 +65,8 @@ def names(objects: Snapshot) -> set[str]:
 
 
 def versions_id(project: str, snapshot: Snapshot) -> str:
-    """Return a hash of the templates and images that have the project's data. It is "" while a
-    restore or a rollback replaces that data, when no version fits it."""
+    """Return a hash of the templates and images that last ran on the project's data. It is "" while
+    a restore or a rollback replaces that data, when no version matches it."""
     if is_reverting(project, snapshot):
         return ""
     present = versions.present(project, snapshot)
@@ -88,16 +88,16 @@ def check(project: str, expected: str, snapshot: Snapshot) -> None:
 
 
 def is_reverting(project: str, snapshot: Snapshot) -> bool:
-    """Return whether the versions have gone back, and the data may not have followed yet."""
+    """Return whether the versions have been reverted, and the data may not have been yet."""
     attempt = project_attempts.under_way(project, snapshot)
     workloads = list(updatable(snapshot, project))
     groups = (attempt.group if attempt else None, *map(group_of, workloads))
     if any(group and group.phase == REVERTING for group in groups):
         return True
-    return any(_awaits_snapshot(workload, snapshot) for workload in workloads)
+    return any(_awaits_restore(workload, snapshot) for workload in workloads)
 
 
-def _awaits_snapshot(workload: Workload, snapshot: Snapshot) -> bool:
+def _awaits_restore(workload: Workload, snapshot: Snapshot) -> bool:
     """Return whether a workload outside a group was rolled back, and its data not yet."""
     update = update_of(workload)
     if update is None or update.group:
@@ -110,7 +110,7 @@ def _awaits_snapshot(workload: Workload, snapshot: Snapshot) -> bool:
     return False
 
 
-def described(
+def point_spec(
     project: str, parts: Sequence[Saved], lacks: Iterable[str], objects: Snapshot, taken_at: float
 ) -> Document:
     """Return the project's RestorePointSpec for a point's first line. `taken_at` is the time of the

@@ -1,4 +1,4 @@
-"""Keeps a restore off the folder that a deleted claim has left, whose data is usually newer."""
+"""Keeps a restore from overwriting a deleted claim's folder, whose data is usually newer."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ BINDING = (pvc.BIND_COMPLETED, pvc.BOUND_BY_CONTROLLER, pvc.SELECTED_NODE, pvc.B
 _FREE = """-p '{"spec":{"claimRef":{"uid":null}}}'"""
 
 
-async def keep(
+async def reuse_folders(
     docs: list[Document],
     snapshot: Snapshot,
     has_files: Callable[[str], Awaitable[bool]],
@@ -58,7 +58,7 @@ async def keep(
 
 
 def _left_by(doc: Document, snapshot: Snapshot) -> PersistentVolume | None:
-    """Return the whole folder in which the last claim of this name, now deleted, had its data."""
+    """Return the volume of the intact folder that a deleted claim of this name has left."""
     key = key_of(doc)
     own = [v for v in snapshot.list(PersistentVolume) if v.claim_key() == key and v.claim_uid()]
     if not own or snapshot.find(key) is not None:

@@ -37,15 +37,15 @@ log = logging.getLogger(__name__)
 NAMED_MAX = 5  # objects in an error message
 
 
-def authority(context: Context, saved: Authority) -> bool:
-    """Make a backup's CA that of this empty host. Return whether the agent restarts for it."""
+def restore_authority(context: Context, saved: Authority) -> bool:
+    """Install a backup's CA on this empty host. Return whether the agent restarts for it."""
     require_empty(context)
     return cluster_of(context).replace_authority(saved)
 
 
 @contextmanager
 def reading() -> Iterator[None]:
-    """Raises BadRequest if what the block reads does not have the form of a backup."""
+    """Turn the errors of a malformed backup in the block into BadRequest."""
     try:
         yield
     except (ValueError, KeyError, TypeError, AttributeError) as error:
@@ -72,7 +72,7 @@ async def objects(
     with reading():
         if not namespace:
             require_empty(context)
-        docs, kept = await released.keep(
+        docs, kept = await released.reuse_folders(
             docs,
             context.cache.snapshot,
             partial(_has_files, local),
@@ -176,7 +176,7 @@ async def _check_targets(plan: Plan, local: NodeVolumes, node: str) -> None:
                 f"{path} is not empty, and a restore replaces no file; if it differs from the "
                 "backup, its pods wait until you move it away (see `edgek status`)"
             )
-    if needed := folders.grants(plan.targets, local.folders(), denied):
+    if needed := folders.grant_commands(plan.targets, local.folders(), denied):
         plan.notes.append(f"The folders and their pods wait until you run this on node {node}:")
         plan.notes += (f"  {line}" for line in needed)
 

@@ -1,6 +1,6 @@
-"""Tells a BackupSchedule when a rollback or a restore has taken data back. It is pure.
+"""Tells a BackupSchedule when a rollback or a restore has reverted data. It is pure.
 
-The schedule's newest point may then be of data that the owner has rejected, so it makes another.
+The schedule's newest point may then contain data that the owner has rejected, so it makes another.
 """
 
 from __future__ import annotations
@@ -25,12 +25,12 @@ COVERED = "rewoundAt"  # in the status's facts: the `latest` when the last run b
 
 
 def latest(schedule: BackupSchedule, snapshot: Snapshot, now: float) -> float:
-    """Return when the last rewind of a project that the schedule saves began, or 0."""
+    """Return when the last rollback or restore of a project in the schedule began, or 0."""
     return max((time for _, time in _rewinds(schedule, snapshot, now)), default=0.0)
 
 
 def need_run(schedule: BackupSchedule, snapshot: Snapshot, now: float) -> bool:
-    """Return whether a rewind has ended that began after the schedule's last run did."""
+    """Return whether a rollback or restore has ended that began after the schedule's last run."""
     status = schedule.status
     if COVERED in status.facts:  # Unlike the run's time, this is by the rewinding host's clock.
         covered = float(status.facts[COVERED])
@@ -43,8 +43,8 @@ def need_run(schedule: BackupSchedule, snapshot: Snapshot, now: float) -> bool:
 def _rewinds(
     schedule: BackupSchedule, snapshot: Snapshot, now: float
 ) -> Iterator[tuple[str, float]]:
-    """Yield the project and the time of each known rewind. One that a wrong clock has dated ahead
-    is left out, since it would hide all later ones."""
+    """Yield the project and the time of each known rollback or restore. One that a wrong clock has
+    dated ahead is left out, since it would hide all later ones."""
     found = list[tuple[str, float]]()
     for history in snapshot.list(ProjectHistory):
         project = history.key.namespace

@@ -35,17 +35,17 @@ class Source(NamedTuple):
     project: str = ""  # of a volume that a claim uses
 
     def unit(self) -> str:
-        """Return a name that it shares with the sources that are only of use together with it."""
+        """Return a name that is shared by the sources that must be saved together."""
         return self.project or self.tags[0]
 
     def problem(self, error: EdgekError | str) -> str:
-        """Return the sentence which says that it could not be saved."""
+        """Return the message that this source could not be saved."""
         return f"{self.title} on node {self.item['node']}: {error}"
 
 
 class Run:
-    """One attempt's objects, and what belongs to them. `ids` are snapshots by a source's first tag,
-    and `missing` is the result of the method of that name."""
+    """The objects and sources of one attempt. In the methods, `ids` are snapshots by a source's
+    first tag, and `missing` is the result of the method of that name."""
 
     def __init__(
         self, schedule: BackupSchedule, contents: Sequence[Document], snapshot: Snapshot
@@ -56,10 +56,10 @@ class Run:
         self._own = f"cluster={self._about['header']['cluster']}", f"schedule={schedule.key.name}"
         self.tags = ("edgek", *self._own, f"run={os.urandom(6).hex()}")
         self.sources = list(_sources(schedule, self._about, self._docs))
-        self._objects, self._unreadable = projects.objects_of(self._docs)
+        self._objects, self._unreadable = projects.decode_objects(self._docs)
         self._projects = list[str]()  # of which the point is a restore point
         self.versions = dict[str, str]()  # of those of them that have data
-        if projects.are_points(snapshot):
+        if projects.supports_points(snapshot):
             with_data = sorted({source.project for source in self.sources} - {""})
             self.versions = {name: projects.versions_id(name, self._objects) for name in with_data}
             asked = schedule.spec.namespaces
@@ -102,20 +102,20 @@ class Run:
         if self._projects:
             by_id = {each.id: each for each in saved}
             sent = {name: by_id[id_] for name, id_ in ids.items() if id_ in by_id}
-            first["projects"] = {name: self._described(name, sent) for name in self._projects}
+            first["projects"] = {name: self._point_spec(name, sent) for name in self._projects}
         return [first, self._keys, *self._docs]
 
-    def _described(self, project: str, sent: Mapping[str, Saved]) -> Document:
+    def _point_spec(self, project: str, sent: Mapping[str, Saved]) -> Document:
         """Return the project's restore point."""
         own = [source for source in self.sources if source.project == project]
         lacks = [place.name for place, _ in self._gaps if place.namespace == project]
         lacks += (source.item["claim"] for source in own if source.tags[0] not in sent)
         parts = [sent[source.tags[0]] for source in own if source.tags[0] in sent]
         taken_at = times.to_epoch(times.parse(self._about["header"]["created"]))
-        return projects.described(project, parts, lacks, self._objects, taken_at)
+        return projects.point_spec(project, parts, lacks, self._objects, taken_at)
 
     def warnings(self) -> list[str]:
-        """Return what the point leaves out without being partial."""
+        """Return warnings about what the point omits although it counts as complete."""
         schedule = self._schedule
         warnings = [places.lack(schedule, *gap) for gap in self._gaps[:GAPS_MAX]]
         if more := len(self._gaps[GAPS_MAX:]):

@@ -111,14 +111,14 @@ class _Leader:
         )
 
     async def _until_needed(self) -> None:
-        """Wait until the next run is due, or a project has been rewound."""
+        """Wait until the next run is due, or a project's data has been reverted."""
         with self._reporter.cache.changes(rewinds.KINDS) as changes:
             while (left_s := self._left_s()) > 0 and not self._is_rewound():
                 with trio.move_on_after(min(left_s, RECHECK_S)):
                     await changes.wait()
 
     def _is_rewound(self) -> bool:
-        """Return whether the newest point may be of data that has been taken back."""
+        """Return whether the newest point may contain data that has since been reverted."""
         reporter = self._reporter
         return rewinds.need_run(reporter.schedule, reporter.cache.snapshot, reporter.wall())
 

@@ -25,7 +25,7 @@ PROGRESS_S = 0.9
 
 
 class Reporter:
-    """Holds the schedule with its latest status, also if the store has refused that."""
+    """Holds the schedule with its latest status, even if the store has refused the write."""
 
     def __init__(
         self,
@@ -63,7 +63,7 @@ class Reporter:
             await self.report(sent=(*self.schedule.status.sent, *ids), progress=None)
 
     async def show(self, source: str, done_bytes: int, total_bytes: int) -> None:
-        """Put the progress into the status. That waits for no other host and for no disk."""
+        """Put the progress into the status, without waiting for another host or a disk."""
         last = self.schedule.status.progress
         now = trio.current_time()
         if last and last.source == shown(source) and now - self._shown_at < PROGRESS_S:
@@ -80,7 +80,7 @@ class Reporter:
         await self._put(progress=None)
 
     async def until_allowed(self) -> None:
-        """Wait until the cache has caught up, and this node may act as the schedule's home."""
+        """Wait until the cache has caught up, and this node may run the schedule."""
         await self.cache.wait_revision(self.store.revision())
         while not may_act(self.schedule, self.cache.snapshot, self.me):  # noqa: ASYNC110
             await trio.sleep(1)

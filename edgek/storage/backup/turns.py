@@ -1,4 +1,4 @@
-"""Keeps one transfer of a run from holding up the others, or the report of its own failure."""
+"""Keeps a slow transfer from delaying the other transfers of a run, or the report of a failure."""
 
 from __future__ import annotations
 
@@ -38,8 +38,8 @@ class Turns:
         tell: Callable[[Source, EdgekError], Awaitable[None]],
         probe: Callable[[], Awaitable[object]],
     ) -> None:
-        """`large` has the `Source.unit` of those that have taken too much time or room, and is
-        added to. `tell` gets each failure at once. `probe` raises if the repository is unusable."""
+        """`large` collects the `Source.unit` of sources that have used too much time or space.
+        `tell` gets each failure at once. `probe` raises if the repository is unusable."""
         self._large = large
         self._tell = tell
         self._probe = probe
@@ -75,7 +75,7 @@ class Turns:
             raise
 
     async def _failed(self, sources: Sequence[Source], error: EdgekError, took_s: float) -> None:
-        """Tell the failure, and spare the other sources the same wait. Raises RepositoryLost."""
+        """Report the failure, and spare the other sources the same wait. Raises RepositoryLost."""
         if error.facts.get("cause") == projects.CHANGED:
             return
         blamed = (each for each in sources if each.job.volume == error.facts.get("volume"))

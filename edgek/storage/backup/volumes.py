@@ -94,7 +94,7 @@ async def pack(context: Context, volume: PersistentVolume, send: Send) -> None:
 async def unpack(
     context: Context, volume: str, backup: str, directory: str, archive: Source
 ) -> str:
-    """Stage the files of a tar archive, and return their name. `backup` tells it from others."""
+    """Stage the files of a tar archive, and return their name. `backup` identifies the archive."""
     local = await node_volumes(context)
     name = restoring.name_of(volume, backup or os.urandom(8).hex())
     await restoring.stage(
@@ -106,8 +106,8 @@ async def unpack(
 async def staged(
     local: NodeVolumes, directories: Mapping[str, str], backups: Mapping[str, str]
 ) -> dict[str, str]:
-    """Return the volumes that a restore from the same backups has begun. A complete one has the
-    name of its files."""
+    """Return the volumes whose restore from the same backups has begun, each with the name of its
+    staged files if those are complete, or else with ""."""
     begun = {}
     for volume in directories.keys() & backups.keys():
         directory = directories[volume]
@@ -133,7 +133,7 @@ async def activate(local: NodeVolumes, filled: Mapping[str, Document]) -> None:
 async def run(
     context: Context, argv: Sequence[str], source: Source | None = None, output: Send | None = None
 ) -> None:
-    """Run a program as root in Podman's namespaces. Raises Unavailable with its complaint."""
+    """Run a program as root in Podman's namespaces. Raises Unavailable with its stderr."""
     start = context.pod_io.start_as_root
     code, _, stderr = await programs.run(start, argv, source, output, errors_max=600)
     if code:
@@ -161,7 +161,7 @@ async def choose_replica(
     assert replica is not None
     if not decided:
         with trio.move_on_after(REPORT_S):
-            await _until(context, partial(_is_unreadable, volume))
+            await _wait_until(context, partial(_is_unreadable, volume))
         if not _is_unreadable(volume, context.cache.snapshot):
             raise NotFound(f"volume {volume.key.name} is intact, so its replica is not read")
     return replica, usable[0].node
@@ -177,8 +177,8 @@ async def pack_replica(
     context: Context, volume: PersistentVolume, replica: VolumeReplica, send: Send
 ) -> None:
     """Write a line of JSON that describes the replica, and then its tar archive. The copy's lock
-    keeps passes from replacing the generation. It would also keep a promotion waiting,
-    so the backup gives way to that."""
+    keeps passes from replacing the generation. It would also keep a promotion waiting, so a
+    promotion aborts the backup."""
     copies = (await node_volumes(context)).copies
     name = replicas.copy_name(replica, context.cache.snapshot)
     # The record is read first, so the files are never older than it says.
@@ -203,7 +203,7 @@ async def pack_replica(
 
     async def give_way() -> None:
         """Abort the backup with Conflict once the replica is promoted or deleted."""
-        await _until(context, is_needed_otherwise)
+        await _wait_until(context, is_needed_otherwise)
         raise Conflict("its replica was promoted or deleted meanwhile", hint="try again")
 
     # With the final dot, flock creates no file in the place of a copy that has just been removed.
@@ -217,7 +217,7 @@ async def pack_replica(
         raise first_of(errors) from None
 
 
-async def _until(context: Context, holds: Callable[[Snapshot], bool]) -> None:
+async def _wait_until(context: Context, holds: Callable[[Snapshot], bool]) -> None:
     """Wait until the condition holds for the cached objects."""
     kinds = (Node, PersistentVolume, PersistentVolumeClaim, VolumeReplica)
     with context.cache.changes(kinds) as changes:

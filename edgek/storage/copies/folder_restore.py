@@ -1,7 +1,7 @@
-"""Puts the data of an ordinary volume into a person's folder on this node.
+"""Restores the data of a provisioned volume into a host folder on this node.
 
-`controllers/claims/folders.py` lists the steps. All that it must remember is in the store, and the
-ordinary volume stays until the folder is complete, so it goes on after a power cut.
+`controllers/claims/folders.py` lists the steps. All its state is in the store, and the provisioned
+volume stays until the folder is complete, so it resumes after a power cut.
 """
 
 from __future__ import annotations
@@ -67,7 +67,7 @@ class FolderRestore:
         self._copies, self._snapshots = copies, snapshots
 
     async def prepare(self, folder: PersistentVolume, source: str) -> None:
-        """Check that the folder's files can be replaced, and copy them ahead while its pods run."""
+        """Check that the folder's files can be replaced, and pre-copy them while its pods run."""
         snapshot = self._context.snapshot
         path = folder.path()
         parts = [folder.only()]
@@ -109,7 +109,7 @@ class FolderRestore:
     async def _make_draft(self, volume: PersistentVolume, folder: str, source: str) -> None:
         """Duplicate the copy beside the folder. If that fails, the pods only wait for longer."""
         copy = volume.metadata.annotations[pv.FROM_COPY]
-        draft = _draft_of(folder, copy)
+        draft = _draft_path(folder, copy)
         await self._snapshots.note(draft, move.id_in(copy))
         try:
             what = "copy a folder ahead"
@@ -124,18 +124,18 @@ class FolderRestore:
             await self._snapshots.discard(draft)
 
     def _drafts(self, copy: str) -> list[str]:
-        return [key for key in self._volumes.state.snapshots if key == _draft_of(key, copy)]
+        return [key for key in self._volumes.state.snapshots if key == _draft_path(key, copy)]
 
-    def _draft(self, volume: PersistentVolume, folder: str) -> dict[str, str]:
+    def _draft_argument(self, volume: PersistentVolume, folder: str) -> dict[str, str]:
         """Return the argument that tells a worker of the volume's draft, or {} if it has none."""
-        draft = _draft_of(folder, volume.metadata.annotations.get(pv.FROM_COPY, ""))
+        draft = _draft_path(folder, volume.metadata.annotations.get(pv.FROM_COPY, ""))
         return {"draft": draft} if draft in self._volumes.state.snapshots else {}
 
     async def rewound_scope(
         self, volume: PersistentVolume, directory: str, points: Sequence[str] = ()
     ) -> Scope:
         """Return what a rewind replaces in a volume whose files are in `directory`. That is all of
-        it, unless it is a folder or has left one. Only files that exist now are spared.
+        it, unless it is a folder or has left one. Only files that exist now are preserved.
 
         `points` names the restore points that the rewind goes from and to."""
         snapshot = self._context.snapshot
@@ -150,8 +150,8 @@ class FolderRestore:
         return spared_files.rewound(parts, own, folders.written_paths(claim, snapshot, points))
 
     async def spared_note(self, path: str, folder: str, source: str, scope: Scope) -> str:
-        """Name the spared files that differ from those in `source`, or return "". The owner knows
-        the `folder` as `path`."""
+        """Return a note on the preserved files that differ from those in `source`, or "". `path` is
+        the name by which the owner knows the `folder`."""
         if not scope.spared:
             return ""
         differing = await self._copies.query(
@@ -185,8 +185,9 @@ class FolderRestore:
         return True
 
     async def carry_over(self, volume: PersistentVolume, new: PersistentVolume) -> PersistentVolume:
-        """Copy into the rewound volume `new` the present files that a rewind must keep, for a
-        volume that is away from its folder. Return `new` with a note of the files that differed."""
+        """Copy the current files that a rewind must preserve into the rewound volume `new`, if the
+        volume has been moved out of its folder. Return `new` with a note of the files that
+        differed."""
         snapshot = self._context.snapshot
         claim = claims.claim_of(volume, snapshot)
         if claim is None or volume.is_folder() or not folders.left_by(volume, snapshot):
@@ -210,7 +211,7 @@ class FolderRestore:
         self, claim: PersistentVolumeClaim, new: PersistentVolume
     ) -> PersistentVolume:
         """Do as `carry_over` for a recovery, which must also succeed if the present volume is
-        damaged or on another node. The note then says that nothing was spared."""
+        damaged or on another node. The note then says that nothing was preserved."""
         snapshot = self._context.snapshot
         bound = claims.volumes_of(claim, snapshot)
         here = [volume for volume in bound if volume.node() == new.node()]
@@ -233,8 +234,8 @@ class FolderRestore:
         return noted
 
     def check_mounts(self, volume: PersistentVolume) -> None:
-        """Raise Conflict if a mount lies in what a volume is to replace in its folder, if it is
-        aimed at one. This needs none of the data, so it can precede the stop of the pods."""
+        """Raise Conflict if the volume is to be restored into a folder, and would replace a mount
+        there. This needs none of the data, so it can precede the stop of the pods."""
         if not (path := volume.metadata.annotations.get(pv.INTO_FOLDER)):
             return
         parts = [Path(path, part) for part in folders.parts_of(volume)]
@@ -248,7 +249,7 @@ class FolderRestore:
                 )
 
     async def check_target(self, volume: PersistentVolume, node: str) -> None:
-        """Raise Unavailable if an older member would drop files of a volume that moves home."""
+        """Raise Unavailable if an older member would drop files when it fills the folder."""
         snapshot = self._context.snapshot
         if node not in levels.lacking(spared_files.LEVEL, snapshot.list(Member)):
             return
@@ -283,11 +284,11 @@ class FolderRestore:
         await self._check_disk(volume, path, used)
         plan = await self._plan(volume, path, source, used)
         await self._check_plan(volume, plan, used)
-        await self._check_closed(plan)
+        await self._check_none_open(plan)
         if plan.scope.parts and not folder_restore.has_begun(volume):
             await self._begin(volume, plan)
             if plan.saved:  # Its copy for the trash has taken time.
-                await self._check_closed(plan)
+                await self._check_none_open(plan)
         await self._write_files(volume, plan, former)
         await self._snapshots.commit(
             lambda: folder_restore.end(self._latest(volume), target, snapshot)
@@ -338,7 +339,7 @@ class FolderRestore:
             volume, plan.path, plan.scope, plan.source, replaces=replaces, unsaved=unsaved
         )
 
-    async def _check_closed(self, plan: _Plan) -> None:
+    async def _check_none_open(self, plan: _Plan) -> None:
         """Raise Unavailable if a program could go on writing to a file that has been replaced."""
         inspection = await self._volumes.disks.inspect(self._volumes.reach(plan.path))
         if inspection.mount.is_remote:  # There, every file may look open.
@@ -389,7 +390,7 @@ class FolderRestore:
     ) -> None:
         """Replace the folder's files in the plan's scope with those of the volume."""
         created = volume.metadata.creation_timestamp
-        draft = self._draft(volume, plan.folder) if plan.scope.parts == [""] else {}
+        draft = self._draft_argument(volume, plan.folder) if plan.scope.parts == [""] else {}
         await self._copies.run(
             f"write {plan.path}",
             "put_draft" if draft else "put",
@@ -403,7 +404,7 @@ class FolderRestore:
         await self.discard_draft(volume.metadata.annotations[pv.FROM_COPY])
 
     async def _remove_if_replaced(self, volume: PersistentVolume) -> None:
-        """Give up the ordinary volume's directory if its claim now has the data in a folder."""
+        """Remove the provisioned volume's directory if its claim now has the data in a folder."""
         if _is_replaced(volume, self._context):
             with suppress(Unavailable):  # The directory then stays as an orphan.
                 await self._volumes.disks.change(
@@ -458,7 +459,7 @@ class FolderRestore:
     async def _compare(
         self, volume: PersistentVolume, scope: Scope, source: str, saved: PersistentVolume | None
     ) -> Findings:
-        """Find the differing files that are spared, or that go to the trash with `saved`."""
+        """Find the differing files that are preserved, or that go to the trash with `saved`."""
         path = volume.metadata.annotations[pv.INTO_FOLDER]
         folder = await self._volumes.as_pods_see(path)
         query = partial(self._copies.query, f"compare {path}", folder=folder, source=source)
@@ -533,12 +534,12 @@ class FolderRestore:
                 replaces=replaces,
                 spared=scope.spared,
                 unsaved=unsaved,
-                **self._draft(volume, folder),
+                **self._draft_argument(volume, folder),
             )
 
     async def _trash(self, folder: PersistentVolume, stale_since: float) -> None:
-        """Put a copy of the folder into the trash. It stays there until it is dismissed, but that
-        of a stale folder only if a loss names it."""
+        """Put a copy of the folder into the trash. It stays until it is dismissed, but that of a
+        stale folder only if a reported loss names it."""
         volumes = self._volumes
         name = _copy_name(folder)
         async with self._snapshots.temporary(name):
@@ -567,7 +568,7 @@ class FolderRestore:
         return inspection.mode is not None
 
 
-def _draft_of(folder: str, copy: str) -> str:
+def _draft_path(folder: str, copy: str) -> str:
     """Return the path beside a folder at which a move's copy is duplicated."""
     return f"{os.path.dirname(folder)}/{DRAFT}-{copy}"
 
@@ -584,7 +585,7 @@ def _grant_hint(volume: PersistentVolume, path: str) -> str:
 
 @contextmanager
 def advising_grant(volume: PersistentVolume, path: str) -> Iterator[None]:
-    """Name the grant in the failure of a worker that was denied access."""
+    """Add the command for a grant to the error of a worker that was denied access."""
     try:
         yield
     except EdgekError as error:

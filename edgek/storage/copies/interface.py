@@ -39,7 +39,7 @@ class Copy:
 
 @frozen
 class Stage:
-    """Makes a transfer one part of a project's point."""
+    """Marks a transfer as one part of a project's point, which is completed as a whole."""
 
     point: str  # its id
     spec: Mapping[str, Any]  # its RestorePointSpec, which is stored with each part
@@ -115,7 +115,7 @@ class Copies(Protocol):
     def freeze(
         self, volume: PersistentVolume, limit_s: float
     ) -> AbstractAsyncContextManager[object]:
-        """Freeze the containers that mount the volume, start no others, and rest their probes.
+        """Freeze the containers that mount the volume, start no others, and pause their probes.
 
         They thaw at the end of the block or after `limit_s`, even if the agent dies. The block
         raises Unavailable if they thawed before its end.

@@ -104,7 +104,11 @@ class NodeCopies:
                 job["only"] = volume.only()
             if left_out:
                 job["left_out"] = offer["left_out"] = left_out
-            target = self._here(offer, volume, source, basis) if local else self._there(offer, node)
+            target = (
+                self._local_receiver(offer, volume, source, basis)
+                if local
+                else self._connect(offer, node)
+            )
             check = partial(self._check_source, volume)
             async with target as receiver, await self._start("send", **job) as sender:
                 record = await relay.send(
@@ -115,7 +119,7 @@ class NodeCopies:
         return _copy(record)
 
     async def ask_to_prepare(self, successor: PersistentVolume, *, has_arrived: bool) -> None:
-        """Have a move's target prepare the folder of a successor that is not stored yet."""
+        """Have a move's target node prepare the folder for a new volume that is not stored yet."""
         node = successor.node()
         request = {
             "name": successor.metadata.annotations[FROM_COPY],
@@ -125,7 +129,7 @@ class NodeCopies:
         if node == self._me:
             await self._prepare_folder(request)
             return
-        async with self._there(request, node) as target:
+        async with self._connect(request, node) as target:
             await relay.await_done(target, f"prepare node {node}")
 
     async def _prepare_folder(self, request: Mapping[str, Any]) -> None:
@@ -143,7 +147,7 @@ class NodeCopies:
 
     async def switch(self, node: str, names: Sequence[str], point: str) -> None:
         """Have another node make its staged copies complete. See `Copies.switch`."""
-        async with self._there({"switch": names, "point": point}, node) as receiver:
+        async with self._connect({"switch": names, "point": point}, node) as receiver:
             await relay.await_done(receiver, f"complete the copies on node {node}")
 
     async def _check_source(self, volume: PersistentVolume) -> None:
@@ -169,7 +173,7 @@ class NodeCopies:
 
     @asynccontextmanager
     async def kept(self, names: Sequence[str]) -> AsyncIterator[None]:
-        """Let no pass renew these replicas' copies during the block."""
+        """Keep transfers from refreshing these replicas' copies during the block."""
         async with self._staged.kept(names):
             for name in names:
                 self._interrupt(name)
@@ -178,7 +182,7 @@ class NodeCopies:
     async def spec_of(self, name: str) -> Any:
         """Return the RestorePointSpec that is stored with a copy, as JSON data, or None."""
         stored = await self._stored()
-        record = stored.get(_holder(stored, name), {}).get(name)
+        record = stored.get(_directory_with(stored, name), {}).get(name)
         return record.get("spec") if record else None
 
     async def list(self) -> list[Copy]:
@@ -229,7 +233,7 @@ class NodeCopies:
             raise BadRequest(f"{what}: that is not a provisioned volume")
         self._interrupt(name)
         stored = await self._stored()
-        directory = _holder(stored, name)
+        directory = _directory_with(stored, name)
         is_complete = bool(stored.get(directory, {}).get(name))
         if not is_complete:
             if target not in (await volumes.inspect_directory(home, volume.is_shared())).names:
@@ -272,17 +276,17 @@ class NodeCopies:
         """Return the record of a copy's volume from the copy, the store or the disks, or None."""
         if owner := copy.get("owner"):
             return owner
-        if former := self._former(copy):
+        if former := self._stored_owner(copy):
             return former
-        return await self._recorded(copy)
+        return await self._owner_on_disk(copy)
 
-    def _former(self, copy: Mapping[str, Any]) -> Any:
+    def _stored_owner(self, copy: Mapping[str, Any]) -> Any:
         """Return the record of the newest stored volume of a copy's claim, or None."""
         volumes = self._context.snapshot.list(PersistentVolume)
         of_claim = [volume for volume in volumes if _has_same_claim(volume, copy)]
         return self._volumes.record(max(of_claim, key=PersistentVolume.epoch)) if of_claim else None
 
-    async def _recorded(self, copy: Mapping[str, Any]) -> Any:
+    async def _owner_on_disk(self, copy: Mapping[str, Any]) -> Any:
         """Search this node's disks for the record of a volume of the copy's claim, and return it or
         None. Older versions kept no owner with a copy."""
         for directory, shared in self._volumes.directories().items():
@@ -322,7 +326,7 @@ class NodeCopies:
                 return
             self._refuse_superseded(offer, node)
             directory = await self._directory(offer, "")
-            with self._while_present(node):
+            with self._while_reachable(node):
                 async with self._receiver(offer, directory, node, "") as worker:
                     await relay.receive(worker, sender, pacer)
         except EdgekError as error:
@@ -347,15 +351,15 @@ class NodeCopies:
 
     async def _directory(self, offer: Mapping[str, Any], preferred: str) -> str:
         """Choose and prepare the class directory for an offered copy. A copy stays where it is, or
-        else goes to the disk of its future folder, to `preferred` or to the disk of its class.
-        Nodes share no copies."""
+        else goes to the disk of its future folder, to `preferred` or to the disk of its class. A
+        copy is never on a shared disk."""
         volumes = self._volumes
         if "folder" in offer:
             preferred = volumes.beside(offer["folder"]) or preferred
         class_ = volumes.classes().get(offer["class"])
         of_class = volumes.class_directory(class_) if class_ and not class_.is_shared() else ""
         default = str(self._context.config.state_dir / DIRECTORY)
-        present = _holder(await self._stored(), offer["name"])
+        present = _directory_with(await self._stored(), offer["name"])
         directory = present or preferred or of_class or default
         await self.prepare(directory, shared=False)
         return directory
@@ -378,11 +382,11 @@ class NodeCopies:
     ) -> AsyncIterator[relay.Worker]:
         """Start and yield the worker that receives an offered copy.
 
-        A new transfer replaces an old one, whose sender may be gone without a word.
+        A new transfer replaces an old one, whose sender may have vanished.
         """
         name = offer["name"]
         record = {key: offer[key] for key in ("name", "claim_uid", "epoch")} | {"node": self._me}
-        owner = records.of_copy(self._former(offer), directory, self._me, offer["epoch"])
+        owner = records.of_copy(self._stored_owner(offer), directory, self._me, offer["epoch"])
         record |= {"sender": sender, "owner": owner}
         record |= {key: offer[key] for key in ("left_out", "point") if key in offer}
         claim = retention.claim_with(offer["claim_uid"], self._context.snapshot)
@@ -427,7 +431,7 @@ class NodeCopies:
     # --- the sending side ----------------------------------------------------------------------
 
     @asynccontextmanager
-    async def _here(
+    async def _local_receiver(
         self, offer: Mapping[str, Any], volume: PersistentVolume, source: str, basis: str | None
     ) -> AsyncIterator[relay.End]:
         """Yield the receiving end for a copy on this node: a local worker."""
@@ -440,10 +444,10 @@ class NodeCopies:
             yield worker
 
     @asynccontextmanager
-    async def _there(self, offer: Mapping[str, Any], node: str) -> AsyncIterator[relay.End]:
+    async def _connect(self, offer: Mapping[str, Any], node: str) -> AsyncIterator[relay.End]:
         """Yield the receiving end for a copy on another node: a connection that got the offer."""
         assert self._context.connect is not None, "only a member has another node"
-        with self._while_present(node):
+        with self._while_reachable(node):
             stream = await self._context.connect(node)
             try:
                 receiver = relay.Connection(stream)
@@ -454,7 +458,7 @@ class NodeCopies:
                 await trio.aclose_forcefully(stream)
 
     @contextmanager
-    def _while_present(self, node: str) -> Iterator[None]:
+    def _while_reachable(self, node: str) -> Iterator[None]:
         """Cancel the block and raise PeerUnavailable if the node becomes unreachable.
 
         TCP alone may wait for a dead host for a quarter of an hour.
@@ -543,7 +547,7 @@ def _has_same_claim(volume: PersistentVolume, copy: Mapping[str, Any]) -> bool:
     return uid != "" and volume.claim_uid() == uid
 
 
-def _holder(stored: Mapping[str, Mapping[str, Any]], name: str) -> str:
+def _directory_with(stored: Mapping[str, Mapping[str, Any]], name: str) -> str:
     """Return the directory that has the copy, or else an unfinished pass of it, or ""."""
     holders = (directory for directory, copies in stored.items() if name in copies)
     return max(holders, key=lambda directory: bool(stored[directory][name]), default="")

@@ -123,7 +123,7 @@ class Points:
         stops: Callable[[Pod], bool] | None,
         stop_all: Callable[[], Awaitable[None]],
     ) -> None:
-        """Copy the volumes in rounds, until nothing has written during a round's last passes."""
+        """Copy the volumes in rounds, until nothing was written during a round's last passes."""
         may_postpone = True
         has_stopped_all = False
 
@@ -168,7 +168,7 @@ class Points:
         taking.copies[uid] = together.after(taking.copies.get(uid), copy)
 
     async def _basis(self, volume: PersistentVolume) -> Located | None:
-        """Return the claim's newest snapshot that a new one can link to, if there is one.
+        """Return the claim's newest snapshot with which a new one can share files, if any.
 
         After a rewind, the snapshot that was restored is more like the volume than the newest.
         One that was fetched from elsewhere has no epoch, and its listing is not of this volume.
@@ -252,11 +252,10 @@ class Points:
         """Begin to rewind all the volumes or none to their snapshot `name`.
 
         `saved` names, by claim uid, the snapshot that must have the present files, which are
-        discarded if it is "". The sub-folders that either snapshot lacks stay as they are, and so
-        do those in `left_out`.
-        `finish` returns the commit that switches to the successors. The mover then calls `write`.
-        Ask `bytes_to_restore` first whether the rewind is possible. It takes the place of an
-        unfinished one, whose pods are waiting already.
+        discarded if it is "". The sub-folders that either snapshot omits stay as they are, and so
+        do those in `left_out`. `finish` returns the commit that switches to the successors. The
+        mover then calls `write`. Ask `bytes_to_restore` first whether the rewind is possible. It
+        replaces an unfinished one, whose pods are waiting already.
         """
         snapshots = self._snapshots
         keys = [copy_name(uid, used) for uid in saved for used in (name, saved[uid])]

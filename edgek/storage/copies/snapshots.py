@@ -1,6 +1,6 @@
 """The snapshots on this node, and the replacement of a claim's data by a restore or an import.
 
-A snapshot is the copy `snapshot-CLAIM_UID-NAME`. Whatever takes disk space is first noted in the
+A snapshot is the copy `snapshot-CLAIM_UID-NAME`. Whatever uses disk space is first recorded in the
 node's volume state, so that `sweep` finds what a crash or a deleted claim has left behind. The
 snapshots of a deleted claim, and the complete copy of a move that has ended, go to the trash.
 """
@@ -75,7 +75,7 @@ class Snapshots:
         return {c.name.removeprefix(prefix): c for c in copies if c.name.startswith(prefix)}
 
     async def kept(self) -> list[tuple[str, Copy]]:
-        """Return the snapshots that users have taken, with their names."""
+        """Return the permanent snapshots on this node, with their names."""
         me = self._context.config.node_name
         return [
             (copy.name.removeprefix(copy_name(copy.claim_uid, "")), copy)
@@ -180,7 +180,7 @@ class Snapshots:
     async def remove(self, uid: str, name: str) -> None:
         """Remove a claim's snapshot for good.
 
-        Its volume forgets it first, so that no rollback counts on a snapshot that is gone.
+        It is first removed from its volume's record, so no rollback relies on a missing snapshot.
         """
         key = copy_name(uid, name)
 
@@ -209,13 +209,13 @@ class Snapshots:
         return [key.removeprefix(prefix) for key in keys if key.startswith(prefix)]
 
     async def note_inherited(self, directory: str) -> None:
-        """Have `sweep` look after the snapshots that an earlier installation left on a disk."""
+        """Register the snapshots that an earlier installation left on a disk with `sweep`."""
         for key, record in (await self._volumes.disks.change("copies", directory)).items():
             if record and key.startswith(SNAPSHOT_PREFIX) and key not in self._noted:
                 await self.note(key, record["claim_uid"])
 
     async def discard_unfinished(self, uid: str) -> None:
-        """Remove what interrupted snapshots of the claim have left, to free their room."""
+        """Remove the leftovers of the claim's interrupted snapshots, to free disk space."""
         for key in [key for key in self._noted if key.startswith(copy_name(uid, ""))]:
             if self._noted.get(key) == "" and not self._is_in_use(key):
                 with self.using(key):
@@ -247,7 +247,7 @@ class Snapshots:
             yield Path(path)
 
     async def discard_unused(self, prefix: str) -> None:
-        """Remove the paths that earlier attempts have left, as this one may need their room."""
+        """Remove the paths that earlier attempts have left, as this one may need the space."""
         left = [key for key in self._noted if key.startswith(prefix) and key not in self._busy]
         with self.using(*left):
             for key in left:
@@ -274,7 +274,7 @@ class Snapshots:
                 await self.discard(key)
 
     async def place(self, staged: Path, volume: PersistentVolume) -> None:
-        """Make a staged directory that of a volume which is not in the store yet."""
+        """Move a staged directory into place for a volume that is not in the store yet."""
         directory = directory_of(volume)
         await self._volumes.disks.change(
             "restore",
@@ -343,7 +343,7 @@ class Snapshots:
         await self._wait_placed([new.key.name for new in successors])
 
     async def _wait_placed(self, names: Sequence[str]) -> None:
-        """Wait until those volumes that belong in a folder are there. Raises Unavailable."""
+        """Wait until the volumes that belong in a folder have reached it. Raises Unavailable."""
         snapshot = self._context.snapshot
         with self._context.cache.changes((PersistentVolume,)) as changes:
             for name in names:
@@ -488,7 +488,7 @@ class Snapshots:
         await self._volumes.state.save()
 
     async def note(self, key: str, uid: str) -> None:
-        """Have `sweep` give up a copy or a path once the claim or move `uid` is gone."""
+        """Record a copy or a path, so that `sweep` removes it once its owner `uid` is gone."""
         self._noted[key] = uid
         await self._volumes.state.save()
         self._volumes.recheck()

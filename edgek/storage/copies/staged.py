@@ -1,4 +1,4 @@
-"""Makes the staged copies of a project's replicas complete, all of them or none.
+"""Commits the staged copies of a project's replicas atomically: all of them or none.
 
 Each receiver leaves its new generation synced beside the complete one, with a record that is only
 staged. The sender asks for the switch once all are staged. The first record that is renamed decides
@@ -31,16 +31,16 @@ class StagedCopies:
     async def stored(self) -> Stored:
         """Return the records from the disks that respond, after finishing an interrupted switch."""
         stored, staged = await self._read()
-        if not (_overdue(stored, staged) or self._unfinished):
+        if not (_half_switched(stored, staged) or self._unfinished):
             return stored
         async with self._lock:
             with suppress(Unavailable):  # The records then show that the copies differ.
-                await self._switch(_overdue(*await self._read()))
+                await self._switch(_half_switched(*await self._read()))
             stored, _ = await self._read()
         return stored
 
     async def expect(self, name: str, point: str) -> None:
-        """Note that a transfer is about to write the copy. Raises Conflict if it must not."""
+        """Record that a transfer is about to write the copy. Raises Conflict if it must not."""
         async with self._lock:
             self._refuse_kept([name])
             if name in self._unfinished:
@@ -72,7 +72,7 @@ class StagedCopies:
                 self._kept.remove(name)
 
     def _refuse_kept(self, names: Collection[str]) -> None:
-        """Raise Conflict if one of the copies is being kept as it is."""
+        """Raise Conflict if one of the copies is locked by `kept`."""
         if any(name in self._kept for name in names):
             raise Conflict("the project's copies are in use for a recovery", hint="try again")
 
@@ -98,7 +98,7 @@ class StagedCopies:
         return stored, staged
 
 
-def _overdue(stored: Stored, staged: Staged) -> Staged:
+def _half_switched(stored: Stored, staged: Staged) -> Staged:
     """Return the staged copies of those points of which another copy is complete already."""
     records = (record for copies in stored.values() for record in copies.values() if record)
     return _of_points(staged, {record.get("point", "") for record in records})

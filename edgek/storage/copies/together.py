@@ -30,7 +30,7 @@ class LastPasses:
             self._finished.set()
 
     def is_stale(self) -> bool:
-        """Return whether the quickest transfer has waited so long that much may have changed."""
+        """Return whether the first transfer has waited so long that much may have changed."""
         return trio.current_time() - self._first_ready_at > STALE_S
 
     def begin(self) -> None:
@@ -49,7 +49,7 @@ class LastPasses:
 
     @asynccontextmanager
     async def pause(self) -> AsyncIterator[None]:
-        """Serve as the pause of one transfer."""
+        """Block one transfer before its last pass, and again before it commits its copy."""
         self._first_ready_at = min(self._first_ready_at, trio.current_time())
         self._ahead -= 1
         if not self._ahead:
@@ -66,8 +66,8 @@ async def copy(
     transfers: Sequence[Callable[[Pause], Awaitable[None]]],
     pause: Callable[[LastPasses], Awaitable[bool]],
 ) -> bool:
-    """Run the transfers, and call `pause` once all have copied ahead. Return its answer, which
-    says whether it kept the volumes still while it ran the last passes.
+    """Run the transfers, and call `pause` once only their last passes remain. Return its answer,
+    which says whether it kept the volumes unchanged while it ran those.
 
     The copies are completed in either case, so that another round has little left to do.
     """
@@ -89,7 +89,7 @@ async def copy(
 
 
 def after(earlier: Copy | None, latest: Copy) -> Copy:
-    """Return the copy of the latest round, with the bytes that the earlier rounds wrote too."""
+    """Return the latest round's copy, with the written bytes of earlier rounds added."""
     if earlier is None:
         return latest
     return evolve(latest, written_bytes=(earlier.written_bytes or 0) + (latest.written_bytes or 0))

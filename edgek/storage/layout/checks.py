@@ -125,14 +125,14 @@ def not_restored(path: str, accept: str) -> str:
 
 
 def is_removed(facts: Inspection, mount_point: str | None) -> bool:
-    """Return whether a static volume's path was used and is gone, while its disk is in order."""
+    """Return whether a static volume's path was used and is gone, while its disk is mounted."""
     if mount_point is None or facts.mode is not None or disk(facts):
         return False
     return is_mounted(facts.tables.host, mount_point)
 
 
 def needs_grant_to_create(facts: Inspection) -> bool:
-    """Return whether a path is missing on a sound local disk, where a grant lets edgek make it."""
+    """Return whether a path is missing on a healthy local disk, and a grant could create it."""
     is_sound = not (disk(facts) or facts.read_only or facts.mount.is_remote)
     return facts.mode is None and not facts.writable and is_sound and is_personal(Path(facts.path))
 

@@ -1,4 +1,4 @@
-"""Decides what a mount supports, from its type, its options and what was found out about it.
+"""Decides what a mount supports, from its type, its options and the results of a probe.
 
 Source: rename(2), link(2), fcntl(2), nfs(5), mount.cifs(8), mergerfs(1).
 """
@@ -41,7 +41,7 @@ def features(
     disk: HostMount, seen: HostMount, found: Mapping[str, bool], *, shared: bool
 ) -> dict[str, bool | None]:
     """Return the fields of a `NodeVolume` for a path on `disk`. Containers get it through `seen`,
-    which differs for a granted folder. `found` is what was found out about the disk."""
+    which differs for a granted folder. `found` has the results of the disk's probe."""
     known: dict[str, bool | None] = {"atomic_rename": None}
     known |= {name: found.get(name) for name in _TRIED}
     known |= _BY_TYPE.get(disk.type, {})
@@ -55,8 +55,8 @@ def features(
 
 
 def of_pool(settings: Mapping[str, str], branches: list[HostMount | None]) -> dict[str, bool]:
-    """Return what the settings and the disks of a mergerfs pool tell. With a policy that preserves
-    paths, a link fails unless its directory is on the file's disk, so nothing is certain."""
+    """Return the features that follow from a mergerfs pool's settings and disks. With a policy that
+    preserves paths, a link fails unless its directory is on the file's disk, so none is certain."""
     links = {_BY_TYPE.get(disk.type, {}).get("hard_links") if disk else None for disk in branches}
     if links == {False}:
         return {"hard_links": False}

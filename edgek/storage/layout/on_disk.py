@@ -193,7 +193,7 @@ def write_entry(path: str, entry: str, record: Mapping[str, Any]) -> None:
 
 
 def probe(path: str) -> dict[str, bool]:
-    """Try out locks, hard links and reflinks in a directory of edgek's own. The result lacks those
+    """Test locks, hard links and reflinks in a directory of edgek's own. The result lacks those
     that fail for another reason, such as a full or read-only disk."""
     one, two, link = (f"{path}/.edgek-probe-{os.urandom(6).hex()}" for _ in range(3))
     try:
@@ -209,7 +209,7 @@ def probe(path: str) -> dict[str, bool]:
         return {}
     finally:
         for probe_file in (one, two, link):
-            _works(os.unlink, probe_file)
+            _succeeds(os.unlink, probe_file)
     return {name: has for name, has in found.items() if has is not None}
 
 
@@ -227,7 +227,7 @@ def trash(path: str, name: str, record: Mapping[str, Any]) -> bool:
     if _is_mounted(name):
         return False
     _move_to_trash(path, f"{path}/{name}", name, record)
-    _works(os.unlink, f"{path}/{MARKER}/{name}.json")
+    _succeeds(os.unlink, f"{path}/{MARKER}/{name}.json")
     return True
 
 
@@ -252,19 +252,19 @@ def restore(path: str, entry: str, trashed: bool, name: str, record: Mapping[str
     write_record(path, name, record)
     if source != target:
         move(source, target)
-        _works(os.unlink, f"{path}/{TRASH if trashed else MARKER}/{entry}.json")
+        _succeeds(os.unlink, f"{path}/{TRASH if trashed else MARKER}/{entry}.json")
 
 
 def expire(path: str, entry: str, trashed: bool = True) -> bool:
-    """Take an entry out of the trash, or an orphan out of its place, in one step, so that nobody
-    restores half of it. Return False if it is an orphan that is still mounted."""
+    """Move a trash entry or an orphan to the removal directory in one step, so that nobody restores
+    half of it. Return False if it is an orphan that is still mounted."""
     if not trashed and _is_mounted(entry):
         return False
     target = f"{path}/{REMOVING}"
-    if _works(make_directories, target, _shared_mode(path)):  # That fails on a full disk.
+    if _succeeds(make_directories, target, _shared_mode(path)):  # That fails on a full disk.
         target += f"/{os.urandom(8).hex()}"
     move(f"{path}/{TRASH}/{entry}" if trashed else f"{path}/{entry}", target)
-    _works(os.unlink, f"{path}/{TRASH if trashed else MARKER}/{entry}.json")
+    _succeeds(os.unlink, f"{path}/{TRASH if trashed else MARKER}/{entry}.json")
     return True
 
 
@@ -295,7 +295,7 @@ def written_at(path: str) -> float:
 
 
 def shares_files(path: str) -> bool:
-    """Return whether a file in a tree also has a name outside of that tree."""
+    """Return whether a file in a tree has a hard link outside of that tree."""
     unseen = dict[int, int]()  # the number of a file's names that the walk has not met, by inode
     waiting = [path]
     while waiting:
@@ -310,14 +310,14 @@ def shares_files(path: str) -> bool:
 
 
 def give(path: str, uid: int) -> None:
-    """Make `uid` the owner of a directory that still has its first mode, unless another user has
+    """Make `uid` the owner of a directory that still has its initial mode, unless another user has
     begun to fill it."""
     status = os.stat(path)
     if not stat.S_ISDIR(status.st_mode) or status.st_mode & 0o777 != VOLUME_MODE:
         return
     with os.scandir(path) as entries:
         if status.st_uid != uid and (status.st_uid == 0 or next(entries, None) is None):
-            _works(os.chown, path, uid, -1)  # FAT and some others have no owners.
+            _succeeds(os.chown, path, uid, -1)  # FAT and some others have no owners.
 
 
 def apply_group(path: str, gid: int, always: bool) -> None:
@@ -433,7 +433,7 @@ def write(path: str, record: Mapping[str, Any]) -> None:
             os.fsync(file.fileno())
         os.rename(draft, path)
     except OSError:
-        _works(os.unlink, draft)
+        _succeeds(os.unlink, draft)
         raise
     sync(os.path.dirname(path))
 
@@ -454,7 +454,7 @@ def sync(directory: str) -> None:
         os.close(fd)
 
 
-def _works(call: Callable[..., object], *arguments: object) -> bool:
+def _succeeds(call: Callable[..., object], *arguments: object) -> bool:
     """Call a function, and return whether it ended without an OSError."""
     try:
         call(*arguments)

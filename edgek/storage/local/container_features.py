@@ -35,7 +35,7 @@ async def text(
     first: bool,
 ) -> str:
     """Return a JSON object by mount path. Each entry has a line, so that `grep` can read it.
-    `first` means that this is not a restart, which would not be worth a new trial."""
+    `first` means that this is not a restart, which would not be worth a new probe."""
     entries = {entry.name: entry for entry in pod.spec.volumes}
     by_path = {mount.destination: mount for mount in mounts}
     lines = []

@@ -104,7 +104,7 @@ class Directories:
     @contextmanager
     def writing(self, volume: PersistentVolume) -> Iterator[None]:
         """Wrap a command that changes the volume's files. A hold cancels it and raises Conflict,
-        because its later writes would stay behind in the old directory."""
+        because its later writes would be lost in the old directory."""
         name = volume.metadata.name
         scope = trio.CancelScope()
         latest = self._context.snapshot.get(PersistentVolume, "", name)
@@ -249,8 +249,9 @@ class Directories:
         return Folders(self._context.grants.all if self._context.grants else ())
 
     def reach(self, path: str) -> str:
-        """Return where edgek reaches a host path: in the view of the granted folder that holds it,
-        or else at the path itself. Links are not resolved, because that could block."""
+        """Return the path through which edgek accesses a host path: in the mount of the granted
+        folder that holds it, or else the path itself. Links are not resolved, because that could
+        block."""
         folder = self.folders().holding(Path(path))
         try:
             return path if folder is None else str(folder.in_view(Path(path), 0))
@@ -258,7 +259,7 @@ class Directories:
             raise Unavailable(error.message) from error
 
     async def as_pods_see(self, path: str) -> str:
-        """Return where a static volume's files have the owners that its pods see."""
+        """Return the path at which a static volume's files have the owners that its pods see."""
         if not (folders := self.folders()).holding(Path(path)):
             return path
         mount = Mount("", Path(path), False, host_path=True)
@@ -288,7 +289,7 @@ class Directories:
         return not await self.disks.change("has_files", await self.data_of(volume))
 
     def directory_for(self, volume: PersistentVolume) -> str:
-        """Return the directory that gets a local volume's copies and successors."""
+        """Return the directory for a local volume's copies, and for volumes that replace it."""
         of_class = self.classes().get(claims.volume_class(volume, self._context.snapshot))
         if directory := directory_of(volume):
             return directory

@@ -95,29 +95,29 @@ class Disks:
 
     async def apply_group(self, path: str, gid: int, *, always: bool) -> None:
         """Give the files of a tree to a pod's fsGroup."""
-        async with _walking(self._walks):
+        async with _walk_slot(self._walks):
             await self._ask("apply_group", path, {"gid": gid, "always": always}, WALK_TIMEOUT_S)
 
     async def written_at(self, path: str) -> float:
         """Return the time of the last write to any file of a tree."""
-        async with _walking(self._walks):
+        async with _walk_slot(self._walks):
             return float(await self._ask("written_at", path, {}, WALK_TIMEOUT_S))
 
     async def shares_files(self, path: Path) -> bool:
-        """Return whether a file in a tree also has a name outside of that tree."""
-        async with _walking(self._walks):
+        """Return whether a file in a tree has a hard link outside of that tree."""
+        async with _walk_slot(self._walks):
             return bool(await self._ask("shares_files", str(path), {}, WALK_TIMEOUT_S))
 
     async def size(self, path: Path, *, background: bool) -> int | None:
         """Return the bytes in a tree, or None if they could not be counted."""
-        async with _walking(self._background if background else self._walks):
+        async with _walk_slot(self._background if background else self._walks):
             output = await self._helper().sizes([path])
         counted = f"\t{path}\n".encode() in output
         return parse_du(output, {"": path})[""] if counted else None
 
     async def unshared_size(self, trees: Sequence[Path], others: Sequence[Path]) -> int:
         """Return the bytes in the trees that have no hard link in the others."""
-        async with _walking(self._walks):  # du counts a file for the first tree that has it.
+        async with _walk_slot(self._walks):  # du counts a file for the first tree that has it.
             output = await self._helper().sizes([*others, *trees])
         return sum(parse_du(output, {str(tree): tree for tree in trees}).values())
 
@@ -133,8 +133,8 @@ class Disks:
                 await self.remove(Path(directory, on_disk.REMOVING))
 
     async def _guard(self, path: str, call: Callable[[], Awaitable[T]]) -> T:
-        """Run `call` when it is its turn on the path's disk. After a timeout, calls to that disk
-        fail at once for a while."""
+        """Run `call` under the lock of the path's disk. After a timeout, calls to that disk fail at
+        once for a while."""
         mount = mounts.covering(host_mounts(), path)
         remote = mount is not None and mount.is_remote
         disk = mount.point if mount is not None and remote else path
@@ -209,8 +209,8 @@ def _read(path: Path) -> str:
 
 
 @asynccontextmanager
-async def _walking(turns: trio.Semaphore) -> AsyncIterator[None]:
-    """Wait for a turn to read a whole tree. A client waits too, however many files it has."""
+async def _walk_slot(turns: trio.Semaphore) -> AsyncIterator[None]:
+    """Wait for a slot to read a whole tree, and show that step so that a client keeps waiting."""
     with progress.step("Reading the files"):
         async with turns:
             yield

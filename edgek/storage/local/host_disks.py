@@ -1,9 +1,9 @@
-"""Keeps pods and copies off the empty mount point of a disk that is late or missing.
+"""Keeps pods and copies from using the empty mount point of a disk that is late or missing.
 
 A disk is expected if /etc/fstab or an enabled mount unit names it, if a grant was given on it, or
-if a pod has used it. In a granted folder, the views must also have caught up with the host.
-A mergerfs pool is also mounted while one of its disks is not, so it needs the expected disks of its
-branches, and each disk that it has been seen with.
+if a pod has used it. In a granted folder, the mounts for pods (its views) must also match the
+host's. A mergerfs pool is also mounted while one of its disks is not, so it needs the expected
+disks of its branches, and each disk that it has been seen with.
 """
 
 from __future__ import annotations
@@ -59,20 +59,20 @@ class HostDisks:
                 await trio.sleep(SETTLE_S)
 
     async def check(self, path: Path, *, whole: bool = False) -> None:
-        """Raise Unavailable, with the remedy, if a path without links lacks one of its disks. A
-        copy needs the `whole` tree, since it would take a missing disk's files for deleted."""
+        """Raise Unavailable, with the remedy, if a resolved path lacks one of its disks. A copy
+        needs the `whole` tree, since it would take a missing disk's files for deleted."""
         folder = self._folders().holding(path)
         whole = whole or folder is not None
         named, seen = disks.named_mounts(), self._seen.all()
         table = await self._automounted(expected(path, whole, named, seen))
         for point in expected(path, whole, named, seen):
-            if not _is_there(point, table, seen):
-                raise Unavailable(_missing(path, point, named))
+            if not _has_disk(point, table, seen):
+                raise Unavailable(_not_mounted(path, point, named))
         for pool in pools(path, whole, table):
             branches, had = await self._get_disks().branches(pool), self._seen.of_pool(pool)
             branches = branches or _branches_in_fstab(pool, named, seen)
-            table = await self._automounted(_of_pool(branches, had.all(), named, seen))
-            await _note(had, branches, table)
+            table = await self._automounted(_pool_points(branches, had.all(), named, seen))
+            await _record_disks(had, branches, table)
             if problem := _pool_problem(pool, branches, self._seen, named, table):
                 raise Unavailable(problem)
         if folder is not None:
@@ -92,13 +92,13 @@ class HostDisks:
                 raise
 
     async def remember(self, path: Path) -> None:
-        """Note the disks that a container gets with this path."""
+        """Record the disks that a container gets with this path."""
         table = disks.host_table()
         below = table.below(path) if self._folders().holding(path) else []
-        await _note(self._seen, [path, *(mount.point for mount in below)], table)
+        await _record_disks(self._seen, [path, *(mount.point for mount in below)], table)
 
     def is_forgotten(self, point: str) -> bool:
-        """Return whether a person has said that this disk is gone for good, and it still is."""
+        """Return whether a person has declared this disk gone for good, and it is still absent."""
         is_said = self._seen.is_forgotten(Path(point))
         return is_said and not disks.host_table().has_disk_at(Path(point))
 
@@ -121,7 +121,7 @@ class HostDisks:
                 request.touch()
 
     async def _automounted(self, points: Iterable[Path]) -> Table:
-        """Return the host's mounts after a first look at each automount among the points."""
+        """Trigger each automount among the points, and return the host's mounts."""
         table = disks.host_table()
         for point in points:
             if table.holding(point).type == "autofs":
@@ -135,7 +135,7 @@ class HostDisks:
         disk = Path(folder.disk)
         is_missing = table.holding(disk).point != disk
         if is_missing and not self._seen.is_forgotten(disk):
-            raise Unavailable(_missing(path, disk, disks.named_mounts()))
+            raise Unavailable(_not_mounted(path, disk, disks.named_mounts()))
         if is_missing or folder.is_hidden(table):
             raise Unavailable(f"{folder.path} is not on the disk of its grant. {folder.renewal()}")
         self.refresh_views()
@@ -167,29 +167,29 @@ def missing_disk(path: Path, folder: Folder | None, record: SeenDisks) -> str:
     """Return the message for a disk that a path lacks, or "". It may block, unlike `check`."""
     named, seen, whole = disks.named_mounts(), record.all(), folder is not None
     for point in expected(path, whole, named, seen):
-        if not _is_there(point, _looked_at([point]), seen):
-            return _missing(path, point, named)
+        if not _has_disk(point, _trigger_mounts([point]), seen):
+            return _not_mounted(path, point, named)
     for pool in pools(path, whole, disks.host_table()):
         try:
             branches = [Path(branch) for branch in on_disk.branches(str(pool))]
         except OSError as error:
             return f"the pool {pool} does not respond ({error.strerror}). Mount it again"
         branches = branches or _branches_in_fstab(pool, named, seen)
-        table = _looked_at(_of_pool(branches, record.of_pool(pool).all(), named, seen))
+        table = _trigger_mounts(_pool_points(branches, record.of_pool(pool).all(), named, seen))
         if problem := _pool_problem(pool, branches, record, named, table):
             return problem
     return ""
 
 
-def _looked_at(points: Iterable[Path]) -> Table:
-    """Return the host's mounts after a look at each point, which mounts an automount."""
+def _trigger_mounts(points: Iterable[Path]) -> Table:
+    """Read each mount point to trigger its automount, and return the host's mounts."""
     for point in points:
         with suppress(OSError):
             next(point.iterdir(), None)
     return disks.host_table()
 
 
-async def _note(record: SeenDisks, paths: Iterable[Path], table: Table) -> None:
+async def _record_disks(record: SeenDisks, paths: Iterable[Path], table: Table) -> None:
     """Add the disks that hold the paths to a record."""
     used = map(table.disk, paths)
     points = {m.point for m in used if not m.is_virtual and m.type not in ("tmpfs", "ramfs")}
@@ -232,7 +232,7 @@ def _branches_in_fstab(
     ]
 
 
-def _of_pool(
+def _pool_points(
     branches: Sequence[Path], had: set[Path], named: Sequence[HostMount], seen: Collection[Path]
 ) -> list[Path]:
     """Return the mount points that a pool needs, parents first."""
@@ -248,9 +248,9 @@ def _pool_problem(
 ) -> str:
     """Return the message for a disk that a pool lacks, or ""."""
     had, seen = record.of_pool(pool).all(), record.all()
-    for point in _of_pool(branches, had, named, seen):
-        if not _is_there(point, table, {*seen, *had}):
-            return _missing(f"the pool {pool}", point, named, "take it out of the pool, ")
+    for point in _pool_points(branches, had, named, seen):
+        if not _has_disk(point, table, {*seen, *had}):
+            return _not_mounted(f"the pool {pool}", point, named, "take it out of the pool, ")
         # mergerfs expands a pattern such as /mnt/disk*/media only when it mounts the pool.
         if branches and not any(branch.is_relative_to(point) for branch in branches):
             forget = host_command("forget-disk", str(point))
@@ -261,14 +261,14 @@ def _pool_problem(
     return ""
 
 
-def _is_there(point: Path, table: Table, seen: Collection[Path]) -> bool:
+def _has_disk(point: Path, table: Table, seen: Collection[Path]) -> bool:
     """Return whether an expected mount point has its disk."""
     top = table.holding(point)  # A btrfs subvolume may be mounted where it lies anyway.
     is_subvolume = (top.point, top.type) == (point, "btrfs") and point not in seen
     return table.has_disk_at(point) or is_subvolume
 
 
-def _missing(what: Path | str, point: Path, named: Sequence[HostMount], first: str = "") -> str:
+def _not_mounted(what: Path | str, point: Path, named: Sequence[HostMount], first: str = "") -> str:
     """Return the message for a disk that is not mounted."""
     forget = host_command("forget-disk", str(point))
     is_named = any(Path(mount.point) == point for mount in named)

@@ -58,7 +58,7 @@ class Shortage:
 
 
 async def shortages(volumes: Directories, needs: Iterable[Need]) -> list[Shortage]:
-    """Add up the needs of each disk, and return the disks that lack the room."""
+    """Add up the needs of each disk, and return the disks that lack the space."""
     disks = dict[str, Inspection]()
     by_device = dict[str, list[Need]]()
     for need in needs:

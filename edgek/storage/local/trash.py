@@ -90,7 +90,7 @@ class Trash:
         """Return the volume directories in a class directory that no PersistentVolume names."""
         return [
             records.entry(listing.path, f"{listing.path}/{name}", listing.records.get(name))
-            for name in self._unnamed(listing)
+            for name in self._unused(listing)
             if name in listing.records or name.startswith("pvc-")
         ]
 
@@ -121,7 +121,7 @@ class Trash:
     async def collect(self, listing: Inspection) -> Collected:
         """Move the directories of deleted volumes into the trash, unless they are retained."""
         moved = waiting = False
-        for name in self._unnamed(listing):
+        for name in self._unused(listing):
             stored = listing.records.get(name)
             volume = records.volume_in(stored)
             uid = volume.metadata.uid if volume is not None else None
@@ -149,7 +149,7 @@ class Trash:
     async def _report_late_writes(
         self, volume: PersistentVolume, path: str
     ) -> PersistentVolume | None:
-        """Report the writes to a deleted volume that its claim has gone on without. Return the
+        """Report the writes to a deleted volume that its claim's current volume lacks. Return the
         volume, marked so that this happens once, or None while its pods have yet to stop."""
         context, snapshot = self._context, self._context.snapshot
         claim = claims.claim_named_by(volume, snapshot)
@@ -167,7 +167,7 @@ class Trash:
         return marked
 
     async def expire(self, listing: Inspection) -> bool:
-        """Give up the oldest entry that may expire. Return whether there are files to remove."""
+        """Expire the oldest entry that is due. Return whether there are files to remove."""
         self._count_down(listing)
         now = trio.current_time()
         entries = self.entries(listing)
@@ -194,7 +194,7 @@ class Trash:
         return True
 
     def _count_down(self, listing: Inspection) -> None:
-        """Start the time of new entries, and subtract the uptime from all of them once an hour."""
+        """Start the timer of new entries, and subtract the uptime from all once an hour."""
         left = self._state.trash
         now = trio.current_time()
         passed = now - self._counted_at
@@ -207,7 +207,7 @@ class Trash:
             left.update(dict.fromkeys(here.difference(left), KEEP_S))
             self._counted_at = now
 
-    def _unnamed(self, listing: Inspection) -> list[str]:
+    def _unused(self, listing: Inspection) -> list[str]:
         """Return the directories that no PersistentVolume uses, whole or in part."""
         used = []
         for volume in self._context.snapshot.list(PersistentVolume):

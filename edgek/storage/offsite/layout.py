@@ -74,7 +74,7 @@ class Point(NamedTuple):
     complete: bool
 
     def is_extra(self) -> bool:
-        """Return whether it was made because a project had been rewound."""
+        """Return whether it was made because a project's data had been reverted."""
         return EXTRA in self.saved.tags
 
     def has_named_parts(self) -> bool:
@@ -87,7 +87,7 @@ class Point(NamedTuple):
 
 
 class ProjectPoint(NamedTuple):
-    """One project's share of a point in time."""
+    """One project's part of a point in time."""
 
     point: Saved  # Its file has the objects.
     taken_at: float  # the instant; of the oldest part, if there are several instants
@@ -134,7 +134,7 @@ def gap_tags(gaps: Sequence[tuple[str, bool]]) -> list[str]:
 
 
 def other_notes(about: Document, volumes: Collection[str]) -> list[str]:
-    """Return an agent's warnings about the volumes of a backup, except about these volumes."""
+    """Return an agent's warnings about the volumes of a backup, except those about `volumes`."""
     if "warningsByVolume" in about:
         return [note for name, note in about["warningsByVolume"].items() if name not in volumes]
     return [
@@ -192,8 +192,8 @@ def project_points(
 
 
 def emptied(saved: Sequence[Saved], ids: Collection[str]) -> list[tuple[Saved, Saved, Saved]]:
-    """Return each new part of these ids that has no files, although its claim's last part had some.
-    That part and its point follow it. A claim that was created again continues its name's parts."""
+    """Return each new snapshot among `ids` that is empty although its claim's last one was not,
+    with that last one and its point. A claim that was created again is matched by its name."""
     earlier = [(part, point.saved) for point in points(saved) for part in point.parts]
     by_uid = {part.get("origin").partition(":")[0]: (part, point) for part, point in earlier}
     by_name = {part.get("claim"): (part, point) for part, point in earlier}
@@ -207,7 +207,7 @@ def emptied(saved: Sequence[Saved], ids: Collection[str]) -> list[tuple[Saved, S
 
 
 def instant_of(parts: Sequence[Saved]) -> float:
-    """Return the time after which some write may be missing from a project's parts.
+    """Return the earliest time after which writes may be missing from a project's parts.
 
     A part may be older than the others of its instant, if its files have not changed since."""
     instants = dict[tuple[str, str], float]()

@@ -42,8 +42,8 @@ def main() -> None:
 def probe(
     repository: str, secret: dict[str, str], create: bool, volumes: Sequence[str]
 ) -> dict[str, Any]:
-    """Without a `secret`, only look for the programs and the directory. `volumes` are the paths of
-    this host's data."""
+    """Return the repository's state. Without a `secret`, only look for the programs and the
+    directory. `volumes` are the paths of this host's data."""
     needed = [packages.RESTIC, packages.SSH] if repository[:5] == "sftp:" else [packages.RESTIC]
     if absent := [package for package in needed if not packages.locate(package)]:
         return {"state": NO_PROGRAM, "message": packages.install_command(absent)}
@@ -56,7 +56,7 @@ def probe(
 
 
 def _open(repository: str, secret: dict[str, str], create: bool) -> dict[str, str]:
-    """restic takes a lock to read the configuration, which proves that it may write."""
+    """Open the repository. restic takes a lock for that, which proves that it may write."""
     try:
         with restic.opened(repository, secret, stall_s=STALL_S) as program:
             if create:
@@ -69,7 +69,7 @@ def _open(repository: str, secret: dict[str, str], create: bool) -> dict[str, st
 
 
 def _look_at_disk(path: str, volumes: Sequence[str]) -> dict[str, Any]:
-    """A share whose server is away blocks every call, so a thread makes them."""
+    """Inspect the path's disk in a thread, because a share that is down blocks every call."""
     found = dict[str, Any]()
 
     def look() -> None:

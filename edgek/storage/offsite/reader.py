@@ -24,7 +24,7 @@ async def objects(start: Start, access: Access, point: str) -> bytes:
     """Return a point's file with the CA and the objects."""
     dump = "dump", "--no-lock", point, f"/{layout.OBJECTS}"
     with progress.step("Reading the backup"):
-        return await _unchanging(start, access, *dump)
+        return await _cached(start, access, *dump)
 
 
 async def size(start: Start, access: Access, snapshot: str) -> Size:
@@ -35,7 +35,7 @@ async def size(start: Start, access: Access, snapshot: str) -> Size:
             return known
 
     async def total(*mode: str) -> int:
-        answer = await _unchanging(start, access, "stats", "--json", "--no-lock", *mode, snapshot)
+        answer = await _cached(start, access, "stats", "--json", "--no-lock", *mode, snapshot)
         return int(json.loads(answer)["total_size"])
 
     with progress.step("Measuring the backup"):
@@ -55,7 +55,7 @@ async def fetch(
 ) -> str:
     """Stage a snapshot's files for `restoring.taken`, and return their name.
 
-    A caller that has `known` its size from a listing saves another one."""
+    A caller that has its size from a listing passes it as `known`, which saves a request."""
     name = restoring.name_of(volume, snapshot)
 
     async def fill(data: Path) -> None:
@@ -89,8 +89,8 @@ async def restore(
 ) -> None:
     """Run `restic restore` into `target`, which is on the disk of a class directory.
 
-    It raises NoRoom at once for what cannot fit. What else does not fit is only known on the way,
-    so restic is then stopped before it has filled the disk of running services."""
+    It raises NoRoom at once for what cannot fit. Other shortages show only during the restore, so
+    restic is then stopped before it has filled the disk of running services."""
     what = "restore the files"
     usable_bytes = await room.require(local, directory, needs.used_bytes, what)
     keeps_holes = await _has_option(start, access, "--sparse")
@@ -121,11 +121,11 @@ async def restore(
 
 async def _has_option(start: Start, access: Access, option: str) -> bool:
     """Return whether this host's `restic restore` knows the option."""
-    return option.encode() in await _unchanging(start, access, "restore", "--help")
+    return option.encode() in await _cached(start, access, "restore", "--help")
 
 
-async def _unchanging(start: Start, access: Access, *args: str) -> bytes:
-    """Return the output of a restic command that always gives the same one."""
+async def _cached(start: Start, access: Access, *args: str) -> bytes:
+    """Return the cached output of a restic command whose output never changes."""
     key = access.identity(), args
     output: bytes | None = recent.recall(key)
     if output is None:

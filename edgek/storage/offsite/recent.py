@@ -1,4 +1,4 @@
-"""Keeps what was read from a repository for two minutes.
+"""Caches what was read from a repository for two minutes.
 
 One command asks the agent several times about the same backup, and each run of restic takes a
 second or more to log in, derive its key and load the index. A snapshot never changes, so what was

@@ -96,7 +96,7 @@ class Failure(Exception):
 
 
 class Backup(NamedTuple):
-    """What `restic backup --json` has ended with."""
+    """The result of `restic backup --json`."""
 
     code: int
     summary: bytes

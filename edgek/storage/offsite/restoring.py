@@ -1,4 +1,4 @@
-"""Keeps what a restore has fetched of a volume, so that a later attempt continues with it.
+"""Keeps the files that a restore has fetched for a volume, so that a later attempt can resume.
 
 Each has a hidden folder in a class directory, named after the volume and the backup. A backup never
 changes, so neither does what belongs there. The files are in `data`, and `complete` exists only
@@ -77,7 +77,7 @@ async def taken(local: NodeVolumes, directory: str, name: str) -> AsyncIterator[
 
 
 def _room_hint(local: NodeVolumes, directory: str) -> str:
-    """Say how a restore into the directory gets the room that it lacks."""
+    """Return advice on how to get the disk space that a restore into the directory lacks."""
     if directory in local.folders().snapshot_directories():
         return FREE_SPACE
     return (

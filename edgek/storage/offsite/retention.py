@@ -1,6 +1,6 @@
 """Decides which snapshots of one BackupSchedule have expired. It is pure.
 
-`keep` is counted for each project and path over the points that have it whole, and once more for
+`keep` is counted for each project and path over the points that have all of it, and once more for
 the cluster. A point stays, with all its parts, if any of these counts covers it. So a source that
 fails for months loses none of its backups, and those of the others still expire.
 """
@@ -22,7 +22,7 @@ Keep = Mapping[str, int]  # the fields of `spec.keep`
 
 
 class Present(NamedTuple):
-    """What the schedule still saves. Whatever is gone has no count of its own, and so expires."""
+    """What the schedule still saves. Anything else has no `keep` of its own, and so expires."""
 
     projects: Collection[str] = ()
     paths: Collection[str] = ()  # the tag of each
@@ -36,11 +36,11 @@ def expired(saved: Sequence[Saved], now: float, keep: Keep, present: Present) ->
     not count towards `keep`."""
     points = layout.points(saved)
     past = [point for point in points if point.saved.time <= now]
-    kept = [*points[len(past) :], *_of_cluster(past, keep), *_last_copies(past, now, present)]
+    kept = [*points[len(past) :], *_kept_for_cluster(past, keep), *_last_copies(past, now, present)]
     for project in present.projects:
-        kept += _of_source(past, keep, partial(_project_in, project))
+        kept += _kept_for_source(past, keep, partial(_project_in, project))
     for path in present.paths:
-        kept += _of_source(past, keep, partial(_path_in, path))
+        kept += _kept_for_source(past, keep, partial(_path_in, path))
     needed = {each.id for point in kept for each in (point.saved, *point.parts)}
     needed.update(present.sent, _parents(saved, past, present))
     named = [each for point in points for each in (point.saved, *point.parts)]
@@ -61,7 +61,7 @@ def lower_counts(keep: Keep) -> Iterator[Keep]:
         yield keep
 
 
-def _of_cluster(points: Sequence[Point], keep: Keep) -> list[Point]:
+def _kept_for_cluster(points: Sequence[Point], keep: Keep) -> list[Point]:
     """Return the newest point, which has the cluster's objects, and the complete ones that `keep`
     covers. A period without a complete point keeps a partial one."""
     regular = [point for point in points if not point.is_extra()]
@@ -74,11 +74,11 @@ def _of_cluster(points: Sequence[Point], keep: Keep) -> list[Point]:
     ]
 
 
-def _of_source(
+def _kept_for_source(
     points: Sequence[Point], keep: Keep, parts_in: Callable[[Point], Sequence[Saved]]
 ) -> list[Point]:
     """Return the points that `keep` covers for one project or path. `parts_in` returns its
-    snapshots in a point that has it whole. The retries of a run share those, and count once."""
+    snapshots in a point that has all of it. The retries of a run share those, and count once."""
     by_parts = {frozenset(parts): point for point in points if (parts := parts_in(point))}
     whole = sorted(by_parts.values(), key=lambda point: point.saved.time)
     regular = [point for point in whole if not point.is_extra()]
@@ -86,7 +86,7 @@ def _of_source(
 
 
 def _project_in(project: str, point: Point) -> Sequence[Saved]:
-    """Return the project's volumes if the point has it whole, or the point's own snapshot if the
+    """Return the project's volumes if the point has all of them, or the point's own snapshot if the
     project has no data."""
     parts = point.parts_in(project)
     if project in point.saved.all("project") and point.has_named_parts():
@@ -129,7 +129,7 @@ def _has_files(point: Point, claim: str, before: float) -> bool:
 
 
 def _parents(saved: Sequence[Saved], points: Sequence[Point], present: Present) -> set[str]:
-    """Return the drafts by which the next run tells the unchanged files of each claim."""
+    """Return the drafts that the next run uses as parents, to skip unchanged files."""
     newest = {part.get("claim"): part for point in points for part in point.parts}
     parts = [part for claim, part in newest.items() if claim in present.claims]
     parts += (part for point in points[-1:] for part in point.parts)

@@ -60,7 +60,7 @@ class Access:
         return cls(spec.repository, data, bytes_per_s, str(state_dir / CACHE), stall_s)
 
     def identity(self) -> Hashable:
-        """Return what two accesses share if they read the same with the same rights."""
+        """Return a key that is equal for accesses to one repository with the same credentials."""
         return self.repository, frozenset(self.secret.items()), self.cache
 
 
@@ -81,7 +81,7 @@ async def run(
 async def listing(start: Start, access: Access, having: str = "") -> list[layout.Saved]:
     """Return edgek's snapshots in the repository, oldest first.
 
-    Who only looks for the snapshot with the id `having` may get a recent list that has it."""
+    A caller that only needs the snapshot with the id `having` may get a cached list."""
     key = access.identity(), "snapshots"
     saved: list[layout.Saved] = recent.recall(key) or []
     if not any(each.id == having for each in saved):
@@ -144,5 +144,5 @@ def is_of_repository(error: EdgekError) -> bool:
 
 
 def is_full(error: EdgekError) -> bool:
-    """Return whether the repository has had no room."""
+    """Return whether the repository was full."""
     return error.facts.get("repository") == "Full"

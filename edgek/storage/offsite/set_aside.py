@@ -1,10 +1,10 @@
-"""Keeps a volume's state of one instant, so that restic can save it after the thaw.
+"""Captures a frozen volume's state, so that restic can save it after the containers run again.
 
-restic has already read the volume into a draft. At the instant, `record` lists the tree and copies
-the files that the draft may not match. `build` then makes a view of that listing, in which every
-other file is an empty placeholder with the right size and attributes. restic takes a placeholder's
-content from the draft, and `check` proves that it has. Nothing is read from the volume after the
-instant, so no later write can reach the snapshot.
+restic has already read the volume into a preliminary snapshot, the draft. In the freeze, `record`
+lists the tree and copies the files that the draft may not match. `build` then makes a view of that
+listing, in which every other file is an empty placeholder with the right size and attributes.
+restic takes a placeholder's content from the draft, and `check` proves that it has. Nothing is read
+from the volume after the freeze, so no later write can reach the snapshot.
 
 It runs in the worker, which has the volume at SCRATCH/data and a directory for all this at PLACE.
 """
@@ -90,35 +90,36 @@ class _Recorder:
             if not (is_known or is_parent):
                 self.differs = True
             if self._frozen_at is None:
-                self._keep_ahead(new, is_known)
+                self._save_live(new, is_known)
             elif is_parent:
-                self._keep_extras(new)
+                self._save_extras(new)
             elif not is_known:
-                self._keep_frozen(new, self._frozen_at)
+                self._save_frozen(new, self._frozen_at)
             self._count += 1
             yield new
 
-    def _keep_ahead(self, entry: Entry, is_known: bool) -> None:
-        """Keep a file that may change meanwhile. If it does, the next call keeps it again."""
+    def _save_live(self, entry: Entry, is_known: bool) -> None:
+        """Copy a file while the pods run. If it changes meanwhile, the next call copies it
+        again."""
         self._has_device |= stat.S_ISCHR(entry.mode) or stat.S_ISBLK(entry.mode)
         try:
-            self._keep_extras(entry)
+            self._save_extras(entry)
             if stat.S_ISREG(entry.mode) and not is_known:
                 self._copy(entry)
         except OSError:
-            if _is_still(entry):
+            if _is_unchanged(entry):
                 raise
 
-    def _keep_frozen(self, entry: Entry, frozen_at: float) -> None:
-        """Keep a file that the draft lacks. Raises Failed if the freeze has not kept it still."""
-        self._keep_extras(entry)
+    def _save_frozen(self, entry: Entry, frozen_at: float) -> None:
+        """Copy a file that the draft lacks. Raises Failed if it has changed during the freeze."""
+        self._save_extras(entry)
         if stat.S_ISREG(entry.mode):
             self._copy(entry)
-        if frozen_at <= entry.ctime_ns / 1e9 <= time.time() or not _is_still(entry):
+        if frozen_at <= entry.ctime_ns / 1e9 <= time.time() or not _is_unchanged(entry):
             raise Failed(f"{os.fsdecode(entry.path)!r} has changed during the freeze", "")
 
-    def _keep_extras(self, entry: Entry) -> None:
-        """Note a file's extended attributes, and a symlink's target."""
+    def _save_extras(self, entry: Entry) -> None:
+        """Record a file's extended attributes, and a symlink's target."""
         target = os.readlink(entry.path) if stat.S_ISLNK(entry.mode) else b""
         extended = attributes.extended(entry.path)
         if target or extended:
@@ -128,7 +129,7 @@ class _Recorder:
 
     def _copy(self, entry: Entry) -> None:
         """Make or renew the copy of a regular file."""
-        path = _copy_of(entry)
+        path = _copy_path(entry)
         if self.copies.pop(path, None) != entry[1:8] or entry.unstable:
             with ExitStack() as stack:
                 source = os.open(entry.path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
@@ -141,7 +142,7 @@ class _Recorder:
                 except OSError:
                     self._require_room(entry.used - os.fstat(target).st_blocks * 512)
                     _write_differences(source, target, entry.size)
-        if not entry.unstable and _is_still(entry):
+        if not entry.unstable and _is_unchanged(entry):
             self.copies[path] = entry[1:8]
 
     def _require_room(self, size_bytes: int) -> None:
@@ -163,13 +164,13 @@ class _Recorder:
             raise Failed("its disk keeps no nanoseconds", "")
 
 
-def _is_still(entry: Entry) -> bool:
+def _is_unchanged(entry: Entry) -> bool:
     """Return whether the file is as it was listed."""
     status = listing.lstat(entry.path)
     return status is not None and entry.is_same_version(listing.entry(entry.path, status))
 
 
-def _copy_of(entry: Entry) -> str:
+def _copy_path(entry: Entry) -> str:
     """Return the path of a file's copy, which is the same for all names of a hard link."""
     key = repr(entry[1:8]).encode() if entry.linked else entry.path
     return f"{_FILES}/{hashlib.blake2b(key, digest_size=16).hexdigest()}"
@@ -202,7 +203,7 @@ def build() -> set[str]:
     must read, in the form that `check` takes."""
     _, extras = marshal.loads(_STATE.read_bytes())
     changed = [new for old, new in _pairs() if not is_drafted(old, new)]
-    copied = {_copy_of(entry) for entry in changed if stat.S_ISREG(entry.mode)}
+    copied = {_copy_path(entry) for entry in changed if stat.S_ISREG(entry.mode)}
     paths = {entry.path for entry in changed}
     directories = []
     for entry in listing.read(LISTED):
@@ -220,7 +221,7 @@ def build() -> set[str]:
         elif not (entry.linked or entry.path in paths):
             _make_placeholder(entry.path, entry.size)
         else:
-            copy = _copy_of(entry)
+            copy = _copy_path(entry)
             if copy in copied:  # restic would skip it if it had the draft's size and time.
                 entry = entry._replace(mtime_ns=entry.mtime_ns + 1)
             else:
@@ -241,7 +242,7 @@ def _pairs() -> Iterator[tuple[Entry | None, Entry]]:
 
 
 def _make_placeholder(path: bytes | str, size: int) -> None:
-    """Create a file that is one hole."""
+    """Create a sparse file without any data."""
     file = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     try:
         os.ftruncate(file, size)

@@ -20,7 +20,7 @@ class Size(NamedTuple):
 
 
 def recorded(saved: Saved) -> Size | None:
-    """Return None for a snapshot of a release up to 2026.12.4."""
+    """Return the size in a snapshot's tag, or None for one of a release up to 2026.12.4."""
     return parse(saved.get("size"))
 
 
@@ -31,7 +31,7 @@ def parse(text: str) -> Size | None:
 
 
 class Tally:
-    """Adds up a listing. A file with several names counts once."""
+    """Adds up the sizes in a listing. A file with several hard links counts once."""
 
     def __init__(self, entries: Iterable[Entry] = ()) -> None:
         self.has_files = False  # It has anything but directories.

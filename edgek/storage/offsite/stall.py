@@ -1,4 +1,4 @@
-"""Tells whether a restic process still gets anywhere, from the kernel's counters for it.
+"""Tells whether a restic process still makes progress, from the kernel's counters for it.
 
 restic reports no progress for most commands, and waits for ever on a server whose disk hangs. But
 whatever it uploads, downloads or compares, it reads first. So a transfer of any size or speed is
@@ -54,13 +54,13 @@ class Detector:
         return now - max(self._progress_at, self._paused_until) >= self._limit_s
 
     def excuse(self, counters: Counters, now: float) -> None:
-        """Start the limit anew."""
+        """Restart the timeout, as after progress."""
         self._last = counters
         self._progress_at = now
 
 
 def counters_of(pid: int) -> Counters | None:
-    """Return None if the process has ended, or the kernel does not count its reads."""
+    """Return a process's counters, or None if it has ended or its reads are not counted."""
     try:
         io = dict(line.split(": ") for line in Path(f"/proc/{pid}/io").read_text().splitlines())
         fields = _stat_fields(pid)

@@ -39,7 +39,7 @@ def snapshots(program: Restic, repository: str, ids: Sequence[str]) -> None:
 
 
 def _names(program: Restic, ids: Sequence[str]) -> list[str]:
-    """Return the files of those snapshots that exist. An id that several share names none."""
+    """Return the file names of those snapshots that exist. An ambiguous id matches none."""
     every = program.run("list", "snapshots", "--no-lock").decode().split()
     matches = ([name for name in every if name.startswith(id_)] for id_ in ids)
     return [names[0] for names in matches if len(names) == 1]

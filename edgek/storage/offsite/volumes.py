@@ -1,8 +1,8 @@
 """Saves some volumes of this node as snapshots of one instant. All failures are EdgekErrors.
 
 restic first reads each volume into a draft while its pods run. A draft is the result if its volume
-stays unchanged. Otherwise the containers are frozen once, and each volume is kept in the first of
-these ways that is possible for it:
+stays unchanged. Otherwise the containers are frozen once, and each volume is captured in the first
+of these ways that is possible for it:
 
     ASIDE    it is listed, and its changed files are set aside (`set_aside.py`)
     COPY     a temporary copy gets its last pass; only if restic would be too slow for a freeze
@@ -64,7 +64,7 @@ Work = Callable[..., Awaitable[Any]]
 
 
 class _NotSetAside(Exception):
-    """These parts could not be kept or saved in that way."""
+    """These parts could not be captured or saved by setting their files aside."""
 
     def __init__(self, parts: Sequence[Part], error: EdgekError) -> None:
         super().__init__(error.message)
@@ -72,7 +72,7 @@ class _NotSetAside(Exception):
 
 
 class Sender:
-    """Saves the parts once. `check` raises if their data is not worth saving at present."""
+    """Saves the parts once. `check` raises if their data must not be saved at present."""
 
     def __init__(
         self,
@@ -109,7 +109,7 @@ class Sender:
                     part.way = DIRECT
 
     async def _attempt(self, stack: AsyncExitStack, keeps_drafts: bool) -> None:
-        """Make the drafts, keep one instant, and save it. Raises _NotSetAside."""
+        """Make the drafts, capture one instant, and save it. Raises _NotSetAside."""
         for part in self._parts:
             with _blaming(part):
                 await self._open(part, stack)
@@ -121,11 +121,11 @@ class Sender:
             if part.way == COPY:
                 await stack.enter_async_context(self._local.snapshots.temporary(part.copy_name()))
         transfers = [partial(self._copy, part) for part in self._by_way(COPY)]
-        if await together.copy(transfers, self._keep_instant):
+        if await together.copy(transfers, self._capture_all):
             await self._save_instant()
 
     def _by_way(self, way: str) -> list[Part]:
-        """Return the parts that are kept in this way."""
+        """Return the parts that are captured in this way."""
         return [part for part in self._parts if part.way == way]
 
     async def _open(self, part: Part, stack: AsyncExitStack) -> None:
@@ -167,7 +167,7 @@ class Sender:
         return result
 
     async def _choose_way(self, part: Part, keeps_drafts: bool) -> str:
-        """Return the way in which the part is kept at the instant."""
+        """Return how the part is captured during the freeze: ASIDE, COPY or DIRECT."""
         if part.aside and (keeps_drafts or part.is_slow):
             return ASIDE
         return COPY if part.is_slow and await self._has_room_for_copy(part) else DIRECT
@@ -192,9 +192,9 @@ class Sender:
             if not copy.atomic:
                 raise _written_outside()
 
-    async def _keep_instant(self, last_passes: together.LastPasses) -> bool:
-        """Freeze the containers, and keep each part as it is then. Return False if no freeze is
-        needed, because the drafts are of one instant. Raises _NotSetAside."""
+    async def _capture_all(self, last_passes: together.LastPasses) -> bool:
+        """Freeze the containers, and capture each part. Return False if no freeze is needed,
+        because the drafts are of one instant. Raises _NotSetAside."""
         await self._record_ahead()
         if all(part.way == ASIDE and not part.differs for part in self._parts):
             self._check()  # Each volume was as in its draft when the last draft was begun.
@@ -205,7 +205,9 @@ class Sender:
                 self._instant = time.time()
                 self._unfinished = [part for part in self._by_way(ASIDE) if part.differs]
                 last_passes.begin()
-                await self._for_all([*self._by_way(ASIDE), *self._by_way(DIRECT)], self._keep)
+                await self._concurrently(
+                    [*self._by_way(ASIDE), *self._by_way(DIRECT)], self._capture
+                )
                 await last_passes.run()
                 self._check()
         except Unavailable as error:
@@ -227,8 +229,8 @@ class Sender:
             if trio.current_time() - began < STALE_S or not is_changing:
                 return
 
-    async def _keep(self, part: Part) -> None:
-        """Set a frozen volume aside, or have restic read it."""
+    async def _capture(self, part: Part) -> None:
+        """Set a frozen volume's changed files aside, or have restic read it."""
         if part.way == ASIDE:
             await self._record(part, self._instant)
             self._unfinished = [other for other in self._unfinished if other is not part]
@@ -254,8 +256,10 @@ class Sender:
         for part, result in results:  # Another attempt would have needed the drafts.
             part.snapshot = str(result["snapshot"])
 
-    async def _for_all(self, parts: Sequence[Part], do: Callable[[Part], Awaitable[None]]) -> None:
-        """Do something for these parts at the same time."""
+    async def _concurrently(
+        self, parts: Sequence[Part], do: Callable[[Part], Awaitable[None]]
+    ) -> None:
+        """Call `do` for each of these parts concurrently."""
         slots = trio.CapacityLimiter(WORKERS_MAX)
 
         async def limited(part: Part) -> None:
@@ -280,7 +284,7 @@ class Sender:
 
 @contextmanager
 def _blaming(part: Part) -> Iterator[None]:
-    """Name the part's volume in the facts of the block's error, as the others may be in order."""
+    """Name the part's volume in the facts of the block's error, as the others may be fine."""
     try:
         yield
     except EdgekError as error:
@@ -290,8 +294,8 @@ def _blaming(part: Part) -> Iterator[None]:
 
 @contextmanager
 def _setting_aside(part: Part) -> Iterator[None]:
-    """Turn the block's failure into _NotSetAside, unless it is the repository's. restic would only
-    meet that again, and perhaps while the containers are frozen."""
+    """Turn the block's failure into _NotSetAside, unless the repository caused it. That would only
+    happen again, and perhaps while the containers are frozen."""
     try:
         yield
     except Unavailable as error:
@@ -301,7 +305,7 @@ def _setting_aside(part: Part) -> Iterator[None]:
 
 
 def _written_outside() -> Unavailable:
-    """Return the error for a volume that the freeze has not kept still."""
+    """Return the error for a volume that has changed during the freeze."""
     return Unavailable(
         "its files changed while its containers were frozen",
         hint="stop whatever writes to it outside of its pods",

@@ -285,7 +285,7 @@ def _save(
 
 
 def _show(done_bytes: int, total_bytes: int) -> None:
-    """Tell the agent how far restic is."""
+    """Report restic's progress to the agent."""
     print(json.dumps({"done_bytes": done_bytes, "total_bytes": total_bytes}), flush=True)
 
 

@@ -86,8 +86,8 @@ async def node_volumes(context: Context) -> NodeVolumes:
 async def gather(
     context: Context, own: Ask, others: Others, late: str = "it did not answer", older: str = ""
 ) -> tuple[Items, Items]:
-    """Return the items of all nodes, and the nodes that are silent. `late` is the reason for a node
-    that does not answer in time, and `older` for one that lacks the route."""
+    """Return the items of all nodes, and the nodes that gave no answer. `late` is the reason for a
+    node that does not answer in time, and `older` for one that lacks the route."""
     asks = {context.config.node_name: own, **others}
     away = context.cache.snapshot.presence.away
     silent = {node: "it is unreachable" if node in away else late for node in asks}
@@ -113,7 +113,7 @@ async def gather(
 
 @contextmanager
 def _move_on_when_silent() -> Iterator[None]:
-    """Give up the block after ANSWER_S in which it has reported no work, such as measuring."""
+    """Cancel the block after ANSWER_S in which it has reported no work, such as measuring."""
 
     def renew() -> None:
         limit.deadline = math.inf if steps else trio.current_time() + ANSWER_S

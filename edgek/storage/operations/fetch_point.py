@@ -35,7 +35,7 @@ ReadReplica = Callable[[str, Send], Awaitable[None]]  # It writes a tar archive 
 
 @frozen
 class Fetch:
-    """This node's share of a point."""
+    """This node's part of fetching a point."""
 
     context: Context
     local: NodeVolumes

@@ -123,7 +123,7 @@ class Import:
         return {"node": self.context.config.node_name, "sizeBytes": size_bytes, **old}
 
     async def _update(self, volume: PersistentVolume, archive: Source) -> Document:
-        """Bring a first copy in the claim up to date, in place. A failure leaves a mixture."""
+        """Update an earlier import in the claim in place. A failure leaves old and new mixed."""
         with self.volumes.writing(volume):
             root = await lookup.root_of(self.context, volume, "upload")
             usable = await room.require(

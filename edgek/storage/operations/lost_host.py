@@ -1,4 +1,4 @@
-"""Gives a project's lost claims the volumes of a backup, on this node and in one commit.
+"""Replaces a project's lost volumes with those of a backup, on this node and in one commit.
 
 The files are staged first, so an interrupted fetch resumes. A crash between their placing and the
 commit leaves only orphaned directories.
@@ -35,7 +35,7 @@ from edgek.storage.replicas.failover import EPOCHS_AHEAD
 
 
 def may_be_running(other: OtherPoint, snapshot: Snapshot) -> list[Member]:
-    """Return the project's unreachable hosts of which nobody has said that they are off."""
+    """Return the project's unreachable hosts that have not been declared off."""
     nodes = fetched_points.lost_nodes(other, snapshot)
     away = (
         n for n in nodes if n in snapshot.presence.away and not replicas.is_removed(n, snapshot)
@@ -77,7 +77,7 @@ def claims_of(other: OtherPoint, node: str, snapshot: Snapshot) -> list[Persiste
 
 
 def lacks_only_home(other: OtherPoint, node: str, snapshot: Snapshot) -> bool:
-    """Return whether `run` has put the point on this node, and the project has not moved there."""
+    """Return whether `run` has restored the point here, but the project has yet to move here."""
     project = other.project
     claims = snapshot.list(PersistentVolumeClaim, project)
     since = int(_lost_since(other))
@@ -93,7 +93,7 @@ def _lost_since(other: OtherPoint) -> float:
 
 
 async def run(fetch: Fetch, contents: Contents, home: str) -> None:
-    """Fetch the point, switch the claims, and note that their hosts are off. Raises EdgekError.
+    """Fetch the point, switch the claims, and mark their hosts as off. Raises EdgekError.
 
     `home` is the project's future folder, on whose disk the data of its folders is put."""
     context = fetch.context

@@ -84,7 +84,7 @@ def test_a_prefix_that_no_folder_has_is_refused():
 def test_the_grant_that_this_node_lacks_is_named():
     def needed(*docs, own=(), denied=(), **moves):
         plan, _ = restore(*static_claim(), *docs, **moves)
-        return folders.grants(plan.targets, Folders(own), denied)
+        return folders.grant_commands(plan.targets, Folders(own), denied)
 
     assert needed(old_node()) == [GRANT.format("/srv/app")]
     assert needed(old_node(), **{"/srv/app": "/opt/a b"}) == [GRANT.format("'/opt/a b'")]
@@ -173,7 +173,7 @@ async def over_folder(docs, *left, node="old", is_filled=True, moves=()):
     index = Index()
     for doc in left:
         index.put(structure_lenient(doc))
-    docs, said = await released.keep(
+    docs, said = await released.reuse_folders(
         docs, index, has_files, namespace="default", node=node, moves=dict(moves)
     )
     plan, made = restore(*docs)

@@ -163,12 +163,7 @@ class Leader:
             if edited := waiting_edits.apply_early(plan, attempt, snapshot, is_stuck=needs_person):
                 return self._begin(edited)
         is_stuck = group.phase == STOPPING and any(wait.remedy for wait in self.waits)
-        if (
-            plan is None
-            or group.phase == WAITING
-            or is_stuck
-            or _comparison_key(plan) != _comparison_key(attempt)
-        ):
+        if plan is None or group.phase == WAITING or is_stuck or _key(plan) != _key(attempt):
             return self._begin(plan)
         if group.phase == STOPPING:
             problems = (groups.problem_of(v, group) for v in attempt.volumes(snapshot).values())
@@ -289,7 +284,7 @@ class Leader:
                 return self._end(PASSED)
         if not (may_rewind or withdrawn) and _has_other_images(asked, attempt):
             return Result(self._end(PASSED).writes)  # They get a point with what was written since.
-        if _comparison_key(asked) != _comparison_key(attempt) and not (withdrawn and group.claims):
+        if _key(asked) != _key(attempt) and not (withdrawn and group.claims):
             more = (part.uid for part in asked.changed() if part.workload.desired())
             self.group = evolve(group, judged=tuple(dict.fromkeys((*group.judged, *more))))
             if group.purpose:
@@ -495,7 +490,7 @@ class Leader:
         return self.group.fault
 
 
-def _comparison_key(attempt: Attempt) -> object:
+def _key(attempt: Attempt) -> object:
     """Return the claims and revisions of an attempt, to compare it with another attempt."""
     revisions = [(part.uid, part.revision, bool(part.fault)) for part in attempt.parts]
     return attempt.group.purpose, attempt.group.claims, revisions
