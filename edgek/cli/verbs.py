@@ -32,7 +32,7 @@ SECTIONS = {
         "patch": ("objects.patch:patch", "Change fields of an object"),
         "replace": ("manifests.replace:replace", "Replace existing objects with manifests"),
         "set": (
-            "containers.settings:set_",
+            "objects.settings:set_",
             "Change the image, variables or resources of containers",
         ),
         "label": ("objects.label:label", "Set, change or remove labels"),
@@ -61,7 +61,7 @@ SECTIONS = {
         "dismiss": ("inspect.dismiss:dismiss", "Say that you have fixed an oscillation"),
         "conflicts": ("inspect.conflicts:conflicts", "List or restore conflicting writes"),
         "wait": ("inspect.wait:wait", "Wait for a condition, a deletion, or until settled"),
-        "events": ("inspect.events:events", "List recent events"),
+        "events": ("objects.events:events", "List recent events"),
         "logs": ("containers.logs:logs", "Print the logs of containers"),
         "top": ("inspect.top:top", "Show the CPU and memory use of nodes or pods"),
         "exec": ("containers.exec:exec_", "Run a program in a container"),
