@@ -152,7 +152,7 @@ def follow_request(
 
     `hint` tells a person who stops waiting how to go on."""
     read = partial(request_progress, client, project, request)
-    state = following.follow(read, partial(_pending, project), console, hint, deadline)
+    state = following.follow(read, lambda state: _pending(project, state), console, hint, deadline)
     if state["outcome"] != "Done":
         raise Failure(f"nothing was changed: {state['problem']}", state["remedy"])
     return state

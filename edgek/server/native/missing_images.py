@@ -12,8 +12,8 @@ import orjson
 import trio
 from attrs import evolve
 
+from edgek.api.answers.projects import MissingImage, RewindPlan
 from edgek.api.core import Node, Secret
-from edgek.api.document import Doc
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.restorepoint import ImageVersion, RestorePoint
 from edgek.api.meta import ObjectKey, ObjectMeta
@@ -47,7 +47,9 @@ class _Need(NamedTuple):
     is_running: bool  # The restore would stop a container of the service.
 
 
-async def added_to(plan: Doc, context: Context, project: Project, point: RestorePoint) -> Doc:
+async def added_to(
+    plan: RewindPlan, context: Context, project: Project, point: RestorePoint
+) -> RewindPlan:
     """Return the plan with `missingImages`, and with a note on each."""
     problems = dict[int, str]()
 
@@ -65,7 +67,7 @@ async def added_to(plan: Doc, context: Context, project: Project, point: Restore
         f"of that time, and {why}"
         for need, why in missing
     )
-    items = [
+    items: list[MissingImage] = [
         {
             "workload": f"{need.workload.kind.lower()}/{need.workload.name}",
             "image": need.image.image,

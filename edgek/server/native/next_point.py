@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import partial
 
-from edgek.api.document import Document
+from edgek.api.answers.projects import NextPoint
 from edgek.api.meta import Object, ObjectKey
 from edgek.controllers.access import powers
 from edgek.controllers.access.authorizer import Access
@@ -42,7 +42,7 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
     return Reply.json(next_point.describe(project, context.cache.snapshot, changed))
 
 
-def of_apply(context: Context, objects: Sequence[Object]) -> list[Document]:
+def of_apply(context: Context, objects: Sequence[Object]) -> list[NextPoint]:
     """Describe the points that an apply would lead to, as far as the client may see them."""
     points = next_point.of_apply(objects, context.cache.snapshot)
     return [point for point in points if _may_see(context, point["project"])]

@@ -13,8 +13,8 @@ import secrets
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
+from edgek.api.answers import moves as answers
 from edgek.api.core import Node
-from edgek.api.document import Doc
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.restorepoint import RestorePoint
@@ -55,13 +55,13 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
         return Reply.json(_state(plan, snapshot, context.now()))
     await await_sizes(context, [part.volume for part in plan.moving()])
 
-    async def plan_and_start() -> Doc:
+    async def plan_and_start() -> answers.MovePlan:
         return await _start(context, move_plan.of(project, node, path, snapshot), request)
 
     return Reply.json(await with_retries(context, plan_and_start))
 
 
-async def _start(context: Context, plan: Plan, request: Request) -> Doc:
+async def _start(context: Context, plan: Plan, request: Request) -> answers.MovePlan:
     """Ask for the move, unless it is under way or done. Raises Conflict."""
     snapshot = context.cache.snapshot
     if snapshot.presence.behind:
@@ -82,7 +82,7 @@ async def _start(context: Context, plan: Plan, request: Request) -> Doc:
         asked = plan.as_move(secrets.token_hex(4), context.now(), limit)
         volumes = [part.volume for part in plan.moving()]
         await _commit(context, move.request(asked, volumes) or plan.following(snapshot))
-    return {**answer, "state": "New"}
+    return answer
 
 
 def _require_same_place(plan: Plan, volume: PersistentVolume) -> None:
@@ -96,7 +96,7 @@ def _require_same_place(plan: Plan, volume: PersistentVolume) -> None:
         raise Conflict(f"{plan.project} is being moved to {place}", hint=f"wait for that{cancel}")
 
 
-async def _cancel(context: Context, project: str, request: Request) -> Doc:
+async def _cancel(context: Context, project: str, request: Request) -> answers.Destination:
     snapshot = context.cache.snapshot
     busy = move_plan.moving_volumes(project, snapshot)
     running = next(filter(None, map(move.move_of, busy)), None)
@@ -114,7 +114,7 @@ async def _commit(context: Context, writes: Sequence[Write]) -> None:
         await context.cache.wait_revision(context.store.revision())
 
 
-def _described(plan: Plan, snapshot: Snapshot) -> Doc:
+def _described(plan: Plan, snapshot: Snapshot) -> answers.MovePlan:
     change = plan.change
     leaving = plan.leaving()
     points = snapshot.list(RestorePoint, plan.project)
@@ -135,11 +135,11 @@ def _described(plan: Plan, snapshot: Snapshot) -> Doc:
         "staying": list(_staying(plan, snapshot)),
         "pointsLeft": [point.key.name for point in elsewhere] if leaving else [],
         "hasReplicas": any(replicas.replicas_of(key, snapshot) for key in keys),
+        "state": "New",
     }
 
 
-def _claim_item(part: Part, plan: Plan, snapshot: Snapshot) -> Doc:
-    """`folder` is where the data goes, and `oldFolder` the stale one that it leaves."""
+def _claim_item(part: Part, plan: Plan, snapshot: Snapshot) -> answers.MovedClaim:
     volume = part.volume
     folder = plan.change.relocated(part.claim.folder())
     known = [v for v in claims.every_volume_of(part.claim, snapshot) if v.is_folder()]
@@ -155,7 +155,7 @@ def _claim_item(part: Part, plan: Plan, snapshot: Snapshot) -> Doc:
     }
 
 
-def _staying(plan: Plan, snapshot: Snapshot) -> Iterator[Doc]:
+def _staying(plan: Plan, snapshot: Snapshot) -> Iterator[answers.StayingPlace]:
     """Yield the places that cannot follow, each with the workloads that use it."""
     workloads = Project(plan.project, snapshot).workloads()
     for part in plan.parts:
@@ -175,12 +175,15 @@ def _staying(plan: Plan, snapshot: Snapshot) -> Iterator[Doc]:
             by_path.setdefault(path, []).append(workload.key.name)
     for path, users in sorted(by_path.items()):
         if is_device(path) or not places.is_system(path):
-            kind = "device" if is_device(path) else "path"
-            new = plan.change.relocated(path)
-            yield {"kind": kind, "name": path, "newPath": new, "workloads": users}
+            yield {
+                "kind": "device" if is_device(path) else "path",
+                "name": path,
+                "newPath": plan.change.relocated(path),
+                "workloads": users,
+            }
 
 
-def _old_folders(plan: Plan, snapshot: Snapshot) -> Iterator[Doc]:
+def _old_folders(plan: Plan, snapshot: Snapshot) -> Iterator[answers.OldFolder]:
     """Yield the stale folders that are still there, each with its grant if nothing needs that.
 
     One that has writes which the claim lacks, or may have them, is not offered for removal."""
@@ -212,8 +215,7 @@ def _is_used(top: Path, node: str, snapshot: Snapshot) -> bool:
     return any(Path(path).is_relative_to(top) for path in paths)
 
 
-def _state(plan: Plan, snapshot: Snapshot, now: float) -> Doc:
-    """`progress` is "" when no move is under way, and `failure` is that of the last one."""
+def _state(plan: Plan, snapshot: Snapshot, now: float) -> answers.MoveProgress:
     states = [
         move.state(volume, snapshot) for volume in move_plan.moving_volumes(plan.project, snapshot)
     ]

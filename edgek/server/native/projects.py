@@ -28,10 +28,10 @@ import orjson
 import trio
 
 from edgek.api import levels
+from edgek.api.answers import projects as answers
 from edgek.api.apps import Deployment
 from edgek.api.cluster import Member
 from edgek.api.core import Namespace
-from edgek.api.document import Doc
 from edgek.api.kinds.job import Job
 from edgek.api.kinds.restorepoint import LEVEL, ProjectHistory, RestorePoint
 from edgek.api.meta import ObjectKey
@@ -67,15 +67,14 @@ STARTS_QUIET_S = 0.5  # It has a line this often, because time alone can end a w
 
 async def serve(context: Context, route: Route, request: Request) -> Answer:
     await caught_up(context)
+    answer: object
     match request.method, *route.rest:
         case ("GET",):
-            answer = _list(context)
+            answer = {"items": _list(context)}
         case ("GET", name, "history"):
             answer = await _points(context, name, request.query.get("stores"))
         case ("GET", name, "readiness"):
-            project = _project(context, name)
-            unready = list(reports.unready(project, context.now()))
-            answer = {**reports.activity(project), "unready": unready}
+            answer = reports.readiness(_project(context, name), context.now())
         case ("GET", name, "activity"):
             answer = reports.activity(_project(context, name))
         case ("POST", name, "snapshot"):
@@ -113,7 +112,7 @@ async def _serve_data(context: Context, project: Project, route: Route, request:
     return await other_points.serve_member(context, project.name, route.rest[1:], request)
 
 
-async def _points(context: Context, name: str, stores: str) -> Doc:
+async def _points(context: Context, name: str, stores: str) -> answers.History:
     """Return a project's history. With `stores`, add its points in replicas, or in all stores."""
     project = _project(context, name, may_be_deleted=stores == "all")
     if not stores:
@@ -146,16 +145,16 @@ async def _send_starts(context: Context, project: str, send: Send) -> None:
                 await changes.wait()
 
 
-def _list(context: Context) -> Doc:
+def _list(context: Context) -> list[answers.ListedProject]:
     """Return the visible projects. Only an administrator gets the folders of their last applies."""
-    items = []
+    items = list[answers.ListedProject]()
     for name in reports.names(context.cache.snapshot):
         if all(context.may("list", ObjectKey(kind, name, "")) for kind in _SHOWN_KINDS):
             project = Project(name, context.cache.snapshot)
             record = project.own_files() if is_administrator(context) else None
             folder = record.folder if record and record.by_administrator else ""
             items.append({**reports.overview(project, context.now()), "folder": folder})
-    return {"items": items}
+    return items
 
 
 def _project(context: Context, name: str, *, may_be_deleted: bool = False) -> Project:
@@ -169,7 +168,7 @@ def _project(context: Context, name: str, *, may_be_deleted: bool = False) -> Pr
     return Project(name, snapshot)
 
 
-async def _snapshot(context: Context, project: Project, request: Request) -> Doc:
+async def _snapshot(context: Context, project: Project, request: Request) -> answers.SnapshotPlan:
     project_rights.require_snapshot(project.name, context.rights)
     _require_usable(context, project)
     plan = reports.snapshot_plan(project)
@@ -240,7 +239,7 @@ async def _restore_other(context: Context, project: Project, request: Request) -
     if request_id or dry_run(request):
         return Reply.json({**answer, "request": request_id})
 
-    async def fetch_and_ask() -> Doc:
+    async def fetch_and_ask() -> answers.RewindPlan:
         await _history(context, project)
         await other_points.fetch(context, other, point)
         await _commit(context, fetched_points.create_point(point, contents, snapshot))
@@ -253,8 +252,8 @@ async def _restore_other(context: Context, project: Project, request: Request) -
 
 
 async def _with_missing_images(
-    plan: Doc, context: Context, project: Project, point: RestorePoint
-) -> Doc:
+    plan: answers.RewindPlan, context: Context, project: Project, point: RestorePoint
+) -> answers.RewindPlan:
     from edgek.server.native import missing_images
 
     return await missing_images.added_to(plan, context, project, point)
@@ -290,7 +289,7 @@ async def _ask_restore(
     return request_id
 
 
-async def _cancel(context: Context, project: Project, request: Request) -> Doc:
+async def _cancel(context: Context, project: Project, request: Request) -> answers.CancelledRestore:
     project_rights.require_snapshot(project.name, context.rights)
     under_way = reports.open_request(project, group_record.RESTORE)
     if under_way is None:
@@ -304,7 +303,7 @@ async def _cancel(context: Context, project: Project, request: Request) -> Doc:
     return {"project": project.name, "request": under_way.id}
 
 
-def _request_state(context: Context, project: Project, request_id: str) -> Doc:
+def _request_state(context: Context, project: Project, request_id: str) -> answers.RequestProgress:
     progress = point_requests.state_of(project.name, request_id, project.snapshot)
     if progress is None:
         hint = f"`edgek project history {project.name}` shows what was done"

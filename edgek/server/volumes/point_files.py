@@ -19,6 +19,7 @@ from pathlib import Path, PurePosixPath
 import trio
 
 from edgek.api import advice
+from edgek.api.answers.projects import PointClaim, PointContents
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.persistentvolume import ONLY
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
@@ -53,7 +54,7 @@ from edgek.util.nursery import tasks
 Prepare = Callable[[], AbstractAsyncContextManager[list[str]]]  # It yields a command line.
 
 
-async def describe(context: Context, project: Project, name: str) -> Document:
+async def describe(context: Context, project: Project, name: str) -> PointContents:
     """Say where a point's claims were and are, and give an administrator the project's files."""
     point = await _find(context, project, name)
     if isinstance(point, RestorePoint):
@@ -75,7 +76,7 @@ async def describe(context: Context, project: Project, name: str) -> Document:
         "takenAt": epoch_to_wire(taken_at),
         "isHome": context.config.node_name in nodes or not nodes,
         "claims": [
-            {**_claim_item(project, claim, objects), "time": times.get(claim)}
+            _claim_item(project, claim, objects, times.get(claim))
             for claim in sorted(names | times.keys())
         ],
         "folder": present.folder if is_trusted and present and present.by_administrator else "",
@@ -83,7 +84,7 @@ async def describe(context: Context, project: Project, name: str) -> Document:
     }
 
 
-def _claim_item(project: Project, name: str, then: Snapshot) -> Document:
+def _claim_item(project: Project, name: str, then: Snapshot, time: int | None) -> PointClaim:
     """Describe a claim with its folders, of which the present one is first."""
     claims = (
         each.get(PersistentVolumeClaim, project.name, name) for each in (project.snapshot, then)
@@ -96,6 +97,7 @@ def _claim_item(project: Project, name: str, then: Snapshot) -> Document:
         "only": known[0].metadata.annotations.get(ONLY, "") if known else "",
         "node": volume.node() if volume else "",
         "place": volume.path() if volume and volume.is_folder() else "",
+        "time": time,
     }
 
 

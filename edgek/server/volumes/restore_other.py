@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from edgek.api.document import Doc
+from edgek.api.answers.projects import BringBackPlan, NeedsHome, RewindPlan
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import RestorePoint
 from edgek.cluster.cache.snapshot import Snapshot
@@ -44,17 +44,17 @@ def is_deleted(other: OtherPoint, snapshot: Snapshot) -> bool:
 
 def fetch_plan(
     project: Project, other: OtherPoint, point: RestorePoint, plan: restore_plan.Plan
-) -> Doc:
+) -> RewindPlan:
     """Say what the restore would rewind, once the point has been fetched as `point`."""
     answer = reports.described_plan(project, point, plan)
     local = answer["point"]
-    item = {**reports.other_item(other, project.snapshot), "versions": local["versions"]}
+    item = reports.other_item(other, project.snapshot)
+    item.update({"versions": local["versions"], "lacks": local["lacks"]})
     nodes = [] if project.snapshot.find(point.key) else list(filter(None, local["nodes"]))
     notes = answer["notes"]
     if any(not claim.uid for claim in point.spec.claims):
         notes.append("to get a deleted claim back too, apply the project first, and repeat this")
-    fetch = {"nodes": nodes, "point": point.key.name}
-    return {**answer, "point": {**item, "lacks": local["lacks"]}, "fetch": fetch}
+    return {**answer, "point": item, "fetch": {"nodes": nodes, "point": point.key.name}}
 
 
 def only_home(context: Context, other: OtherPoint, request: Request) -> Answer | None:
@@ -67,7 +67,7 @@ def only_home(context: Context, other: OtherPoint, request: Request) -> Answer |
     if not dry_run(request):
         hint = f"run: edgek project move {other.project} {node}"
         raise Conflict(f"{other.project} is back already, but has no home yet", hint=hint)
-    return Reply.json({"project": other.project, "needsHomeOn": node})
+    return Reply.json(NeedsHome(project=other.project, needsHomeOn=node))
 
 
 async def bring_back(
@@ -86,7 +86,7 @@ async def bring_back(
             hint="make sure that it is switched off, then repeat this with --force",
         )
 
-    async def work() -> Doc:
+    async def work() -> BringBackPlan:
         await lost_host.run(
             await stores.own_share(context, other), contents, request.query.get("path")
         )
@@ -97,7 +97,7 @@ async def bring_back(
 
 def _bring_back_plan(
     context: Context, project: Project, other: OtherPoint, contents: Contents
-) -> Doc:
+) -> BringBackPlan:
     """Say how the project would come back on this node. Raises Conflict if it cannot."""
     snapshot = project.snapshot
     lost = fetched_points.lost_nodes(other, snapshot)

@@ -6,8 +6,8 @@ from collections.abc import Iterator, Sequence
 from typing import cast
 
 from edgek.api import levels
+from edgek.api.answers.projects import Lack, NextPoint
 from edgek.api.cluster import Member
-from edgek.api.document import Document
 from edgek.api.kinds.job import Job
 from edgek.api.kinds.restorepoint import LEVEL, ImageVersion, RestorePoint
 from edgek.api.meta import Object, ObjectKey
@@ -31,7 +31,7 @@ class _Changed(AppliedSnapshot):
         return self._new.find(key) or super().find(key)
 
 
-def describe(project: str, snapshot: Snapshot, changed: Sequence[Object] = ()) -> Document:
+def describe(project: str, snapshot: Snapshot, changed: Sequence[Object] = ()) -> NextPoint:
     """Return the point's claims and unanswered lacks, as if the changed objects were stored."""
     after = cast("Snapshot", _Changed(snapshot, changed))
     covered = coverage.of(project, after)
@@ -45,7 +45,7 @@ def describe(project: str, snapshot: Snapshot, changed: Sequence[Object] = ()) -
     }
 
 
-def of_apply(objects: Sequence[Object], snapshot: Snapshot) -> Iterator[Document]:
+def of_apply(objects: Sequence[Object], snapshot: Snapshot) -> Iterator[NextPoint]:
     """Describe the point of each Compose project to which the objects bring a new version."""
     if levels.lacking(LEVEL, snapshot.list(Member)):
         return
@@ -80,7 +80,7 @@ def _known_images(project: str, snapshot: Snapshot) -> set[str]:
     return names | {image.image for image in images}
 
 
-def _lack(lack: coverage.Lack, snapshot: Snapshot) -> Document:
+def _lack(lack: coverage.Lack, snapshot: Snapshot) -> Lack:
     """Describe a place that the point lacks, with the way to cover it if there is one."""
     place = lack.place
     specs = contents.pod_specs_using(place, snapshot)

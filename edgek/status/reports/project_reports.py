@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
+from edgek.api.answers import projects as answers
 from edgek.api.core import Service
-from edgek.api.document import Doc
 from edgek.api.kinds import hostports
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.httproute import HTTPRoute
@@ -58,7 +58,7 @@ def names(snapshot: Snapshot) -> list[str]:
     return sorted(running | {obj.key.namespace for obj in kept})
 
 
-def overview(project: Project, now: float) -> Doc:
+def overview(project: Project, now: float) -> answers.Overview:
     """Return a project's line in `edgek project list`."""
     snapshot = project.snapshot
     workloads = project.workloads()
@@ -112,14 +112,14 @@ def _endpoint(address: str, port: int) -> str:
     return f"[{address}]:{port}" if ":" in address else f"{address}:{port}"
 
 
-def _newer_images(project: Project) -> Iterator[Doc]:
+def _newer_images(project: Project) -> Iterator[answers.WorkloadImage]:
     for workload in updatable(project.snapshot, project.name):
         for name, offer in offers.of(workload).items():
             image = ImageVersion(image=name, digests=(offer.digest,), version=offer.version)
             yield {"workload": _title(workload.key), **_image_item(image)}
 
 
-def activity(project: Project) -> Doc:
+def activity(project: Project) -> answers.Activity:
     """Say which hosts of the project's pods are unreachable, and what is replacing its data."""
     hosts = {pod.spec.node_name or "" for pod in project.snapshot.list(Pod, project.name)}
     wait = min(_data_changes(project), key=lambda wait: not wait.remedy, default=Wait("", ""))
@@ -129,6 +129,10 @@ def activity(project: Project) -> Doc:
         "awaited": wait.awaited,
         "remedy": wait.remedy,
     }
+
+
+def readiness(project: Project, now: float) -> answers.Readiness:
+    return {**activity(project), "unready": list(unready(project, now))}
 
 
 def _data_changes(project: Project) -> Iterator[Wait]:
@@ -168,7 +172,7 @@ def points_of(project: Project) -> list[RestorePoint]:
     ]
 
 
-def history_of(project: Project) -> Doc:
+def history_of(project: Project) -> answers.History:
     """Return the answer of `edgek project history`."""
     points = points_of(project)
     before_update = last_update.point_before(points, project.snapshot)
@@ -185,7 +189,7 @@ def history_of(project: Project) -> Doc:
     }
 
 
-def _point_item(point: RestorePoint, snapshot: Snapshot) -> Doc:
+def _point_item(point: RestorePoint, snapshot: Snapshot) -> answers.Point:
     spec = point.spec
     nodes = sorted({claim.node for claim in spec.claims})
     sub_folders = [f"{claim.name}/{path}" for claim in spec.claims for path in claim.left_out]
@@ -225,7 +229,7 @@ def _is_partial(point: RestorePoint, snapshot: Snapshot) -> bool:
     return not wanted.isdisjoint(point.spec.lacks)
 
 
-def other_item(other: OtherPoint, snapshot: Snapshot) -> Doc:
+def other_item(other: OtherPoint, snapshot: Snapshot) -> answers.Point:
     """Describe a point of a replica or a backup. Its versions are known only once it is read."""
     nodes = [other.id] if other.store == REPLICA else []
     away = [node for node in nodes if replicas.is_lost(node, snapshot)]
@@ -254,7 +258,7 @@ def other_item(other: OtherPoint, snapshot: Snapshot) -> Doc:
     }
 
 
-def snapshot_plan(project: Project) -> Doc:
+def snapshot_plan(project: Project) -> answers.SnapshotPlan:
     """Say what a point would have and lack if it were taken now."""
     covered = coverage.of(project.name, project.snapshot)
     sub_folders = [f"{claim.name}/{path}" for claim in covered.claims for path in claim.left_out]
@@ -265,7 +269,9 @@ def snapshot_plan(project: Project) -> Doc:
     }
 
 
-def described_plan(project: Project, point: RestorePoint, plan: restore_plan.Plan) -> Doc:
+def described_plan(
+    project: Project, point: RestorePoint, plan: restore_plan.Plan
+) -> answers.RewindPlan:
     """Say what a restore would rewind, and which request has already restored that point.
 
     The point may be one that is yet to be fetched."""
@@ -285,6 +291,7 @@ def described_plan(project: Project, point: RestorePoint, plan: restore_plan.Pla
         "replaces": _replaced_restore(project),
         "doneRequest": done.id if done else "",
         "doneUndoPoint": done.point if done else "",
+        "request": "",
     }
 
 
@@ -299,7 +306,7 @@ def _lacking_values(point: RestorePoint, snapshot: Snapshot) -> Iterator[str]:
             yield f"{_title(source)} is not in the point, so {_title(key)} may get later values"
 
 
-def _replaced_restore(project: Project) -> Doc | None:
+def _replaced_restore(project: Project) -> answers.StuckRestore | None:
     """Describe the stuck restore whose place a new one would take, if there is one."""
     stuck = project_attempts.stuck_rewind(project.name, project.snapshot)
     if stuck is None:
@@ -316,7 +323,9 @@ def _restore_in_force(point: RestorePoint, snapshot: Snapshot) -> PointRequest |
     return done[-1] if done and done[-1].target == point.key.name else None
 
 
-def _changes(point: RestorePoint, plan: restore_plan.Plan, snapshot: Snapshot) -> Iterator[Doc]:
+def _changes(
+    point: RestorePoint, plan: restore_plan.Plan, snapshot: Snapshot
+) -> Iterator[answers.Change]:
     """Yield the present and the earlier images of each workload that a restore changes."""
     present = versions.present(point.key.namespace, snapshot)
     for earlier in point.spec.workloads:
@@ -328,7 +337,7 @@ def _changes(point: RestorePoint, plan: restore_plan.Plan, snapshot: Snapshot) -
             yield change(key, present[key], earlier)
 
 
-def change(key: ObjectKey, present: WorkloadVersion, earlier: WorkloadVersion) -> Doc:
+def change(key: ObjectKey, present: WorkloadVersion, earlier: WorkloadVersion) -> answers.Change:
     """Describe how a restore changes a workload's images."""
     return {
         "workload": _title(key),
@@ -344,7 +353,7 @@ def open_request(project: Project, purpose: str) -> PointRequest | None:
     return next((request for request in requests if request.purpose == purpose), None)
 
 
-def request_item(project: Project, progress: RequestState, now: float) -> Doc:
+def request_item(project: Project, progress: RequestState, now: float) -> answers.RequestProgress:
     """Say how far a request is. After a restore, add what it spared and what is not ready yet."""
     request = progress.request
     is_restored = request.purpose == group_record.RESTORE and request.outcome == DONE
@@ -382,7 +391,7 @@ def _spared_notes(project: Project, target: str) -> Iterator[str]:
             yield volume.metadata.annotations[PLACED]
 
 
-def unready(project: Project, now: float) -> Iterator[Doc]:
+def unready(project: Project, now: float) -> Iterator[answers.Unready]:
     """Yield the services that lack ready pods of the template that they are to run."""
     for workload in updatable(project.snapshot, project.name):
         judge = behaviour_of(KINDS.of(type(workload))).settled or at_rest
@@ -397,7 +406,7 @@ def unready(project: Project, now: float) -> Iterator[Doc]:
             }
 
 
-def _image_item(image: ImageVersion) -> Doc:
+def _image_item(image: ImageVersion) -> answers.Image:
     digest = next(iter((*image.digests, *image.ids)), "")
     return {"image": image.image, "version": image.version or "", "digest": digest}
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from pathlib import PurePosixPath
 
-from edgek.api.document import Document
+from edgek.api.answers.projects import LargeFolder, PointSize
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.projects.updates.attempts import contents, coverage
 from edgek.projects.updates.attempts.coverage import Covered
@@ -25,19 +25,18 @@ class Candidate:
     has_database: bool
 
 
-async def measure(volumes: NodeVolumes, claims: Sequence[Covered], snapshot: Snapshot) -> Document:
-    """Return the bytes that a point of the claims would write, and any shortage of room.
-
-    With a shortage, the point would fit without "leaveOut", and also without the claims in "once".
-    """
+async def measure(volumes: NodeVolumes, claims: Sequence[Covered], snapshot: Snapshot) -> PointSize:
+    """Return the bytes that a point of the claims would write, and any shortage of room."""
     written = dict[str, int]()
     for claim in claims:
         estimate = await volumes.points.bytes_to_take(claim.volume, claim.left_out)
         written[claim.name] = estimate.written_bytes
     shortages = await _shortages(volumes, claims, ())
-    answer = {"writtenBytes": sum(written.values()), "shortages": list(shortages.values())}
+    answer = PointSize(
+        writtenBytes=sum(written.values()), shortages=list(shortages.values()), leaveOut=[], once=[]
+    )
     if not shortages:
-        return {**answer, "leaveOut": [], "once": []}
+        return answer
     candidates = list[Candidate]()
     on_short_disks = []
     for claim in sorted(claims, key=lambda claim: -written[claim.name]):
@@ -48,7 +47,7 @@ async def measure(volumes: NodeVolumes, claims: Sequence[Covered], snapshot: Sna
     names = list[str]()
     for choice in choices(candidates):
         names = names or await _enough(volumes, claims, choice)
-    offers = [
+    offers: list[LargeFolder] = [
         {"name": c.name, "title": c.title, "sizeBytes": c.size_bytes, "isDatabase": c.has_database}
         for c in candidates
         if c.name in names
