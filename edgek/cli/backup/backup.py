@@ -9,14 +9,15 @@ import click
 
 from edgek.api.document import Doc
 from edgek.cli import options
-from edgek.cli.backup import age, archive, common, listing, writing
+from edgek.cli.backup import listing
 from edgek.cli.backup import options as shared
-from edgek.cli.backup.archive import Backup
 from edgek.cli.cluster import common as cluster
 from edgek.cli.console import Terminal
 from edgek.cli.output import formats as output
 from edgek.client.failure import printable
 from edgek.client.http import Client
+from edgek.procedures.backups import age, archive, omissions, writing
+from edgek.procedures.backups.archive import Backup
 from edgek.storage.offsite import layout
 from edgek.util.humanize import binary_size, counted
 
@@ -79,7 +80,7 @@ def backup(
         sys.stderr.write(age.warning(passphrase))
         wanted = writing.Options(path, passphrase, volumes, skip_static, partial, bytes_per_s)
         found, about = writing.run(Client(), wanted, console)
-    left_out = common.left_out(found)
+    left_out = omissions.left_out(found)
     if form != "text":
         cluster.show({**_summary(found), "leftOut": left_out}, form)
     else:
@@ -90,7 +91,7 @@ def backup(
     if volumes:
         notes += layout.other_notes(about, {place["volume"] for place in left_out})
     notes += _moments_note(found)
-    for gap in (*notes, *(place["message"] for place in left_out), *common.gaps(found).values()):
+    for gap in (*notes, *(place["message"] for place in left_out), *omissions.gaps(found).values()):
         console.note(f"Warning: {gap}")
     for problem in found.missing:
         console.note(f"edgek: the backup lacks {problem}")
@@ -133,7 +134,7 @@ def _listing(found: Backup) -> str:
         ("Objects:", ", ".join(f"{count} {kind}" for kind, count in about["objects"].items())),
         *(("Image:", f"{i['name']} ({binary_size(i['sizeBytes'])})") for i in found.images),
         *(
-            ("Volume:", f"{common.volume_name(v)} ({binary_size(v['sizeBytes'])})")
+            ("Volume:", f"{omissions.volume_name(v)} ({binary_size(v['sizeBytes'])})")
             for v in found.volumes
         ),
     ]

@@ -18,21 +18,10 @@ from typing import NamedTuple
 
 from edgek.api.document import Doc
 from edgek.api.kinds.backupschedule import FOLDERS
-from edgek.cli.backup import (
-    homes,
-    kit_plan,
-    kit_point,
-    repository,
-    sending,
-    site,
-    survivors,
-    unfinished,
-)
 from edgek.cli.backup import kit as kits
-from edgek.cli.backup.archive import Backup
+from edgek.cli.backup import kit_plan, kit_point, site, unfinished
 from edgek.cli.backup.kit import Kit
 from edgek.cli.backup.options import PARTIAL
-from edgek.cli.backup.repository import Repository
 from edgek.cli.console import Terminal
 from edgek.cli.output.live import Live
 from edgek.cli.projects.common import confirm, say
@@ -40,6 +29,9 @@ from edgek.client.backups import Access
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.client.watching import Deadline
+from edgek.procedures.backups import homes, repository, sending, survivors
+from edgek.procedures.backups.archive import Backup
+from edgek.procedures.backups.repository import Repository
 from edgek.procedures.homes import home
 from edgek.storage.backup import new_host
 

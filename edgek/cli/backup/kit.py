@@ -17,8 +17,8 @@ from typing import NamedTuple
 
 import yaml
 
-from edgek.cli.backup.repository import SECRET_KEYS
 from edgek.client.failure import Failure
+from edgek.procedures.backups.repository import SECRET_KEYS
 from edgek.procedures.hosts import local_files, person
 from edgek.util import bounded_yaml
 

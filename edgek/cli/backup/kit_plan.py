@@ -13,15 +13,15 @@ from pathlib import Path
 from typing import NamedTuple
 
 from edgek.api.document import Doc
-from edgek.cli.backup import common, homes, sending, survivors
-from edgek.cli.backup.archive import Backup
 from edgek.cli.backup.kit_point import Choice
-from edgek.cli.backup.survivors import Survivor
 from edgek.cli.inspect.dismiss import lost_spans
 from edgek.cli.output.live import ago
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.procedures import local_time
+from edgek.procedures.backups import homes, omissions, sending, survivors
+from edgek.procedures.backups.archive import Backup
+from edgek.procedures.backups.survivors import Survivor
 from edgek.procedures.homes import home
 from edgek.procedures.restore.own_files import read_text
 from edgek.storage.backup import new_host
@@ -69,8 +69,8 @@ def make(
     paths = tuple(f"{each.data.path()} " for each in aside)  # They will be empty by then.
     warnings = [*choice.warnings, *unwritten.values()]
     warnings += _still_news(answer["warnings"], paths, sent)
-    warnings += (f"in this backup, {place['message']}" for place in common.left_out(found))
-    warnings += (*common.gaps(found).values(), *common.lacks(found, None))
+    warnings += (f"in this backup, {place['message']}" for place in omissions.left_out(found))
+    warnings += (*omissions.gaps(found).values(), *omissions.lacks(found, None))
     lines += (f"Warning: {warning}" for warning in warnings)
     return Plan(sent, used_moves, plans, aside, lines)
 

@@ -11,8 +11,8 @@ from dataclasses import replace
 from edgek.api import released_texts
 from edgek.api.document import Doc
 from edgek.api.stored import project_record
-from edgek.cli.backup.archive import Backup
 from edgek.host.runtime import image_names
+from edgek.procedures.backups.archive import Backup
 from edgek.storage.backup.plan import CLAIM, NAMED_BY, VOLUME, key_of, strings
 
 

@@ -6,10 +6,10 @@ from collections.abc import Callable
 
 import click
 
-from edgek.cli.backup import age
-from edgek.cli.backup.repository import address_of, given_credentials
 from edgek.client.backups import Access
 from edgek.client.failure import Failure
+from edgek.procedures.backups import age
+from edgek.procedures.backups.repository import address_of, given_credentials
 
 PARTIAL = 3  # the exit code after a backup or a restore that lacks something
 

@@ -8,12 +8,13 @@ from contextlib import ExitStack
 import click
 
 from edgek.cli import options
-from edgek.cli.backup import archive, restoring
 from edgek.cli.backup import options as shared
-from edgek.cli.backup.archive import BackupFile
 from edgek.cli.console import Terminal
 from edgek.client.backups import Access
 from edgek.client.http import Client
+from edgek.procedures.backups import archive
+from edgek.procedures.backups import restore as restoring
+from edgek.procedures.backups.archive import BackupFile
 
 
 def _moves(_context: click.Context, _option: click.Parameter, words: list[str]) -> dict[str, str]:

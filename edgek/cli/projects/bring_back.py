@@ -15,8 +15,6 @@ import click
 from edgek.api.document import Doc
 from edgek.api.stored import project_record
 from edgek.cli import options
-from edgek.cli.backup import restoring
-from edgek.cli.backup.repository import Repository
 from edgek.cli.cluster import common as cluster
 from edgek.cli.console import Terminal
 from edgek.cli.projects import agent, common, move
@@ -26,6 +24,8 @@ from edgek.client.failure import Failure, printable
 from edgek.client.http import Client
 from edgek.client.watching import Deadline
 from edgek.procedures import local_time
+from edgek.procedures.backups import restore
+from edgek.procedures.backups.repository import Repository
 from edgek.procedures.homes import home
 
 STALLED_S = 15.0  # The agent may not have taken up the switch or a grant yet.
@@ -201,10 +201,8 @@ def _restore_namespace(client: Client, plan: Doc, moves: dict[str, str]) -> None
     """Do what `edgek restore -n` does."""
     point = plan["point"]
     console = Terminal(is_document=True)
-    wanted = restoring.Options(
-        Access(point["schedule"]), _id_of(point), plan["project"], moves=moves
-    )
-    restoring.run(client, restoring.plan(client, wanted, console), console)
+    wanted = restore.Options(Access(point["schedule"]), _id_of(point), plan["project"], moves=moves)
+    restore.run(client, restore.plan(client, wanted, console), console)
 
 
 def await_data(client: Client, project: str, deadline: Deadline) -> None:

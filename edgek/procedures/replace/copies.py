@@ -12,8 +12,8 @@ from pathlib import PurePosixPath
 from typing import NamedTuple
 
 from edgek.api.document import Doc
-from edgek.cli.backup.survivors import is_much_smaller
 from edgek.procedures import local_time
+from edgek.procedures.backups.survivors import is_much_smaller
 from edgek.util.humanize import binary_size
 
 REPLICA, BACKUP = "replica", "backup"

@@ -10,8 +10,9 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from edgek.cli.backup import age, archive, backup, common, writing
+from edgek.cli.backup import backup
 from edgek.client.failure import Failure
+from edgek.procedures.backups import age, archive, omissions, writing
 from edgek.storage.offsite import layout
 from edgek.util.atomic import draft
 
@@ -223,8 +224,8 @@ def test_the_restore_of_a_namespace_warns_only_of_what_that_namespace_lacks():
     ]
     found = archive.Backup({}, {}, pods, [], [], missing)
     said = [f"the backup lacks {problem}" for problem in missing]
-    assert common.lacks(found, None) == said
-    assert common.lacks(found, "shop") == said[:2]
+    assert omissions.lacks(found, None) == said
+    assert omissions.lacks(found, "shop") == said[:2]
     facts = {
         "a": layout.subject("volumes", {"name": "pvc-2", "namespace": "shop"}),
         "b": layout.subject("images", {"name": "localhost/shop:1"}),
@@ -232,4 +233,4 @@ def test_the_restore_of_a_namespace_warns_only_of_what_that_namespace_lacks():
         missing[0]: layout.subject("paths", {"path": "/srv"}),
     }
     found = archive.Backup({}, {}, pods, [], [], list(facts), facts)
-    assert common.lacks(found, "shop") == ["the backup lacks a", "the backup lacks b"]
+    assert omissions.lacks(found, "shop") == ["the backup lacks a", "the backup lacks b"]

@@ -4,11 +4,11 @@ import re
 
 import pytest
 
-from edgek.cli.backup import repository, restoring, sending
-from edgek.cli.backup.archive import Backup
 from edgek.cli.console import Terminal
 from edgek.cli.root import run
 from edgek.client.failure import Failure
+from edgek.procedures.backups import repository, restore, sending
+from edgek.procedures.backups.archive import Backup
 from tests.support.offsitekit import writer
 
 
@@ -103,9 +103,9 @@ def test_a_restore_names_the_places_that_it_leaves_empty(capsys):
     pods = [writer("/srv/a", "/srv/b", nodeName="n"), writer("/srv/c", namespace="shop")]
     header = {"created": "T", "paths": [{"node": "n", "path": "/srv/b", "snapshot": "5ce1e573"}]}
     plan = {"volumes": {}, "images": [], "kept": [], "warnings": [], "created": 1, "node": "n"}
-    options = restoring.Options(None, namespace="default")
+    options = restore.Options(None, namespace="default")
     found = Backup(header, {}, pods, [], [], [])
-    restoring.show(restoring.Plan(options, None, found, plan), Terminal())
+    restore.show(restore.Plan(options, None, found, plan), Terminal())
     out, err = capsys.readouterr()
     assert "without the data of 2 places" in out
     assert "restic restore 5ce1e573" in out

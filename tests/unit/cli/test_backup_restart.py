@@ -8,9 +8,10 @@ from types import SimpleNamespace
 import pytest
 
 from edgek.api.kinds.persistentvolume import DISCARD, FROM_COPY
-from edgek.cli.backup import age, archive, backup
+from edgek.cli.backup import backup
 from edgek.cli.root import run
 from edgek.client.failure import Failure
+from edgek.procedures.backups import age, archive
 from tests.unit.cli.test_backup_file import tar
 
 

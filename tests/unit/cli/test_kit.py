@@ -7,10 +7,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from edgek.cli.backup import from_kit, kit, kit_plan, site, survivors
+from edgek.cli.backup import from_kit, kit, kit_plan, site
 from edgek.cli.backup.kit_point import Choice
 from edgek.client.failure import Failure
 from edgek.controllers.storage import losses
+from edgek.procedures.backups import survivors
 from edgek.storage.backup import new_host
 from edgek.storage.backup import plan as planning
 from edgek.storage.backup.new_host import Data

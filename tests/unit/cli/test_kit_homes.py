@@ -5,12 +5,12 @@ from attrs import evolve
 
 from edgek.api.stored import project_record
 from edgek.api.stored.project_record import ProjectRecord
-from edgek.cli.backup import homes
-from edgek.cli.backup.archive import Backup
 from edgek.cli.console import Terminal
 from edgek.client.http import Client
 from edgek.host.install import project_home
 from edgek.host.install.grants import folder as folder_grant
+from edgek.procedures.backups import homes
+from edgek.procedures.backups.archive import Backup
 from edgek.procedures.homes import home
 from tests.support.offsitekit import writer
 

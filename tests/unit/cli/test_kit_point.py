@@ -4,9 +4,9 @@ import pytest
 
 from edgek.api.stored import project_record
 from edgek.cli.backup import kit_point
-from edgek.cli.backup.archive import Backup
 from edgek.cli.backup.kit import Kit
 from edgek.client.failure import Failure
+from edgek.procedures.backups.archive import Backup
 
 KIT = Kit("/repository", "offsite", "ours", {})
 

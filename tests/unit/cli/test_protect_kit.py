@@ -13,9 +13,9 @@ from click.testing import CliRunner
 
 from edgek.cli.backup import kit as kits
 from edgek.cli.backup import kit_point, probing, site
-from edgek.cli.backup.repository import Repository
 from edgek.cli.protect import command, progress, report
 from edgek.client.failure import Failure
+from edgek.procedures.backups.repository import Repository
 from edgek.procedures.hosts import person
 from edgek.storage.offsite import states
 

@@ -11,7 +11,7 @@ from types import SimpleNamespace
 import click
 import pytest
 
-from edgek.cli.backup import age, archive, kit, writing
+from edgek.cli.backup import kit
 from edgek.cli.compose.inspect import config
 from edgek.cli.compose.programs import cp as compose_cp
 from edgek.cli.compose.starting import grants
@@ -22,6 +22,7 @@ from edgek.cli.volumes import archives, files
 from edgek.cli.volumes.places import Place
 from edgek.client.failure import Failure
 from edgek.host.facts import grant_file
+from edgek.procedures.backups import age, archive, writing
 from edgek.storage.file_access import Records, Refused
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="the rule is root's")

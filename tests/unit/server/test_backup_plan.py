@@ -7,10 +7,10 @@ from edgek.api.kinds import persistentvolume as pv
 from edgek.api.meta import ObjectKey
 from edgek.api.registry import KINDS
 from edgek.api.stored.home import HOME
-from edgek.cli.backup.archive import Backup
-from edgek.cli.backup.restoring import _only_claim
 from edgek.client.failure import Failure
 from edgek.errors import BadRequest, NotFound
+from edgek.procedures.backups.archive import Backup
+from edgek.procedures.backups.restore import _only_claim
 from edgek.storage.backup import plan as planning
 from tests.fakes.store import MemoryStore
 

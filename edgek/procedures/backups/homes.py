@@ -13,10 +13,10 @@ from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds import persistentvolumeclaim as pvc
 from edgek.api.stored import project_record
 from edgek.api.stored.project_record import ProjectRecord
-from edgek.cli.backup.archive import Backup
 from edgek.client.console import Console, say_lines
 from edgek.client.failure import INTERRUPTED, Failure
 from edgek.client.http import Client
+from edgek.procedures.backups.archive import Backup
 from edgek.procedures.homes import home
 from edgek.projects.compose import needs
 from edgek.storage.backup import new_host

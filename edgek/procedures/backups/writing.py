@@ -13,14 +13,14 @@ from itertools import chain
 from typing import Any
 
 from edgek.api.document import Doc
-from edgek.cli.backup import age, archive, common
-from edgek.cli.backup.archive import Backup, BackupFile
 from edgek.client import backups, kinds
 from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.client.following import poll
 from edgek.client.http import Client
 from edgek.client.watching import Deadline
+from edgek.procedures.backups import age, archive, omissions
+from edgek.procedures.backups.archive import Backup, BackupFile
 from edgek.procedures.hosts import local_files
 from edgek.storage.offsite import layout
 
@@ -77,7 +77,7 @@ def _keep_newer(path: str, found: Backup) -> None:
     """A file that was written after a replica's last pass may have what the replica lacks."""
     for item in (item for item in found.volumes if "replica" in item and os.path.exists(path)):
         if os.path.getmtime(path) > datetime.fromisoformat(item["replica"]["time"]).timestamp():
-            gap, hint = common.gaps(found)[item["name"]], "choose another name"
+            gap, hint = omissions.gaps(found)[item["name"]], "choose another name"
             raise Failure(f"write {path}: it exists and may have newer data: {gap}", hint)
 
 
@@ -133,7 +133,7 @@ def _write(
     # Volumes come first, so that their data is as close as possible to the objects in time.
     for item in about["volumes"] if options.volumes else ():
         if not (options.skip_static and item.get("unasked")):
-            what = f"the volume {common.volume_name(item)}"
+            what = f"the volume {omissions.volume_name(item)}"
             add("volumes", f"volumes/{item['name']}", what, item, volume=item["name"])
     for number, item in enumerate(about["images"]):
         query = {"id": item["id"], "node": item["node"]}

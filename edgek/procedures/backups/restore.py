@@ -11,13 +11,13 @@ from dataclasses import dataclass, field, replace
 
 from edgek.api.answers.backups import Restoration
 from edgek.api.document import Doc
-from edgek.cli.backup import sending
-from edgek.cli.backup.archive import Backup, BackupFile
-from edgek.cli.backup.repository import Repository
 from edgek.client.backups import Access
 from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.procedures.backups import sending
+from edgek.procedures.backups.archive import Backup, BackupFile
+from edgek.procedures.backups.repository import Repository
 
 CLAIM = "PersistentVolumeClaim"
 
@@ -46,7 +46,7 @@ class Plan:
 
 def plan(client: Client, options: Options, console: Console) -> Plan:
     """Read the backup, and ask the agent what it would restore. Raises Failure."""
-    from edgek.cli.backup import homes  # It is slow to import.
+    from edgek.procedures.backups import homes  # It is slow to import.
 
     claim = options.claim and f"{options.namespace}/{options.claim}"
     source: Repository | BackupFile
@@ -78,7 +78,7 @@ def run(client: Client, plan: Plan, console: Console) -> list[str]:
     """Bring the data, create the objects, and report. Raises Failure.
 
     Return a sentence for each volume and image that a partial restore has gone without."""
-    from edgek.cli.backup import homes  # It is slow to import.
+    from edgek.procedures.backups import homes  # It is slow to import.
 
     found, source, options = plan.backup, plan.source, plan.options
     if options.namespace is None:

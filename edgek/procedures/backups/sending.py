@@ -12,15 +12,15 @@ from typing import NamedTuple
 
 from edgek.api.answers.backups import Restoration
 from edgek.api.document import Doc
-from edgek.cli.backup import age, archive, common
-from edgek.cli.backup.archive import Backup, BackupFile
-from edgek.cli.backup.repository import Repository
 from edgek.client import backups
 from edgek.client.console import Console
 from edgek.client.failure import UNREACHABLE, Failure
 from edgek.client.following import poll
 from edgek.client.http import Client
 from edgek.client.watching import Deadline
+from edgek.procedures.backups import age, archive, omissions
+from edgek.procedures.backups.archive import Backup, BackupFile
+from edgek.procedures.backups.repository import Repository
 from edgek.storage.offsite import layout
 from edgek.util.humanize import counted
 
@@ -36,15 +36,17 @@ class Sent(NamedTuple):
 
 
 def warnings(found: Backup, plan: Restoration, namespace: str | None) -> list[str]:
-    gaps = [gap for name, gap in common.gaps(found).items() if name in plan["volumes"]]
-    gaps += (f"in this backup, {place['message']}" for place in common.left_out(found, namespace))
-    return [*plan["warnings"], *gaps, *common.lacks(found, namespace)]
+    gaps = [gap for name, gap in omissions.gaps(found).items() if name in plan["volumes"]]
+    gaps += (
+        f"in this backup, {place['message']}" for place in omissions.left_out(found, namespace)
+    )
+    return [*plan["warnings"], *gaps, *omissions.lacks(found, namespace)]
 
 
 def result_lines(
     found: Backup, plan: Restoration, namespace: str | None, *, dry_run: bool
 ) -> list[str]:
-    left_out = common.left_out(found, namespace)
+    left_out = omissions.left_out(found, namespace)
     lines = [f"{name} exists and is left as it is" for name in plan["kept"]]
     lines.append(
         f"{'would restore' if dry_run else 'restored'} {counted(plan['created'], 'object')}, "
@@ -119,7 +121,7 @@ def _finished_earlier(
     """Return the volumes and images that an earlier attempt has finished."""
     begun, staged = plan.get("begun", {}), {}
     for item in (item for item in found.volumes if item["name"] in begun):
-        what = f"volume {common.volume_name(item)}"
+        what = f"volume {omissions.volume_name(item)}"
         if copy := begun[item["name"]]:
             staged[item["name"]], text = copy, f"{what} is complete from an earlier attempt"
         else:
@@ -151,7 +153,7 @@ def send_data(
                 backups.import_image(client, item["name"], data)
                 sent.images.append(path)
             elif item := volumes.get(path):
-                what, name = f"volume {common.volume_name(item)}", item["name"]
+                what, name = f"volume {omissions.volume_name(item)}", item["name"]
                 place = {"backup": item["snapshot"], "directory": plan["volumes"][name]}
                 data = archive.transfer(console, what, chunks, rate, item["sizeBytes"])
                 sent.staged[name] = backups.unpack_volume(client, data, volume=name, **place)
@@ -185,7 +187,7 @@ def fetch_data(
 
     volumes, images = _due(found, plan, sent)
     for item in volumes:
-        with reading(f"the volume {common.volume_name(item)}"):
+        with reading(f"the volume {omissions.volume_name(item)}"):
             sent.staged[item["name"]] = source.fetch(item, plan["volumes"][item["name"]])
     for item in images:
         with reading(what := f"image {item['name']}"):

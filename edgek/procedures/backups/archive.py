@@ -27,9 +27,9 @@ from itertools import groupby
 from typing import IO, Any
 
 from edgek.api.document import Doc
-from edgek.cli.backup import age
 from edgek.client.console import Console
 from edgek.client.failure import Failure
+from edgek.procedures.backups import age
 from edgek.storage import archive as volume_archive
 
 FORMAT = 1

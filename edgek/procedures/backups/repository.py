@@ -10,14 +10,14 @@ from pathlib import Path
 
 from edgek.api.answers.backups import RepositoryPoint
 from edgek.api.document import Doc
-from edgek.cli.backup import common
-from edgek.cli.backup.archive import Backup
 from edgek.client import backups
 from edgek.client.backups import Access
 from edgek.client.console import Bar, Console
 from edgek.client.failure import Failure, escaped
 from edgek.client.http import Client
 from edgek.client.reading import content
+from edgek.procedures.backups import omissions
+from edgek.procedures.backups.archive import Backup
 from edgek.storage.offsite import layout
 
 _VARIABLES = ("RESTIC_PASSWORD", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_DEFAULT_REGION")
@@ -72,7 +72,7 @@ class Repository:
         query = {"snapshot": item["snapshot"], "volume": item["name"], "directory": directory}
         if size := self._sizes.get(item["snapshot"]):
             query["size"] = size
-        with self._progress(f"volume {common.volume_name(item)}") as bar:
+        with self._progress(f"volume {omissions.volume_name(item)}") as bar:
             return backups.fetch_volume(self._client, self._access, bar.show, **query)
 
     @contextmanager

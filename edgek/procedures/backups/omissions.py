@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 from edgek.api import released_texts
 from edgek.api.document import Doc
-from edgek.cli.backup import archive
 from edgek.host.runtime import image_names
+from edgek.procedures.backups import archive
 
 
 def volume_name(item: Doc) -> str:
