@@ -4,8 +4,8 @@ Data flows through these steps:
 
     manifest  --api.manifest.load-->        objects (frozen attrs)
     object    --api.codec.unstructure-->    document (dict in wire format)
-    document  --store.api.Store.commit-->   registers in LMDB, one transaction, one revision
-    store     --store.watch-->              Event(revision, type, key, doc, prev)
+    document  --cluster.store-->            registers in LMDB, one transaction, one revision
+    store     --cluster.store.watch-->      Event(revision, type, key, doc, prev)
     event     --controllers.runtime-->      key on a work queue
     key       --reconcile(snapshot)-->      Result(writes, events, requeue)        [pure]
     pod       --pods.plan-->                actions                                [pure]

@@ -1,6 +1,8 @@
 """Every kind and nested class, for applications that are written in Python. This is public API.
 
 The classes are derived from those of `edgek.api` when this package is imported.
+
+It may import `api`, `util` and `errors`.
 """
 
 from edgek.manifests._helpers import make_claim as make_claim

@@ -1,11 +1,11 @@
-"""Turns a file, a folder, a tree, a kustomization or a Compose project into objects with places.
+"""Where manifests come from: files, folders, kustomizations, Compose projects and git.
 
-    tree.py      reads files, within a root if there is one, and remembers which
-    find.py      chooses the files and projects of a folder
-    objects.py   reads one of them
-    kustomize.py runs kustomize, and finds the lines that its objects came from
-    cluster.py   tells the agent's Compose projects what they already have in the cluster
-    process.py   does all of this for the agent, in a child process with limits (child.py)
+filedrop/      keeps the manifests folder applied
+gitsource/     follows a git repository
+applications/  runs an application in Python, which only a command may do, and never the agent
 
-Nothing here runs an application in Python.
+The loose modules read a source for all of them: `find` chooses a folder's files and projects,
+`objects` reads one, and `process` does both for the agent, in a child process with limits.
+
+It may import `pods` and the packages below that.
 """

@@ -1,0 +1,11 @@
+"""What edgek says about objects: whether they have settled, why not, and what to do. And to whom.
+
+behaviours/     each kind's verdict, columns and description, and the list of its controllers
+explain/        the causes and remedies that verdicts share, `why`, and dry runs
+reports/        the answers about projects, failovers, starts and newer images
+settledness/    records the transitions that verdicts remember, and follows the cluster's verdict
+printers/       tables and `describe`
+notifications/  when a Notifier sends a message, and the sending
+
+It may import `projects` and the packages below that.
+"""

@@ -1,1 +1,4 @@
-"""All that a node does with persistent volumes, their copies and their replicas."""
+"""All that a node does with data on its disks: volumes, snapshots, replicas and backups.
+
+It may import `images` and the packages below that.
+"""

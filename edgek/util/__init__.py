@@ -1,1 +1,1 @@
-"""Small helpers that several packages share."""
+"""Small helpers that several packages share. They may import only `errors`."""

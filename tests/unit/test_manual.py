@@ -108,9 +108,10 @@ def test_the_architecture_shows_the_layers_that_are_enforced():
     contracts = tools["importlinter"]["contracts"]
     (layers,) = (each["layers"] for each in contracts if each.get("containers") == ["edgek"])
     page = (ROOT / "edgek" / "docs" / "architecture.md").read_text()
-    section = page.partition("\n## Layers\n")[2].partition("\n## ")[0]
-    shown = [set(re.findall(r"\w+", row)) for row in re.findall(r"^\| (`.*?) \|", section, re.M)]
-    assert shown == [set(re.findall(r"\w+", layer)) for layer in layers]
+    section = page.partition("\n## Packages\n")[2].partition("\n## ")[0]
+    enforced = re.findall(r"\w+", " ".join(layers))
+    packages = [name for name in enforced if (ROOT / "edgek" / name).is_dir()]
+    assert re.findall(r"^\| `(\w+)` \|", section, re.M) == packages
 
 
 def test_the_table_of_features_names_only_what_exists():

@@ -1,0 +1,1 @@
+"""Turns a document of any kind into a defaulted, valid object."""

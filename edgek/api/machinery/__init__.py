@@ -1,1 +1,1 @@
-"""Decoding, defaults, validation and other code that works on every kind."""
+"""What the kinds are built with: fields, rules, times and places in a file."""

@@ -1,0 +1,1 @@
+"""The formats of the records that edgek keeps in annotations and Secrets."""

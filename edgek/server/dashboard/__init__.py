@@ -1,1 +1,1 @@
-"""The routes of the live page. They are imported when somebody first asks for it."""
+"""The live page: its files in `static/`, its sessions, and its routes, which load on first use."""
