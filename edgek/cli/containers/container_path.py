@@ -8,8 +8,7 @@ from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import Protocol
 
-from edgek.cli.volumes.places import Place
-from edgek.cli.volumes.session import session
+from edgek.cli.volumes.places import Place, session
 from edgek.client.failure import Failure
 from edgek.procedures.hosts import local_files
 from edgek.storage import file_access

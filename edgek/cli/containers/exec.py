@@ -5,7 +5,6 @@ One `select` loop waits on standard input, the socket, and a pipe that SIGWINCH 
 
 from __future__ import annotations
 
-import base64
 import json
 import os
 import select
@@ -24,13 +23,22 @@ from edgek.api import released_texts
 from edgek.cli import complete, options
 from edgek.cli.containers.choosing import or_first
 from edgek.client import kinds, pods
+from edgek.client.channels import (
+    CLOSE,
+    ERROR,
+    RESIZE,
+    STDERR,
+    STDIN,
+    STDOUT,
+    exit_code,
+    open_socket,
+)
 from edgek.client.failure import Failure
-from edgek.client.http import Client, failure_of
+from edgek.client.http import Client
 
 if TYPE_CHECKING:
     from edgek.client.websocket import WebSocket
 
-STDIN, STDOUT, STDERR, ERROR, RESIZE, CLOSE = 0, 1, 2, 3, 4, 255
 VARIABLES = 254  # a channel that Kubernetes does not have
 READ_BYTES = 32_768
 _CRASHES = (signal.SIGKILL, signal.SIGSEGV, signal.SIGABRT, signal.SIGBUS, signal.SIGILL)
@@ -209,25 +217,6 @@ def open_in(
     return or_first(client, namespace, pod, container, ask)
 
 
-def open_socket(client: Client, path: str) -> WebSocket:
-    """Upgrade a request to a WebSocket. Raises Failure if the agent refuses."""
-    from edgek.client.websocket import WebSocket  # wsproto is slow to import.
-
-    headers = {
-        "connection": "Upgrade",
-        "upgrade": "websocket",
-        "sec-websocket-version": "13",
-        "sec-websocket-key": base64.b64encode(os.urandom(16)).decode(),
-        "sec-websocket-protocol": "v5.channel.k8s.io",
-    }
-    answer = client.send("GET", path, None, headers)
-    if answer.status != 101:
-        raise failure_of(answer)
-    raw, ahead = client.raw()
-    raw.settimeout(None)
-    return WebSocket(raw, ahead)
-
-
 class Printer:
     """Writes a program's output to stdout and stderr."""
 
@@ -289,19 +278,6 @@ def _send_size(socket: WebSocket) -> None:
     size = os.get_terminal_size(0) if os.isatty(0) else (0, 0)
     width, height = size if all(size) else shutil.get_terminal_size()
     socket.post(bytes([RESIZE]) + json.dumps({"Width": width, "Height": height}).encode())
-
-
-def exit_code(status: dict) -> int:  # type: ignore[type-arg]
-    """Read the Status that ends a session. Raises Failure if the program never ran."""
-    if status.get("status") == "Success":
-        return 0
-    for cause in (status.get("details") or {}).get("causes") or ():
-        if cause.get("reason") == "ExitCode":
-            return int(cause["message"])
-    text, hint = released_texts.message_and_hint({"message": "exec failed", **status})
-    failure = Failure(text, hint)
-    failure.facts = released_texts.facts_of_status(status)
-    raise failure
 
 
 @contextmanager

@@ -12,19 +12,11 @@ from contextlib import contextmanager
 from typing import IO, cast
 
 from edgek.api import released_texts
-from edgek.cli.containers.exec import (
-    CLOSE,
-    ERROR,
-    STDERR,
-    STDIN,
-    STDOUT,
-    Program,
-    exit_code,
-    open_in,
-)
+from edgek.cli.containers.exec import Program, open_in
 from edgek.cli.containers.tar_records import FromTar, ToTar
 from edgek.cli.volumes.places import Place
 from edgek.cli.volumes.session import report_skipped
+from edgek.client.channels import CLOSE, ERROR, STDERR, STDIN, STDOUT, exit_code
 from edgek.client.failure import Failure, escaped
 from edgek.client.http import Client
 from edgek.storage.file_access import Records, Refused

@@ -15,8 +15,8 @@ import click
 
 from edgek.api import released_texts
 from edgek.cli import complete, options
-from edgek.cli.containers.exec import open_socket
 from edgek.client import kinds, pods
+from edgek.client.channels import open_socket
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.client.targets import Target

@@ -19,8 +19,7 @@ from edgek.cli.containers.choosing import default_of_several
 from edgek.cli.output import formats as output
 from edgek.cli.output.bar import progress_bar
 from edgek.cli.volumes import places, status
-from edgek.cli.volumes.places import Place
-from edgek.cli.volumes.session import session
+from edgek.cli.volumes.places import Place, session
 from edgek.client.failure import Failure, escaped
 from edgek.client.http import Client
 from edgek.procedures.hosts import local_files

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from contextlib import AbstractContextManager
+from typing import TYPE_CHECKING, Any, NamedTuple
+from urllib.parse import quote, urlencode
 
 import click
 
@@ -11,7 +13,11 @@ from edgek.cli import complete
 from edgek.client.failure import Failure
 from edgek.util.humanize import binary_size
 
+if TYPE_CHECKING:
+    from edgek.storage.file_access import Records
+
 BASE = "/apis/edgek.dev/v1/volumes"
+POD_FILES = "/apis/edgek.dev/v1/files"
 _PREFIXES = {
     **dict.fromkeys(("pvc", "persistentvolumeclaim", "persistentvolumeclaims"), "claim"),
     **dict.fromkeys(("pv", "persistentvolume", "persistentvolumes"), "volume"),
@@ -37,6 +43,18 @@ def parse(text: str, namespace: str) -> Place:
     if prefix in _PREFIXES:
         return Place(_PREFIXES[prefix], namespace, name, path)
     return Place("claim", prefix or namespace, name, path)
+
+
+def session(verb: str, place: Place, **arguments: Any) -> AbstractContextManager[Records]:
+    """Start a verb, and yield the records of its input and output. Raises Failure."""
+    from edgek.cli.volumes.session import session_at  # It is slow to import.
+
+    if place.kind == "pod" and verb not in ("chown", "rm"):
+        pod = "/".join(quote(it, safe="", errors="replace") for it in (place.namespace, place.name))
+        query = urlencode({"container": place.container, "user": place.user}, errors="replace")
+        return session_at(f"{POD_FILES}/{pod}/{verb}?{query}", path=place.path, **arguments)
+    query = urlencode({place.kind: place.name, "namespace": place.namespace}, errors="replace")
+    return session_at(f"{BASE}/{verb}?{query}", path=place.path, **arguments)
 
 
 def is_local(text: str) -> bool:

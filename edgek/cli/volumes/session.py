@@ -7,31 +7,17 @@ import json
 import select
 import sys
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, closing, contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from typing import Any
-from urllib.parse import quote, urlencode
 
-from edgek.cli.containers.exec import ERROR, STDERR, STDIN, STDOUT, exit_code, open_socket
-from edgek.cli.output import progress
-from edgek.cli.volumes.places import BASE, Place
+from edgek.client import caller
+from edgek.client.channels import CLOSE, ERROR, STDERR, STDIN, STDOUT, exit_code, open_socket
 from edgek.client.failure import Failure, escaped
 from edgek.client.http import Client
 from edgek.storage.file_access import CHUNK_BYTES, Record, Records, Refused
 
 STDERR_BYTES_MAX = 2048
-POD_FILES = "/apis/edgek.dev/v1/files"
 PROGRESS = 5  # the channel of `util/progress.py`, which is slow to import
-CLOSE = 255  # the channel whose messages close another one
-
-
-def session(verb: str, place: Place, **arguments: Any) -> AbstractContextManager[Records]:
-    """Start a verb, and yield the records of its input and output. Raises Failure."""
-    if place.kind == "pod" and verb not in ("chown", "rm"):
-        pod = "/".join(quote(it, safe="", errors="replace") for it in (place.namespace, place.name))
-        query = urlencode({"container": place.container, "user": place.user}, errors="replace")
-        return session_at(f"{POD_FILES}/{pod}/{verb}?{query}", path=place.path, **arguments)
-    query = urlencode({place.kind: place.name, "namespace": place.namespace}, errors="replace")
-    return session_at(f"{BASE}/{verb}?{query}", path=place.path, **arguments)
 
 
 @contextmanager
@@ -117,10 +103,10 @@ class _Stream(io.RawIOBase):
         for message in messages:
             channel, data = message[0], message[1:]
             if self._shows_progress:
-                progress.clear()
+                caller.current.show_progress("")
             self._shows_progress = channel == PROGRESS
             if channel == PROGRESS:
-                progress.show(data.decode())
+                caller.current.show_progress(data.decode())
             elif channel == STDOUT:
                 self._output += data
             elif channel == STDERR:
