@@ -11,9 +11,9 @@ from edgek.api.document import Doc
 from edgek.cli import options
 from edgek.cli.backup import listing
 from edgek.cli.backup import options as shared
-from edgek.cli.cluster import common as cluster
 from edgek.cli.console import Terminal
 from edgek.cli.output import formats as output
+from edgek.cli.output import reports as cluster
 from edgek.client.failure import printable
 from edgek.client.http import Client
 from edgek.procedures.backups import age, archive, omissions, writing

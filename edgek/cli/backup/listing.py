@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from edgek.api.answers.backups import RepositoryPoint
-from edgek.cli.cluster import common as cluster
 from edgek.cli.console import Terminal
 from edgek.cli.output import formats as output
+from edgek.cli.output import reports as cluster
 from edgek.client.backups import Access
 from edgek.client.failure import Failure, escaped, printable
 from edgek.client.http import Client

@@ -14,7 +14,7 @@ from typing import NamedTuple
 from edgek.api.document import Doc
 from edgek.api.kinds.backupschedule import KIT_REPOSITORY
 from edgek.cli.backup.kit import PASSWORD
-from edgek.cli.cluster import common as cluster
+from edgek.cli.output import reports as cluster
 from edgek.client import kinds
 from edgek.client.failure import Failure
 from edgek.client.http import Client

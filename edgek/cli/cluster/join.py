@@ -12,9 +12,9 @@ from typing import Any
 import click
 
 from edgek.cli import options
-from edgek.cli.cluster import common as cluster
 from edgek.cli.cluster import stranded
 from edgek.cli.output import formats as output
+from edgek.cli.output import reports as cluster
 from edgek.cli.output.live import Live
 from edgek.client.failure import UNREACHABLE, Failure
 from edgek.client.http import Client

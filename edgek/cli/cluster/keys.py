@@ -5,8 +5,8 @@ from __future__ import annotations
 import click
 
 from edgek.cli import options
-from edgek.cli.cluster import common as cluster
 from edgek.cli.output import formats as output
+from edgek.cli.output import reports as cluster
 from edgek.client.http import Client
 
 

@@ -10,10 +10,10 @@ from urllib.parse import quote
 import click
 
 from edgek.cli import complete, options
-from edgek.cli.cluster import common as cluster
 from edgek.cli.cluster import stranded
 from edgek.cli.console import Terminal
 from edgek.cli.output import formats as output
+from edgek.cli.output import reports as cluster
 from edgek.client.failure import Failure, printable
 from edgek.client.http import Client
 from edgek.util.humanize import counted

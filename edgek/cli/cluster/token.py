@@ -7,8 +7,8 @@ import sys
 import click
 
 from edgek.cli import options
-from edgek.cli.cluster import common as cluster
 from edgek.cli.output import formats as output
+from edgek.cli.output import reports as cluster
 from edgek.cli.output.live import ago
 from edgek.client.failure import one_line
 from edgek.client.http import Client

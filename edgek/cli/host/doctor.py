@@ -18,8 +18,8 @@ import click
 
 from edgek.api.document import Doc
 from edgek.cli import options
-from edgek.cli.cluster import common as cluster
 from edgek.cli.output import formats as output
+from edgek.cli.output import reports as cluster
 from edgek.client.failure import Failure, printable
 from edgek.client.http import Client
 from edgek.host.facts.findings import CHECKS, ERROR, WARNING, Finding

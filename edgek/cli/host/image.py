@@ -12,8 +12,8 @@ from urllib.parse import quote
 import click
 
 from edgek.cli import options
-from edgek.cli.cluster import common as cluster
 from edgek.cli.output import formats as output
+from edgek.cli.output import reports as cluster
 from edgek.cli.output.bar import progress_bar
 from edgek.client.console import Bar
 from edgek.client.failure import Failure, printable

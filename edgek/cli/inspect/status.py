@@ -9,8 +9,8 @@ import sys
 import click
 
 from edgek.cli import options
-from edgek.cli.cluster import common as cluster
 from edgek.cli.output import formats as output
+from edgek.cli.output import reports as cluster
 from edgek.cli.output.status_page import lines
 from edgek.client.failure import printable
 from edgek.client.http import Client

@@ -11,10 +11,10 @@ from click.core import ParameterSource
 from edgek.api.document import Doc
 from edgek.cli import complete, options
 from edgek.cli.client import point_question
-from edgek.cli.cluster import common as cluster
 from edgek.cli.objects.probation_wait import ProbationWait
 from edgek.cli.objects.rollout import undo_open
 from edgek.cli.output import formats as output
+from edgek.cli.output import reports as cluster
 from edgek.client import targets
 from edgek.client.failure import Failure, printable
 from edgek.client.http import Client

@@ -10,8 +10,8 @@ from urllib.parse import quote, urlencode
 import click
 
 from edgek.api.document import Doc
-from edgek.cli.cluster.common import BASE
 from edgek.cli.output.live import Live
+from edgek.cli.output.reports import BASE
 from edgek.client.failure import INTERRUPTED, Failure, one_line
 from edgek.client.http import Client
 from edgek.client.watching import Deadline

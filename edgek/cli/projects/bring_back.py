@@ -15,8 +15,8 @@ import click
 from edgek.api.document import Doc
 from edgek.api.stored import project_record
 from edgek.cli import options
-from edgek.cli.cluster import common as cluster
 from edgek.cli.console import Terminal
+from edgek.cli.output import reports as cluster
 from edgek.cli.projects import agent, common, move
 from edgek.cli.projects.choice import Wishes
 from edgek.client.backups import Access

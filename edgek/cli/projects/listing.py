@@ -10,8 +10,8 @@ import click
 
 from edgek.api.document import Doc
 from edgek.cli import options
-from edgek.cli.cluster import common as cluster
 from edgek.cli.output import formats as output
+from edgek.cli.output import reports as cluster
 from edgek.cli.projects import agent, common, naming
 from edgek.cli.volumes.places import warn_of_silent
 from edgek.client.http import Client

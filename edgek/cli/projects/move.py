@@ -14,8 +14,8 @@ import click
 
 from edgek.api.document import Doc
 from edgek.cli import options
-from edgek.cli.cluster import common as cluster
 from edgek.cli.console import Terminal
+from edgek.cli.output import reports as cluster
 from edgek.cli.output.live import Live
 from edgek.cli.projects import agent, common, naming
 from edgek.client.failure import INTERRUPTED, Failure, one_line

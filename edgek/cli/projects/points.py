@@ -9,8 +9,8 @@ import click
 from edgek.api.document import Doc
 from edgek.cli import options
 from edgek.cli.client import point_question
-from edgek.cli.cluster import common as cluster
 from edgek.cli.inspect.dismiss import accept_losses, lost_spans
+from edgek.cli.output import reports as cluster
 from edgek.cli.projects import agent, common, naming
 from edgek.client import kinds
 from edgek.client.failure import Failure

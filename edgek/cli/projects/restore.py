@@ -10,7 +10,7 @@ import click
 
 from edgek.api.document import Doc
 from edgek.cli import options
-from edgek.cli.cluster import common as cluster
+from edgek.cli.output import reports as cluster
 from edgek.cli.projects import agent, choice, common, naming
 from edgek.cli.projects.choice import Wishes
 from edgek.client.failure import Failure

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from edgek.api.document import Doc
 from edgek.api.stored import project_record
-from edgek.cli.cluster import common as cluster
+from edgek.cli.output import reports as cluster
 from edgek.cli.output.bar import progress_bar
 from edgek.cli.projects import agent, common
 from edgek.cli.volumes import places

@@ -13,8 +13,8 @@ from edgek.cli import options
 from edgek.cli.backup import kit as kits
 from edgek.cli.backup import site
 from edgek.cli.backup.kit import PASSWORD, Kit
-from edgek.cli.cluster import common as cluster
 from edgek.cli.output import formats as output
+from edgek.cli.output import reports as cluster
 from edgek.cli.projects import common
 from edgek.cli.protect import kit_file, progress, report
 from edgek.client.failure import Failure, printable

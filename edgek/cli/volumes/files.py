@@ -14,9 +14,9 @@ import click
 from click.shell_completion import CompletionItem
 
 from edgek.cli import options
-from edgek.cli.cluster import common as cluster
 from edgek.cli.containers.choosing import default_of_several
 from edgek.cli.output import formats as output
+from edgek.cli.output import reports as cluster
 from edgek.cli.output.bar import progress_bar
 from edgek.cli.volumes import places, status
 from edgek.cli.volumes.places import Place, session

@@ -9,8 +9,8 @@ from typing import Any
 import click
 
 from edgek.cli import options
-from edgek.cli.cluster import common as cluster
 from edgek.cli.output import formats as output
+from edgek.cli.output import reports as cluster
 from edgek.cli.output.bar import progress_bar
 from edgek.cli.volumes import snapshots
 from edgek.cli.volumes.places import Place, warn_of_silent

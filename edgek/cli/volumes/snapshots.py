@@ -11,8 +11,8 @@ from urllib.parse import urlencode
 import click
 
 from edgek.cli import options
-from edgek.cli.cluster import common as cluster
 from edgek.cli.output import formats as output
+from edgek.cli.output import reports as cluster
 from edgek.cli.output.bar import progress_bar
 from edgek.cli.volumes import places
 from edgek.cli.volumes.places import Place

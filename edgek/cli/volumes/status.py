@@ -8,8 +8,8 @@ import click
 
 from edgek.api.volume_features import FIELDS, as_word, in_words
 from edgek.cli import options
-from edgek.cli.cluster import common as cluster
 from edgek.cli.output import formats as output
+from edgek.cli.output import reports as cluster
 from edgek.cli.volumes import places
 from edgek.cli.volumes.places import size
 from edgek.client.http import Client

@@ -10,8 +10,8 @@ from urllib.parse import urlencode
 import click
 
 from edgek.cli import options
-from edgek.cli.cluster import common as cluster
 from edgek.cli.output import formats as output
+from edgek.cli.output import reports as cluster
 from edgek.cli.output.live import ago
 from edgek.cli.volumes import places, snapshots
 from edgek.client.failure import Failure, escaped

@@ -9,7 +9,7 @@ from urllib.parse import quote
 
 from edgek.api.document import Doc
 from edgek.api.stored.project_record import ProjectRecord
-from edgek.cli.cluster import common as cluster
+from edgek.cli.output import reports as cluster
 from edgek.client import kinds, project_objects
 from edgek.client.failure import Failure
 from edgek.client.http import Client

@@ -19,8 +19,8 @@ import click
 from edgek.api.document import Doc
 from edgek.api.kinds.persistentvolume import LOST, RESTORED_WITHOUT_DATA
 from edgek.cli import options
-from edgek.cli.cluster import common as cluster
 from edgek.cli.console import Terminal
+from edgek.cli.output import reports as cluster
 from edgek.cli.projects import bring_back, common, move
 from edgek.client import kinds
 from edgek.client.failure import Failure, printable

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 
 from edgek.api.cluster import Member
 from edgek.api.core import Node
-from edgek.cli.cluster import common
+from edgek.cli.output import reports
 from edgek.host.install import project_home
 from edgek.procedures.homes import home
 from edgek.procedures.hosts import node_add
@@ -37,7 +37,7 @@ class NewHost:
             shutil.move(self.old.drive.real(f"{drive.FOLDERS}/{claim}"), self.folder(claim))
 
     def add(self) -> terminal.Result:
-        get, post = common.get, common.post
+        get, post = reports.get, reports.post
         host = SimpleNamespace(name="new", ask=self._init)
         stand_ins = [
             (procedure, "Host", lambda *_: host),
@@ -47,8 +47,8 @@ class NewHost:
             (node_add, "join", self._join),
             (node_add, "wait_until_ready", self._await_node),
             (home, "_ask", self._as_root),
-            (common, "get", lambda client, path: self._get(path) or get(client, path)),
-            (common, "post", lambda c, path, body: self._post(path) or post(c, path, body)),
+            (reports, "get", lambda client, path: self._get(path) or get(client, path)),
+            (reports, "post", lambda c, path, body: self._post(path) or post(c, path, body)),
         ]
         words = f"edgek node add pi@new --name {self.name} --replace {self.old.name} --yes"
         with Patched(stand_ins):

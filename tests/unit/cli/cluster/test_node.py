@@ -6,7 +6,8 @@ import sys
 import click
 import pytest
 
-from edgek.cli.cluster import common, node
+from edgek.cli.cluster import node
+from edgek.cli.output import reports
 from edgek.client.failure import Failure
 from edgek.controllers.storage import stranded
 from tests.unit.controllers.storage.test_replicas import copied, running
@@ -35,8 +36,8 @@ def remove(monkeypatch, capfd):
         node.remove.callback(name, force=False, yes=yes, form="text")
         return capfd.readouterr().out
 
-    monkeypatch.setattr(common, "get", get)
-    monkeypatch.setattr(common, "post", post)
+    monkeypatch.setattr(reports, "get", get)
+    monkeypatch.setattr(reports, "post", post)
     run.bench, run.removed = bench, []
     return run
 
