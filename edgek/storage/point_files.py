@@ -46,8 +46,8 @@ def shown(text: str) -> str:
 
 
 def _has(records: Records, job: Record, _request: Record) -> None:
-    """Say whether the point has the path, with its size, its room, the journal that it needs, and
-    where its links lead. That path is percent-encoded, because it may not be UTF-8."""
+    """Say whether the point has the path, with its size, its disk usage, the journal that it needs,
+    and where its links lead. That path is percent-encoded, because it may not be UTF-8."""
     path = job["path"]
     if not _exists(job["root"], path):
         records.send("has", exists=False)
@@ -130,7 +130,7 @@ def _check_outside_databases(root: str, path: str) -> None:
 
 
 def _check_replaceable(directory: int, name: str, path: str) -> None:
-    """Raise Refused if older files at the path would damage a database, or miss a writer."""
+    """Raise Refused if older files at the path would damage a database, or replace an open file."""
     signal.signal(signal.SIGIO, signal.SIG_IGN)  # It is sent if a program opens a leased file.
     if journal := _journal_of(directory, name):
         raise Refused(f"{path} is a database with changes in {journal}; {_INSTEAD}")
@@ -151,7 +151,7 @@ def _check_replaceable(directory: int, name: str, path: str) -> None:
 
 
 def _journal_of(directory: int, name: str) -> str:
-    """Return the name of the file that has a part of this SQLite database, or ""."""
+    """Return the name of this SQLite database's journal if that is not empty, or ""."""
     for journal in (name + suffix for suffix in JOURNALS):
         with suppress(OSError):  # It is missing, or its name would be too long.
             if os.lstat(journal, dir_fd=directory).st_size:
@@ -180,8 +180,8 @@ def _status(directory: int, name: str) -> os.stat_result | None:
 
 class _PutBack(Receiver):
     """Writes a tree with its own owners and modes. Files that it does not have stay, and a file
-    that differs first gets a second name below `kept`. What stands where the tree has a folder, or
-    is a folder where the tree has none, is moved there."""
+    that differs is first hard-linked below `kept`. A file in the place of a folder, or a folder in
+    the place of a file, is moved there."""
 
     def __init__(self, records: Records, root: str) -> None:
         super().__init__(records, in_volume=True)

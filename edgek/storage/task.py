@@ -59,24 +59,23 @@ class Storage:
         self._started = False
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Run each part of storage from its first use. Report the start once `obstacle` is
-        right."""
+        """Run each part of storage from its first use. It has started once `obstacle` works."""
         context = self._context
         own = context.snapshot.indexed(PersistentVolume, "node", context.config.node_name)
         has_stop = any(STOPPED in volume.metadata.annotations for volume in own)
         if has_stop or self._has_state_file(REPLICAS_FILE) or context.snapshot.list(VolumeReplica):
             self.replicas.get()
         self._started = True
-        context.cache.observe(self._look_for_group)
+        context.cache.observe(self._start_groups_if_due)
         kinds: tuple[type[Object], ...] = (*WORKLOADS.values(), ProjectHistory)
         for cls in kinds:
             for obj in context.snapshot.list(cls):
-                self._look_for_group(obj)
+                self._start_groups_if_due(obj)
         if context.grants is not None:
-            context.grants.listen(self._use_shares)
-            self._use_shares()
-            context.grants.listen(self._use_folders)
-            self._use_folders()
+            context.grants.listen(self._check_shares)
+            self._check_shares()
+            context.grants.listen(self._start_disk_watcher)
+            self._start_disk_watcher()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._run_volumes)
             nursery.start_soon(self._run_host_disks)
@@ -87,7 +86,7 @@ class Storage:
             await replicas.run()
 
     def obstacle(self, pod: Pod, rivals: Iterable[Pod]) -> Obstacle:
-        """Return what keeps the pod from running: its claims, a rival, a replica or an update."""
+        """Return what keeps the pod from running: a claim, another pod, a replica or an update."""
         context = self._context
         replicas = self.replicas.built
         obstacle = obstacles.find(pod, rivals, context.snapshot, context.config.node_name)
@@ -110,7 +109,7 @@ class Storage:
         stops = volumes.stopped_for_point.get(pod.key.namespace) if volumes else None
         return stops is not None and stops(pod)
 
-    def _look_for_group(self, obj: Object, _: Object | None = None) -> None:
+    def _start_groups_if_due(self, obj: Object, _: Object | None = None) -> None:
         """Start the task for group updates if the object has the record of an attempt."""
         if self._groups.built:
             return
@@ -196,7 +195,7 @@ class Storage:
         namespace = pod.key.namespace
         return self._context.gates.passing(ObjectKey(kind, namespace, n) for n in pod.claim_names())
 
-    def _use_shares(self) -> None:
+    def _check_shares(self) -> None:
         """Have the monitor check the granted shares.
 
         The monitor's first look at a share mounts it.
@@ -204,8 +203,8 @@ class Storage:
         if self._context.shares() or self.volumes.built is not None:
             self.volumes.get().recheck()
 
-    def _use_folders(self) -> None:
-        """Keep the views of granted folders up to date, even if no pod uses them."""
+    def _start_disk_watcher(self) -> None:
+        """Start watching the host's disks once a folder is granted, even if no pod uses it."""
         if self._context.grants is not None and self._context.grants.of("folder"):
             self._host_disks.get()
 

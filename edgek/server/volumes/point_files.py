@@ -153,7 +153,7 @@ async def put(context: Context, project: Project, request: Request) -> Answer:
 def _path_of(request: Request) -> str:
     """Return the path in the claim that the request names. Raises BadRequest."""
     quoted = request.query.get("quotedPath")
-    return point_files.checked(unquoted(quoted) if quoted else request.query.get("path"))
+    return point_files.normalized(unquoted(quoted) if quoted else request.query.get("path"))
 
 
 def _mounts(project: Project, claim: str, path: str) -> Iterator[Document]:

@@ -170,7 +170,7 @@ async def _recover(context: Context, request: Request) -> Answer:
         return Stream(relay, "application/octet-stream", paged=True)
 
     async def work() -> Document:
-        return await recover.go_on(context, key, name, force=query.flag("force"))
+        return await recover.switch_to_copy(context, key, name, force=query.flag("force"))
 
     return recorded(lambda records: records.working("Recovering", work))
 

@@ -81,8 +81,7 @@ class Cleanup:
         """Remove from a full repository what has expired, and what failed transfers have left.
 
         Return False if there are only such leftovers, and they stay because they would be sent
-        again. They are removed once in a run, and those of a long transfer only if it
-        `holds_up_others`."""
+        again: they go once in a run, and those of a long transfer only if it `holds_up_others`."""
         old = await self._expired(self._keep)
         state = self._reporter.fact(PRUNE)
         is_spared = state == DONE or (self._is_resuming() and not holds_up_others)

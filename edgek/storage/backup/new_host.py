@@ -114,8 +114,7 @@ def stopped(doc: Document) -> Document:
 
 
 def on_surviving_folder(docs: Sequence[Document], data: Data, node: str) -> list[Document]:
-    """Return the objects with the claim unbound, so that it reuses its existing folder on
-    `node`."""
+    """Return the objects with the claim unbound, so that it reuses its folder on `node`."""
     claim = next(doc for doc in docs if key_of(doc) == (CLAIM, data.project, data.claim))
     marks = claim["metadata"].get("annotations", {})
     marks = {key: value for key, value in marks.items() if key not in released.BINDING}

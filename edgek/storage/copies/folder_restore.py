@@ -185,9 +185,8 @@ class FolderRestore:
         return True
 
     async def carry_over(self, volume: PersistentVolume, new: PersistentVolume) -> PersistentVolume:
-        """Copy the current files that a rewind must preserve into the rewound volume `new`, if the
-        volume has been moved out of its folder. Return `new` with a note of the files that
-        differed."""
+        """Copy the files that a rewind must preserve into the rewound volume `new`, if the volume
+        has left its folder. Return `new` with a note of the files that differed."""
         snapshot = self._context.snapshot
         claim = claims.claim_of(volume, snapshot)
         if claim is None or volume.is_folder() or not folders.left_by(volume, snapshot):

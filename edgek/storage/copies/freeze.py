@@ -57,9 +57,8 @@ def freeze_project(
 def freeze_together(
     context: Context, volumes: Sequence[PersistentVolume], limit_s: float
 ) -> AbstractAsyncContextManager[None]:
-    """Return a context in which these local volumes of one namespace do not change. A namespace
-    without a history may have unrelated workloads, so only the containers that mount them are
-    frozen."""
+    """Return a context in which these local volumes of one namespace are frozen. A namespace
+    without a history may have unrelated workloads, so only the containers that mount them stop."""
     names = {key: volume.key.name for volume in volumes if (key := volume.claim_key())}
     namespace = min(names).namespace
     if history.of(namespace, context.snapshot):

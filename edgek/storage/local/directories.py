@@ -249,9 +249,8 @@ class Directories:
         return Folders(self._context.grants.all if self._context.grants else ())
 
     def reach(self, path: str) -> str:
-        """Return the path through which edgek accesses a host path: in the mount of the granted
-        folder that holds it, or else the path itself. Links are not resolved, because that could
-        block."""
+        """Return the path by which edgek reaches a host path: in the mount of the granted folder
+        that holds it, or else the path itself. Links are not resolved, because that could block."""
         folder = self.folders().holding(Path(path))
         try:
             return path if folder is None else str(folder.in_view(Path(path), 0))

@@ -99,8 +99,7 @@ class _Recorder:
             yield new
 
     def _save_live(self, entry: Entry, is_known: bool) -> None:
-        """Copy a file while the pods run. If it changes meanwhile, the next call copies it
-        again."""
+        """Copy a file while the pods run. If it changes, the next call copies it again."""
         self._has_device |= stat.S_ISCHR(entry.mode) or stat.S_ISBLK(entry.mode)
         try:
             self._save_extras(entry)

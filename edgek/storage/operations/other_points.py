@@ -71,7 +71,7 @@ def of_replicas(point: ReplicaPoint) -> OtherPoint:
 async def in_backups(
     context: Context, project: str, wanted: str = ""
 ) -> tuple[list[OtherPoint], list[str]]:
-    """Return the project's points in all repositories, and a sentence on each that is unread.
+    """Return the project's points in all repositories, and a message for each unreadable one.
 
     A search for the point with the id `wanted` ends with the first repository that has it."""
     snapshot = context.cache.snapshot
@@ -217,7 +217,7 @@ def _of_project(project: str, docs: Sequence[Document]) -> Iterator[Document]:
 
 @asynccontextmanager
 async def kept_replica(context: Context, project: str) -> AsyncIterator[KeptPoint]:
-    """Yield this node's copies of a project, which are not renewed meanwhile. Raises NotFound."""
+    """Yield this node's copies of a project, locked against refreshes. Raises NotFound."""
     await node_volumes(context)  # It waits until the agent has started.
     task = context.replicas()
     if task is not None:
@@ -233,8 +233,8 @@ async def kept_replica(context: Context, project: str) -> AsyncIterator[KeptPoin
 async def replica_files(
     context: Context, project: str, claim: str, time: int
 ) -> AsyncIterator[Path]:
-    """Yield the directory of this node's copy of a claim, which is not renewed meanwhile. Raises
-    Conflict unless the copy is of that time."""
+    """Yield the directory of this node's copy of a claim, locked against refreshes. Raises Conflict
+    unless the copy is of that time."""
     local = await node_volumes(context)
     async with kept_replica(context, project) as kept:
         part = next((part for part in kept.point.parts if part.claim == claim), None)
@@ -244,6 +244,6 @@ async def replica_files(
 
 
 def renewed() -> Conflict:
-    """Return the error for a replica that no longer has the point which a person has chosen."""
+    """Return the error for a replica that was refreshed after a person chose its point."""
     message = "nothing was changed: the replica has been renewed meanwhile"
     return Conflict(message, hint="run the command again, and check the new time")

@@ -24,7 +24,7 @@ from edgek.storage.programs import Send, python_module
 from edgek.util import progress
 
 
-def checked(path: str) -> str:
+def normalized(path: str) -> str:
     """Return a path in a volume without `.` and a leading slash. Raises BadRequest."""
     parts = PurePosixPath("/", path).parts[1:]
     if ".." in parts or "\0" in path:

@@ -26,7 +26,7 @@ class Candidate:
 
 
 async def measure(volumes: NodeVolumes, claims: Sequence[Covered], snapshot: Snapshot) -> PointSize:
-    """Return the bytes that a point of the claims would write, and any shortage of room."""
+    """Return the bytes that a point of the claims would write, and any shortage of space."""
     written = dict[str, int]()
     for claim in claims:
         estimate = await volumes.points.bytes_to_take(claim.volume, claim.left_out)
@@ -46,17 +46,21 @@ async def measure(volumes: NodeVolumes, claims: Sequence[Covered], snapshot: Sna
             candidates += await _candidates(volumes, claim, snapshot)
     names = list[str]()
     for choice in choices(candidates):
-        names = names or await _enough(volumes, claims, choice)
+        names = names or await _fewest(volumes, claims, choice)
     offers: list[LargeFolder] = [
         {"name": c.name, "title": c.title, "sizeBytes": c.size_bytes, "isDatabase": c.has_database}
         for c in candidates
         if c.name in names
     ]
-    return {**answer, "leaveOut": offers, "once": await _enough(volumes, claims, on_short_disks)}
+    return {
+        **answer,
+        "leaveOut": offers,
+        "once": await _fewest(volumes, claims, on_short_disks),
+    }
 
 
 def choices(candidates: Sequence[Candidate]) -> list[list[str]]:
-    """Return lists of names to leave out, the least harmful list first and each by falling size.
+    """Return lists of names to leave out, the least harmful list first and each by descending size.
 
     Sub-folders without a database come first, then such claims, and then any sub-folders."""
     sub_folders = [it for it in candidates if "/" in it.name]
@@ -91,8 +95,8 @@ async def _candidates(volumes: NodeVolumes, claim: Covered, snapshot: Snapshot) 
     return candidates
 
 
-async def _enough(volumes: NodeVolumes, claims: Sequence[Covered], names: list[str]) -> list[str]:
-    """Return the fewest leading names without which the point fits, or [] if it never does."""
+async def _fewest(volumes: NodeVolumes, claims: Sequence[Covered], names: list[str]) -> list[str]:
+    """Return the shortest prefix of `names` without which the point fits, or else []."""
     for count in range(1, len(names) + 1):
         if not await _shortages(volumes, claims, names[:count]):
             return names[:count]
@@ -102,7 +106,7 @@ async def _enough(volumes: NodeVolumes, claims: Sequence[Covered], names: list[s
 async def _shortages(
     volumes: NodeVolumes, claims: Sequence[Covered], without: Sequence[str]
 ) -> dict[str, str]:
-    """Describe, by device, the lack of room for a point without these claims and sub-folders."""
+    """Describe, by device, the lack of space for a point without these claims and folders."""
     kept = [claim for claim in claims if claim.name not in without]
     left_out = {
         claim.volume.claim_uid(): (*claim.left_out, *coverage.sub_folders(claim.name, without))

@@ -1,6 +1,6 @@
-"""`edgek volume recover`: lists the copies of a claim on all nodes, and goes on from one of them.
+"""`edgek volume recover`: lists the copies of a claim on all nodes, and switches it to one.
 
-Each node speaks for its own copies. A crash before the switch leaves at most an orphaned directory,
+Each node reports its own copies. A crash before the switch leaves at most an orphaned directory,
 which is listed as a copy again, and a hold that ends by itself. `controllers/storage/recovery.py`
 has the decisions. Only an administrator sees what a deleted claim of the same name has left, as its
 namespace may have had another tenant.
@@ -64,7 +64,7 @@ _OLDER = "it runs an older version of edgek, which cannot recover a claim; upgra
 
 @frozen
 class LocalCopy:
-    """A copy on this node, and how to get at it."""
+    """A copy on this node, and where it is stored."""
 
     copy: KnownCopy
     directory: str = ""  # of a class; "" for a volume
@@ -124,7 +124,7 @@ def _listed(
     snapshot: Snapshot,
     now: float,
 ) -> Document:
-    """Describe one of the claim's `copies`, with the writes that it lacks or alone has."""
+    """Describe one of the claim's `copies`, with the writes that it lacks, or that only it has."""
     since = recovery.lost_since(claim, copy, snapshot, now, copies)
     item = {**_described(copy), "losesSince": _wire_time(since)}
     own = [loss for loss in losses.of(claim) if (loss.node, loss.copy) == (copy.node, copy.name)]
@@ -145,11 +145,11 @@ def _wire_time(time: float | None) -> str | float | None:
 
 async def own_items(context: Context, key: ObjectKey) -> Items:
     """Describe the claim's copies on this node, as its part of `listing`."""
-    return [_described(found.copy) for found in await here(context, key)]
+    return [_described(found.copy) for found in await local_copies(context, key)]
 
 
-async def here(context: Context, key: ObjectKey) -> list[LocalCopy]:
-    """Return the copies on this node."""
+async def local_copies(context: Context, key: ObjectKey) -> list[LocalCopy]:
+    """Return the claim's copies on this node."""
     if context.volumes is None:
         return []
     volumes = await context.volumes()
@@ -172,7 +172,7 @@ async def _volumes_here(
     for copy in _in_store(context, claim):
         volume = snapshot.get(PersistentVolume, "", copy.name)
         if copy.node == me and copy.kind != REPLICA and volume is not None:
-            copies.append(LocalCopy(await _examined(copy, volume, volumes)))
+            copies.append(LocalCopy(await _with_disk_state(copy, volume, volumes)))
     return copies
 
 
@@ -226,7 +226,7 @@ async def _trash_and_orphans_here(
                 problem=_why_partial(entry.left_out),
             )
             if not copy.time:
-                copy = await _dated(copy, str(entry.path), volumes)
+                copy = await _with_last_write(copy, str(entry.path), volumes)
             copies.append(LocalCopy(copy, str(entry.directory), entry=entry))
     return copies
 
@@ -263,7 +263,9 @@ async def _entries(volumes: NodeVolumes, key: ObjectKey) -> list[Entry]:
     return [entry for entry in entries if entry.volume and entry.volume.claim_key() == key]
 
 
-async def _examined(copy: KnownCopy, volume: PersistentVolume, volumes: NodeVolumes) -> KnownCopy:
+async def _with_disk_state(
+    copy: KnownCopy, volume: PersistentVolume, volumes: NodeVolumes
+) -> KnownCopy:
     """Return a volume's copy with the problem or the last write that its disk shows now. The node's
     last report can be a minute old."""
     if FROM_COPY in volume.metadata.annotations:
@@ -280,10 +282,10 @@ async def _examined(copy: KnownCopy, volume: PersistentVolume, volumes: NodeVolu
         path = await volumes.data_of(volume)
     except Unavailable as error:
         return evolve(copy, problem=error.message)
-    return copy if copy.kind == BOUND else await _dated(copy, path, volumes)
+    return copy if copy.kind == BOUND else await _with_last_write(copy, path, volumes)
 
 
-async def _dated(copy: KnownCopy, path: str, volumes: NodeVolumes) -> KnownCopy:
+async def _with_last_write(copy: KnownCopy, path: str, volumes: NodeVolumes) -> KnownCopy:
     """Return the copy with the time of the last write under `path`, or with the problem."""
     try:
         return evolve(copy, time=await volumes.disks.written_at(path))
@@ -337,7 +339,7 @@ def _copy(item: Document) -> KnownCopy:
 # --- going on from a copy on this node -----------------------------------------------------------
 
 
-async def go_on(context: Context, key: ObjectKey, name: str, *, force: bool) -> Document:
+async def switch_to_copy(context: Context, key: ObjectKey, name: str, *, force: bool) -> Document:
     """Give the claim the copy with this short name, or an empty volume. Raises EdgekError."""
     await require_current(context.cache, context.config.node_name)
     volumes = await node_volumes(context)
@@ -466,7 +468,7 @@ async def _chosen(context: Context, key: ObjectKey, name: str, volumes: NodeVolu
             directory = await directory_for(context, claim, volumes)
         return LocalCopy(evolve(backup.copy, node=me), directory, backup=backup)
     chosen = next(
-        (f for f in await here(context, key) if recovery.short_name(f.copy) == name), None
+        (f for f in await local_copies(context, key) if recovery.short_name(f.copy) == name), None
     )
     if chosen is None:
         raise NotFound(f"node {me} has no copy {name} of the claim {key.name}", hint=hint)
@@ -634,7 +636,7 @@ async def _outcome(
 
 
 def _is_arriving(volume: PersistentVolume, snapshot: Snapshot) -> bool:
-    """Return whether a reachable node is putting the volume's data in place, unhindered."""
+    """Return whether a reachable node is putting the volume's data in place without a problem."""
     if FROM_COPY not in volume.metadata.annotations or replicas.is_lost(volume.node(), snapshot):
         return False
     _, is_stalled = move.state(volume, snapshot)

@@ -50,7 +50,7 @@ async def promote(
 
 
 async def resume(context: Context, claim: ObjectKey) -> Document:
-    """Let the claim's pods start here without hearing the nodes of its replicas."""
+    """Let the claim's pods start here without waiting for the nodes of its replicas."""
     await node_volumes(context)
     task = context.replicas()
     waited = task is not None and claim in task.boot.waiting

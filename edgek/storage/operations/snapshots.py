@@ -77,7 +77,7 @@ def _described(name: str, copy: Copy) -> Document:
 
 
 def replaced(context: Context, volume: PersistentVolume) -> Document:
-    """Describe a volume that has been given up, and suggest a name for a claim with its data."""
+    """Describe a volume that has been replaced, and suggest a name for a claim with its data."""
     key = volume.claim_key()
     snapshot = context.cache.snapshot
     spare = trash.spare_name(key, volume.epoch(), snapshot) if key is not None else ""
@@ -97,7 +97,7 @@ def replaced(context: Context, volume: PersistentVolume) -> Document:
 
 
 class Reporter:
-    """Is told what an operation is doing. A subclass shows it."""
+    """Receives the progress of an operation. A subclass shows it."""
 
     progress: Progress | None = None
 
@@ -172,7 +172,7 @@ class Snapshot:
         return {**_described(self.name, copy), **replaced(self.context, self.volume)}
 
     def _switch_to(self, restored: Sequence[PersistentVolume]) -> Sequence[Write]:
-        """Return the commit that gives the claim its restored volume, and tells its project."""
+        """Return the commit that switches the claim, and records that in its project's history."""
         objects = self.context.cache.snapshot
         noted = restored_by_hand.record_restore(self._point_key(self.name), objects)
         return *switch.switch(restored, objects, keep=False), *noted

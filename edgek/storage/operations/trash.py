@@ -59,10 +59,10 @@ async def listing(context: Context, others: Others) -> Document:
         unique.setdefault((node, item["directory"], item["name"]), item)
     items = sorted(unique.values(), key=lambda i: (-(i["secondsLeft"] or 0), i["name"]))
     snapshot = context.cache.snapshot
-    return {"items": [{**i, **_standing(i, items, snapshot)} for i in items], "silent": silent}
+    return {"items": [{**i, **_claim_facts(i, items, snapshot)} for i in items], "silent": silent}
 
 
-def _standing(item: Document, items: Items, snapshot: Snapshot) -> Document:
+def _claim_facts(item: Document, items: Items, snapshot: Snapshot) -> Document:
     """Return the fields that say whether a trash entry's claim exists, which intact volume it has,
     and whether the entry is its last copy. An older node's entry lacks the claim's uid."""
     uid = item.get("claimUid", "")
@@ -124,8 +124,8 @@ def _is_claim_bound(context: Context, key: ObjectKey) -> bool:
 
 
 def spare_name(key: ObjectKey, epoch: int, snapshot: Snapshot) -> str:
-    """Return an unused name for a claim with the data that a claim had in an epoch. Those of two
-    epochs differ, so that a command which names one still works after the other."""
+    """Return an unused claim name for the data that a claim had in an epoch. Those of two epochs
+    differ, so that a command which names one still works after the other."""
     ends = (f"-old-{number}" if number > 1 else "-old" for number in itertools.count(epoch))
     names = (key.name[: NAME_CHARS_MAX - len(end)].rstrip("-.") + end for end in ends)
     return next(name for name in names if snapshot.find(key._replace(name=name)) is None)

@@ -1,9 +1,9 @@
-"""Holds back the pods of replicated claims until this node can rule out a promotion.
+"""Delays the pods of replicated claims until this node knows that no replica was promoted.
 
 That is needed after the agent has started, and after a stop (`controllers/storage/stops.py`).
-Gossip is not enough: this node must have read the writes of the members that it hears, and they
+Gossip is not enough: this node must have read the writes of the members that it reaches, and they
 must know that the stop has ended. Running containers are left alone, except by `stop`. Nobody waits
-for a host that a person has said to be off.
+for a host that has been declared off.
 """
 
 from __future__ import annotations
@@ -78,7 +78,7 @@ class BootGate:
         self._changed()
 
     def close(self, claim: ObjectKey) -> None:
-        """Keep the claim's pods from starting until enough peers have been heard anew."""
+        """Keep the claim's pods from starting until enough peers have confirmed again."""
         self.waiting[claim] = set()
         self._closed.set()
 
@@ -96,7 +96,7 @@ class BootGate:
             await self._closed.wait()
 
     async def _listen(self) -> None:
-        """Open the gate for each claim once enough peers are heard. Return when no claim waits."""
+        """Open each claim's gate once enough peers have confirmed. Return when none waits."""
         context = self._context
         snapshot = context.snapshot
         me = context.config.node_name

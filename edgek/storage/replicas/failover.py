@@ -1,7 +1,7 @@
 """Makes this node's copies of a project the volumes of its claims, all in one commit.
 
 That commit comes before the copies are put in place, and also marks a person's order as done. So
-after a crash, the order is either carried out anew or finished by the volumes' own records.
+after a crash, the order is either carried out again or finished by the volumes' own records.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ EPOCHS_AHEAD = 8
 
 
 class Found(NamedTuple):
-    """The copies that a project would go on from, as this node's disk has them."""
+    """The copies on this node to which a project would fail over."""
 
     parts: Sequence[Part]
     ran: Sequence[WorkloadVersion]  # on their data; empty for the copies of older releases
@@ -54,7 +54,7 @@ class Found(NamedTuple):
 
 
 class Failovers:
-    """Its caller holds the lock under which copies are freed."""
+    """Carries out failovers. Its caller holds the lock under which copies are removed."""
 
     def __init__(self, context: Context, volumes: NodeVolumes, keeper: Keeper) -> None:
         self._context = context
@@ -64,8 +64,8 @@ class Failovers:
 
     @asynccontextmanager
     async def found(self, project: str, lost: str, names: Collection[str]) -> AsyncIterator[Found]:
-        """Keep the copies of these claims as they are. Raises EdgekError if one is missing, or has
-        no room to become a volume."""
+        """Yield the copies of these claims, locked against refreshes. Raises EdgekError if one is
+        missing, or lacks the disk space to become a volume."""
         snapshot = self._context.snapshot
         async with self._keeper.kept_point(project, source=lost) as kept:
             parts = [part for part in kept.point.parts if part.claim in names] if kept else []
@@ -96,7 +96,7 @@ class Failovers:
             await self._switch(project, lost, found, is_due)
 
     async def carry_out(self, order: Order) -> bool:
-        """Do what is left of an order, or note why that has failed. Return whether it succeeded."""
+        """Finish a failover order, or record why it failed. Return whether it succeeded."""
         snapshot = self._context.snapshot
         names = promotion.pending(order, snapshot)
 
@@ -117,22 +117,22 @@ class Failovers:
                         return False  # The host has returned meanwhile.
                     order = done
             if order.is_done and not order.has_followed:
-                await self._volumes.snapshots.commit(lambda: self._following(order))
+                await self._volumes.snapshots.commit(lambda: self._repin_writes(order))
         except (EdgekError, OSError) as error:
             log.warning("replicas.not_failed_over project=%s error=%s", order.project, error)
             failed = evolve(order, problem=with_hint(error))
-            if not order.is_done and (writes := self._recorded(failed)):
+            if not order.is_done and (writes := self._order_write(failed)):
                 await self._context.store.commit(writes)
             return False
         return True
 
-    def _following(self, order: Order) -> list[Write]:
-        """Tie a switched project's workloads to this node, unless it has data left on the lost one.
+    def _repin_writes(self, order: Order) -> list[Write]:
+        """Return the writes that pin a switched project here, unless the lost node has more data.
 
         That needs the records of the switch, so it is a commit of its own. It comes at once, before
         pods of the former templates have started."""
         snapshot = self._context.snapshot
-        writes = list(self._recorded(evolve(order, has_followed=True)))
+        writes = list(self._order_write(evolve(order, has_followed=True)))
         left = (p for p in Project(order.project, snapshot).places() if p.node == order.lost)
         if not any(place.claim for place in left):
             change = new_home.Change(node=self._me, former_nodes=frozenset({order.lost}))
@@ -155,7 +155,7 @@ class Failovers:
         def plan() -> list[Write]:
             nonlocal was_due
             was_due = is_due()
-            return self._switching(project, lost, found, done) if was_due else []
+            return self._switch_writes(project, lost, found, done) if was_due else []
 
         await self._volumes.snapshots.commit(plan)
         if not was_due:
@@ -168,7 +168,9 @@ class Failovers:
             self._context.emit(part.replica, type_, "Promoted", message)
         return True
 
-    def _switching(self, project: str, lost: str, found: Found, done: Order | None) -> list[Write]:
+    def _switch_writes(
+        self, project: str, lost: str, found: Found, done: Order | None
+    ) -> list[Write]:
         """Return the writes of the switch. Raises Conflict."""
         snapshot = self._context.snapshot
         now = time.time()
@@ -195,7 +197,7 @@ class Failovers:
             self._me,
             is_final=found.is_final,
         )
-        return [*writes, *(self._recorded(done) if done else ())]
+        return [*writes, *(self._order_write(done) if done else ())]
 
     def _successor(self, part: Part, lost: str, ahead: int = 0) -> PersistentVolume:
         """Return the volume that the copy becomes. Raises Conflict."""
@@ -210,8 +212,8 @@ class Failovers:
         name = replicas.copy_name(part.replica, snapshot)
         return switch.successor(model, self._me, snapshot, from_copy=name)
 
-    def _recorded(self, order: Order) -> tuple[Write, ...]:
-        """Return the write that updates the order, unless it was withdrawn or given anew."""
+    def _order_write(self, order: Order) -> tuple[Write, ...]:
+        """Return the write that updates the order, unless it was withdrawn or replaced."""
         member = self._context.snapshot.get(Member, "", self._me)
         orders = failovers.orders_of(member) if member else ()
         if member is None or not any((o.key, o.at) == (order.key, order.at) for o in orders):
@@ -222,8 +224,8 @@ class Failovers:
 def _into_folders(
     project: str, successors: list[PersistentVolume], snapshot: Snapshot
 ) -> tuple[list[PersistentVolume], list[Write]]:
-    """Aim the successors at the project's folders on their node, as a move does. Return them, with
-    the writes that must precede their switch. They stay as they are if that is not possible."""
+    """Point the new volumes at the project's folders, as a move does. Return them, with the writes
+    that must precede their switch. They stay as they are if that is not possible."""
     by_claim = {key.name: new for new in successors if (key := new.claim_key())}
     plan = move_plan.of_failover(project, successors[0].node(), by_claim, snapshot)
     if plan is None:

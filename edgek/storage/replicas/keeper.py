@@ -1,4 +1,4 @@
-"""Looks after the replicas' copies on this node: reports their age, and trashes them.
+"""Manages the replicas' copies on this node: reports their age, and trashes the obsolete ones.
 
 A copy's own record has its time, so this node can report the age after the volume's node has died.
 The state file remembers the volume and the claim of each copy, which a copy in the trash needs when
@@ -38,7 +38,7 @@ FORMAT = 1
 
 @frozen
 class KeptPoint:
-    """A project's copies as this node's disks have them."""
+    """A project's copies on this node's disks, and the versions that ran on them."""
 
     point: ReplicaPoint
     workloads: tuple[WorkloadVersion, ...]  # what ran on its newest part; none for an older copy
@@ -62,12 +62,12 @@ class Keeper:
         """Bring the statuses and the copies up to date. Raises EdgekError."""
         self._remember()
         await self._save()
-        inputs = self._inputs()
+        inputs = self._change_key()
         if inputs != self._listed_for:
             await self.list()
             self._listed_for = inputs
         for name in sorted({*self.copies, *self._records}):
-            await self._free(name)
+            await self._discard_if_due(name)
         await self._save()
         for replica in self._context.snapshot.list(VolumeReplica):
             await self._report(replica)
@@ -79,7 +79,7 @@ class Keeper:
 
     @asynccontextmanager
     async def kept_point(self, namespace: str, source: str = "") -> AsyncIterator[KeptPoint | None]:
-        """Yield the project's point on this node, or None if it has no copy here. No pass renews
+        """Yield the project's point on this node, or None if it has no copy here. No pass refreshes
         the copies during the block. `source` is as for `replica_points.of`."""
         snapshot = self._context.snapshot
         every = snapshot.list(VolumeReplica, namespace)
@@ -104,7 +104,7 @@ class Keeper:
         """Return the volume of a copy's claim as this node last saw it."""
         return records.volume_in(self._records.get(name))
 
-    def _inputs(self) -> object:
+    def _change_key(self) -> object:
         """Return a value that changes whenever a copy on this node may have changed. The copies are
         listed only then, because listing wakes the disks."""
         snapshot = self._context.snapshot
@@ -121,7 +121,7 @@ class Keeper:
         return states, disks, sorted(self._records)
 
     def _remember(self) -> None:
-        """Note the volume and the claim of each copy that is or will be on this node."""
+        """Record the volume and the claim of each copy that is or will be on this node."""
         snapshot = self._context.snapshot
         me = self._context.config.node_name
         for replica in snapshot.list(VolumeReplica):
@@ -151,7 +151,7 @@ class Keeper:
         shown = replica.status.copy
         name = replicas.copy_name(replica, context.snapshot)
         me = context.config.node_name
-        if self._listed_for != self._inputs():
+        if self._listed_for != self._change_key():
             return  # A pass may have arrived since the listing, and the next step follows at once.
         if name in self.copies:
             mine = described(self.copies[name])
@@ -168,7 +168,7 @@ class Keeper:
     async def _lacks_disk(self, replica: VolumeReplica, name: str) -> bool:
         """Return whether the disk for the replica's copy is unusable.
 
-        The node's report can be a minute old, so a disk that it calls sound is looked at.
+        The node's report can be a minute old, so a disk that it calls healthy is inspected.
         """
         context = self._context
         volume = self.source_of(name)
@@ -184,11 +184,11 @@ class Keeper:
             return True
         return False
 
-    async def _free(self, name: str) -> None:
+    async def _discard_if_due(self, name: str) -> None:
         """Discard the named copy and its record if the copy is no longer to be kept."""
         copy = self.copies.get(name)
         if copy is None:
-            await self._free_unlisted(name)
+            await self._discard_unlisted(name)
             return
         fate = retention.fate(name, copy.claim_uid, described(copy), self._context.snapshot)
         if fate is retention.Fate.KEEP:
@@ -198,7 +198,7 @@ class Keeper:
         self.copies.pop(name, None)
         self._records.pop(name, None)
 
-    async def _free_unlisted(self, name: str) -> None:
+    async def _discard_unlisted(self, name: str) -> None:
         """Discard what is left of a copy that the last listing lacked, unless it is expected."""
         snapshot = self._context.snapshot
         me = self._context.config.node_name
@@ -211,7 +211,7 @@ class Keeper:
         if replicas.is_unexpected(name, claim_uid, me, snapshot):
             await self.list()
             if name in self.copies:
-                await self._free(name)
+                await self._discard_if_due(name)
             else:
                 await self._volumes.copies.discard(name, stored)  # an unfinished pass
                 self._records.pop(name, None)

@@ -1,4 +1,4 @@
-"""Makes one pass of the replicas that go together, and says on which versions their data ran."""
+"""Refreshes a batch of replicas in one pass, and records which versions ran on their data."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ class Member:
 
 @frozen
 class Batch:
-    """The replicas that pass together to one node."""
+    """The replicas that are sent to one node together."""
 
     node: str
     members: tuple[Member, ...]
@@ -64,7 +64,7 @@ class Batch:
 
 
 class Pass:
-    """One pass of a batch. `pause` keeps all its volumes still."""
+    """One refresh of a batch. `pause` freezes all its volumes."""
 
     def __init__(
         self, batch: Batch, copies: Copies, snapshot: Callable[[], Snapshot], pause: Pause
@@ -77,7 +77,7 @@ class Pass:
         self.failed: Member | None = None  # whose transfer failed first, if one did
 
     async def run(self) -> Sequence[Copy]:
-        """Renew all copies or none, and return them in the order of the members."""
+        """Refresh all copies or none, and return them in the order of the members."""
         batch = self._batch
         if not batch.is_point:
             (only,) = batch.members

@@ -1,7 +1,7 @@
 """Schedules the passes of the VolumeReplicas whose volumes are on this node.
 
-The replicas of one namespace that go to one node pass together, all or none (`passes.py`). Those
-that need a first copy there pass apart until they have it, so that they hold up no others.
+The replicas of one namespace that go to one node are sent together, all or none (`passes.py`).
+Those that need a first copy there are sent apart until they have it, so that they delay no others.
 
 A pass changes only the status, which the store keeps in memory. The status is synced only when the
 target changes, so that this node knows after a power cut which node could promote a copy.
@@ -137,7 +137,7 @@ class _Job:
         """Return when the next pass is due. One that began before `asked_at` does not count."""
         if self.began < asked_at:
             return now
-        if self.failures or _is_good(self.batch):
+        if self.failures or _is_in_sync(self.batch):
             due = min(self.began + self.interval_s(), self.retry_at)
         else:  # The copy's node may have lost it, or a former source may have replaced the status.
             due = now
@@ -190,7 +190,7 @@ class Sender:
         return again
 
     async def renew(self, namespace: str) -> None:
-        """Try a fresh pass of the project's existing copies, and wait a limited time for it."""
+        """Ask for a refresh of the project's existing copies, and wait a limited time for it."""
         asked_at = self._asked_at[namespace] = trio.current_time()
         self._wake()
 
@@ -206,7 +206,7 @@ class Sender:
                 await trio.sleep(POLL_S)
 
     def last_batches(self, volumes: Collection[PersistentVolume]) -> list[Batch]:
-        """Return the batches that can renew the copies of these volumes at a shutdown."""
+        """Return the batches that can refresh the copies of these volumes at a shutdown."""
         names = {volume.key.name for volume in volumes}
         batches, _ = self._batches()
         chosen = []
@@ -233,7 +233,7 @@ class Sender:
         return ""
 
     async def last_pass(self, batch: Batch) -> Sequence[Copy]:
-        """Renew the copies of volumes that nothing writes to. Return none if that fails."""
+        """Refresh the copies of volumes that nothing writes to. Return none if that fails."""
         async with self._turn(batch):
             return await self._pass(_Job(batch, began=0), batch, nullcontext)
 
@@ -289,7 +289,7 @@ class Sender:
 
     @asynccontextmanager
     async def _turn(self, batch: Batch) -> AsyncIterator[None]:
-        """Wait until no other pass has one of the batch's claims, and there is room for one."""
+        """Wait until no other pass has one of the batch's claims, and a slot is free."""
         async with AsyncExitStack() as stack:
             for uid in sorted({volume.claim_uid() for volume in batch.volumes}):
                 await stack.enter_async_context(self._turns[uid])
@@ -332,7 +332,7 @@ class Sender:
                     job.costs[member.uid].froze(now - began, now)
 
     async def _pass(self, job: _Job, batch: Batch, pause: Pause) -> Sequence[Copy]:
-        """Renew the batch's copies, and report the outcome. Return no copy after a failure."""
+        """Refresh the batch's copies, and report the outcome. Return no copy after a failure."""
         context = self._context
         attempt = Pass(batch, self._copies, lambda: context.snapshot, pause)
         targets = [(member.replica, {"node": batch.node}) for member in batch.members]
@@ -371,7 +371,7 @@ class Sender:
             log.warning("replicas.not_reported project=%s error=%s", job.batch.namespace, refusal)
 
 
-def _is_good(batch: Batch) -> bool:
+def _is_in_sync(batch: Batch) -> bool:
     """Return whether the statuses show the copies of one pass on the batch's node."""
     statuses = [member.replica.status for member in batch.members]
     if not all(s.copy is not None and s.node == batch.node and not s.problem for s in statuses):

@@ -79,7 +79,7 @@ class Stopper:
             if self._closing:
                 return inf
             try:
-                again = min(again, await self._look_at(claim, volume))
+                again = min(again, await self._reconcile(claim, volume))
             except EdgekError as error:
                 log.warning("replicas.stop_failed volume=%s error=%s", volume.key.name, error)
                 again = min(again, trio.current_time() + CHECK_S)
@@ -93,7 +93,7 @@ class Stopper:
         return again
 
     async def shut_down(self, budget_s: float) -> None:
-        """Announce the shutdown, and make the last passes that fit. The pods have been closed."""
+        """Announce the shutdown, and make the last passes that fit. The pods are stopping."""
         self._closing = True
         deadline = trio.current_time() + budget_s - TELL_S
         by_project = replicas.pass_together(self._context.snapshot)
@@ -121,7 +121,7 @@ class Stopper:
 
     # --- a dead disk ---------------------------------------------------------------------------
 
-    async def _look_at(self, claim: PersistentVolumeClaim, volume: PersistentVolume) -> float:
+    async def _reconcile(self, claim: PersistentVolumeClaim, volume: PersistentVolume) -> float:
         """Stop or resume the use of one volume, as its disk requires. Return when to look again."""
         name = volume.key.name
         snapshot = self._context.snapshot
@@ -206,7 +206,7 @@ class Stopper:
         return "", False
 
     async def _resume(self, claim: ObjectKey, volume: PersistentVolume) -> None:
-        """End the volume's stop, if it has one. Its pods start once enough peers are heard."""
+        """End the volume's stop, if it has one. Its pods start once enough peers confirm."""
         if stops.of(self._latest(volume)) is not None:
             self._boot.close(claim)
         await self._record_stop(volume, None)

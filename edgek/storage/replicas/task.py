@@ -96,7 +96,7 @@ class Replicas:
 
     @asynccontextmanager
     async def kept_point(self, project: str) -> AsyncIterator[KeptPoint | None]:
-        """Yield the project's point on this node, or None. No pass renews it during the block."""
+        """Yield the project's point on this node, or None. No pass refreshes it meanwhile."""
         await self._started.wait()
         async with self._keeper.kept_point(project) as kept:
             yield kept
@@ -144,7 +144,7 @@ class Replicas:
             await self._volumes.copies.require_room(name, new)
 
     async def _ask_to_stop(self, replica: VolumeReplica) -> None:
-        """Ask the volume's node, if it is reachable, to check the volume and give it up. Raises
+        """Ask the volume's node, if it is reachable, to check the volume and stop using it. Raises
         Conflict if that node can still use the volume."""
         context, snapshot = self._context, self._context.snapshot
         claim = replicas.claim_of(replica, snapshot)
@@ -238,7 +238,7 @@ class Replicas:
     async def _await_acknowledgements(self, replica: VolumeReplica, old_nodes: set[str]) -> str:
         """Wait briefly for the members to acknowledge a promotion.
 
-        Return why the promotion is not safe against the old nodes' boot, or "".
+        Return why the old nodes might boot without learning of the promotion, or "".
         """
         snapshot = self._context.snapshot
         me = self._context.config.node_name
@@ -253,7 +253,7 @@ class Replicas:
             await trio.sleep(POLL_S)
 
     async def _keep(self) -> float:
-        """Look after this node's copies, and promote those that are due. Return when to repeat."""
+        """Maintain this node's copies, and promote those that are due. Return when to repeat."""
         await self._context.cache.wait_current()
         try:
             async with self._lock:
@@ -324,7 +324,7 @@ class Replicas:
         return again_s
 
     async def _promote_alone(self, replica: VolumeReplica, lost: str) -> None:
-        """Promote the copy of a claim that belongs with no other. Raises EdgekError."""
+        """Promote the copy of a claim that fails over on its own. Raises EdgekError."""
         await self._require_room(replica)
         is_fenced = lost in self._context.snapshot.presence.away and self._lease_s() is not None
         if copy := self._copy_of(replica):

@@ -112,7 +112,7 @@ class Monitor:
                 self._deleted[obj.key.name] = obj
 
     def _note_use(self, volume: PersistentVolume, before: PersistentVolume) -> None:
-        """Remember whether pods used a local volume when the news came that it was replaced. The
+        """Remember whether pods used a local volume when this node learned of its replacement. The
         pods may have stopped by the time that the mover looks."""
         is_news = volume.time(ACCOUNTED_UNTIL) and not before.time(ACCOUNTED_UNTIL)
         if is_news and volume.node() == self._context.config.node_name:
@@ -220,7 +220,7 @@ class Monitor:
             self._nursery.start_soon(run)
 
     def _publish(self) -> None:
-        """Hand the reports to the node's status, and forget those whose subjects are gone."""
+        """Publish the reports in the node's status, and forget those whose subjects are gone."""
         names = {v.metadata.name for v in self._volumes.here()}
         classes = self._volumes.classes()
         for known in (self._reports, self._scans, self._volumes.problems):
@@ -393,7 +393,7 @@ class Monitor:
 
     async def _report_deleted(self, name: str) -> None:
         """Report the late writes to a stale folder whose volume was deleted before this node could
-        look at it, as when it was cut off. `trash.py` does so for the other volumes."""
+        inspect it, as when it was cut off. `trash.py` does so for the other volumes."""
         context = self._context
         volume = self._deleted.pop(name, None)
         if volume is None or volume.node() != context.config.node_name:

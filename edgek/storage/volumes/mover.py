@@ -105,7 +105,7 @@ class Mover:
     def _start_own_step(self, volume: PersistentVolume) -> None:
         """Start the next step for a volume on this node: receive, dispose of, examine or move it.
 
-        One task at a time sends a volume, or gives it back to its pods.
+        One task at a time sends a volume, or releases it to its pods.
         """
         name = volume.metadata.name
         if pv.REWINDING in volume.metadata.annotations:
@@ -122,7 +122,7 @@ class Mover:
             self._advance_move(volume)
 
     def _advance_move(self, volume: PersistentVolume) -> None:
-        """Start giving up or attempting the volume's move, or releasing a hold that is left."""
+        """Start the next step of the volume's move: abort it, try it, or release an old hold."""
         name = volume.metadata.name
         move = steps.move_of(volume)
         why_over = self._why_over(move) if move is not None else ""
@@ -153,7 +153,7 @@ class Mover:
     # --- the source ----------------------------------------------------------------------------
 
     def _why_over(self, move: Move) -> str:
-        """Return why the move must be given up, or "" if it can go on."""
+        """Return why the move must be aborted, or "" if it can continue."""
         snapshot = self._context.snapshot
         failures = self._failures.get(move, [])
         if is_removed(move.node, snapshot):
@@ -239,7 +239,7 @@ class Mover:
             self._check(move)
             for volume in volumes:
                 await self._volumes.ensure(volume)
-                await self._check_way_home(volume, move.node)
+                await self._check_return(volume, move.node)
                 if move.directory(volume) and move.node != self._me:
                     attempt.text = "copying its images"
                 await self._prepare_folder(move, volume, has_arrived=False)
@@ -251,7 +251,7 @@ class Mover:
                     await self._prepare_folder(move, volume, has_arrived=True)
             await send(volumes[0], partial(paused, 1))
             for volume in volumes:
-                await self._check_way_home(volume, move.node)  # It is final now.
+                await self._check_return(volume, move.node)  # It is final now.
             if not all(map(steps.is_held, steps.members(move, context.snapshot))):
                 return "the hold on its pods was removed"
             await self._commit(partial(checked, partial(_finish, copied_until=copied_until)))
@@ -287,7 +287,7 @@ class Mover:
         new = steps.successor(move, volume, self._context.snapshot)
         await self._volumes.copies.ask_to_prepare(new, has_arrived=has_arrived)
 
-    async def _check_way_home(self, volume: PersistentVolume, node: str) -> None:
+    async def _check_return(self, volume: PersistentVolume, node: str) -> None:
         """Raise Unavailable if the volume returns to its folder on a node too old for that."""
         if any(left.node() == node for left in folders.left_by(volume, self._context.snapshot)):
             await self._volumes.folder_restore.check_target(volume, node)
@@ -337,8 +337,8 @@ class Mover:
         return None if is_here else claim
 
     def _was_in_use(self, volume: PersistentVolume) -> bool:
-        """Return whether pods may have used a superseded volume for longer than its switch knew.
-        A switch removes the stop that it knows of."""
+        """Return whether pods may have used a superseded volume after its claim was switched. A
+        switch removes the stop that it knows of."""
         claim = self._claim_that_left(volume)
         stop = stops.of(volume)
         is_used = claim is not None and self._context.pods.is_using(claim.key)
@@ -482,7 +482,7 @@ class Mover:
 
 
 def _finish(move: Move, snapshot: Snapshot, copied_until: int | None) -> Sequence[Write]:
-    """Return the commit that switches the claims, and with them all else of a project."""
+    """Return the commit that switches the claims, and for a project its other objects too."""
     writes = steps.finish(move, snapshot, copied_until)
     if not move.project:
         return writes

@@ -1,6 +1,6 @@
 """Removes this node's snapshots of deleted restore points, and of attempts that made no point.
 
-A point that is merely absent proves nothing. There must be its tombstone, or this node's own note
+A point that is merely absent proves nothing. There must be its tombstone, or this node's own record
 that it took the snapshot for an attempt and has never seen the point.
 """
 
@@ -34,7 +34,7 @@ class Leftovers:
         self.removing = trio.Lock()  # is held from a point's deletion until its room is free
 
     def expect_point(self, volumes: Iterable[PersistentVolume], name: str) -> None:
-        """Note that the snapshots which are taken next are only wanted if they become a point."""
+        """Record that the next snapshots must be removed unless they become part of a point."""
         self._state.attempted &= self._state.snapshots.keys()
         self._state.attempted |= {copy_name(volume.claim_uid(), name) for volume in volumes}
 
@@ -69,7 +69,7 @@ class Leftovers:
             await self._snapshots.remove(uid, name)
 
     def _hears_all_members(self) -> bool:
-        """Return whether no leader can have made a point that this node is not told of."""
+        """Return whether this node is in contact with all others, and so knows of every point."""
         presence = self._context.snapshot.presence
         return not (presence.behind or presence.away or presence.unheard)
 

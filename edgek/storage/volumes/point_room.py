@@ -1,8 +1,8 @@
-"""Finds the room for restore points, for the snapshots before updates, and for their restores.
+"""Finds the disk space for restore points, for the snapshots before updates, and for restores.
 
-If a disk lacks it, the oldest of those that edgek took by itself give way, as far as
+If a disk lacks it, the oldest automatic points and snapshots are removed, as far as
 `projects/updates/points/retention.py` allows. A point is deleted before its snapshots, so one that
-exists is whole.
+exists is complete.
 """
 
 from __future__ import annotations
@@ -38,8 +38,8 @@ LeftOut = Mapping[str, Sequence[str]]  # sub-folders, by the uid of their claim
 
 
 @frozen
-class _Expendable:
-    """A restore point, or an update's snapshot of one claim, that may give way."""
+class _Removable:
+    """A restore point, or an update's snapshot of one claim, that may be removed for space."""
 
     namespace: str
     name: str
@@ -66,9 +66,9 @@ class PointRoom:
     async def shortages(
         self, volumes: Sequence[PersistentVolume], left_out: LeftOut
     ) -> list[Shortage]:
-        """Return the disks that would lack the room for a point even if older ones gave way."""
+        """Return the disks that would lack space for a point even after removing older ones."""
         needs = await self._needs_of_point(volumes, left_out)
-        remaining = await self._remaining(needs, self._expendable())
+        remaining = await self._remaining(needs, self._removable())
         return [await self._with_notes(shortage, volumes) for shortage in remaining]
 
     async def require_for_point(
@@ -97,7 +97,7 @@ class PointRoom:
     async def require_for_present(
         self, volumes: Sequence[PersistentVolume], left_out: LeftOut, growth: Sequence[Need]
     ) -> None:
-        """Make room for the point that a restore takes first, beside that restore's `growth`."""
+        """Make room for the point that a restore takes first, in addition to its `growth`."""
         needs = await self._needs_of_point(volumes, left_out)
         present = [Need(directory=need.directory, way_back=need.size) for need in needs]
         await self._require([*growth, *present], volumes, "save the present data")
@@ -107,9 +107,9 @@ class PointRoom:
     ) -> None:
         """Make room for whole snapshots before an update without a point, and for their restore.
 
-        The previous update's snapshots stay until the new ones are complete. Their room counts for
-        the rollback all the same, because they can give way by then. `project` is the namespace of
-        a group, which could take restore points instead.
+        The previous update's snapshots stay until the new ones are complete. Their space counts as
+        free for the rollback, as they can be removed by then. `project` is the namespace of a
+        group, which could take restore points instead.
         """
         what = "find room"
         hint = FREE_SPACE
@@ -122,22 +122,22 @@ class PointRoom:
         needs = [await self._need_of_whole_copy(volume) for volume in volumes]
         if await room.shortages(self._volumes, needs):
             await self._discard_unfinished(volumes)
-        for shortage in await self._remaining(needs, self._expendable(renewed=volumes)):
+        for shortage in await self._remaining(needs, self._removable(renewed=volumes)):
             raise await self._refusal(shortage, volumes, what, hint)
         snapshots = [Need(directory=need.directory, size=need.size) for need in needs]
         await self._require(snapshots, volumes, what)
         await self._warn_of_other_disks(volumes)
 
     async def free_for_rollback(self, volumes: Sequence[PersistentVolume]) -> None:
-        """Let older snapshots give way to the rollback of an update without a point."""
-        if self._expendable():
+        """Remove older snapshots to make room for the rollback of an update without a point."""
+        if self._removable():
             needs = [await self._need_of_whole_copy(volume) for volume in volumes]
             await self._free([evolve(need, size=0) for need in needs])
 
     async def relieve(self, directory: str) -> None:
-        """Remove what may give way on the directory's disk until that is not short of space."""
+        """Remove old points and snapshots from the directory's disk while it is short of space."""
         snapshot = self._context.snapshot
-        while old := [it for it in self._expendable() if snapshot.has(RestorePoint, it.namespace)]:
+        while old := [it for it in self._removable() if snapshot.has(RestorePoint, it.namespace)]:
             disk = await self._volumes.disks.inspect(directory)
             if not short_of(Room(disk.size, disk.free), was_short=False):
                 return
@@ -176,21 +176,21 @@ class PointRoom:
     async def _require(
         self, needs: Sequence[Need], volumes: Sequence[PersistentVolume], what: str
     ) -> None:
-        """Make the room or raise NoRoom. Nothing gives way if that would not be enough."""
+        """Make room or raise NoRoom. Nothing is removed if that would not be enough."""
         if not await room.shortages(self._volumes, needs):
             return
         await self._discard_unfinished(volumes)
         await self.leftovers.sweep()
-        remaining = await self._remaining(needs, self._expendable())
+        remaining = await self._remaining(needs, self._removable())
         if not remaining:
             remaining = await self._free(needs)
         if remaining:
             raise await self._refusal(remaining[0], volumes, what)
 
     async def _remaining(
-        self, needs: Sequence[Need], expendable: Sequence[_Expendable]
+        self, needs: Sequence[Need], expendable: Sequence[_Removable]
     ) -> list[Shortage]:
-        """Return the shortages that would remain without the expendable snapshots."""
+        """Return the shortages that would remain after removing these snapshots."""
         names = {name for old in expendable for name in old.copy_names()}
         remaining = []
         for shortage in await room.shortages(self._volumes, needs):
@@ -205,25 +205,25 @@ class PointRoom:
     # --- giving way ----------------------------------------------------------------------------
 
     async def _free(self, needs: Sequence[Need]) -> list[Shortage]:
-        """Remove what may give way until the needs are met. Return the shortages that remain."""
+        """Remove old snapshots until the needs are met. Return the shortages that remain."""
         while shortages := await room.shortages(self._volumes, needs):
-            if not await self._remove_oldest(self._expendable(), shortages[0].device):
+            if not await self._remove_oldest(self._removable(), shortages[0].device):
                 break
         return shortages
 
-    def _expendable(self, renewed: Sequence[PersistentVolume] = ()) -> list[_Expendable]:
-        """Return what may give way on this node, oldest first. The `renewed` volumes count as if
-        they had another snapshot already."""
+    def _removable(self, renewed: Sequence[PersistentVolume] = ()) -> list[_Removable]:
+        """Return the points and snapshots here that may be removed, oldest first. The `renewed`
+        volumes count as if they had another snapshot already."""
         snapshot = self._context.snapshot
         me = self._context.config.node_name
-        old = list[_Expendable]()
+        old = list[_Removable]()
         if snapshot.presence.behind:
             return old
         for namespace in sorted({point.key.namespace for point in snapshot.list(RestorePoint)}):
             for point in retention.removable(namespace, snapshot):
                 uids = tuple(claim.uid for claim in point.spec.claims if claim.node == me)
                 taken_at = new_points.taken_at(point)
-                old.append(_Expendable(namespace, point.key.name, taken_at, uids, is_point=True))
+                old.append(_Removable(namespace, point.key.name, taken_at, uids, is_point=True))
         for volume in self._volumes.here():
             claim = claims.claim_of(volume, snapshot)
             if claim is None or claims.is_superseded(volume, snapshot):
@@ -232,10 +232,10 @@ class PointRoom:
             namespace = claim.key.namespace
             uids = (volume.claim_uid(),)
             for taken in retention.removable_snapshots(volume, snapshot, with_newest=is_renewed):
-                old.append(_Expendable(namespace, taken.name, taken.at, uids, is_point=False))
+                old.append(_Removable(namespace, taken.name, taken.at, uids, is_point=False))
         return sorted(old, key=lambda it: it.taken_at)
 
-    async def _remove_oldest(self, expendable: Sequence[_Expendable], device: str) -> bool:
+    async def _remove_oldest(self, expendable: Sequence[_Removable], device: str) -> bool:
         """Remove the first that has a snapshot on the disk. Return whether there was one."""
         paths = await self._copies_on(device)
         names = {path.name for path in paths}
@@ -246,13 +246,13 @@ class PointRoom:
                     return True
         return False
 
-    async def _remove(self, old: _Expendable) -> None:
+    async def _remove(self, old: _Removable) -> None:
         """Remove a point or a snapshot, with an Event. Raises Conflict if it is needed by now."""
         context = self._context
 
         def deletion() -> Sequence[Write]:
             """Return the write that deletes the point. Raises Conflict if it must stay."""
-            if old not in self._expendable():
+            if old not in self._removable():
                 raise Conflict(f"{old.name} is needed")
             point = context.snapshot.get(RestorePoint, old.namespace, old.name)
             return [delete(point)] if point else []

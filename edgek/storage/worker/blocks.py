@@ -47,7 +47,7 @@ def sums(fd: int, offsets: Iterable[int] | None = None) -> Sums:
 
 
 def differences(fd: int, status: os.stat_result, theirs: Sums) -> Iterator[Piece]:
-    """Read a file once, and yield in order the blocks that a version with these sums lacks."""
+    """Read a file once, and yield in order the blocks that differ from these digests."""
     size = status.st_size
     offsets = _segments(fd, status)
     if not theirs:
@@ -105,7 +105,7 @@ def write(fd: int, piece: Piece) -> int:
 
 
 def may_clone(fd: int) -> bool:
-    """Return False if the file system has no reflinks. Unlike a trial, this writes nothing."""
+    """Return False if the file system has no reflinks. Unlike a test clone, this writes nothing."""
     with suppress(OSError):
         return bool(fcntl.ioctl(fd, _FIDEDUPERANGE, bytes(24)))
     return False

@@ -58,7 +58,7 @@ def sync_file_system(path: str) -> None:
 
 
 def widen(fd: int) -> None:
-    """Let a pipe hold a whole chunk, which saves most of the switches between processes."""
+    """Enlarge a pipe to hold a whole chunk, which saves most context switches."""
     with suppress(OSError):
         fcntl.fcntl(fd, fcntl.F_SETPIPE_SZ, 4 * CHUNK_BYTES)
 

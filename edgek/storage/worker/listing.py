@@ -128,8 +128,8 @@ def path_of(name: str) -> bytes:
 
 
 def check(path: bytes) -> None:
-    """Refuse a path from the other side that could leave the tree, or that later passes could not
-    name."""
+    """Refuse a path from the other side that could leave the tree, or that is too long for later
+    passes."""
     first, *parts = path.split(b"/")
     if first != ROOT or b"\0" in path or not {b"", b".", b".."}.isdisjoint(parts):
         raise Failed(f"the other side named the invalid path {path!r}", "")

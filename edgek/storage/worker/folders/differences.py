@@ -1,4 +1,4 @@
-"""The worker's jobs that compare a person's folder with the data that is to replace it."""
+"""The worker's jobs that compare a host folder with the data that is to replace it."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def untouched(folder: str, parts: Sequence[str], spared: Sequence[str]) -> list[
 
 
 def differing(folder: str, source: str, names: Sequence[str]) -> list[str]:
-    """Return those of the folder's files or directories whose content the source does not share."""
+    """Return those of the named files or directories that differ between folder and source."""
 
     def has_changes(name: str) -> bool:
         """Return whether anything at or below `name` differs between folder and source."""
@@ -64,7 +64,7 @@ def differing(folder: str, source: str, names: Sequence[str]) -> list[str]:
 
 
 def compare(folder: str, source: str, part: str, since: float, own: Sequence[str]) -> Differences:
-    """Compare a part of a folder that its data left at the time `since`.
+    """Compare a part of a folder with the source, into which its data was moved at `since`.
 
     A file counts as edited if it was changed later. So does one of the project's `own` that the
     source lacks or has in an older version, as after a restore on another node.

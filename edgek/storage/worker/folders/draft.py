@@ -2,8 +2,8 @@
 
 While the pods still run, `make` duplicates the copy that has arrived into a draft beside the
 folder. After the switch, `put` brings the draft up to date and renames it. A copy never changes a
-file that it has completed, but replaces it. So a file with the same inode and the same time of
-birth still has the same content and attributes. The inode alone may have been used again.
+file that it has completed, but replaces it. So a file with the same inode and the same birth time
+still has the same content and attributes. The inode alone may have been used again.
 
     DRAFT/data       the files
     DRAFT/listing    the source that they were made from, as `versions` lists it; it is written last
@@ -31,7 +31,7 @@ _STATX = struct.Struct("=I76xqI164x")  # the mask, and the seconds and nanosecon
 
 
 def make(folder: str, source: str, draft: str) -> None:
-    """Make the draft for a folder anew. Both have the same parent."""
+    """Create the draft for a folder from scratch. Both have the same parent."""
     if _must_stay(folder):
         raise Failed("a mount point or a link cannot be replaced", "")
     os.umask(0o022)
@@ -114,8 +114,8 @@ def update(place: str, before: Iterable[Entry]) -> None:
 
 
 def versions() -> Iterator[Entry]:
-    """List ./data with each file's time of birth in place of its ctime, which changes whenever
-    another generation shares the file. Without such a time the ctime stays, and more is copied."""
+    """List ./data with each file's birth time in place of its ctime, which changes whenever another
+    generation links to the file. Without a birth time the ctime stays, and more is copied."""
     import ctypes  # The other jobs of a worker start faster without it.
 
     statx = getattr(ctypes.CDLL(None), "statx", None)
@@ -130,7 +130,7 @@ def versions() -> Iterator[Entry]:
 
 
 def _copy(place: str, wanted: Sequence[Entry], first_names: dict[int, bytes]) -> None:
-    """Copy the files, and link those that are further names of one."""
+    """Copy the files, and preserve hard links."""
     for entry in wanted:
         first_names.setdefault(entry.inode, entry.path)
     paths = [os.fsdecode(e.path) for e in wanted if first_names[e.inode] == e.path]

@@ -1,4 +1,4 @@
-"""The worker that puts a volume's data into a person's folder. It can be repeated after a crash.
+"""The worker that puts a volume's data into a host folder. It can be repeated after a crash.
 
 `parts` are paths in the folder, and "" is all of it. Nothing outside them is touched, and neither
 are the `spared` names at the top of the folder. Those are only added if the folder lacks them.
@@ -26,7 +26,7 @@ _NAMES_MAX = 2000  # in one command
 
 
 class Denied(Failed):
-    """A failure that a grant of the folder would mend."""
+    """A failure that a grant of the folder would fix."""
 
 
 def check(
@@ -145,7 +145,7 @@ def _copy_attributes(new: str, old: str) -> None:
 
 
 def _replace(new: str, old: str, names: set[str], guard: Guard) -> None:
-    """Remove the names and copy them anew. A file that is saved in between is not overwritten."""
+    """Remove the names and copy them again. A file that is saved in between is not overwritten."""
     ordered = sorted(names)
     for name in ordered:
         remove(f"{old}/{name}", guard)
@@ -157,7 +157,7 @@ def _replace(new: str, old: str, names: set[str], guard: Guard) -> None:
 
 
 def remove(top: str, guard: Guard) -> None:
-    """Remove a file or a tree, and check each file at the last moment."""
+    """Remove a file or a tree, and check each file with `guard` just before its removal."""
     waiting = [top]
     directories = list[str]()
     while waiting:
@@ -179,7 +179,7 @@ def _add(new: str, old: str, guard: Guard) -> None:
 
 
 def _copy_atomically(new: str, old: str, guard: Guard) -> None:
-    """Copy through a draft with a name of its own, as several claims may share the directory."""
+    """Copy through a uniquely named temporary file, as several claims may share the directory."""
     directory, name = os.path.split(old)
     draft = f"{directory}/{DRAFT}-{zlib.crc32(os.fsencode(name)):08x}"
     host.remove(draft)

@@ -49,8 +49,8 @@ def _is_saved(path: str, status: os.stat_result, copies: Sequence[str]) -> bool:
 
 
 def is_partial_copy(short: str, whole: str) -> bool:
-    """Return whether a file is what copying another may have left. After a power cut its end may
-    be missing, and any sector may hold zeros."""
+    """Return whether a file may be an interrupted copy of another. After a power cut its end may be
+    missing, and any sector may hold zeros."""
     if not all(status and stat.S_ISREG(status.st_mode) for status in map(lstat, (short, whole))):
         return False
     with open(short, "rb") as one, open(whole, "rb") as other:

@@ -1,8 +1,8 @@
 """The worker's jobs that rewind a volume in place to a snapshot, and that estimate the cost.
 
-A rewind removes the files that differ, and copies their older versions through synced drafts. After
-a power cut every file is therefore whole or absent, and the job is simply repeated. The snapshots
-are only read, and the volume never gets a link to one of their files.
+A rewind removes the files that differ, and copies their older versions through synced temporary
+files. After a power cut every file is therefore whole or absent, and the job is simply repeated.
+The snapshots are only read, and the volume never gets a link to one of their files.
 """
 
 from __future__ import annotations
@@ -187,7 +187,7 @@ class _Writer:
                 os.unlink(row.path)
 
     def create(self) -> None:
-        """Create the missing directories and files, and then the further names of linked files."""
+        """Create the missing directories and files, and then the hard links."""
         first_names = dict(self._plan.kept_names)
         links = dict[bytes, bytes]()
         for entry in self._plan.to_create:
@@ -202,7 +202,7 @@ class _Writer:
             elif first != entry.path:
                 links[entry.path] = first
             else:
-                self._draft(entry)
+                self._copy_to_draft(entry)
         self._rename_drafts()
         for path, first in links.items():
             os.link(first, _new_draft(path), follow_symlinks=False)
@@ -219,8 +219,8 @@ class _Writer:
                     if path not in scope.parts:  # The folder itself may be another user's.
                         raise
 
-    def _draft(self, entry: Entry) -> None:
-        """Copy a file of the snapshot to a draft beside its path."""
+    def _copy_to_draft(self, entry: Entry) -> None:
+        """Copy a file of the snapshot to a temporary file beside its path."""
         stored = self._target.file(entry.path)
         draft = _new_draft(entry.path)
         if stat.S_ISREG(entry.mode):
@@ -254,12 +254,12 @@ class _Writer:
         attributes.apply(file, listing.entry(path, os.lstat(stored)), attributes.extended(stored))
 
     def _rename_drafts(self) -> None:
-        """Sync the drafts, and give them their names."""
+        """Sync the temporary files, and rename them into place."""
         if self._drafted:
             host.sync_file_system(ROOT.decode())
         for path in self._drafted:
             self.check_saved(path, None)
-            os.rename(_draft_of(path), path)
+            os.rename(_draft_path(path), path)
         self._drafted.clear()
         self._synced = self._done
 
@@ -272,7 +272,7 @@ class _Writer:
 
 
 class _Total:
-    """The size of some files, in which one with several names counts once."""
+    """The total size of some files, in which hard links count once."""
 
     def __init__(self, entries: Iterable[Entry] = ()) -> None:
         self.bytes = 0
@@ -324,7 +324,7 @@ def _check_replaceable(row: Row, scope: Scope) -> None:
 
 
 def _check_disk_was_there(row: Row, target: Generation) -> None:
-    """Raise Failed if a snapshot has only the empty mount point of a disk that is there now."""
+    """Raise Failed if the snapshot has only the empty mount point of a disk that is mounted now."""
     if row.live and row.wanted and row.live.inode != row.wanted.inode:
         is_directory = stat.S_ISDIR(row.live.mode) and stat.S_ISDIR(row.wanted.mode)
         if is_directory and not os.listdir(target.file(row.path)) and os.listdir(row.path):
@@ -333,7 +333,7 @@ def _check_disk_was_there(row: Row, target: Generation) -> None:
 
 
 def _check_stored(path: bytes, target: Generation) -> None:
-    """Raise Failed if a snapshot lacks a file that it lists, before that costs the present one."""
+    """Raise Failed if a snapshot lacks a file that it lists, before the current one is removed."""
     if lstat(target.file(path)) is None:
         raise Failed(f"the snapshot has lost {_name(path)!r}", "restore another point")
 
@@ -352,12 +352,12 @@ def _check_closed(replaced: Iterable[Row]) -> None:
 
 def _new_draft(path: bytes) -> bytes:
     """Return the name of a file's draft, after removing what an earlier attempt left there."""
-    listing.delete(_draft_of(path))
-    return _draft_of(path)
+    listing.delete(_draft_path(path))
+    return _draft_path(path)
 
 
-def _draft_of(path: bytes) -> bytes:
-    """Return the name under which a file is written before it gets its own."""
+def _draft_path(path: bytes) -> bytes:
+    """Return the temporary name under which a file is written."""
     return parent_of(path) + _DRAFT + hashlib.sha256(path).hexdigest()[:24].encode()
 
 

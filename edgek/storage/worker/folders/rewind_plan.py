@@ -69,7 +69,7 @@ class Scope:
 
 
 class Row(NamedTuple):
-    """One path as the volume has it, and as two snapshots have listed it. None means absent."""
+    """One path's entries in the volume and in two snapshots' listings. None means absent."""
 
     path: bytes
     live: Entry | None
@@ -136,7 +136,7 @@ class Plan:
                 return False
             is_described = attributes.match(os.lstat(row.path), wanted, attributes.extended(stored))
         if live.linked or wanted.linked:  # New attributes would also reach its other names.
-            return is_described and self._keeps_name(live, os.lstat(stored).st_ino)
+            return is_described and self._keeps_links(live, os.lstat(stored).st_ino)
         if not is_described:
             self.to_describe.add(row.path)
         return True
@@ -148,8 +148,8 @@ class Plan:
         saved = os.lstat(self._saved.file(row.path))
         return os.path.samestat(saved, os.lstat(self._target.file(row.path)))
 
-    def _keeps_name(self, live: Entry, stored_inode: int) -> bool:
-        """Return whether a name is linked to the same kept names as in the snapshot."""
+    def _keeps_links(self, live: Entry, stored_inode: int) -> bool:
+        """Return whether the file's hard links among the kept files match those in the snapshot."""
         if live.inode not in self._kept_inodes and stored_inode not in self.kept_names:
             self._kept_inodes[live.inode] = stored_inode
             self.kept_names[stored_inode] = live.path

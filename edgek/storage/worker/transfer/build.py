@@ -1,7 +1,7 @@
-"""The generation of a copy that is being built, and what it lacks of the source's listing.
+"""The generation of a copy that is being built, and how it differs from the source's listing.
 
 The working directory is the complete generation until `branch`, and nothing may be written before
-that. Afterwards the two share their unchanged files, so a file with a second name is never written.
+that. Afterwards the two share their unchanged files, so a hard-linked file is never written.
 """
 
 from __future__ import annotations
@@ -169,7 +169,7 @@ class Build:
             yield data
 
     def expect(self, total: int, needed: int) -> None:
-        """Announce the bytes to be compared, and require room for those that are new."""
+        """Add to the progress's total, and raise Failed unless the `needed` bytes are free."""
         self._total += total
         _require_room("the copy", needed)
         self._show()

@@ -20,7 +20,7 @@ _WORKING_FILES = (b"-wal", b"-shm", b"-journal", b"/ibtmp1", b".ibt", b".pid")
 
 
 class _Totals:
-    """The sums over one listing, in which a file with several names has its bytes once."""
+    """The sums over one listing, in which the bytes of hard links count once."""
 
     def __init__(self) -> None:
         self.files = 0
@@ -43,7 +43,7 @@ class _Totals:
 
 
 def counts(before: Iterator[Entry], after: Iterator[Entry]) -> list[tuple[int, int]]:
-    """Return the files and the bytes of two listings, each as (after, before).
+    """Return the file count and the bytes of two listings, each as (after, before).
 
     A file that is no shorter than it was has lost nothing, however many holes it has now."""
     earlier = _Totals()

@@ -1,7 +1,7 @@
 """Fetches files from `sender.py`, and writes only the blocks that differ.
 
-A file is written in place only if it has no other name. Otherwise it is the basis of a new file,
-which is its spare version, a reflink or empty, and gets from the basis what the sender leaves out.
+A file is written in place only if it has no other hard link. Otherwise it is the basis of a new
+file, which starts as its spare version, a reflink or empty, and gets its unchanged blocks from it.
 """
 
 from __future__ import annotations
@@ -95,7 +95,7 @@ class Patcher:
                 self._sums_of(path, listing.lstat(path))
 
     def _prepare(self, wanted: Entries) -> dict[bytes, Entry]:
-        """Make the directories and reflinks, and check the room. Return some large files."""
+        """Make the directories and reflinks, and check for space. Return some large files."""
         total = 0
         needed = 0
         counted = set[int]()
@@ -152,7 +152,7 @@ class Patcher:
             for entry, status in batch:
                 reply = self._wire.chunks()
                 try:
-                    self._take(entry, status, reply)
+                    self._apply_reply(entry, status, reply)
                 except OSError as error:
                     error.filename = entry.path
                     raise
@@ -180,7 +180,9 @@ class Patcher:
             self._sums[path] = sums
         return sums
 
-    def _take(self, listed: Entry, status: os.stat_result | None, reply: Iterator[bytes]) -> None:
+    def _apply_reply(
+        self, listed: Entry, status: os.stat_result | None, reply: Iterator[bytes]
+    ) -> None:
         """Apply the sender's reply about one path: create, patch, link or remove the file."""
         path = listed.path
         unsure = self._build.unsure
@@ -212,14 +214,14 @@ class Patcher:
                 self._times[path] = entry.mtime_ns
             if not attributes.match(status, entry, extended):
                 self._build.branch()
-                self._describe(path, entry, extended)
+                self._set_attributes(path, entry, extended)
         else:
             self._remove(path)
             if stat.S_ISLNK(entry.mode):
                 os.symlink(target, path)
             else:
                 os.mknod(path, entry.mode, int(target))
-            self._describe(path, entry, extended)
+            self._set_attributes(path, entry, extended)
 
     def _pieces(self, path: bytes, reply: Iterator[bytes]) -> Iterator[Piece]:
         """Yield the pieces of content in a reply, and note if the file changed meanwhile."""
@@ -242,7 +244,7 @@ class Patcher:
             end = piece.offset + piece.length
         if end != entry.size:
             os.ftruncate(fd, entry.size)
-        self._describe(fd, entry, extended)
+        self._set_attributes(fd, entry, extended)
         if entry.used >= LARGE and not entry.unstable:
             os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_DONTNEED)  # It starts the writeback.
         self._close(fd)
@@ -278,7 +280,7 @@ class Patcher:
                 for start, stop in (*gaps, (end, entry.size)):
                     build.written += blocks.catch_up(basis, fd, start, stop)
                 self._close(basis)
-            self._describe(fd, entry, extended)
+            self._set_attributes(fd, entry, extended)
             if sums is not None and not self._paused:
                 # The segments at the old and the new end have changed with the size.
                 touched.update(n - n % SEGMENT for n in (status.st_size, entry.size))
@@ -294,7 +296,7 @@ class Patcher:
             complete()
 
     def _open(self, path: bytes) -> tuple[int, int | None]:
-        """Open a file for patching, first replacing it if it has other names. Return its
+        """Open a file for patching, first replacing it if it has other hard links. Return its
         descriptor, and the old file's if unchanged content must still be copied from there."""
         status = os.lstat(path)
         if status.st_nlink == 1 and status.st_ino not in self._bases:
@@ -315,7 +317,7 @@ class Patcher:
             self._fds.remove(fd)
             os.close(fd)
 
-    def _describe(self, file: bytes | int, entry: Entry, extended: Extended) -> None:
+    def _set_attributes(self, file: bytes | int, entry: Entry, extended: Extended) -> None:
         """Set a file's attributes, and mark the file as unsure if it does not keep them."""
         attributes.apply(file, entry, extended)
         if not entry.describes(os.stat(file, follow_symlinks=isinstance(file, int))):

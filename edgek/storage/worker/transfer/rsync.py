@@ -52,7 +52,7 @@ class Rsync:
         needed = 0
         counted = set[int]()
         for entry in wanted:
-            has_basis = self._clear(entry)
+            has_basis = self._move_to_basis(entry)
             if has_basis or entry.linked:
                 known.add(entry)
             else:
@@ -73,8 +73,8 @@ class Rsync:
         host.remove(BASIS.decode())
         self._bases.clear()
 
-    def _clear(self, entry: Entry) -> bool:
-        """Take what has the entry's path out of the tree. Return whether BASIS has a version."""
+    def _move_to_basis(self, entry: Entry) -> bool:
+        """Move the entry's old file out of the tree. Return whether BASIS has a version of it."""
         status = listing.lstat(entry.path)
         basis = BASIS + b"/" + entry.path
         if status is not None and stat.S_ISDIR(status.st_mode) and stat.S_ISDIR(entry.mode):

@@ -61,7 +61,7 @@ class _Reader:
         self._first_names = dict[tuple[int, int, int], bytes]()  # of files that have several
 
     def hold(self, path: bytes) -> bool:
-        """Keep a file as it is now, in a reflink without a name, so that the pause can end."""
+        """Capture a file as it is now in an unnamed reflink, so that the pause can end."""
         with suppress(OSError):  # It is then read during the pause.
             status, extended, fd = _open(path)
             if fd is not None:
@@ -87,7 +87,7 @@ class _Reader:
         self._wire.flush()
 
     def _send(self, path: bytes, sums: Sums | None) -> None:
-        """Queue a file's attributes, and the content that a version with these sums lacks."""
+        """Queue a file's attributes, and the blocks that differ from these digests."""
         queue = self._wire.queue
         is_held = path in self._held
         try:

@@ -1,6 +1,6 @@
 """Lets a new snapshot share its unchanged files with an earlier one, by hard links.
 
-A shared file must never change. So `patcher.py` replaces a file that has a second name, a snapshot
+A shared file must never change. So `patcher.py` replaces a file that has a second link, a snapshot
 is only ever removed by unlinking, and whatever makes a volume of a snapshot copies its files.
 """
 

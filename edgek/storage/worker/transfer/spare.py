@@ -33,7 +33,7 @@ def mirror(generation: int) -> None:
 
 def link_tree(generation: str, twin: str, *, keeps_versions: bool = False) -> None:
     """Make `twin` a tree of hard links to a generation's files. This writes to no file, only to
-    directories. With `keeps_versions`, the large files that it displaces become spare versions."""
+    directories. With `keeps_versions`, the large files that it replaces become spare versions."""
     ours = os.fsencode(f"{generation}/")
     theirs = os.fsencode(f"{twin}/")
     os.makedirs(theirs + listing.ROOT, exist_ok=True)
@@ -89,7 +89,7 @@ def prune(large: Iterable[bytes]) -> None:
 
 
 def take(path: bytes) -> bool:
-    """Move the older version of a file to its path, if there is one that has no other name."""
+    """Move the older version of a file to its path, if there is one without other links."""
     version = _version(path)
     status = listing.lstat(version)
     if status is None or status.st_nlink > 1:

@@ -43,8 +43,8 @@ def lock_with_descriptor(directory: str, name: str) -> tuple[str, int]:
 
 
 def unstage(place: str) -> int:
-    """Withdraw a copy's staged record for good, before its generation changes. Return that
-    generation, or 0."""
+    """Delete a copy's staged record durably, before its generation changes. Return that generation,
+    or 0."""
     staged = on_disk.read_copy(place, STAGED_RECORD)
     with suppress(FileNotFoundError):
         os.unlink(f"{place}/{STAGED_RECORD}")
@@ -85,8 +85,8 @@ def record_if_kept(
     moved: str,
     counts: Iterable[tuple[int, int]],
 ) -> dict[str, Any] | None:
-    """Return the trash's record for a replica's previous generation if the new one is from a volume
-    that may have older data, or if one of its `counts` (new, previous) is less than half."""
+    """Return the trash record for a replica's previous generation if that must be kept: the new one
+    may be of older data, or one of the `counts` (new, previous) has fallen below half."""
     kept = trash_record(previous, previous.get("owner", record["owner"]))
     # Both sides of a partition may have a volume of one epoch.
     same_node = previous.get("sender") in (None, record["sender"])

@@ -55,7 +55,7 @@ async def listed(rig, **more):
 
 async def go_on(rig, kind, *, force=False):
     (name,) = (i["id"] for i in (await listed(rig))["items"] if i["kind"] == kind)
-    return await recover.go_on(context(rig), CLAIM, name, force=force)
+    return await recover.switch_to_copy(context(rig), CLAIM, name, force=force)
 
 
 def claim(rig):
@@ -108,7 +108,9 @@ async def test_a_claim_that_was_made_again_gets_its_old_data_and_can_go_back(
         editor = SimpleNamespace(is_administrator=False)
         assert [i["kind"] for i in (await listed(rig, rights=editor))["items"]] == ["bound"]
         with pytest.raises(NotFound):
-            await recover.go_on(context(rig, rights=editor), CLAIM, items[1]["id"], force=True)
+            await recover.switch_to_copy(
+                context(rig, rights=editor), CLAIM, items[1]["id"], force=True
+            )
         assert not (await go_on(rig, "bound"))["changed"]
 
         done = await go_on(rig, kind)
@@ -232,7 +234,7 @@ async def test_the_end_of_a_recovery_interrupts_no_progress_record(
         await trio.sleep(1)
         sent.append(data)
 
-    monkeypatch.setattr(recover, "go_on", recovering)
+    monkeypatch.setattr(recover, "switch_to_copy", recovering)
     async with node() as rig:
         request = Request("POST", "", Query((("claim", "data"), ("from", "empty"))))
         await (await serve._recover(context(rig), request)).produce(send)
@@ -336,7 +338,7 @@ async def test_one_of_two_volumes_is_chosen_and_the_other_is_kept(node, autojump
         rig.store.commit_now([member("other")])
         rig.bind("pvc-twin", "data", node="other")
         (mine,) = (await listed(rig))["items"]
-        done = await recover.go_on(context(rig), CLAIM, mine["id"], force=False)
+        done = await recover.switch_to_copy(context(rig), CLAIM, mine["id"], force=False)
         assert (rows(rig), done["kept"]) == ("here", [{"volume": "pvc-twin", "node": "other"}])
         assert [loss.copy for loss in losses.of(claim(rig))] == ["pvc-twin"]
 
@@ -352,9 +354,9 @@ async def test_a_claim_starts_empty_but_not_on_a_dead_disk(node, autojump_clock)
             await go_on(rig, "bound")
         (rig.directory / ".edgek").rename(rig.directory / "unmounted")
         with pytest.raises(Conflict, match="lacks its marker"):
-            await recover.go_on(context(rig), CLAIM, "empty", force=False)
+            await recover.switch_to_copy(context(rig), CLAIM, "empty", force=False)
         (rig.directory / "unmounted").rename(rig.directory / ".edgek")
-        done = await recover.go_on(context(rig), CLAIM, "empty", force=False)
+        done = await recover.switch_to_copy(context(rig), CLAIM, "empty", force=False)
         assert (await rig.use())["source"].endswith(done["volume"])
         assert [loss.copy for loss in losses.of(claim(rig))] == ["pvc-data"]
 
@@ -381,7 +383,7 @@ async def test_a_removed_host_may_still_write(node, autojump_clock, copies, sour
         rig.store.commit_now([Delete(ObjectKey("Member", "", "other"))])
         await rig.cache.wait_revision(rig.store.revision())
         if source == "empty":
-            done = await recover.go_on(context(rig), CLAIM, source, force=False)
+            done = await recover.switch_to_copy(context(rig), CLAIM, source, force=False)
         else:
             done = await go_on(rig, source)
         assert "node other was removed, but if that host is still on" in done["risk"]
@@ -436,11 +438,11 @@ async def test_a_new_empty_folder_is_no_copy_to_go_on_from(node, autojump_clock,
     async with node() as rig:
         rig.claim(policy="Retain", hostPath={"path": str(folder)})
         await supersede(rig, {pv.CREATED: "true", pv.ACCOUNTED_UNTIL: "1000"})
-        (found,) = await recover.here(context(rig), CLAIM)
+        (found,) = await recover.local_copies(context(rig), CLAIM)
         assert f"{folder} has no files" in found.copy.problem
 
         (folder / "rows").write_text("from the old disk")
-        (found,) = await recover.here(context(rig), CLAIM)
+        (found,) = await recover.local_copies(context(rig), CLAIM)
         assert found.copy.is_usable()
 
 
@@ -457,5 +459,5 @@ async def test_a_folder_that_holds_a_mount_is_refused_before_its_pods_stop(
         monkeypatch.setattr(recover, "_chosen", AsyncMock(return_value=chosen))
         before = rig.volume().metadata.annotations
         with pytest.raises(Conflict, match=f"holds the mount {inner}"):
-            await recover.go_on(context(rig), CLAIM, "monday", force=False)
+            await recover.switch_to_copy(context(rig), CLAIM, "monday", force=False)
         assert rig.volume().metadata.annotations == before
