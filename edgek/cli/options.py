@@ -45,83 +45,9 @@ def selector_option(command: F) -> F:
     )(command)
 
 
-def files_option(command: F) -> F:
-    return click.option(
-        "-f",
-        "--filename",
-        "-k",
-        "--kustomize",
-        "files",
-        metavar="FILE|DIR|-",
-        multiple=True,
-        help="A manifest, a directory, a Compose file, a kustomization, an overlay, an application "
-        "(.py), or - for standard input. May be repeated.",
-    )(recursive_option(trust_option(command)))
-
-
-def trust_option(command: F) -> F:
-    return click.option(
-        "--trust-files",
-        is_flag=True,
-        expose_value=False,
-        callback=_keep,
-        help="Agree to what the files ask of the host, although pods can write them.",
-    )(command)
-
-
-def _keep(ctx: click.Context, param: click.Parameter, value: object) -> None:
-    """Keep an option's value in the context, for the code that reads the files."""
-    key = f"edgek.{param.name}"
-    if value or key not in ctx.meta:  # The default of a verb does not undo its group's flag.
-        ctx.meta[key] = value
-
-
-def recursive_option(command: F) -> F:
-    return click.option(
-        "-R",
-        "--recursive",
-        is_flag=True,
-        expose_value=False,
-        callback=_keep,
-        help="Also read the subdirectories of a directory of manifests.",
-    )(command)
-
-
-def values_options(command: F) -> F:
-    for name, metavar, text in (
-        ("--values", "FILE", "A YAML file with an application's parameters. May be repeated."),
-        ("--set", "NAME=VALUE", "Set a parameter of an application. May be repeated."),
-    ):
-        command = click.option(
-            name, metavar=metavar, multiple=True, expose_value=False, callback=_keep, help=text
-        )(command)
-    return command
-
-
-def compose_options(command: F) -> F:
-    for names, metavar, text in (
-        (["--env-file"], "FILE", "Compose variables, in place of .env. May be repeated."),
-        (["--without"], "SERVICE", "Leave a Compose service out. May be repeated."),
-        (["--profile"], "NAME", "Include the services of a Compose profile. May be repeated."),
-        (["-p", "--project-name"], "NAME", "The Compose project's name, which is its namespace."),
-    ):
-        command = click.option(
-            *names,
-            metavar=metavar,
-            multiple="-p" not in names,
-            expose_value=False,
-            callback=_keep,
-            help=text,
-        )(command)
-    return command
-
-
-def prune_option(command: F) -> F:
-    return click.option(
-        "--prune",
-        is_flag=True,
-        help="Delete what an earlier apply of the same files made and this one does not.",
-    )(command)
+def trust_option(**how: Any) -> Callable[[F], F]:
+    text = "Agree to what the files ask of the host, although pods can write them."
+    return click.option("--trust-files", is_flag=True, help=text, **how)
 
 
 def all_option(command: F) -> F:
@@ -190,7 +116,7 @@ def _choose_destination(ctx: click.Context, param: click.Parameter, value: str |
         return
     if not value:  # An unset shell variable must not send the command to another cluster.
         raise click.BadParameter("the value is empty")
-    given = ctx.meta.setdefault("edgek.destination", set())
+    given: set[str] = ctx.find_root().ensure_object(set)  # before the verb, and after it
     given.add(flag)
     if "--socket" in given and (others := given - {"--socket"}):
         raise click.UsageError(f"--socket and {min(others)} cannot be used together")

@@ -8,6 +8,7 @@ import yaml
 from edgek.cli.manifests.files import stated
 from tests.integration.cli.test_verbs import COMMAND, Edgek
 from tests.support.quotakit import obj
+from tests.support.readers import reader_of
 from tests.support.serverkit import serving
 
 APPS = sorted((Path(__file__).parents[2] / "fixtures" / "apps").glob("*.yaml"))
@@ -28,7 +29,7 @@ def apply_apps(bench):
     for file in APPS:
         has_namespace = "kind: Namespace" in file.read_text()
         namespace = "default" if has_namespace else file.stem
-        docs = [dict(it.doc) for it in stated([str(file)], namespace)]
+        docs = [dict(it.doc) for it in stated(reader_of(file), namespace)]
         if not has_namespace:
             docs.insert(0, obj("Namespace", namespace))
         keys.update(map(key_of, docs))

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Sequence
 from urllib.parse import urlencode
 
+from edgek.cli.manifests.reader import Reader
 from edgek.client import kinds, targets
 from edgek.client.failure import Failure
 from edgek.client.http import Client
@@ -17,7 +17,7 @@ Chosen = tuple[Target, str]  # an object and its namespace, "" for what has none
 def chosen(
     client: Client,
     args: Sequence[str],
-    files: Sequence[str],
+    reader: Reader | None,
     namespace: str,
     *,
     selector: str = "",
@@ -26,9 +26,11 @@ def chosen(
     deleting: bool = False,
 ) -> list[Chosen]:
     """Raises Failure if a kind is given without names, a selector or `everything`."""
-    stated = described(files, namespace, client if deleting else None) if files else []
+    stated = []
+    if reader and reader.files:
+        stated = described(reader, namespace, client if deleting else None)
     found = [(t, t.namespace) for t in stated]
-    for target in targets.parse(args) if args or not files else ():
+    for target in targets.parse(args) if args or not (reader and reader.files) else ():
         where = namespace if target.kind.namespaced else ""
         if target.name:
             found.append((target, where))
@@ -39,31 +41,31 @@ def chosen(
     return found
 
 
-def described(files: Sequence[str], namespace: str, deleter: Client | None = None) -> list[Target]:
+def described(reader: Reader, namespace: str, deleter: Client | None = None) -> list[Target]:
     """The objects in files, last first, because later objects may depend on earlier ones. Only
     their kinds and names have to be valid. With `deleter`, a Compose project is what it has in
     the cluster, without its data."""
     from edgek.api.pruning import is_project_data
-    from edgek.cli.manifests import files as manifests
+    from edgek.cli.manifests import files
 
-    found, loaded = [], manifests.stated(files, namespace)
-    for it in loaded:
+    found = []
+    for it in files.stated(reader, namespace):
         doc = it.doc if isinstance(it.doc, dict) else {}
         meta = doc["metadata"] if isinstance(doc.get("metadata"), dict) else {}
         kind, name = kinds.named(doc.get("kind")), meta.get("name")
         if kind is None or not isinstance(name, str) or not name:
-            manifests.load(files, namespace)
+            files.load(reader, namespace)
             kinds.find(doc["kind"])  # The file is valid, so the agent may be too old for it.
             raise Failure(f"{it.file}:{it.place.spot[0]}: expected an object with kind and name")
         if not (deleter and (it.project or is_project_data(doc))):
             found.append(Target(kind, name, str(meta["namespace"]) if kind.namespaced else ""))
         elif not it.project:  # It was rendered, or is in the base of an overlay.
-            sys.stderr.write(f"{kind.resource}/{name} is kept: it has a Compose project's data\n")
-    if deleter and any(it.project for it in loaded):
-        from edgek.cli.manifests import projects, trust
+            reader.console.note(f"{kind.resource}/{name} is kept: it has a Compose project's data")
+    if deleter and reader.namespaces:
+        from edgek.cli.manifests import projects
 
-        trust.remember()  # The workloads will no longer tell what the project had.
-        return found[::-1] + projects.to_delete(deleter, loaded)
+        reader.trust.remember()  # The workloads will no longer tell what the project had.
+        return found[::-1] + projects.to_delete(deleter, reader.console, reader.namespaces)
     return found[::-1]
 
 

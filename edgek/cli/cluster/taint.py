@@ -62,7 +62,7 @@ def taint(
         return {"spec": {"taints": new}} if new != old else {}
 
     client = Client()
-    found = chosen(client, args[:at], (), "", selector=selector, everything=everything)
+    found = chosen(client, args[:at], None, "", selector=selector, everything=everything)
     if others := [target for target, _ in found if target.kind.name != "Node"]:
         raise Failure(f"expected a node, got {others[0]}")
     nodes = [(it, client.get(it[0].kind.path(name=it[0].name))) for it in found]

@@ -16,6 +16,7 @@ from edgek.projects.compose.names import dns_name, project_name
 
 if TYPE_CHECKING:
     from edgek.cli.manifests.one_project import Choice
+    from edgek.cli.manifests.reader import Reader
     from edgek.projects.compose.project import Project
 
 
@@ -29,6 +30,7 @@ class Context:
         self.profiles: tuple[str, ...] = tuple(flags.get("profiles") or ())
         self.env_files: tuple[str, ...] = tuple(flags.get("env_files") or _env_files_by_variable())
         self.dry_run = bool(flags.get("dry_run"))
+        self.trust_files = bool(flags.get("trust_files"))
         self.ansi: str = flags.get("ansi") or "auto"
         self.is_quiet = flags.get("progress") == "quiet"
         self.began = time.monotonic()
@@ -157,12 +159,19 @@ class Context:
 
     # --- reading the files ---
 
+    @cached_property
+    def reader(self) -> Reader:
+        from edgek.cli.reading import plain_reader
+
+        return plain_reader("apply", trust_files=self.trust_files)
+
     def choice(self, services: Sequence[str] = ()) -> Choice:
         """Return what to read. The profiles of `services` are enabled too. Raises Failure."""
         from edgek.cli.manifests.one_project import Choice
 
         self._require_files()
         return Choice(
+            reader=self.reader,
             folder=self.directory if self.given_files else self._base,
             files=self.given_files,
             name="" if self.given_name is None else self.name,

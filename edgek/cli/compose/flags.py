@@ -1,4 +1,4 @@
-"""Declares the flags of Docker Compose that edgek ignores or refuses. The help hides them."""
+"""Declares --trust-files, and the flags of Docker Compose that edgek ignores or refuses."""
 
 from __future__ import annotations
 
@@ -6,12 +6,22 @@ from collections.abc import Callable
 
 import click
 
-from edgek.cli.options import F
+from edgek.cli.options import F, trust_option
 from edgek.client.failure import Failure
 
 
+def trust_files(command: F) -> F:
+    """Accept the group's --trust-files after the verb too."""
+
+    def note(ctx: click.Context, _param: click.Parameter, given: bool) -> None:
+        if given and not ctx.resilient_parsing:
+            ctx.obj.trust_files = True
+
+    return trust_option(expose_value=False, callback=note)(command)
+
+
 def harmless(*names: str, takes_value: bool = False) -> Callable[[F], F]:
-    """Accept and ignore one flag, which has these names."""
+    """Accept and ignore one flag, which has these names. The help hides it."""
     return click.option(*names, is_flag=not takes_value, hidden=True, expose_value=False)
 
 

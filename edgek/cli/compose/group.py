@@ -171,7 +171,7 @@ edgek compose -p blog ps            from any folder, and on any host
     envvar="COMPOSE_PROGRESS",
     help="With quiet, the steps are not reported.",
 )
-@options.trust_option
+@options.trust_option()
 @flags.harmless("--parallel", takes_value=True)
 @flags.harmless("--compatibility")
 @flags.harmless("--all-resources")

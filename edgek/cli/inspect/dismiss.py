@@ -45,7 +45,7 @@ def dismiss(args: tuple[str, ...], everything: bool, namespace: str) -> None:
     if bool(args) == everything:
         raise Failure("specify what to dismiss", "give either objects or --all")
     client = Client()
-    wanted = _oscillating(client) if everything else chosen(client, args, (), namespace)
+    wanted = _oscillating(client) if everything else chosen(client, args, None, namespace)
     for target, where in wanted:
         path = target.kind.path(where, target.name)
         if everything and not client.exists(path):

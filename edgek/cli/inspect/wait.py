@@ -8,8 +8,9 @@ from typing import Any
 
 import click
 
-from edgek.cli import complete, options
+from edgek.cli import complete, options, reading
 from edgek.cli.client.selection import Chosen, chosen
+from edgek.cli.manifests.reader import Reader
 from edgek.cli.output import formats as output
 from edgek.client.failure import Failure
 from edgek.client.http import Client
@@ -43,7 +44,7 @@ edgek wait --for jsonpath='{.status.phase}'=Running pod -l app=web
     default="",
     help="condition=NAME[=VALUE], jsonpath={PATH}[=VALUE], create or delete.",
 )
-@options.files_option
+@reading.files_option
 @options.namespace_option
 @options.all_namespaces_option
 @options.selector_option
@@ -54,7 +55,7 @@ def wait(
     settled: bool,
     fail_fast: bool,
     what: str,
-    files: tuple[str, ...],
+    reader: Reader,
     namespace: str,
     everywhere: bool,
     selector: str,
@@ -71,11 +72,11 @@ def wait(
         raise Failure("--fail-fast needs --settled")
     client = Client()
     wanted: list[Chosen] = []
-    if args or files or what:
+    if args or reader.files or what:
         wanted = chosen(
             client,
             args,
-            files,
+            reader,
             namespace,
             selector=selector,
             everything=True,
@@ -84,7 +85,7 @@ def wait(
     if settled:
         from edgek.cli.inspect.settling import wait_settled
 
-        if (args or files) and not wanted:
+        if (args or reader.files) and not wanted:
             raise Failure(
                 "no such objects", "without names, edgek wait --settled waits for everything"
             )

@@ -1,1 +1,1 @@
-"""Reading manifests, and the verbs that work on them without an agent."""
+"""The verbs that check, print, convert and replace manifests."""

@@ -1,41 +1,58 @@
-"""Runs the application files that a command names, and gives their objects places as YAML has."""
+"""Runs the application files that a command names, and gives their objects places as YAML has.
+
+A Python file is run only if the command line or an overlay names it, and only once in a command.
+"""
 
 from __future__ import annotations
 
 import os
-import sys
 from collections.abc import Sequence
-from typing import Any, NamedTuple
+from typing import Any
 
 import attrs
 
 from edgek.api.files.documents import Written
 from edgek.api.machinery.places import FileSpot, Place
-from edgek.cli.manifests import trust
-from edgek.client.failure import Failure, printable
-from edgek.errors import FieldError
+from edgek.cli.manifests.loaded import Rendered
+from edgek.cli.manifests.reader import Reader
+from edgek.client.failure import Failure
+from edgek.errors import FieldError, Invalid
 from edgek.sources.applications import process
 from edgek.util import input_files
 
 Values = Sequence[tuple[str, bytes]]  # the name and content of each values file
 
 
-class Rendered(NamedTuple):
-    """With `errors`, `objects` has those that could be made. `name` joins the parameters
-    `namespace` and `name`, if there are such."""
-
-    objects: list[Written]
-    errors: list[FieldError]
-    name: str
-    file: str
-    checked: list[Any] | None  # the documents, if a namespace was given and all are valid
-
-
-def render(
-    file: str, values: Values, sets: Sequence[str], namespace: str | None = None
+def run(
+    reader: Reader,
+    file: str,
+    values: Values = (),
+    overlay: Place | None = None,
+    namespace: str | None = None,
 ) -> Rendered:
+    """Run a file with an overlay's `values`, and then the command's. Raises Invalid with the
+    errors of the run and of the objects that it did make, or Failure."""
+    key = (file, *values)
+    if key not in reader.runs:
+        reader.runs[key] = render(reader, file, [*values, *reader.values], namespace)
+    reader.last_run = rendered = reader.runs[key]
+    if not rendered.errors:
+        return rendered
+    from edgek.api import manifest
+
+    errors = [_in_overlay(e, overlay) if overlay else e for e in rendered.errors]
+    try:
+        manifest.load_written(rendered.objects, file)
+    except Invalid as invalid:
+        known = {(e.file, e.line, e.path) for e in errors}
+        errors += [e for e in invalid.errors if (e.file, e.line, e.path) not in known]
+        errors.sort(key=lambda e: (e.file, e.line))
+    raise Invalid(f"run {file}", tuple(errors))
+
+
+def render(reader: Reader, file: str, values: Values, namespace: str | None = None) -> Rendered:
     """Raises Failure if the file cannot be read or does not finish."""
-    answer = _ask(file, "render", values, sets, namespace)
+    answer = _ask(reader, file, "render", values, namespace)
     objects = []
     for doc, lines in answer["result"]:
         spots = {path: FileSpot((line, 1), _shown(at, file)) for path, (at, line) in lines.items()}
@@ -43,7 +60,7 @@ def render(
     return Rendered(objects, _errors(answer, file), answer["name"], file, answer["checked"])
 
 
-def in_overlay(error: FieldError, overlay: Place) -> FieldError:
+def _in_overlay(error: FieldError, overlay: Place) -> FieldError:
     """Move an error in an overlay's `values`, which the child gets as JSON, to its real place."""
     if error.file != getattr(overlay.spot, "file", None):
         return error
@@ -51,29 +68,25 @@ def in_overlay(error: FieldError, overlay: Place) -> FieldError:
     return attrs.evolve(error, line=line, column=column)
 
 
-def describe(file: str) -> str:
+def describe(reader: Reader, file: str) -> str:
     """The text that lists the file's parameters. Raises Failure."""
-    return str(_result(file, "describe"))
+    return str(_result(reader, file, "describe"))
 
 
-def schema(file: str) -> dict[str, Any]:
+def schema(reader: Reader, file: str) -> dict[str, Any]:
     """The JSON Schema of the file's values. Raises Failure."""
-    return dict(_result(file, "schema"))
+    return dict(_result(reader, file, "schema"))
 
 
-def _result(file: str, request: str) -> Any:
-    answer = _ask(file, request)
+def _result(reader: Reader, file: str, request: str) -> Any:
+    answer = _ask(reader, file, request)
     if errors := _errors(answer, file):
         raise Failure("\n".join(map(str, errors)))
     return answer["result"]
 
 
 def _ask(
-    file: str,
-    request: str,
-    values: Values = (),
-    sets: Sequence[str] = (),
-    namespace: str | None = None,
+    reader: Reader, file: str, request: str, values: Values = (), namespace: str | None = None
 ) -> dict[str, Any]:
     if not file.lower().endswith(".py"):
         raise Failure(f"{file} is not an application", "name a Python file, such as app.py")
@@ -82,14 +95,15 @@ def _ask(
         os.close(os.open(file, os.O_RDONLY | os.O_NONBLOCK))
     except OSError as error:
         raise Failure(f"read {file}: {error.strerror}") from error
-    is_trusted = not trust.is_untrusted(file)
+    is_trusted = not reader.trust.is_untrusted(file)
+    sets = reader.options.sets
     try:
         answer = process.ask(file, request, values, sets, namespace, imports_beside=is_trusted)
     except process.Stopped as stopped:
         raise Failure(f"{file}: {stopped.args[0]}", stopped.args[1]) from stopped
     if answer["errors"] and not is_trusted:
-        note = f"Note: {file} cannot import the modules beside it, because pods may write there.\n"
-        sys.stderr.write(printable(note))
+        note = f"Note: {file} cannot import the modules beside it, because pods may write there."
+        reader.console.note(note)
     return answer
 
 

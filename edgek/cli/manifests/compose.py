@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import cache, partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, BinaryIO
-
-import click
+from typing import TYPE_CHECKING, Any
 
 from edgek.api.files.documents import FILE_BYTES_MAX, Written
-from edgek.cli.manifests import trust
+from edgek.cli.manifests.cached_tree import CachedTree
+from edgek.cli.manifests.read_options import ReadOptions
+from edgek.cli.manifests.reader import Reader
 from edgek.client import destination
 from edgek.client.failure import Failure
 from edgek.client.http import Client
@@ -20,40 +20,16 @@ from edgek.client.reading import open_if_fed
 from edgek.errors import FieldError, Invalid
 from edgek.projects.compose.names import files_in
 from edgek.sources import find, objects
-from edgek.sources.tree import Tree
 
 if TYPE_CHECKING:
     from edgek.api.stored.project_record import ProjectRecord
-    from edgek.projects.compose.host import Host, Ungranted
+    from edgek.projects.compose.host import Host
     from edgek.projects.compose.project import Project
 
 # The node that these verbs assume. What `validate` makes is not shown, so any name will do.
 _WITHOUT_AGENT = {"validate": "this-host", "render": "", "convert": ""}
 _DOCKER = "/var/run/docker.sock"
 _STATUS = "/apis/edgek.dev/v1/status"
-
-
-class _Files(Tree):
-    """Reads each file once, because it may be a pipe and errors take a second pass."""
-
-    def __init__(self, opener: Callable[[str], BinaryIO]) -> None:
-        super().__init__(opener=opener)
-        self.known: dict[str, bytes | None] = {}
-
-    def read(self, path: str) -> bytes | None:
-        if path not in self.known:
-            self.known[path] = super().read(path)
-        return self.known[path]
-
-    @contextmanager
-    def with_pipes(self) -> Iterator[None]:
-        """Accept pipes for Compose files, env files and secrets. One that a service mounts is
-        never read, because that would take its data from the service."""
-        self.reads_pipes = True
-        try:
-            yield
-        finally:
-            self.reads_pipes = False
 
 
 def _check_merge(files: Sequence[str]) -> None:
@@ -65,28 +41,27 @@ def _check_merge(files: Sequence[str]) -> None:
         raise Failure(f"{whole[0]} and {whole[-1]} may be one project or two", hint)
 
 
-def read(file: str, content: Callable[[str], bytes], warnings: list[FieldError]) -> list[Written]:
+def read(reader: Reader, file: str, warnings: list[FieldError]) -> list[Written]:
     """Read a project's folder, or its first file and those merged into it. Raises Invalid or
     Failure."""
-    ctx = click.get_current_context()
-    meta, name = ctx.meta, _name(ctx)
-    if (first := meta.setdefault("edgek.compose", file)) != file and name:
+    given = reader.options
+    name = _name(given)
+    if reader.first_project is None:
+        reader.first_project = file
+    if (first := reader.first_project) != file and name:
         raise Failure(f"{first} and {file} cannot both be {name}", "name one project at a time")
     options = objects.Options(
-        name=name,
-        profiles=meta.get("edgek.profile", ()),
-        env_files=meta.get("edgek.env_file", ()),
-        without=meta.get("edgek.without", ()),
+        name=name, profiles=given.profiles, env_files=given.env_files, without=given.without
     )
     if os.path.isdir(file):
-        reading = Reading((), file, options, content)
+        reading = Reading(reader, (), file, options)
     else:
-        files = meta["edgek.merged"] if file in meta["edgek.merged"] else [file]
+        files = reader.merged_files if file in reader.merged_files else [file]
         if not name:
             _check_merge(files)
         _warn_of_override(files, warnings)
-        reading = Reading(files, _folder_of(file), options, content)
-    return reading.translate(reading.load(), warnings, dry_run=bool(ctx.params.get("dry_run")))
+        reading = Reading(reader, files, _folder_of(file), options)
+    return reading.translate(reading.load(), warnings, dry_run=given.dry_run)
 
 
 def _warn_of_override(files: Sequence[str], warnings: list[FieldError]) -> None:
@@ -99,43 +74,42 @@ def _warn_of_override(files: Sequence[str], warnings: list[FieldError]) -> None:
 
 
 class Reading:
-    """Reads one project for the current command. Its methods raise Invalid or Failure."""
+    """Reads one project. Its methods raise Invalid or Failure."""
 
     def __init__(
-        self,
-        files: Sequence[str],
-        folder: str,
-        options: objects.Options,
-        content: Callable[[str], bytes],
+        self, reader: Reader, files: Sequence[str], folder: str, options: objects.Options
     ) -> None:
-        """Prepare to merge `files`, or without any, those that Compose chooses in `folder`.
-
-        `content` reads standard input or a pipe, and gives the same bytes each time."""
-        self._content = content
-        self.consent = trust.of_project(folder)
+        """Prepare to merge `files`, or without any, those that Compose chooses in `folder`."""
+        self._reader = reader
+        self._verb = reader.trust.verb
+        self.consent = reader.trust.of_project(folder)
         self.consent.allow_named([*files, *options.env_files])
-        trees = click.get_current_context().meta.setdefault("edgek.trees", {})
         fed = partial(open_if_fed, bytes_max=FILE_BYTES_MAX)
         opener = partial(self.consent.guard.open, opener=fed)
-        self.tree = trees.setdefault((folder, *files), _Files(opener))
+        self.tree = reader.trees.setdefault((folder, *files), CachedTree(opener))
         for file in options.env_files:
             if Path(file).is_fifo():
-                self.tree.known[file] = content(file)
+                self.tree.known[file] = reader.read(file)
         self.files = [self._path_in_tree(file) for file in files] or find.compose_files_in(folder)
         self.named_folder = "" if files else folder
         self.options = options._replace(
             variables=os.environ,
-            needs_values=trust.verb() not in ("delete", "stop", "start"),
+            needs_values=self._verb not in ("delete", "stop", "start"),
             on_definition=self.consent.guard.note_definition,
-            on_record=_note_record if trust.verb() == "apply" else None,
+            on_record=self._note_record if self._verb == "apply" else None,
         )
+
+    def _note_record(self, record: ProjectRecord) -> None:
+        from edgek.api.stored import project_record
+
+        self._reader.records[record.project] = project_record.encode(record)
 
     def _path_in_tree(self, file: str) -> str:
         """Return a named file's path. A stream is read now, as a file of the current folder."""
         if file != "-" and os.path.isfile(file):
             return file
         path = "<stdin>" if file == "-" else f"<{os.path.basename(file)}>"
-        self.tree.known[path] = self._content(file)
+        self.tree.known[path] = self._reader.read(file)
         return path
 
     @contextmanager
@@ -156,7 +130,7 @@ class Reading:
         self, project: Project, warnings: list[FieldError], *, dry_run: bool
     ) -> list[Written]:
         """Return the project's objects, after any question about what they get of the host."""
-        verb = trust.verb()
+        reader, verb = self._reader, self._verb
         node = _WITHOUT_AGENT[verb] if verb in _WITHOUT_AGENT else local_node()
         if verb == "convert":  # Its result must not take a service away from its files.
             with suppress(Failure):
@@ -166,11 +140,11 @@ class Reading:
         options = self.options._replace(
             node=node,
             host_paths=bool(node) or verb in _WITHOUT_AGENT,
-            survey=partial(_survey, node, pulls=pulls) if surveys else None,
+            survey=partial(_survey, reader, node, pulls=pulls) if surveys else None,
             warns=verb != "delete",
         )
         with self.asking_before_errors():
-            written = objects.translated(project, self.tree, warnings, options, ungranted())
+            written = objects.translated(project, self.tree, warnings, options, reader.ungranted)
         is_named = bool(options.name or os.environ.get("COMPOSE_PROJECT_NAME"))
         self.consent.check_project(project, [it.value for it in written], is_named=is_named)
         if surveys and node:
@@ -178,7 +152,7 @@ class Reading:
         if verb == "apply" and node and os.access(_DOCKER, os.W_OK):
             from edgek.procedures.docker import docker
 
-            host = surveyed()[written[0].value["metadata"]["name"]]
+            host = reader.hosts[written[0].value["metadata"]["name"]]
             docker.refuse_its_data(
                 project.folder, project.name, is_new=not (host.claims or host.runs)
             )
@@ -203,52 +177,19 @@ def _check_home(found: Sequence[Written]) -> None:
                 raise Failure(f"under sudo, `~` is /root: there is no {path}, but {meant}", hint)
 
 
-def _survey(node: str, project: str, *, pulls: bool) -> Host:
+def _survey(reader: Reader, node: str, project: str, *, pulls: bool) -> Host:
     from edgek.procedures.manifests import survey
 
-    if project not in surveyed():
-        surveyed()[project] = survey.host(
-            Client(), node, project, pulls=pulls, unneeded=unneeded_images()
-        )
-    return surveyed()[project]
+    if project not in reader.hosts:
+        console, unneeded = reader.console if pulls else None, reader.unneeded_images
+        host = survey.host(Client(), node, project, pulls=console, unneeded=unneeded)
+        reader.hosts[project] = host
+    return reader.hosts[project]
 
 
-def unneeded_images() -> set[str]:
-    """Return the images of the services that this command reads, but does not apply."""
-    images: set[str] = click.get_current_context().meta.setdefault("edgek.unneeded_images", set())
-    return images
-
-
-def surveyed() -> dict[str, Host]:
-    """What this command has learned about each project that it read."""
-    found: dict[str, Host] = click.get_current_context().meta.setdefault("edgek.hosts", {})
-    return found
-
-
-def ungranted() -> dict[str, Ungranted]:
-    """Return the paths that lack a grant, for each project that this command has read."""
-    paths: dict[str, Ungranted] = click.get_current_context().meta.setdefault("edgek.ungranted", {})
-    return paths
-
-
-def records() -> dict[str, dict[str, str]]:
-    """Return the encoded record of the own files of each project that this apply has read."""
-    meta = click.get_current_context().meta
-    encoded: dict[str, dict[str, str]] = meta.setdefault("edgek.project_records", {})
-    return encoded
-
-
-def _note_record(record: ProjectRecord) -> None:
-    from edgek.api.stored import project_record
-
-    records()[record.project] = project_record.encode(record)
-
-
-def _name(ctx: click.Context) -> str:
+def _name(options: ReadOptions) -> str:
     """A project is a namespace, so -n names it too. A default namespace does not."""
-    names = {ctx.meta.get("edgek.project_name")}
-    if ctx.get_parameter_source("namespace") == click.core.ParameterSource.COMMANDLINE:
-        names.add(ctx.params["namespace"])
+    names = {options.project_name, options.given_namespace}
     if "" in names or len(names - {None}) > 1:  # An unset shell variable must not choose another.
         raise Failure("expected one name for the project", "give either -p NAME or -n NAME")
     return str(next(filter(None, names), ""))

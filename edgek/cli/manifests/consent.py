@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import hashlib
 import os
-import sys
 from collections.abc import Callable, Iterable, Sequence
 
-import click
-
 from edgek.api.document import Doc
-from edgek.client.failure import Failure, printable
+from edgek.cli.manifests.read_options import ReadOptions
+from edgek.client.console import Console
+from edgek.client.failure import Failure
 from edgek.procedures.manifests import exposure
 from edgek.procedures.manifests.exposure import Cluster, Record
 from edgek.projects.compose import needs
@@ -36,13 +35,15 @@ class Consent:
         folder: str,
         cluster: Cluster | None,
         granted: Sequence[str],
+        options: ReadOptions,
+        console: Console,
         *,
-        verb: str,
         is_open: bool,
     ) -> None:
         """`is_open` says that the folder's mode may let pods write without a grant."""
-        self._context = click.get_current_context()
-        self._verb = verb
+        self._options = options
+        self._console = console
+        self._verb = options.verb
         self._cluster = cluster
         self.granted = granted
         self._is_open = is_open
@@ -98,7 +99,7 @@ class Consent:
             elif self._cluster or self._verb != "validate":  # That verb hands nothing to a pod.
                 self._confirm(new)
         elif self._verb in _PREVIEWING:
-            sys.stderr.write(printable(f"Warning: {self._described(new)}\n"))
+            self._console.note(f"Warning: {self._described(new)}")
         elif self._verb not in _LOOKING and self._cluster:
             self._confirm(new)
 
@@ -112,21 +113,21 @@ class Consent:
         return f"pods can write files of {self.guard.folder}, which now ask to:{lines}"
 
     def _confirm(self, new: Iterable[Need]) -> None:
-        if self._context.meta.get("edgek.trust_files"):
+        if self._options.trust_files:
             return
-        if not (sys.stdin and sys.stdin.isatty()):
+        if not self._console.can_ask:
             hint = (
                 "If you wrote that yourself, add --trust-files. If not, remove it from the files."
             )
             raise Failure(self._described(new), hint)
         question = f"Warning: {self._described(new)}\nDid you write that, and agree?"
-        if not click.confirm(printable(question), err=True):
+        if not self._console.confirm(question):
             raise Failure("Nothing was changed.")
 
     def settle(self, docs: Sequence[Doc] | None = None) -> None:
         """Ask for the unproven reads, unless the cluster already has the `docs` that they give."""
         reads = {need for need in self._unproven if need.kind in _READS}
-        is_trusted = self._context.meta.get("edgek.trust_files")
+        is_trusted = self._options.trust_files
         if reads and (is_trusted or docs is None or not exposure.is_applied(docs)):
             self._confirm(reads)
             self._unproven -= reads
@@ -185,10 +186,8 @@ class Consent:
         if Need(needs.READ, os.path.realpath(file)) in self._unproven:
             self.settle()
         is_new = self.guard.is_exposed() and need not in self.guard.agreed
-        only_adds = self._verb == "apply" and not self._context.params["prune"]
-        may_be_old = (
-            only_adds and self._lacks_reads() and not self._context.meta["edgek.trust_files"]
-        )
+        only_adds = self._verb == "apply" and not self._options.prune
+        may_be_old = only_adds and self._lacks_reads() and not self._options.trust_files
         if is_new and may_be_old and docs and exposure.is_applied(docs()):
             self._unproven.add(need)
         else:

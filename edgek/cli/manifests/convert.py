@@ -7,10 +7,11 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from edgek.cli import options
+from edgek.cli import options, reading
+from edgek.cli.manifests.reader import Reader
 
 if TYPE_CHECKING:
-    from edgek.cli.manifests.files import Loaded
+    from edgek.cli.manifests.loaded import Loaded
 
 # Validation needs a namespace. This one is removed afterwards, so that `apply -n` still chooses it.
 _NO_NAMESPACE = "no-namespace-stated"
@@ -24,22 +25,23 @@ edgek convert -k prod/ --to python > prod.py
 edgek get deployment web -o yaml | edgek convert -f - --to python > web.py
 """)
 )
-@options.files_option
-@options.compose_options
+@reading.files_option
+@reading.compose_options
 @click.option("--to", type=click.Choice(["yaml", "python"]), default="yaml", show_default=True)
-def convert(files: tuple[str, ...], to: str) -> None:
+def convert(reader: Reader, to: str) -> None:
     """Print a Compose project or manifests as YAML or Python. It needs no agent.
 
     A Python file renders to the same objects, and has an empty class Params for you to fill in.
     Comments are lost. So are status, the metadata that the server sets, and fields that edgek
     accepts but ignores.
     """
-    from edgek.cli.manifests import files as manifests
+    from edgek.cli.manifests import files
+    from edgek.cli.manifests.loaded import placed
     from edgek.cli.manifests.python_source import application
     from edgek.client.failure import printable
     from edgek.util.safe_text import yaml_text
 
-    found = manifests.load(files, _NO_NAMESPACE)
+    found = files.load(reader, _NO_NAMESPACE)
     for it in found:
         if it.doc["metadata"].get("namespace") == _NO_NAMESPACE:
             del it.doc["metadata"]["namespace"]
@@ -54,7 +56,7 @@ def convert(files: tuple[str, ...], to: str) -> None:
         return
     source = application([it.doc for it in found])
     for index, path in source.dropped:
-        note = manifests.placed(found, f"items[{index}].{path}", "left out, as edgek ignores it")
+        note = placed(found, f"items[{index}].{path}", "left out, as edgek ignores it")
         sys.stderr.write(printable(f"Warning: {note}\n"))
     sys.stdout.buffer.write(source.text.encode())  # Python reads UTF-8 whatever the locale is.
 

@@ -32,11 +32,12 @@ edgek explain -f app.py                 the parameters of an application
 def explain(path: str | None, recursive: bool, application: str | None) -> None:
     """Show the documentation of a kind or a field: its type, choices, default and purpose."""
     if application is not None:
+        from edgek.cli import reading
         from edgek.cli.manifests import applications
 
         if path is not None:
             raise click.UsageError("give either a kind or -f, not both")
-        sys.stdout.write(applications.describe(application))
+        sys.stdout.write(applications.describe(reading.plain_reader("explain"), application))
         return
     if path is None:
         sys.stdout.write(output.table([kinds.HEADS, *(k.columns for k in kinds.compiled_in())]))

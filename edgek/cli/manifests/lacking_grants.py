@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from contextlib import redirect_stderr
 
 from edgek.api.document import Doc
-from edgek.cli.manifests import compose
+from edgek.cli.manifests.reader import Reader
 from edgek.client.http import Client
 from edgek.procedures.manifests import survey
 from edgek.projects.compose import needs
@@ -17,16 +17,16 @@ from edgek.projects.compose import needs
 _APPLY = "/apis/edgek.dev/v1/apply"
 
 
-def find(client: Client, docs: Sequence[Doc], project: str, node: str) -> list[str]:
+def find(client: Client, reader: Reader, docs: Sequence[Doc], project: str, node: str) -> list[str]:
     """Return the commands that give the grants. `docs` are from this command's latest reading."""
-    if not compose.surveyed()[project].gives_grants:
+    if not reader.hosts[project].gives_grants:
         return []
     local = [doc for doc in docs if needs.pod_of(doc).get("nodeName", node) == node]
     paths = {mount.path for mount in needs.mounts(local, {})}
     grants = needs.asked_grants([needs.pod_of(doc) for doc in local])
     planned = _planned_lacks(client, docs) if paths or grants else []
     lacks = [lack for lack in planned if _is_asked_for(lack["command"], paths, grants)]
-    lacks = survey.with_grants(lacks, {project: compose.ungranted()[project]})
+    lacks = survey.with_grants(lacks, {project: reader.ungranted[project]})
     return list(dict.fromkeys(lack["command"] for lack in lacks))
 
 

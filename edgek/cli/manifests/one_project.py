@@ -10,8 +10,9 @@ from contextlib import contextmanager
 from typing import NamedTuple
 
 from edgek.api.files.documents import Written
-from edgek.cli.manifests import compose, files, trust
-from edgek.cli.manifests.files import Loaded
+from edgek.cli.manifests import compose
+from edgek.cli.manifests.loaded import Loaded
+from edgek.cli.manifests.reader import Reader
 from edgek.client.failure import Failure
 from edgek.errors import FieldError, Invalid
 from edgek.projects.compose.names import Purpose
@@ -23,6 +24,7 @@ from edgek.sources import objects
 class Choice(NamedTuple):
     """What the command line says. The reading itself follows the COMPOSE_ variables."""
 
+    reader: Reader
     folder: str  # --project-directory, or that of the first file, or where the search ended
     files: Sequence[str] = ()
     name: str = ""
@@ -35,7 +37,7 @@ class Choice(NamedTuple):
 def load(choice: Choice) -> Project:
     """Return the merged project with its active services."""
     reading = _reading(choice, "apply")
-    with _reporting() as warnings:
+    with _reporting(choice.reader) as warnings:
         project = reading.load()
         reading.consent.check_variables(project.variables)
         if reading.consent.has_open_questions():  # The objects may show that nothing is new.
@@ -47,14 +49,14 @@ def load(choice: Choice) -> Project:
 
 def load_to_remove(choice: Choice) -> Project:
     """Return the project for its names alone, without warnings. Show nothing of it."""
-    with _reporting():
+    with _reporting(choice.reader):
         return _reading(choice, "delete").load()
 
 
 def load_to_show(choice: Choice, *, interpolates: bool) -> Project:
     """Return the project with all its keys, for `compose.reading.model`. This needs no agent."""
     reading = _reading(choice, "render", Purpose.SHOW if interpolates else Purpose.SHOW_WRITTEN)
-    with _reporting() as warnings:
+    with _reporting(choice.reader) as warnings:
         project = reading.load()
         reading.consent.check_variables(project.variables)
         reading.consent.settle()
@@ -75,30 +77,24 @@ def _check_named(choice: Choice, project: Project) -> None:
 
 def stated(choice: Choice, project: Project, *, dry_run: bool = False) -> list[Loaded]:
     """Return the objects of a result of `load`, not yet validated. The Namespace comes first."""
-    with _reporting() as warnings:
+    with _reporting(choice.reader) as warnings:
         written = _reading(choice, "apply").translate(project, warnings, dry_run=dry_run)
     namespace = written[0].value["metadata"]["name"]
     return [Loaded(project.file, it.value, it.place, project=namespace) for it in written]
 
 
-def validate(loaded: Sequence[Loaded]) -> None:
+def validate(choice: Choice, loaded: Sequence[Loaded]) -> None:
     """Check the objects of `stated` as the agent does, to report each error at its line."""
     from edgek.api import manifest
 
-    with _reporting():
+    with _reporting(choice.reader):
         written = [Written(it.doc, it.place) for it in loaded]
         manifest.load_written(written, loaded[0].file, namespace=loaded[0].project)
 
 
-def forget_host() -> None:
-    """Make the next `stated` look at the host again, as it must after a grant or a pull."""
-    compose.surveyed().clear()
-    trust.reread_grants()
-
-
 def _reading(choice: Choice, verb: str, purpose: Purpose = Purpose.RUN) -> compose.Reading:
     """Prepare to read the chosen files by the rules of one of edgek's own verbs."""
-    trust.read_as(verb)
+    choice.reader.trust.verb = verb
     options = objects.Options(
         purpose=purpose,
         name=choice.name,
@@ -108,13 +104,13 @@ def _reading(choice: Choice, verb: str, purpose: Purpose = Purpose.RUN) -> compo
         project_directory=choice.project_directory,
     )
     try:
-        return compose.Reading(choice.files, choice.folder or ".", options, files.read)
+        return compose.Reading(choice.reader, choice.files, choice.folder or ".", options)
     except OSError as error:
         raise Failure(f"read {error.filename}: {error.strerror}") from error
 
 
 @contextmanager
-def _reporting() -> Iterator[list[FieldError]]:
+def _reporting(reader: Reader) -> Iterator[list[FieldError]]:
     """Yield a list for warnings, print them at the end, and turn Invalid into Failure."""
     warnings: list[FieldError] = []
     try:
@@ -125,4 +121,4 @@ def _reporting() -> Iterator[list[FieldError]]:
         only_for_apply = (selection.FILE, selection.ORPHANS)
         for warning in warnings:
             if warning.path not in only_for_apply and warning.hint != keys.BUILD.hint:
-                files.warn([warning])
+                reader.warn([warning])

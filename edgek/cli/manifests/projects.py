@@ -2,17 +2,15 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Iterator, Sequence
-
-import click
 
 from edgek.api.document import Doc
 from edgek.cli.manifests.compose import local_node
-from edgek.cli.manifests.files import Loaded
+from edgek.cli.manifests.loaded import Loaded
 from edgek.cli.objects.pruning import Leftover, key_of, listed
 from edgek.client import kinds, pods
-from edgek.client.failure import Failure, printable
+from edgek.client.console import Console
+from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.client.targets import Target
 from edgek.controllers.admission.reserved import RECORDS_NAMESPACE
@@ -34,18 +32,16 @@ def present(client: Client, project: str) -> Iterator[Doc]:
         yield from map(Doc, stopping.in_stop_order(docs)) if kind.name == "Deployment" else docs
 
 
-def to_delete(client: Client, loaded: Sequence[Loaded]) -> list[Target]:
+def to_delete(client: Client, console: Console, names: Sequence[str]) -> list[Target]:
     """All of a project, also the services that its files no longer have."""
     found = []
-    names = sorted({it.project for it in loaded} - {""})
-    click.get_current_context().meta["edgek.deleted_projects"] = names
     for project in names:
         for one_off in pods.labelled(client, project, ONE_OFF):
             found.append(Target(kinds.find("Pod"), one_off["metadata"]["name"], project))
         keys = map(key_of, present(client, project))
         found += [Target(kinds.find(kind), name, project) for kind, _, name in keys]
         hint = f"to delete them: edgek delete namespace {project}"
-        sys.stderr.write(f"namespace/{project} is kept, with its claims and Secrets ({hint})\n")
+        console.note(f"namespace/{project} is kept, with its claims and Secrets ({hint})")
     return found
 
 
@@ -70,8 +66,21 @@ def without_namespaces(client: Client, loaded: Sequence[Loaded]) -> list[Loaded]
     return found
 
 
+def start_with(docs: Sequence[Doc], previews: Sequence[Doc], projects: Sequence[str]) -> None:
+    """Let an apply start a Compose project's stopped services, as `docker compose up` does."""
+    stopped = {
+        (it["namespace"], it["name"]): stopping.replicas_before_stop(it["before"])
+        for it in previews
+        if it["kind"] == "Deployment" and it["namespace"] in projects
+        if it["before"] and stopping.is_stopped(it["before"])
+    }
+    for doc in (doc for doc in docs if doc["kind"] == "Deployment"):
+        if before := stopped.get((doc["metadata"]["namespace"], doc["metadata"]["name"])):
+            doc["spec"].setdefault("replicas", before)
+
+
 def leftovers(
-    client: Client, project: str, previews: Sequence[Doc], *, prune: bool
+    client: Client, console: Console, project: str, previews: Sequence[Doc], *, prune: bool
 ) -> list[Leftover]:
     """As in Docker, a service loses at once what it no longer has, such as a route or its former
     Job. A service that is absent may be in another profile, so it waits for `prune`."""
@@ -82,15 +91,17 @@ def leftovers(
     created = [it["after"] for it in previews if not it["before"]]
     if danger := changes.second_writer(old, created):
         raise Failure(*danger)
-    warn_of_other_sources(client, project, previews)
+    warn_of_other_sources(client, console, project, previews)
     if not prune and (absent := set(map(_service, old)) - services - {""}):
         names = ", ".join(sorted(absent))
-        sys.stderr.write(f"Warning: {project} also has {names}, which --prune would delete\n")
+        console.note(f"Warning: {project} also has {names}, which --prune would delete")
         old = [doc for doc in old if _service(doc) in services]
     return [Leftover(doc, frozenset()) for doc in old]
 
 
-def warn_of_other_sources(client: Client, project: str, previews: Sequence[Doc]) -> None:
+def warn_of_other_sources(
+    client: Client, console: Console, project: str, previews: Sequence[Doc]
+) -> None:
     """Warn if a manifests folder delivers the project, because an apply does not end that."""
     if not any(it["before"] for it in previews if it["namespace"] == project):
         return
@@ -105,12 +116,11 @@ def warn_of_other_sources(client: Client, project: str, previews: Sequence[Doc])
     for node, applied in filter(None, map(records.parse, docs)):
         namespaces = {key.namespace for key in applied.listed if key.kind == "Deployment"}
         if node and project in namespaces:
-            warning = (
+            console.note(
                 f"Warning: {applied.file} in the manifests folder of {node} also delivers "
                 f"{project}, and removing it there deletes its workloads, but not its claims "
-                "(hint: after removing it, run `edgek wait --settled` and apply again)\n"
+                "(hint: after removing it, run `edgek wait --settled` and apply again)"
             )
-            sys.stderr.write(printable(warning))
 
 
 def _service(doc: Doc) -> str:

@@ -6,7 +6,8 @@ import sys
 
 import click
 
-from edgek.cli import options
+from edgek.cli import options, reading
+from edgek.cli.manifests.reader import Reader
 
 
 @click.command(
@@ -18,19 +19,19 @@ edgek render -f compose.yaml
 """)
 )
 @click.argument("paths", metavar="[FILE|DIR]...", nargs=-1, type=click.Path())
-@options.files_option
-@options.values_options
-@options.compose_options
+@reading.files_option
+@reading.values_options
+@reading.compose_options
 @click.option("-n", "--namespace", metavar="NAME", help="For objects that name no namespace.")
-def render(paths: tuple[str, ...], files: tuple[str, ...], namespace: str | None) -> None:
+def render(reader: Reader, namespace: str | None) -> None:
     """Print the objects of an application, overlay or Compose project as YAML.
 
     The objects are checked first, and nothing is printed if one is wrong. No defaults are added.
     """
-    from edgek.cli.manifests import files as manifests
+    from edgek.cli.manifests import files
     from edgek.util.safe_text import yaml_text
 
-    loaded = manifests.load((*files, *paths), namespace or "default")
+    loaded = files.load(reader, namespace or "default")
     for it in loaded:
         written = it.place.keys["metadata"][1].keys
         if not namespace and "namespace" not in written:  # Whoever applies the output chooses it.

@@ -6,26 +6,27 @@ import json
 
 import click
 
-from edgek.cli import options
+from edgek.cli import options, reading
 from edgek.cli.client.selection import described
-from edgek.cli.manifests import files as manifests
+from edgek.cli.manifests import files
+from edgek.cli.manifests.reader import Reader
 from edgek.cli.output import formats as output
 from edgek.client.http import Client
 
 
 @click.command(epilog=options.examples("edgek get cm a -o yaml | sed s/x/y/ | edgek replace -f -"))
-@options.files_option
+@reading.files_option
 @options.namespace_option
 @options.change_options
-def replace(files: tuple[str, ...], namespace: str, dry_run: bool, form: str) -> None:
+def replace(reader: Reader, namespace: str, dry_run: bool, form: str) -> None:
     """Replace existing objects with manifests.
 
     A manifest with a resourceVersion is refused if the object has changed since.
     """
     client, printer = Client(), output.printer(form) if form else None
-    manifests.load(files, namespace)  # It reports errors with their places.
-    targets = described(files, namespace)[::-1]
-    stated = zip(targets, manifests.stated(files, namespace, versioned=True), strict=True)
+    files.load(reader, namespace)  # It reports errors with their places.
+    targets = described(reader, namespace)[::-1]
+    stated = zip(targets, files.stated(reader, namespace, versioned=True), strict=True)
     requests = [(target, json.dumps(it.doc).encode()) for target, it in stated]
     for is_trial in (True,) if dry_run else (True, False):
         query, written = "?fieldValidation=Strict" + ("&dryRun=All" if is_trial else ""), []

@@ -43,9 +43,10 @@ def schema(kind: str, file: str, application: str | None) -> None:
     elif kind:
         raise click.UsageError("give either a kind or -f, not both")
     else:
+        from edgek.cli import reading
         from edgek.cli.manifests import applications
 
-        text = json_text(applications.schema(application))
+        text = json_text(applications.schema(reading.plain_reader("schema"), application))
     if not file:
         sys.stdout.write(text)
         return

@@ -6,37 +6,21 @@ import os
 import stat
 import sys
 from contextlib import suppress
+from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
 
-import click
-
 from edgek.client import destination
-from edgek.client.failure import Failure, printable
+from edgek.client.failure import Failure
 from edgek.projects.compose.names import files_in
 
 if TYPE_CHECKING:
     from edgek.cli.manifests.consent import Consent
+    from edgek.cli.manifests.read_options import ReadOptions
+    from edgek.client.console import Console
     from edgek.procedures.manifests.exposure import Cluster
 
 GRANTS_FILE = "/var/lib/edgek-install/grants.json"  # as the default of `Config.grants_file`
-
-
-def verb() -> str:
-    """Return the verb by whose rules the current command reads its files."""
-    context = click.get_current_context()
-    return str(context.meta.get("edgek.reads_as", context.command.name))
-
-
-def read_as(other_verb: str) -> None:
-    """Make the current command read its files by the rules of another verb, such as `apply`."""
-    click.get_current_context().meta["edgek.reads_as"] = other_verb
-
-
-def reread_grants() -> None:
-    """Make the checks of this command aware of the grants that were given since it began."""
-    for consent in _consents().values():
-        consent.granted = granted_folders()
 
 
 def granted_folders() -> list[str]:
@@ -83,100 +67,100 @@ def _has_compose_file(folder: str) -> bool:
     return False
 
 
-def _cluster(context: click.Context) -> Cluster | None:
-    from edgek.procedures.manifests import exposure
+class Trust:
+    """The checks of one command, for each folder that it reads from."""
 
-    if "edgek.cluster" not in context.meta:
+    def __init__(self, options: ReadOptions, console: Console) -> None:
+        self.verb = options.verb  # `edgek compose` sets the one by whose rules it reads next.
+        self._options = options
+        self._console = console
+        self._consents: dict[str, Consent] = {}
+        self._seen: set[str] = set()  # folders
+
+    @cached_property
+    def _cluster(self) -> Cluster | None:
+        from edgek.procedures.manifests import exposure
+
         try:
             is_elsewhere = destination.remote() and not granted_folders()
-            context.meta["edgek.cluster"] = None if is_elsewhere else exposure.cluster()
+            return None if is_elsewhere else exposure.cluster()
         except Failure as failure:
-            needs_agent = verb() not in ("validate", "render", "convert", "explain", "schema")
+            needs_agent = self.verb not in ("validate", "render", "convert", "explain", "schema")
             if needs_agent and failure.reason not in ("Forbidden", "NotFound"):
                 raise
-            context.meta["edgek.cluster"] = None
-    found: Cluster | None = context.meta["edgek.cluster"]
-    return found
+            return None
 
+    def _new(self, folder: str) -> Consent:
+        from edgek.cli.manifests.consent import Consent
 
-def _consents() -> dict[str, Consent]:
-    found: dict[str, Consent] = click.get_current_context().meta.setdefault("edgek.consents", {})
-    return found
+        options = self._options._replace(verb=self.verb)
+        is_open = _is_open(folder)
+        return Consent(
+            folder, self._cluster, granted_folders(), options, self._console, is_open=is_open
+        )
 
+    def reread_grants(self) -> None:
+        """Make the checks aware of the grants that were given since the command began."""
+        for consent in self._consents.values():
+            consent.granted = granted_folders()
 
-def _new(folder: str) -> Consent:
-    from edgek.cli.manifests.consent import Consent
+    def of_project(self, folder: str) -> Consent:
+        """Return the checks for the folder of a Compose project. Raises Failure."""
+        key = str(Path(folder).absolute())
+        if key not in self._consents:
+            self._consents[key] = self._new(key)
+        return self._consents[key]
 
-    cluster = _cluster(click.get_current_context())
-    return Consent(folder, cluster, granted_folders(), verb=verb(), is_open=_is_open(folder))
+    def of_file(self, file: str) -> Consent | None:
+        """Return the checks for a file in a project's folder, or in one that a pod can write."""
+        if file == "-":
+            return None
+        folder = str(Path(file).absolute().parent)
+        if folder in self._seen or folder in self._consents:
+            return self._consents.get(folder)
+        self._seen.add(folder)
+        if _has_compose_file(folder):
+            return self.of_project(folder)
+        if _is_granted(folder) or _is_open(folder):
+            consent = self._new(folder)
+            if consent.is_written_by_pod():
+                self._consents[folder] = consent
+        return self._consents.get(folder)
 
+    def of_part(self, file: str) -> Consent | None:
+        """Return the checks for a part of a kustomization or an overlay, if a pod can write it.
 
-def of_project(folder: str) -> Consent:
-    """Return the checks for the folder of a Compose project. Raises Failure."""
-    key = str(Path(folder).absolute())
-    if key not in _consents():
-        _consents()[key] = _new(key)
-    return _consents()[key]
+        From then on, `of_file` returns them for all files of that folder."""
+        folder = str(Path(file).absolute().parent)
+        consent = self.of_file(file)
+        if consent is None and (_is_granted(folder) or _is_open(folder)):
+            consent = self._new(folder)
+        if consent is not None:
+            consent.guard.note_definition(file)
+            if consent.is_written_by_pod():
+                return self._consents.setdefault(folder, consent)
+        real = os.path.realpath(file)
+        return self.of_part(real) if os.path.islink(file) and not os.path.islink(real) else None
 
+    def open_file(self, file: str) -> BinaryIO:
+        """Raises OSError, or Failure for a link that the person does not agree to."""
+        consent = self.of_file(file)
+        return consent.guard.open(file) if consent else open(file, "rb")
 
-def of_file(file: str) -> Consent | None:
-    """Return the checks for a file in a project's folder, or in one that a pod can write."""
-    if file == "-" or click.get_current_context(silent=True) is None:
-        return None
-    folder = str(Path(file).absolute().parent)
-    seen = click.get_current_context().meta.setdefault("edgek.folders_seen", set())
-    if folder in seen or folder in _consents():
-        return _consents().get(folder)
-    seen.add(folder)
-    if _has_compose_file(folder):
-        return of_project(folder)
-    if _is_granted(folder) or _is_open(folder):
-        consent = _new(folder)
-        if consent.is_written_by_pod():
-            _consents()[folder] = consent
-    return _consents().get(folder)
+    def is_untrusted(self, file: str) -> bool:
+        """Return whether a file lies where Python runs only if the person names it."""
+        for path in (file, os.path.realpath(file)):
+            folder = os.path.dirname(path) or "."
+            if _is_granted(folder) or _has_compose_file(folder) or self.of_file(path):
+                return True
+        return False
 
-
-def of_part(file: str) -> Consent | None:
-    """Return the checks for a file of a kustomization or an overlay's base, if a pod can write it.
-
-    From then on, `of_file` returns them for all files of that folder."""
-    if click.get_current_context(silent=True) is None:
-        return None
-    folder = str(Path(file).absolute().parent)
-    consent = of_file(file)
-    if consent is None and (_is_granted(folder) or _is_open(folder)):
-        consent = _new(folder)
-    if consent is not None:
-        consent.guard.note_definition(file)
-        if consent.is_written_by_pod():
-            return _consents().setdefault(folder, consent)
-    real = os.path.realpath(file)
-    return of_part(real) if os.path.islink(file) and not os.path.islink(real) else None
-
-
-def open_file(file: str) -> BinaryIO:
-    """Raises OSError, or Failure for a link that the person does not agree to."""
-    consent = of_file(file)
-    return consent.guard.open(file) if consent else open(file, "rb")
-
-
-def is_untrusted(file: str) -> bool:
-    """Return whether a file lies where Python runs only if the person names it."""
-    for path in (file, os.path.realpath(file)):
-        folder = os.path.dirname(path) or "."
-        if _is_granted(folder) or _has_compose_file(folder) or of_file(path):
-            return True
-    return False
-
-
-def remember() -> None:
-    """Record what this command agreed to. Without the record, the next one may ask again."""
-    context = click.get_current_context(silent=True)
-    if context is None or context.params.get("dry_run"):
-        return
-    for folder, consent in _consents().items():
-        try:
-            consent.remember()
-        except Failure as failure:
-            sys.stderr.write(printable(f"Warning: record what {folder} may use: {failure}\n"))
+    def remember(self) -> None:
+        """Record what this command agreed to. Without the record, the next one may ask again."""
+        if self._options.dry_run:
+            return
+        for folder, consent in self._consents.items():
+            try:
+                consent.remember()
+            except Failure as failure:
+                self._console.note(f"Warning: record what {folder} may use: {failure}")

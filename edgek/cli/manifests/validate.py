@@ -6,7 +6,8 @@ import sys
 
 import click
 
-from edgek.cli import options
+from edgek.cli import options, reading
+from edgek.cli.manifests.reader import Reader, shown
 
 
 @click.command(
@@ -18,42 +19,43 @@ edgek validate app.py --values site.yaml
 cat web.yaml | edgek validate -
 """)
 )
-@click.argument("files", metavar="[FILE|DIR|-]...", nargs=-1, type=click.Path())
+@click.argument("paths", metavar="[FILE|DIR|-]...", nargs=-1, type=click.Path())
 @click.option(
     "-f",
     "--filename",
     "-k",
     "--kustomize",
-    "named",
+    "files",
     metavar="FILE|DIR|-",
     multiple=True,
     type=click.Path(),
     help="The same as a FILE argument. May be repeated.",
 )
-@options.recursive_option
-@options.trust_option
-@options.values_options
-@options.compose_options
+@reading.recursive_option
+@options.trust_option()
+@reading.values_options
+@reading.compose_options
 @click.option("-q", "--quiet", is_flag=True, help="Print only errors.")
 @click.option("--strict", is_flag=True, help="Treat a key that is written twice as an error.")
-def validate(files: tuple[str, ...], named: tuple[str, ...], quiet: bool, strict: bool) -> None:
+@reading.pass_reader
+def validate(reader: Reader, quiet: bool, strict: bool) -> None:
     """Check files as an apply would, without an agent.
 
     Every error of every file is shown as file:line:column, with the path of the field, what was
     expected and the nearest valid name. Exit code 1 if there is one.
     """
-    from edgek.cli.manifests import files as manifests
+    from edgek.cli.manifests import files, finding
     from edgek.client.failure import printable
     from edgek.errors import FieldError, Invalid
     from edgek.util.humanize import counted
 
-    if not files and not named:
+    if not reader.files:
         raise click.UsageError("Missing argument: name a file, a folder, or - for standard input.")
     wrong = False
     warnings: list[FieldError] = []
-    for file in manifests.expand((*named, *files)):
+    for file in finding.expand(reader):
         try:
-            found = manifests.load_one(file, warnings=None if strict else warnings)
+            found = files.load_one(reader, file, warnings=None if strict else warnings)
         except Invalid as invalid:
             wrong = True
             for error in invalid.errors:
@@ -61,9 +63,9 @@ def validate(files: tuple[str, ...], named: tuple[str, ...], quiet: bool, strict
             continue
         if not quiet:
             many = counted(len(found), "object")
-            sys.stdout.write(f"{manifests.shown(file)}: {many}, valid\n")
+            sys.stdout.write(f"{shown(file)}: {many}, valid\n")
     if not wrong:
-        manifests.check_values_used()
+        files.check_values_used(reader)
     if not quiet:
-        manifests.warn(warnings)
+        reader.warn(warnings)
     sys.exit(1 if wrong else 0)

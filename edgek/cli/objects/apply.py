@@ -6,7 +6,8 @@ import sys
 
 import click
 
-from edgek.cli import options
+from edgek.cli import options, reading
+from edgek.cli.manifests.reader import Reader
 from edgek.cli.output import formats as output
 from edgek.client import kinds
 
@@ -23,19 +24,18 @@ edgek apply -f web.yaml --wait      also wait until the objects have settled
 edgek apply -f app.py --set replicas=3 --values site.yaml --prune
 """)
 )
-@options.files_option
-@options.values_options
-@options.compose_options
-@options.prune_option
+@reading.files_option
+@reading.values_options
+@reading.compose_options
+@reading.prune_option
 @options.namespace_option
 @click.option("--dry-run", is_flag=True, help="Show what would change, but change nothing.")
 @click.option("-o", "--output", "form", default="", metavar="FORM", help="yaml, json, name")
 @click.option("--wait", is_flag=True, help="Wait until the applied objects have settled.")
 @options.timeout_option("5m")
 def apply(
-    files: tuple[str, ...],
+    reader: Reader,
     namespace: str,
-    prune: bool,
     dry_run: bool,
     form: str,
     wait: bool,
@@ -53,7 +53,7 @@ def apply(
     client = Client()
     printer = output.printer(form) if form else None
     note = " (dry run)" if dry_run else ""
-    response = apply_request.ask(client, files, namespace, prune=prune, dryRun=dry_run)
+    response = apply_request.ask(client, reader, namespace, dryRun=dry_run)
     outcomes, docs = response["items"], []
     for done in outcomes:
         kind = kinds.find(done["kind"])

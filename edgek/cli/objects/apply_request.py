@@ -8,14 +8,14 @@ from __future__ import annotations
 
 import io
 import json
-import sys
 from collections.abc import Callable, Sequence
 from contextlib import redirect_stderr
 from functools import partial
 from typing import Any
 
-from edgek.cli.manifests import files as manifests
-from edgek.cli.manifests import trust
+from edgek.cli.manifests import files
+from edgek.cli.manifests.loaded import Loaded, placed, wrong
+from edgek.cli.manifests.reader import Reader
 from edgek.client.failure import Failure
 from edgek.client.http import Client, failure_of
 from edgek.procedures.manifests.prerequisites import lack_lines
@@ -23,17 +23,16 @@ from edgek.procedures.manifests.prerequisites import lack_lines
 PATH = "/apis/edgek.dev/v1/apply"
 
 
-def ask(
-    client: Client, files: Sequence[str], namespace: str, *, prune: bool = False, **how: bool
-) -> dict[str, Any]:
+def ask(client: Client, reader: Reader, namespace: str, **how: bool) -> dict[str, Any]:
     """Return the agent's whole response. `how` holds the request's flags: dryRun and plan. Its
     "leftovers" are the objects to prune. Raises Failure, with places if there are any."""
-    loaded = manifests.stated(files, namespace, prune=prune)
-    if names := sorted({it.project for it in loaded} - {""}):
+    console, prune = reader.console, reader.options.prune
+    loaded = files.stated(reader, namespace)
+    if names := reader.namespaces:
         from edgek.cli.manifests import projects
 
         loaded = projects.without_namespaces(client, loaded)
-    request = Request(client, loaded, partial(manifests.load, files, namespace))
+    request = Request(client, reader, loaded, partial(files.load, reader, namespace))
     leftovers, lacks = [], []
     is_known = any(it.application or it.project for it in loaded)
     if prune and not is_known:
@@ -45,15 +44,13 @@ def ask(
         first = request.preview()
         previews, lacks = first["items"], first.get("lacks", [])
         request.docs, labels = pruning.labelled(loaded, previews)
-        leftovers = pruning.leftovers(client, labels, previews) if prune and labels else []
+        leftovers = pruning.leftovers(client, console, labels, previews) if prune and labels else []
     if names:
-        from edgek.cli.objects import stopping
-
-        stopping.start_with(request.docs, previews, names)
+        projects.start_with(request.docs, previews, names)
     for project in names:
         projects.check_hosts(project, previews)
         known = {it.key for it in leftovers}
-        more = projects.leftovers(client, project, previews, prune=prune)
+        more = projects.leftovers(client, console, project, previews, prune=prune)
         leftovers += [it for it in more if it.key not in known]
     leftovers = pruning.judged(client, leftovers, previews) if leftovers else []
     if names and first.get("nextPoints"):
@@ -62,7 +59,7 @@ def ask(
         point_question.before_apply(client, first["nextPoints"], dry_run=bool(how.get("dryRun")))
     response = request.send(**how)
     if not how.get("dryRun"):
-        trust.remember()
+        reader.trust.remember()
     lacks = request.with_grants(response.get("lacks", lacks))
     return {**response, "lacks": lacks, "leftovers": leftovers}
 
@@ -71,12 +68,17 @@ class Request:
     """The objects of one apply. A caller may change `docs` and `flags` before it sends them."""
 
     def __init__(
-        self, client: Client, loaded: Sequence[manifests.Loaded], validate: Callable[[], object]
+        self,
+        client: Client,
+        reader: Reader,
+        loaded: Sequence[Loaded],
+        validate: Callable[[], object],
     ) -> None:
         """`validate` raises Failure with the place of each error that the CLI itself can find."""
         self.docs = [it.doc for it in loaded]
         self.flags: dict[str, bool | list[str]] = {}
         self._client = client
+        self._reader = reader
         self._loaded = loaded
         self._validate = validate
         self._has_project = any(it.project for it in loaded)
@@ -90,39 +92,29 @@ class Request:
         """Return what the agent says that the site lacks, and the projects' missing grants."""
         if not self._has_project:
             return lacks
-        from edgek.cli.manifests import compose
         from edgek.procedures.manifests import survey
 
-        return survey.with_grants(lacks, compose.ungranted())
+        return survey.with_grants(lacks, self._reader.ungranted)
 
     def send(self, **how: bool) -> dict[str, Any]:
         """Return the agent's response. Raises Failure, with places if there are any."""
         source = ", ".join(dict.fromkeys(it.file for it in self._loaded))
         body: dict[str, Any] = {"items": self.docs, **self.flags, **how, "source": source[:1000]}
         if not how.get("dryRun") and self._has_project:
-            from edgek.cli.manifests import compose
-
             # An older agent ignores this key.
-            body["projectFiles"] = list(compose.records().values())
+            body["projectFiles"] = list(self._reader.records.values())
         data = json.dumps(body, separators=(",", ":"), ensure_ascii=False).encode(errors="replace")
         headers = {"content-type": "application/json", "accept": "application/json"}
         answer = self._client.send("POST", PATH, data, headers)
         status = answer.json() if answer.status == 422 else {}
         if lacks := status.get("lacks"):
-            sys.stdout.writelines(f"{line}\n" for line in lack_lines(self.with_grants(lacks)))
+            for line in lack_lines(self.with_grants(lacks)):
+                self._reader.console.say(line)
         if answer.status in (400, 422):
             self._validate()
-        if answer.status == 422:
-            causes = (status.get("details") or {}).get("causes") or ()
-            if causes:
-                raise manifests.wrong(
-                    [
-                        manifests.placed(
-                            self._loaded, c.get("field", ""), c["message"], c.get("otherField", "")
-                        )
-                        for c in causes
-                    ]
-                )
+        if causes := (status.get("details") or {}).get("causes"):
+            errors = ((c.get("field", ""), c["message"], c.get("otherField", "")) for c in causes)
+            raise wrong([placed(self._loaded, *error) for error in errors])
         if answer.status >= 400:
             raise failure_of(answer)
         return answer.json()

@@ -10,7 +10,8 @@ from typing import Any
 import click
 
 from edgek.api.document import Doc
-from edgek.cli import options
+from edgek.cli import options, reading
+from edgek.cli.manifests.reader import Reader
 from edgek.cli.output import formats as output
 from edgek.client import kinds
 from edgek.client.failure import Failure
@@ -71,23 +72,23 @@ edgek create job hello --image busybox:1 -- echo hello
 edgek create -f web.yaml                  fails if an object already exists
 """),
 )
-@options.files_option
+@reading.files_option
 @creation_options
 @click.pass_context
-def create(ctx: click.Context, /, files: tuple[str, ...], **how: Any) -> None:
+def create(ctx: click.Context, /, reader: Reader, **how: Any) -> None:
     """Create objects from options or manifests."""
     if ctx.invoked_subcommand is not None:
-        given = (ctx.get_parameter_source(name) for name in ctx.params)
+        given = (ctx.get_parameter_source(name) for name in ("files", *how))
         if click.core.ParameterSource.COMMANDLINE in given:
             raise Failure(
                 "put the options after the kind", f"edgek create {ctx.invoked_subcommand} …"
             )
         return
-    if not files:
+    if not reader.files:
         raise Failure("specify what to create", "give a kind (see edgek create --help) or -f FILE")
-    from edgek.cli.manifests import files as manifests
+    from edgek.cli.manifests import files
 
-    make([it.doc for it in manifests.load(files, how["namespace"], named=False)], **how)
+    make([it.doc for it in files.load(reader, how["namespace"], named=False)], **how)
 
 
 @create.command(epilog=options.examples("edgek create ns shop"))

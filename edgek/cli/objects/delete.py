@@ -4,15 +4,16 @@ from __future__ import annotations
 
 import json
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from typing import Any
 
 import click
 
 from edgek.api.document import Doc
-from edgek.cli import complete, options
+from edgek.cli import complete, options, reading
 from edgek.cli.client.selection import Chosen, chosen
+from edgek.cli.manifests.reader import Reader
 from edgek.cli.objects import ending
 from edgek.cli.output import formats as output
 from edgek.client import kinds, pods
@@ -40,9 +41,9 @@ edgek delete ns staging             a namespace and everything in it
 @click.argument(
     "args", metavar="[KIND [NAME...] | KIND/NAME...]", nargs=-1, shell_complete=complete.objects
 )
-@options.files_option
-@options.values_options
-@options.compose_options
+@reading.files_option
+@reading.values_options
+@reading.compose_options
 @options.namespace_option
 @options.all_namespaces_option
 @options.selector_option
@@ -68,7 +69,7 @@ edgek delete ns staging             a namespace and everything in it
 @options.timeout_option("5m")
 def delete(
     args: tuple[str, ...],
-    files: tuple[str, ...],
+    reader: Reader,
     namespace: str,
     everywhere: bool,
     selector: str,
@@ -87,7 +88,7 @@ def delete(
     wanted = chosen(
         client,
         args,
-        files,
+        reader,
         namespace,
         selector=selector,
         everything=everything,
@@ -100,12 +101,12 @@ def delete(
         body["gracePeriodSeconds"] = grace_period
     if dry_run:
         body["dryRun"] = ["All"]
-    ends_pods = wait and not dry_run and cascade != "orphan"
+    in_order: Iterable[Chosen] = wanted
+    if reader.files and wait and not dry_run and cascade != "orphan":
+        in_order = _in_deletion_order(client, wanted, reader.namespaces, timeout_s)
     going, missing = [], []
-    for target, where in (
-        _in_deletion_order(client, wanted, timeout_s) if files and ends_pods else wanted
-    ):
-        if files and target.kind.name == "Deployment":
+    for target, where in in_order:
+        if reader.files and target.kind.name == "Deployment":
             with suppress(Failure):  # The user may lack the right to read it.
                 warn_of_pull(client, client.get(target.kind.path(where, target.name)))
         try:
@@ -125,11 +126,13 @@ def delete(
         raise Failure("\n".join(missing), reason="NotFound")
 
 
-def _in_deletion_order(client: Client, wanted: list[Chosen], timeout_s: float) -> Iterator[Chosen]:
+def _in_deletion_order(
+    client: Client, wanted: list[Chosen], names: Sequence[str], timeout_s: float
+) -> Iterator[Chosen]:
     """Yield each object when it is time to delete it. Raises Failure.
 
-    What a Compose project's pods use comes after they have ended and its files are closed."""
-    names = click.get_current_context().meta.get("edgek.deleted_projects", ())
+    `names` are the Compose projects among them. What a project's pods use comes after they have
+    ended and its files are closed."""
     deleted = {name: pods.labelled(client, name, SERVICE) for name in names}
     last = [(it, where) for it, where in wanted if where in names and it.kind.name in USED_BY_PODS]
     yield from (each for each in wanted if each not in last)

@@ -6,8 +6,9 @@ from urllib.parse import quote
 
 import click
 
-from edgek.cli import complete, options
+from edgek.cli import complete, options, reading
 from edgek.cli.client.selection import chosen
+from edgek.cli.manifests.reader import Reader
 from edgek.cli.output import formats as output
 from edgek.client.http import Client
 
@@ -26,17 +27,17 @@ edgek describe node attic
     nargs=-1,
     shell_complete=complete.objects,
 )
-@options.files_option
+@reading.files_option
 @options.namespace_option
 @options.all_namespaces_option
 @options.selector_option
 def describe(
-    args: tuple[str, ...], files: tuple[str, ...], namespace: str, everywhere: bool, selector: str
+    args: tuple[str, ...], reader: Reader, namespace: str, everywhere: bool, selector: str
 ) -> None:
     """Show the details of objects: spec, status, conditions and events."""
     client = Client()
     found = chosen(
-        client, args, files, namespace, selector=selector, everything=True, everywhere=everywhere
+        client, args, reader, namespace, selector=selector, everything=True, everywhere=everywhere
     )
     for number, (target, where) in enumerate(found):
         if number:

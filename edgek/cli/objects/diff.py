@@ -10,7 +10,8 @@ from typing import Any
 
 import click
 
-from edgek.cli import options
+from edgek.cli import options, reading
+from edgek.cli.manifests.reader import Reader
 from edgek.cli.output import formats as output
 from edgek.cli.terminal import Verbatim, escape
 from edgek.client import kinds
@@ -28,12 +29,12 @@ edgek diff -f web.yaml
 edgek diff -f manifests/ && echo nothing would change
 """)
 )
-@options.files_option
-@options.values_options
-@options.compose_options
-@options.prune_option
+@reading.files_option
+@reading.values_options
+@reading.compose_options
+@reading.prune_option
 @options.namespace_option
-def diff(files: tuple[str, ...], namespace: str, prune: bool) -> None:
+def diff(reader: Reader, namespace: str) -> None:
     """Show what an apply would change. Changes nothing.
 
     Exit code 0: nothing would change; 1: something would; 2: an error.
@@ -42,7 +43,7 @@ def diff(files: tuple[str, ...], namespace: str, prune: bool) -> None:
     from edgek.client.http import Client
 
     with errors_apart():
-        response = apply_request.ask(Client(), files, namespace, prune=prune, dryRun=True)
+        response = apply_request.ask(Client(), reader, namespace, dryRun=True)
     sys.exit(1 if show(changed(response)) else 0)
 
 

@@ -9,7 +9,8 @@ from urllib.parse import urlencode
 
 import click
 
-from edgek.cli import complete, options
+from edgek.cli import complete, options, reading
+from edgek.cli.manifests.reader import Reader
 from edgek.cli.output import formats as output
 from edgek.cli.output.documents import Printer
 from edgek.client import targets
@@ -66,7 +67,7 @@ edgek get pods --sort-by=.metadata.creationTimestamp
     nargs=-1,
     shell_complete=complete.objects,
 )
-@options.files_option
+@reading.files_option
 @options.namespace_option
 @options.all_namespaces_option
 @options.selector_option
@@ -94,26 +95,26 @@ edgek get pods --sort-by=.metadata.creationTimestamp
 @click.option("--show-managed-fields", is_flag=True, help="Keep managedFields in YAML and JSON.")
 @click.option("--no-headers", is_flag=True, help="Omit the header line.")
 @click.option("--ignore-not-found", is_flag=True, help="Do not fail if an object does not exist.")
-def get(args: tuple[str, ...], files: tuple[str, ...], watch: bool, **fields: Any) -> None:
+def get(args: tuple[str, ...], reader: Reader, watch: bool, **fields: Any) -> None:
     """List objects, or print them as YAML or JSON.
 
     KIND is a kind, its plural or its short name (po, svc, deploy). `edgek explain` lists them.
     """
     query = Query(**fields)
-    if not args and not files:
+    if not args and not reader.files:
         raise click.UsageError("Missing argument 'KIND', or -f FILE.")
     if args and args[0] in ("device", "devices"):
         from edgek.cli.objects import devices
 
-        if watch or files or query.selector or query.fields or query.order:
+        if watch or reader.files or query.selector or query.fields or query.order:
             raise click.UsageError("Devices cannot be watched, selected or sorted.")
         devices.show(args[1:], query.form, headers=query.headers)
         return
     wanted = targets.parse(args) if args else []
-    if files:
+    if reader.files:
         from edgek.cli.client.selection import described
 
-        wanted += reversed(described(files, query.namespace))
+        wanted += reversed(described(reader, query.namespace))
     shown = {"headers": query.headers, "managed_fields": fields["show_managed_fields"]}
     printer = None if query.table else output.printer(query.form, **shown)
     if watch:

@@ -12,8 +12,9 @@ from typing import Any
 import click
 
 from edgek.api.document import Doc
-from edgek.cli import complete, options
+from edgek.cli import complete, options, reading
 from edgek.cli.client.selection import chosen
+from edgek.cli.manifests.reader import Reader
 from edgek.cli.objects.updating import update
 from edgek.cli.output import formats as output
 from edgek.client.failure import Failure
@@ -68,7 +69,7 @@ def _options(command: Any) -> Any:
                 nargs=-1,
                 shell_complete=complete.objects,
             ),
-            options.files_option,
+            reading.files_option,
             options.namespace_option,
             options.all_namespaces_option,
             options.selector_option,
@@ -113,7 +114,7 @@ def _change(
     done: str,
     args: Sequence[str],
     *,
-    files: Sequence[str],
+    reader: Reader,
     namespace: str,
     everywhere: bool,
     selector: str,
@@ -131,7 +132,7 @@ def _change(
     found = chosen(
         client,
         named,
-        files,
+        reader,
         namespace,
         selector=selector,
         everything=everything,

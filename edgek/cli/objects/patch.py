@@ -8,8 +8,9 @@ from typing import Any
 
 import click
 
-from edgek.cli import complete, options
+from edgek.cli import complete, options, reading
 from edgek.cli.client.selection import chosen
+from edgek.cli.manifests.reader import Reader
 from edgek.cli.output import formats as output
 from edgek.client.failure import Failure
 from edgek.client.http import Client
@@ -45,7 +46,7 @@ edgek patch cm settings --type json -p '[{"op": "remove", "path": "/data/old"}]'
     show_default=True,
     help="strategic merges lists by name, merge replaces them, and json is a list of operations.",
 )
-@options.files_option
+@reading.files_option
 @options.namespace_option
 @options.change_options
 def patch(
@@ -53,7 +54,7 @@ def patch(
     text: str,
     patch_file: str,
     kind: str,
-    files: tuple[str, ...],
+    reader: Reader,
     namespace: str,
     dry_run: bool,
     form: str,
@@ -61,10 +62,10 @@ def patch(
     """Change fields of an object."""
     if bool(text) == bool(patch_file):
         raise Failure("specify the patch", "give either -p PATCH or --patch-file FILE")
-    change = read(text, patch_file)
+    change = read(reader, text, patch_file)
     client, printer = Client(), output.printer(form) if form else None
     docs = []
-    for target, where in chosen(client, args, files, namespace):
+    for target, where in chosen(client, args, reader, namespace):
         docs.append(send(client, target, where, change, TYPES[kind], dry_run=dry_run))
         if printer is None:
             output.write(f"{target} patched{' (dry run)' if dry_run else ''}\n")
@@ -72,7 +73,7 @@ def patch(
         output.write(printer(docs, len(docs) == 1))
 
 
-def read(text: str, file: str) -> Any:
+def read(reader: Reader, text: str, file: str) -> Any:
     """The patch as a document. Raises Failure."""
     if text[:1] in ("{", "["):  # most are JSON, and the reader of YAML takes long to import
         with contextlib.suppress(
@@ -80,11 +81,10 @@ def read(text: str, file: str) -> Any:
         ):  # The YAML reader gives better errors.
             return json.loads(text, object_pairs_hook=_each_once)
     from edgek.api.files.documents import read_one
-    from edgek.cli.manifests.files import read as read_file
     from edgek.errors import Invalid
 
     try:
-        return read_one(read_file(file) if file else text.encode())[0]
+        return read_one(reader.read(file) if file else text.encode())[0]
     except Invalid as invalid:
         why = "; ".join(map(str, invalid.errors))
         raise Failure(f"read {file or 'patch'}: {why}") from invalid

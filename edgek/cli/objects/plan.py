@@ -9,7 +9,8 @@ from typing import Any
 
 import click
 
-from edgek.cli import options
+from edgek.cli import options, reading
+from edgek.cli.manifests.reader import Reader
 from edgek.cli.objects import diff
 from edgek.cli.output import formats as output
 from edgek.client import kinds
@@ -25,12 +26,12 @@ edgek plan -f web.yaml
 edgek plan -R -f site/ > plan.txt
 """)
 )
-@options.files_option
-@options.values_options
-@options.compose_options
-@options.prune_option
+@reading.files_option
+@reading.values_options
+@reading.compose_options
+@reading.prune_option
 @options.namespace_option
-def plan(files: tuple[str, ...], namespace: str, prune: bool) -> None:
+def plan(reader: Reader, namespace: str) -> None:
     """Show what an apply would change, where its pods would run, and what the site lacks.
 
     The answer comes first, with the command for each missing grant, class, address pool and issuer.
@@ -43,9 +44,7 @@ def plan(files: tuple[str, ...], namespace: str, prune: bool) -> None:
     from edgek.client.http import Client
 
     with diff.errors_apart():
-        response = apply_request.ask(
-            Client(), files, namespace, prune=prune, dryRun=True, plan=True
-        )
+        response = apply_request.ask(Client(), reader, namespace, dryRun=True, plan=True)
     changed = [it for it in diff.changed(response) if diff.changes(it["before"], it["after"], "")]
     rows, lacks = response["pods"], response["lacks"]
     summary = [*_answer(changed, rows, lacks), *lack_lines(lacks)]

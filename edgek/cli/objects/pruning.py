@@ -11,7 +11,6 @@ object's key, so that a copy of the labels, such as a Service's Endpoints have, 
 from __future__ import annotations
 
 import json
-import sys
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from functools import cache
@@ -21,8 +20,9 @@ from urllib.parse import urlencode
 
 from edgek.api.document import Doc
 from edgek.api.pruning import CLAIM, Cluster, why_kept
-from edgek.cli.manifests.files import Loaded
+from edgek.cli.manifests.loaded import Loaded
 from edgek.client import kinds
+from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 
@@ -88,7 +88,9 @@ def labelled(loaded: Sequence[Loaded], previews: Sequence[Doc]) -> tuple[list[Do
     return docs, labels
 
 
-def leftovers(client: Client, labels: set[str], previews: Sequence[Doc]) -> list[Leftover]:
+def leftovers(
+    client: Client, console: Console, labels: set[str], previews: Sequence[Doc]
+) -> list[Leftover]:
     """The objects that have one of the labels, and that this command does not apply."""
     applied = {(p["kind"], p["namespace"], p["name"]) for p in previews}
     namespaces = sorted({namespace for _, namespace, _ in applied} - {""})
@@ -102,7 +104,7 @@ def leftovers(client: Client, labels: set[str], previews: Sequence[Doc]) -> list
             found |= {key_of(doc): doc for doc in docs or () if label in _owners(doc)}
     if hidden:
         names = ", ".join(sorted(hidden))
-        sys.stderr.write(f"Warning: not pruned, because you may not list them: {names}\n")
+        console.note(f"Warning: not pruned, because you may not list them: {names}")
     return [
         Leftover(doc, frozenset(labels & _owners(doc)))
         for key, doc in sorted(found.items())

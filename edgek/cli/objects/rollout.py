@@ -15,8 +15,9 @@ import click
 
 from edgek.api import revisions
 from edgek.api.document import Doc
-from edgek.cli import complete, options
+from edgek.cli import complete, options, reading
 from edgek.cli.client.selection import chosen
+from edgek.cli.manifests.reader import Reader
 from edgek.cli.objects.rollout_progress import (
     READERS,
     ROLLED_BACK,
@@ -51,7 +52,7 @@ def _choice(command: Any) -> Any:
     for option in (
         options.selector_option,
         options.namespace_option,
-        options.files_option,
+        reading.files_option,
         click.argument(
             "args",
             metavar="KIND [NAME...] | KIND/NAME...",
@@ -342,16 +343,17 @@ def _change(patch: Doc, done: str, *, refused: str, where: bool, **opts: Any) ->
 def _each(
     client: Client,
     args: tuple[str, ...],
-    files: tuple[str, ...],
+    reader: Reader,
     namespace: str,
     selector: str,
     *,
     any_kind: bool,
 ) -> Iterator[tuple[Target, str, bool]]:
     """Yield (object, namespace, whether it is paused). A kind without names means all of it."""
-    found = chosen(client, args, files, namespace, selector=selector, everything=True)
+    found = chosen(client, args, reader, namespace, selector=selector, everything=True)
     # Files with a Deployment name its rollout, and not the autoscaler beside it.
-    scalers = not any_kind and not (files and any(t.kind.name == "Deployment" for t, _ in found))
+    has_deployment = reader.files and any(t.kind.name == "Deployment" for t, _ in found)
+    scalers = not any_kind and not has_deployment
     for target, where in found:
         deployment = target.kind.name == "Deployment"
         path = target.kind.path(where, target.name)
@@ -360,7 +362,7 @@ def _each(
         elif scalers and target.kind.name in AUTOSCALERS:
             annotations = client.get(path)["metadata"].get("annotations") or {}
             yield target, where, annotations.get(PAUSED, "false").lower() not in NOT_PAUSED
-        elif not files:  # Files may also describe objects of other kinds.
+        elif not reader.files:  # Files may also describe objects of other kinds.
             client.get(path)
             raise _no_rollouts(target)
 

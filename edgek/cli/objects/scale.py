@@ -7,8 +7,9 @@ from typing import Any
 
 import click
 
-from edgek.cli import complete, options
+from edgek.cli import complete, options, reading
 from edgek.cli.client.selection import chosen
+from edgek.cli.manifests.reader import Reader
 from edgek.cli.output import formats as output
 from edgek.client.failure import Failure
 from edgek.client.http import Client
@@ -41,7 +42,7 @@ edgek scale -f web.yaml --replicas 5 --current-replicas 3
     metavar="N",
     help="Only scale if it has N replicas now.",
 )
-@options.files_option
+@reading.files_option
 @options.namespace_option
 @options.selector_option
 @options.all_option
@@ -49,7 +50,7 @@ def scale(
     args: tuple[str, ...],
     replicas: int,
     current_replicas: int | None,
-    files: tuple[str, ...],
+    reader: Reader,
     namespace: str,
     selector: str,
     everything: bool,
@@ -59,8 +60,8 @@ def scale(
     An autoscaler undoes the change unless you pause it first, with `edgek rollout pause`.
     """
     client = Client()
-    found = chosen(client, args, files, namespace, selector=selector, everything=everything)
-    if files:  # Files may also describe objects of other kinds.
+    found = chosen(client, args, reader, namespace, selector=selector, everything=everything)
+    if reader.files:  # Files may also describe objects of other kinds.
         found = [it for it in found if it[0].kind.scale]
     for target, where in found:
         if not target.kind.scale:

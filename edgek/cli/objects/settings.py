@@ -13,8 +13,9 @@ from typing import Any
 import click
 
 from edgek.api.document import Doc
-from edgek.cli import complete, options
+from edgek.cli import complete, options, reading
 from edgek.cli.client.selection import chosen
+from edgek.cli.manifests.reader import Reader
 from edgek.cli.objects.label import split
 from edgek.cli.objects.updating import update_all
 from edgek.cli.output import formats as output
@@ -44,7 +45,7 @@ def _options(command: Any) -> Any:
         options.all_option,
         options.selector_option,
         options.namespace_option,
-        options.files_option,
+        reading.files_option,
     ):
         command = option(command)
     return command
@@ -207,7 +208,7 @@ def _change(
     change: Callable[[Doc], None],
     what: str,
     *,
-    files: Sequence[str],
+    reader: Reader,
     namespace: str,
     selector: str,
     everything: bool,
@@ -225,11 +226,11 @@ def _change(
 
     client, found = Client(), []
     for target, where in chosen(
-        client, named, files, namespace, selector=selector, everything=everything
+        client, named, reader, namespace, selector=selector, everything=everything
     ):
         doc = client.get(target.kind.path(where, target.name))
         if pods.pod_spec(doc)[1].get("containers"):
             found.append(((target, where), doc))
-        elif not files:  # Files may also describe objects of other kinds.
+        elif not reader.files:  # Files may also describe objects of other kinds.
             raise Failure(f"{target} has no containers")
     update_all(client, found, patch_of, f"{what} updated", **how)

@@ -14,8 +14,9 @@ from typing import Any
 import click
 
 from edgek.api.document import Doc, Document
-from edgek.cli import complete, options
+from edgek.cli import complete, options, reading
 from edgek.cli.client.selection import chosen
+from edgek.cli.manifests.reader import Reader
 from edgek.cli.objects import ending
 from edgek.cli.output import formats as output
 from edgek.client import kinds, pods
@@ -32,7 +33,7 @@ def _choice(command: Any) -> Any:
         options.all_option,
         options.selector_option,
         options.namespace_option,
-        options.files_option,
+        reading.files_option,
         click.argument(
             "args",
             metavar="[KIND NAME... | KIND/NAME...]",
@@ -61,7 +62,7 @@ def stop(timeout_s: float, **opts: Any) -> None:
     client, deadline = Client(), Deadline(timeout_s)
     workloads = [doc for doc in _asked(client, **opts) if not stopping.has_ended(doc)]
     stop_workloads(client, workloads, deadline, fail_fast=False)
-    if opts["files"] or _is_whole_project(opts):
+    if opts["reader"].files or _is_whole_project(opts):
         for project in sorted(set(map(compose_project, workloads)) - {""}):
             ending.wait_for_data(client, project, deadline)
     for target in map(_target, workloads):
@@ -83,7 +84,7 @@ def start(**opts: Any) -> None:
     One that was scaled to zero in another way is started only if you name it, with one replica.
     """
     client = Client()
-    by_name = not (opts["everything"] or opts["selector"] or opts["files"])
+    by_name = not (opts["everything"] or opts["selector"] or opts["reader"].files)
 
     def peers_of(workload: Document) -> list[Doc]:
         return _of_project(client, _target(workload).namespace)
@@ -118,19 +119,6 @@ def start_workloads(
     return steps
 
 
-def start_with(docs: Sequence[Doc], previews: Sequence[Doc], projects: Sequence[str]) -> None:
-    """Let an apply start a Compose project's stopped services, as `docker compose up` does."""
-    stopped = {
-        (it["namespace"], it["name"]): stopping.replicas_before_stop(it["before"])
-        for it in previews
-        if it["kind"] == "Deployment" and it["namespace"] in projects
-        if it["before"] and stopping.is_stopped(it["before"])
-    }
-    for doc in (doc for doc in docs if doc["kind"] == "Deployment"):
-        if before := stopped.get((doc["metadata"]["namespace"], doc["metadata"]["name"])):
-            doc["spec"].setdefault("replicas", before)
-
-
 def _asked(client: Client, **opts: Any) -> list[Doc]:
     """Return the workloads that the command line chooses. Raises Failure if there are none."""
     if _is_whole_project(opts):
@@ -146,7 +134,7 @@ def _asked(client: Client, **opts: Any) -> list[Doc]:
 
 def _is_whole_project(opts: dict[str, Any]) -> bool:
     """Return whether the command line has --all, and nothing that narrows it."""
-    return opts["everything"] and not (opts["args"] or opts["files"] or opts["selector"])
+    return opts["everything"] and not (opts["args"] or opts["reader"].files or opts["selector"])
 
 
 def _of_project(client: Client, name: str) -> list[Doc]:
@@ -181,23 +169,24 @@ def _warn_of_rest(client: Client, name: str) -> None:
 def _workloads(
     client: Client,
     args: Sequence[str],
-    files: Sequence[str],
+    reader: Reader,
     namespace: str,
     selector: str = "",
     everything: bool = False,
 ) -> Iterator[Doc]:
     """Yield the chosen workloads. Without a kind, -l chooses from the whole project."""
-    if not (args or files or selector or everything):
+    if not (args or reader.files or selector or everything):
         raise Failure("specify which workloads", "give KIND/NAME, -f FILE, -l LABELS or --all")
-    given = args or (() if files else [",".join(stopping.KINDS)])
+    given = args or (() if reader.files else [",".join(stopping.KINDS)])
     for it, where in chosen(
-        client, given, files, namespace, selector=selector, everything=everything
+        client, given, reader, namespace, selector=selector, everything=everything
     ):
         if it.kind.scale or it.kind.name == "Job":
-            doc = _stated(client, it, where) if files else client.get(it.kind.path(where, it.name))
+            path = it.kind.path(where, it.name)
+            doc = _stated(client, it, where) if reader.files else client.get(path)
             if args or not stopping.has_owner(doc):
                 yield doc
-        elif not files:  # Files may also describe objects of other kinds.
+        elif not reader.files:  # Files may also describe objects of other kinds.
             raise Failure(f"{it} has no replicas", "name a Deployment, a StatefulSet or a Job")
 
 

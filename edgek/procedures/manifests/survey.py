@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shlex
-import sys
 from collections.abc import Collection, Mapping
 from functools import cache
 from pathlib import Path
@@ -13,7 +12,8 @@ from attrs import evolve
 
 from edgek.api.document import Doc
 from edgek.client import kinds
-from edgek.client.failure import Failure, printable
+from edgek.client.console import Console
+from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.host.mounts import folders
 from edgek.projects.compose import survey
@@ -21,15 +21,21 @@ from edgek.projects.compose.host import Host, Ungranted, unknown_volumes_warning
 
 
 def host(
-    client: Client, node: str, project: str, *, pulls: bool, unneeded: Collection[str] = ()
+    client: Client,
+    node: str,
+    project: str,
+    *,
+    pulls: Console | None,
+    unneeded: Collection[str] = (),
 ) -> Host:
     """Return the state of a project. `node` is the one whose files this command sees, or "".
 
-    The `unneeded` images are never pulled. Raises Failure."""
+    Missing images are pulled if `pulls` is a console to report that on, except the `unneeded` ones.
+    Raises Failure."""
 
     @cache
     def volumes_of(image: str, may_pull: bool) -> list[str] | None:
-        return _volumes(client, image, pull=may_pull and pulls and image not in unneeded)
+        return _volumes(client, image, pulls if may_pull and image not in unneeded else None)
 
     def ports_of(image: str, may_pull: bool) -> list[int] | None:
         volumes_of(image, may_pull)  # It pulls the image.
@@ -62,18 +68,18 @@ def _gives_grants() -> bool:
     return system.has_systemd() and record.FILE.parent.is_dir()
 
 
-def _volumes(client: Client, image: str, *, pull: bool) -> list[str] | None:
+def _volumes(client: Client, image: str, pulls: Console | None) -> list[str] | None:
     """Return None if the image cannot be had. Its pod will then say why."""
     path = f"/apis/edgek.dev/v1/images?{urlencode({'volumes': image})}"
     try:
         answer = client.get(path)  # An older agent lists its images instead.
-        if pull and answer.get("volumes", ()) is None:
-            sys.stderr.write(printable(f"Pulling {image}\n"))
+        if pulls and answer.get("volumes", ()) is None:
+            pulls.note(f"Pulling {image}")
             answer = client.upload(path, iter(())).json()
     except Failure:
         return None
-    if pull and answer.get("volumes", ()) is None:
-        sys.stderr.write(printable(f"Warning: {unknown_volumes_warning(image)}\n"))
+    if pulls and answer.get("volumes", ()) is None:
+        pulls.note(f"Warning: {unknown_volumes_warning(image)}")
     return answer.get("volumes")
 
 

@@ -15,6 +15,7 @@ from edgek.client.failure import Failure
 from edgek.sources.applications import process
 from tests.integration.cli.test_verbs import COMMAND, edgek  # noqa: F401
 from tests.integration.server.test_kubectl_api import KUBECTL, Kubectl
+from tests.support.readers import reader_of
 
 HEAD = "from dataclasses import dataclass; from edgek.manifests import *\n"
 APP = """
@@ -166,7 +167,9 @@ async def test_a_file_runs_only_when_it_is_named(edgek):  # noqa: F811
 
 def test_values_are_not_in_the_childs_arguments(tmp_path):
     text = APP.replace('"yes"', 'open("/proc/self/cmdline").read()')
-    made = applications.render(write(tmp_path / "app.py", text), [], ["prefix=hunter2"]).objects[0]
+    made = applications.render(
+        reader_of(sets=("prefix=hunter2",)), write(tmp_path / "app.py", text), []
+    ).objects[0]
     assert made.value["metadata"]["name"] == "hunter20"
     assert "hunter2" not in made.value["data"]["on"]
 
@@ -182,21 +185,23 @@ def test_values_are_not_in_the_childs_arguments(tmp_path):
     ],
 )
 def test_a_broken_file_has_one_error(tmp_path, text, message):
-    (error,) = applications.render(write(tmp_path / "app.py", text), [], []).errors
+    (error,) = applications.render(reader_of(), write(tmp_path / "app.py", text), []).errors
     assert error.line == 2
     assert str(error).endswith(message)
 
 
 def test_the_memory_limit_is_reported_at_its_line(tmp_path):
     app = write(tmp_path / "app.py", "def manifests(params):\n    return bytes(1 << 30)\n")
-    (error,) = applications.render(app, [], []).errors
+    (error,) = applications.render(reader_of(), app, []).errors
     assert str(error) == f"{app}:3:1: stopped at the memory limit of 512 MiB"
 
 
 def test_the_time_limit(tmp_path, monkeypatch):
     monkeypatch.setattr(process, "SECONDS_MAX", 1)
     with pytest.raises(Failure, match="stopped at the time limit of 1 s"):
-        applications.render(write(tmp_path / "app.py", "import time; time.sleep(100)"), [], [])
+        applications.render(
+            reader_of(), write(tmp_path / "app.py", "import time; time.sleep(100)"), []
+        )
 
 
 @pytest.mark.parametrize("killed", [False, True])

@@ -3,14 +3,12 @@
 import shutil
 from contextlib import closing
 
-import click
 import pytest
 import trio
 
 from edgek.api.stored import project_record
 from edgek.cli.compose import services
 from edgek.cli.compose.context import Context
-from edgek.cli.compose.group import compose
 from edgek.cli.compose.images import pull
 from edgek.cli.compose.inspect import logs, tables
 from edgek.cli.compose.starting import grants
@@ -49,18 +47,19 @@ async def refusal_in(directory, **flags):
     return str(refusal.value)
 
 
-async def test_a_project_is_new_after_a_pull_and_until_an_apply(edgek, folder, monkeypatch):
+async def test_a_project_is_new_after_a_pull_and_until_an_apply(edgek, folder):
     (folder / "compose.yaml").write_text("services: {web: {image: web}}")
     context = Context({"project_name": "blog"})
-    monkeypatch.setattr(
-        "edgek.cli.manifests.compose.surveyed",
-        lambda: {"blog": survey.host(context.client, "", "blog", pulls=False)},
-    )
+
+    def is_new():
+        context.reader.hosts["blog"] = survey.host(context.client, "", "blog", pulls=None)
+        return grants._is_new(context)
+
     with closing(context.client):
         await trio.to_thread.run_sync(pull._create_namespace, context)
-        assert await trio.to_thread.run_sync(grants._is_new, context)
+        assert await trio.to_thread.run_sync(is_new)
         await edgek("apply", "-f", ".")
-        assert not await trio.to_thread.run_sync(grants._is_new, context)
+        assert not await trio.to_thread.run_sync(is_new)
 
 
 async def test_only_the_folder_of_a_project_implies_it(edgek, folder):
@@ -99,8 +98,7 @@ async def test_a_namespace_of_manifests_is_no_compose_project(edgek, folder):
 
 async def test_the_name_is_that_of_the_parsed_project(edgek, folder, monkeypatch):
     def names():
-        with click.Context(compose):
-            return {Context({}).name, Context({}).load().name}
+        return {Context({}).name, Context({}).load().name}
 
     (folder / "below").mkdir()
     (folder / "other.yaml").write_text(f"name: shop\n{BLOG}")

@@ -13,6 +13,7 @@ from edgek.client.failure import Failure
 from edgek.cluster.store.api import Create
 from edgek.errors import BadRequest, Invalid
 from edgek.util import limits as extent
+from tests.support.readers import reader_of
 from tests.support.serverkit import serving
 
 SETS = "/apis/apps/v1/namespaces/default/deployments"
@@ -81,7 +82,7 @@ def test_one_command_is_bounded_over_all_files(tmp_path):
     for n in range(9):
         (tmp_path / f"{n}.yaml").write_bytes(aliased(9))
     with pytest.raises(Failure, match="once aliases and overlays are expanded"):
-        manifests.stated([str(tmp_path)], "default")
+        manifests.stated(reader_of(tmp_path), "default")
 
 
 @pytest.mark.slow
@@ -93,7 +94,7 @@ def test_an_overlay_cannot_build_a_larger_object(tmp_path):
     }
     (tmp_path / "overlay.yaml").write_text(json.dumps({"patches": [change]}))
     with pytest.raises(Failure, match="bytes of text in one object"):
-        manifests.load([str(tmp_path)], "default")
+        manifests.load(reader_of(tmp_path), "default")
 
 
 async def test_aliases_in_a_request():

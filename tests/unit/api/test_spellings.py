@@ -5,7 +5,9 @@ import pytest
 from edgek.api.files.documents import load_one
 from edgek.api.manifest import load
 from edgek.cli.manifests import files as manifests
+from edgek.cli.manifests.finding import inside
 from edgek.errors import Invalid
+from tests.support.readers import reader_of
 
 SERVICE = """\
 apiVersion: v1
@@ -80,7 +82,7 @@ patches:
       spec.containers[app].env[A].value: on
       spec.containers[log]: {image: "log:1", stdin: yes}
 """)
-    (pod,) = manifests.load([str(tmp_path)], "default")
+    (pod,) = manifests.load(reader_of(tmp_path), "default")
     app, log = pod.doc["spec"]["containers"]
     assert (app["tty"], app["env"][0]["value"], log["stdin"]) == (True, "on", True)
 
@@ -133,6 +135,6 @@ def test_files_joined_without_a_separator():
 def test_a_folder_is_read_whatever_the_case_of_its_suffixes(tmp_path, capsys):
     for name in ("a.YML", "b.Yaml", "c.yaml.txt", "notes.txt"):
         (tmp_path / name).write_text(SERVICE)
-    assert manifests.inside(tmp_path) == [str(tmp_path / "a.YML"), str(tmp_path / "b.Yaml")]
+    assert inside(reader_of(), tmp_path) == [str(tmp_path / "a.YML"), str(tmp_path / "b.Yaml")]
     (warning,) = capsys.readouterr().err.splitlines()
     assert "c.yaml.txt is ignored" in warning

@@ -13,7 +13,7 @@ from edgek.cli.containers.exec import exit_code
 from edgek.cli.host.agent import agent
 from edgek.cli.inspect.conflicts import restoring
 from edgek.cli.inspect.wait import parse as parse_wait
-from edgek.cli.manifests.files import expand
+from edgek.cli.manifests.finding import expand
 from edgek.cli.objects.diff import changes
 from edgek.cli.objects.rollout_progress import progress
 from edgek.cli.output import formats as output
@@ -28,6 +28,7 @@ from edgek.client.durations import seconds
 from edgek.client.failure import Failure
 from edgek.client.watching import condition_is
 from edgek.util.selector_text import selector_text
+from tests.support.readers import reader_of
 
 
 def test_the_shortcut_for_common_kinds_agrees_with_the_registry():
@@ -347,13 +348,13 @@ def test_small_words():
 def test_files_and_directories(tmp_path):
     for name in ("b.yaml", "a.yml", "c.json", "d.txt"):
         (tmp_path / name).write_text("")
-    found = [f.rsplit("/", 1)[1] for f in expand([str(tmp_path)])]
+    found = [f.rsplit("/", 1)[1] for f in expand(reader_of(tmp_path))]
     assert found == ["a.yml", "b.yaml", "c.json"]
-    assert expand(["-"]) == ["-"]
+    assert expand(reader_of("-")) == ["-"]
     (tmp_path / "empty").mkdir()
     for files in ([], [str(tmp_path / "empty")]):
         with pytest.raises(Failure):
-            expand(files)
+            expand(reader_of(*files))
 
 
 @pytest.mark.parametrize("verb", VERBS)

@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import click
 
-from edgek.cli import options
 from edgek.cli.compose import flags, progress, services
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.images import pull as pulling
@@ -65,7 +64,7 @@ class Settings(NamedTuple):
 @flags.refused("--push", hint="run `podman push` or `docker push` after the build")
 @flags.refused("--print", hint="`edgek compose config` shows each service's `build`")
 @flags.refused("--check", hint="run `docker build --check` in the context")
-@options.trust_option
+@flags.trust_files
 @click.pass_obj
 def build(
     context: Context,
@@ -148,7 +147,6 @@ def build_services(
 ) -> None:
     """Build the services' images, and import them once all are built. Raises Failure."""
     from edgek.cli.host.image import push_from
-    from edgek.cli.manifests import one_project
 
     sources = {name: _sources(context, project, name) for name in names}
     if context.dry_run:
@@ -166,14 +164,13 @@ def build_services(
         push_from(tool, image)
     for name in names:
         progress.report(context, name, "Built")
-    one_project.forget_host()
+    context.reader.forget_host()
 
 
 def _sources(context: Context, project: Project, name: str) -> list[str]:
     """Return the builder's arguments that name a service's Dockerfile and context.
 
     Where pods can write the project's files, the person must agree to what lies outside."""
-    from edgek.cli.manifests import trust
     from edgek.projects.compose.needs import READ, Need
 
     keys = project.builds[name]
@@ -181,7 +178,7 @@ def _sources(context: Context, project: Project, name: str) -> list[str]:
         if key not in (*_USED_KEYS, *_SWITCH_KEYS, *_IGNORED_KEYS) and not key.startswith("x-"):
             hint = _BY_HAND.replace("NAME", _image_of(project, name))
             raise Failure(f"build {name}: `{key}` in `build` is not supported", hint)
-    consent = trust.of_project(context.choice().folder)
+    consent = context.reader.trust.of_project(context.choice().folder)
     source = str(keys.get("context") or ".")
     dockerfile = "-" if "dockerfile_inline" in keys else str(keys.get("dockerfile") or "Dockerfile")
     if _REMOTE.match(source):

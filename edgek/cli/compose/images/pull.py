@@ -10,7 +10,6 @@ from urllib.parse import urlencode
 import click
 
 from edgek.api.document import Doc
-from edgek.cli import options
 from edgek.cli.compose import flags, progress, services
 from edgek.cli.compose.context import Context
 from edgek.client import kinds
@@ -39,7 +38,7 @@ _STATES = {
 @click.option("--policy", type=click.Choice(("missing", "always")), help="Replace `pull_policy`.")
 @flags.harmless("--parallel")
 @flags.harmless("--no-parallel")
-@options.trust_option
+@flags.trust_files
 @click.pass_obj
 def pull(
     context: Context,

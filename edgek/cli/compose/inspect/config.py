@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING
 
 import click
 
-from edgek.cli import options
 from edgek.cli.compose import flags, services
 from edgek.cli.compose.context import Context
 from edgek.cli.output import formats
@@ -32,7 +31,7 @@ _AS_WRITTEN = "use --no-interpolate to see the variables and env files"
 @click.option("--format", "form", type=click.Choice(["yaml", "json"]), help="The default is yaml.")
 @click.option("--no-interpolate", is_flag=True, help="Leave the variables as they are written.")
 @click.option("-o", "--output", metavar="FILE", help="Write to this file.")
-@options.trust_option
+@flags.trust_files
 @flags.harmless("--no-consistency")
 @flags.harmless("--no-normalize")
 @flags.refused("--no-path-resolution", hint="paths are always printed whole, so leave it out")

@@ -60,7 +60,7 @@ edgek compose run --rm -T web export > export.json
 @click.option("--quiet-pull", is_flag=True, hidden=True)
 @click.option("--quiet-build", is_flag=True, hidden=True)
 @grants.yes_option
-@options.trust_option
+@flags.trust_files
 @flags.harmless("-l", "--label", takes_value=True)
 @flags.refused("--cap-add", takes_value=True, hint=_IN_FILE.format("cap_add"))
 @flags.refused("--cap-drop", takes_value=True, hint=_IN_FILE.format("cap_drop"))
@@ -216,11 +216,10 @@ def _require_claims(context: Context, mounts: Sequence[Mount]) -> None:
 
 def _offer_folders(context: Context, mounts: Sequence[Mount], *, agreed: bool) -> None:
     """Create the missing folders of --volume, as Docker does, and offer the grants they lack."""
-    from edgek.cli.manifests import compose
     from edgek.procedures.hosts import local_files
     from edgek.projects.compose.host import Ungranted
 
-    host = compose.surveyed()[context.namespace]
+    host = context.reader.hosts[context.namespace]
     ungranted = Ungranted()
     for source in filter(None, (mount.source.get("hostPath") for mount in mounts)):
         path = source["path"]
@@ -230,7 +229,7 @@ def _offer_folders(context: Context, mounts: Sequence[Mount], *, agreed: bool) -
         if os.path.isdir(path) and not host.keeps_owners(path):
             ungranted.add_folder(path)
     if ungranted.lacking:
-        compose.ungranted()[context.namespace] = ungranted
+        context.reader.ungranted[context.namespace] = ungranted
         grants.offer(context, [], agreed=agreed, required=True)
 
 

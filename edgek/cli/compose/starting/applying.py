@@ -17,8 +17,8 @@ from edgek.cli.compose.context import Context
 from edgek.cli.compose.images import build, pull
 from edgek.cli.compose.starting import grants, selection
 from edgek.cli.compose.starting.selection import containers_of, key_of
-from edgek.cli.manifests import compose, one_project, projects, trust
-from edgek.cli.manifests.files import Loaded
+from edgek.cli.manifests import one_project, projects
+from edgek.cli.manifests.loaded import Loaded
 from edgek.cli.objects import apply_request, pruning, renames
 from edgek.cli.objects.rollout import RESTARTED
 from edgek.client import kinds
@@ -95,8 +95,8 @@ class ServiceApply:
             self._require_images()
         present = list(projects.present(context.client, context.namespace))
         loaded = projects.without_namespaces(context.client, self._choose(stated))
-        validate = partial(one_project.validate, stated)
-        request = apply_request.Request(context.client, loaded, validate)
+        validate = partial(one_project.validate, self._choice, stated)
+        request = apply_request.Request(context.client, context.reader, loaded, validate)
         request.flags["takeImages"] = not self._data_for
         if self._data_for:
             request.flags["firstImages"] = _images_in(stated)
@@ -106,7 +106,9 @@ class ServiceApply:
         preview = request.preview()
         previews = preview["items"]
         projects.check_hosts(context.namespace, previews)
-        projects.warn_of_other_sources(context.client, context.namespace, previews)
+        projects.warn_of_other_sources(
+            context.client, context.reader.console, context.namespace, previews
+        )
         leftovers = self._leftovers(present, stated, previews)
         points = preview.get("nextPoints", ())
         point_question.before_apply(context.client, points, dry_run=context.dry_run)
@@ -118,7 +120,7 @@ class ServiceApply:
         outcomes = request.send(dryRun=context.dry_run)["items"]
         self._prune(leftovers, previews)
         if not context.dry_run:
-            trust.remember()
+            context.reader.trust.remember()
             self._start_unchanged(changed, present)
             sys.stderr.writelines(f"{it}\n" for it in renames.after(context.client, outcomes))
         lacks = request.with_grants(preview.get("lacks", []))
@@ -142,7 +144,7 @@ class ServiceApply:
                 quiet_build=flags.quiet_build,
             )
         unneeded = selection.unneeded_images(self.project.doc["services"], names)
-        compose.unneeded_images().update(unneeded)
+        context.reader.unneeded_images.update(unneeded)
         translate = partial(one_project.stated, self._choice, self.project, dry_run=context.dry_run)
         stated = translate()
         context.client.close()  # The agent drops a connection that is idle during a long pull.
@@ -154,7 +156,7 @@ class ServiceApply:
 
         A running one keeps its pod until the new image is there. This one would begin an update
         that cannot start."""
-        host = compose.surveyed()[self._context.namespace]
+        host = self._context.reader.hosts[self._context.namespace]
         for name in self.names:
             before = self._before.get(dns_name(name))
             is_down = before is None or before.start.stage in (Stage.STOPPED, Stage.EXITED)

@@ -37,14 +37,14 @@ def offer(context: Context, docs: Sequence[Doc], *, agreed: bool, required: bool
 
     Return whether any was given, so that the project must be read again. Raises Failure if a grant
     fails, or if grants are not given although they are `required` or the project is new."""
-    from edgek.cli.manifests import compose, lacking_grants, one_project
+    from edgek.cli.manifests import compose, lacking_grants
 
     node = compose.local_node()
     if not node:
         return False
     claims = {doc["metadata"]["name"] for doc in docs if doc["kind"] == "PersistentVolumeClaim"}
-    held = compose.surveyed()[context.namespace].folders.values()
-    grants = lacking_grants.find(context.client, docs, context.namespace, node)
+    held = context.reader.hosts[context.namespace].folders.values()
+    grants = lacking_grants.find(context.client, context.reader, docs, context.namespace, node)
     if grants:
         _say(f"The project {context.name} needs these grants on this host:")
         for command in grants:
@@ -55,7 +55,7 @@ def offer(context: Context, docs: Sequence[Doc], *, agreed: bool, required: bool
     gives = bool(grants) and (agreed or _confirm("Give them now?"))
     if gives:
         _give(context, grants, node)
-        one_project.forget_host()
+        context.reader.forget_host()
     elif grants and required:
         hint = "run these commands or add --yes"
         raise Failure("the command was not run, because the grants were not given", hint)
@@ -85,9 +85,8 @@ def _is_new(context: Context) -> bool:
 
     Its Namespace has the label only if an apply has created it, and not `pull` or a person."""
     from edgek.api.pruning import PROJECT
-    from edgek.cli.manifests import compose
 
-    host = compose.surveyed()[context.namespace]
+    host = context.reader.hosts[context.namespace]
     if host.services or host.claims or origin.recorded(context.client, context.namespace).files:
         return False
     try:

@@ -47,7 +47,7 @@ def _read_scale(_ctx: click.Context, _param: click.Parameter, given: list[str]) 
 def _create_options(command: F) -> F:
     """Add the arguments and flags that `up` and `create` share."""
     for option in (
-        options.trust_option,
+        flags.trust_files,
         grants.yes_option,
         click.option("--quiet-pull", is_flag=True, help="Pull without printing the progress."),
         click.option(

@@ -15,7 +15,7 @@ from edgek.cli.compose import flags, progress, services
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.services import Service
 from edgek.cli.compose.stopping import lifecycle, volumes
-from edgek.cli.manifests import one_project, projects, trust
+from edgek.cli.manifests import one_project, projects
 from edgek.cli.objects import ending
 from edgek.cli.objects.delete import delete_all, warn_of_pull
 from edgek.client import kinds, pods
@@ -220,7 +220,7 @@ def _remove(
         with suppress(Failure):  # The agent may be too old to have histories.
             warn_of_pull(client, workload)
     if not context.dry_run:
-        trust.remember()  # The workloads will no longer tell what the project had.
+        context.reader.trust.remember()  # The workloads will no longer tell what the project had.
         deadline = lifecycle.allow_time(context, deleted_pods, timeout)
         delete_all(client, [doc for doc in objects if doc["kind"] not in USED_BY_PODS])
         try:

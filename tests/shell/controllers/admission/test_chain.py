@@ -23,6 +23,7 @@ from edgek.controllers.workloads import replicaset
 from edgek.errors import Forbidden, Invalid
 from edgek.sources.filedrop import core
 from edgek.sources.filedrop.commits import Committer
+from tests.support.readers import reader_of
 from tests.support.serverkit import serving
 
 POD_SPEC = {"containers": [{"name": "c", "image": "x"}]}
@@ -228,7 +229,7 @@ async def test_the_cli_prints_every_warning(tmp_path, capsys):
     file.write_bytes(b"\n---\n".join(map(orjson.dumps, docs)))
     async with cluster(tmp_path) as world:
         client = Client(str(world.config.socket))
-        post = partial(apply_request.ask, client, [str(file)], "default", dryRun=False)
+        post = partial(apply_request.ask, client, reader_of(file), "default", dryRun=False)
         await trio.to_thread.run_sync(post)
         client.close()
     lines = capsys.readouterr().err.splitlines()

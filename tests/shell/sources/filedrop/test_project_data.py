@@ -5,6 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from edgek.api.meta import ObjectKey
+from edgek.cli.console import Terminal
 from edgek.cli.manifests import projects
 from edgek.cluster.store.api import Delete
 from tests.fakes.slow_images import SlowImages
@@ -65,5 +66,5 @@ async def test_an_apply_says_that_the_folder_still_delivers_the_project(world, c
     client = SimpleNamespace(get=lambda _: records)
     for project, warns in (("shop", True), ("blog", False)):
         previews = [{"namespace": project, "before": world.store.get(APP)}]
-        projects.warn_of_other_sources(client, project, previews)
+        projects.warn_of_other_sources(client, Terminal(), project, previews)
         assert ("deletes its workloads" in capsys.readouterr().err) == warns

@@ -7,6 +7,7 @@ import pytest
 
 from edgek.cli.manifests import files as manifests
 from edgek.client.failure import Failure
+from tests.support.readers import reader_of
 
 BASE = """\
 apiVersion: apps/v1
@@ -64,12 +65,12 @@ def write(tmp_path):
 
 
 def load(folder):
-    return {it.doc["kind"]: it.doc for it in manifests.load([folder], "default")}
+    return {it.doc["kind"]: it.doc for it in manifests.load(reader_of(folder), "default")}
 
 
 def errors(folder):
     with pytest.raises(Failure) as caught:
-        manifests.load([folder], "default")
+        manifests.load(reader_of(folder), "default")
     return [
         line.replace(str(Path(folder).parent), "") for line in str(caught.value).split("\n")[1:]
     ]
@@ -163,5 +164,5 @@ def test_mistakes_in_the_result_are_told_where_they_were_written(write):
 )
 def test_overlays_that_are_none(write, text, words):
     with pytest.raises(Failure) as caught:
-        manifests.load([write(web=BASE, prod=text)], "default")
+        manifests.load(reader_of(write(web=BASE, prod=text)), "default")
     assert words in str(caught.value)

@@ -77,8 +77,7 @@ def test_kill_says_that_a_restarting_service_missed_the_signal(context):
 def test_run_does_not_go_on_without_the_grant_for_its_folder(context, tmp_path, monkeypatch):
     host = SimpleNamespace(folders={}, keeps_owners=lambda path: False)
     monkeypatch.setattr(compose, "local_node", lambda: "one")
-    monkeypatch.setattr(compose, "surveyed", lambda: {"shop": host})
-    monkeypatch.setattr(compose, "ungranted", dict)
+    context.reader.hosts["shop"] = host
     monkeypatch.setattr(lacking_grants, "find", lambda *_: ["the grant"])
     context.client = None
     mount = Mount(source={"hostPath": {"path": str(tmp_path)}}, target="/backup")
