@@ -16,8 +16,9 @@ from edgek.cli.adopt import cluster
 from edgek.cli.adopt.plan import Plan, Volume
 from edgek.cli.manifests.compose import local_node
 from edgek.cli.output.bar import progress_bar
-from edgek.cli.volumes import session, snapshots
+from edgek.cli.volumes import snapshots
 from edgek.cli.volumes.places import Place
+from edgek.client import file_sessions
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.procedures.docker import docker
@@ -130,6 +131,6 @@ def _import(claim: Place, chunks: Iterator[bytes], size_bytes: int, **how: str) 
                 bar.advance(len(data))
                 yield data
 
-        done = session.upload(client, path, counted())
+        done = file_sessions.upload(client, path, counted())
     if done["op"] == "error":
         raise Failure(done["message"], done["hint"])

@@ -18,8 +18,8 @@ from edgek.cli.output import reports as cluster
 from edgek.cli.output.bar import progress_bar
 from edgek.cli.projects import agent, common
 from edgek.cli.volumes import places
-from edgek.cli.volumes.session import session_at
 from edgek.client.failure import INTERRUPTED, Failure, escaped
+from edgek.client.file_sessions import session_at
 from edgek.client.http import Client
 from edgek.procedures import local_time
 from edgek.projects.compose.names import dns_name

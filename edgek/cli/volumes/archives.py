@@ -16,9 +16,10 @@ import click
 from edgek.cli import options
 from edgek.cli.output import formats as output
 from edgek.cli.output.bar import progress_bar
-from edgek.cli.volumes import places, session, snapshots
+from edgek.cli.volumes import places, snapshots
 from edgek.cli.volumes.files import parse_owner
 from edgek.cli.volumes.places import Place
+from edgek.client import file_sessions
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.client.records import Show
@@ -178,7 +179,7 @@ def import_(
         **ids,
     )
     with closing(Client()) as client, progress_bar() as (_, show):
-        done = session.upload(client, path, _chunks(file, show))
+        done = file_sessions.upload(client, path, _chunks(file, show))
     if done["op"] == "error":
         raise Failure(done["message"], done["hint"])
     output.write(

@@ -47,7 +47,7 @@ def parse(text: str, namespace: str) -> Place:
 
 def session(verb: str, place: Place, **arguments: Any) -> AbstractContextManager[Records]:
     """Start a verb, and yield the records of its input and output. Raises Failure."""
-    from edgek.cli.volumes.session import session_at  # It is slow to import.
+    from edgek.client.file_sessions import session_at  # It is slow to import.
 
     if place.kind == "pod" and verb not in ("chown", "rm"):
         pod = "/".join(quote(it, safe="", errors="replace") for it in (place.namespace, place.name))
