@@ -9,12 +9,14 @@ from contextlib import closing
 from edgek.api.document import Doc
 from edgek.api.stored import project_record
 from edgek.api.stored.project_record import ProjectRecord
-from edgek.cli.adopt import console
+from edgek.cli.adopt import messages
 from edgek.cli.host.image import PATH as IMAGES
 from edgek.cli.manifests.compose import local_node
 from edgek.cli.objects.apply_request import PATH as APPLY
 from edgek.client import kinds
+from edgek.client.console import Console
 from edgek.client.failure import Failure
+from edgek.client.following import poll
 from edgek.client.http import Client
 from edgek.client.watching import Deadline
 from edgek.procedures.docker.record import ADOPTING, TOKEN, Record
@@ -22,13 +24,11 @@ from edgek.procedures.manifests import survey
 from edgek.projects.compose.host import Host
 from edgek.projects.membership import compose_project
 
-WATCH_S = 2  # What is awaited may also depend on the time, or on objects of other kinds.
-
 
 def get(path: str) -> Doc:
     """Return the agent's answer to a GET request.
 
-    Each request has its own connection, since the agent may restart between two steps."""
+    Each request has its own connection, since some steps run in threads."""
     with closing(Client()) as client:
         return client.get(path)
 
@@ -88,7 +88,7 @@ def delete(docs: Sequence[Doc]) -> None:
                     raise
 
 
-def show_state(record: Record) -> None:
+def show_state(record: Record, console: Console) -> None:
     """Have `edgek status` name the command that finishes a project's move, or no longer do so.
 
     The move goes on if the agent does not answer."""
@@ -102,7 +102,9 @@ def show_state(record: Record) -> None:
     except Failure as failure:
         if not record.is_moving and failure.reason != "NotFound":
             clear = f"edgek annotate namespace {record.namespace} {project_record.MOVING}-"
-            console.say(record.project, f"if `edgek status` says that it still moves, run: {clear}")
+            messages.say(
+                console, record.project, f"if `edgek status` says that it still moves, run: {clear}"
+            )
 
 
 def was_applied(record: Record) -> bool:
@@ -111,28 +113,7 @@ def was_applied(record: Record) -> bool:
     return bool((namespace["metadata"].get("annotations") or {}).get(TOKEN) == record.token)
 
 
-def changes(kind: str, namespace: str = "") -> Iterator[None]:
-    """Yield at once, and then whenever objects of a kind have changed or WATCH_S has passed."""
-    path = kinds.find(kind).path(namespace)
-    while True:
-        since = get(path)["metadata"]["resourceVersion"]
-        yield
-        watch = f"{path}?watch=true&resourceVersion={since}&timeoutSeconds={WATCH_S}"
-        try:
-            with closing(Client()) as client:
-                next(client.stream(watch).lines(), None)
-        except Failure as failure:  # The agent cuts a watch that times out during an event.
-            if failure.reason != "Disconnected":
-                raise
-
-
-def wait(
-    is_done: Callable[[], object], at: Iterator[None], timeout_s: float, failure: Failure
-) -> None:
-    """Ask `is_done` at each of the changes. Raise `failure` after the timeout, unless that is 0."""
-    deadline = Deadline(timeout_s)
-    for _ in at:
-        if is_done():
-            return
-        if not deadline.left_s:
-            raise failure
+def wait(is_done: Callable[[], object], timeout_s: float, failure: Failure) -> None:
+    """Wait until `is_done`. Raise `failure` after the timeout, unless that is 0."""
+    if not any(poll(is_done, Deadline(timeout_s))):
+        raise failure

@@ -2,22 +2,37 @@
 
 from __future__ import annotations
 
-import os
 import signal
-from collections.abc import Mapping, Sequence
+import sys
+from contextlib import suppress
 
 import click
 
 from edgek.cli import options
-from edgek.cli.adopt import cluster, console, portainer
-from edgek.cli.adopt.adopting import Adoption
-from edgek.cli.adopt.returning import Return
+from edgek.cli.adopt import adopting, overall_plan, returning
+from edgek.cli.adopt.checks import trial
+from edgek.cli.adopt.choosing import Options, choose_projects
+from edgek.cli.console import Terminal
+from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.client.http import Client
-from edgek.host.install import units
 from edgek.procedures.docker import docker, record
-from edgek.procedures.docker.docker import Container
-from edgek.procedures.docker.record import IN_DOCKER, Record
+
+
+class _LosableTerminal(Terminal):
+    """A move goes on when its terminal is gone. A question that nobody answers is declined."""
+
+    def say(self, text: str) -> None:
+        with suppress(OSError):
+            super().say(text)
+
+    def note(self, text: str) -> None:
+        with suppress(OSError):
+            super().note(text)
+
+    def confirm(self, question: str, *, default: bool = False) -> bool:
+        self.say(f"{question} [y/N]")
+        return sys.stdin.readline().strip().lower() in ("y", "yes")
 
 
 @click.command(
@@ -54,77 +69,37 @@ def adopt(
     command again. `edgek help adopt` has more.
     """
     Client().require_socket("adopt", "run it on the host that has Docker")
+    console = _LosableTerminal()
     with record.locked():
         docker.check()
         signal.signal(signal.SIGHUP, signal.SIG_IGN)  # A lost SSH session leaves nothing stopped.
         containers = docker.containers("--all")
         records = record.read_all()
-        projects = _choose_projects(wanted, containers, records, undo=undo)
+        projects = choose_projects(wanted, containers, records, console, undo=undo)
         if name and len(projects) != 1:
             raise click.UsageError("-p needs exactly one project.")
-        run: Adoption | Return
+        chosen = Options(
+            projects, alone=alone, without=without, name=name, yes=yes, timeout_s=timeout_s
+        )
         if undo:
-            run = Return(containers, records, timeout_s)
-        else:
-            names = {projects[0]: name} if name else {}
-            run = Adoption(containers, records, timeout_s, names, without, asks=not yes)
-        run.plan_all(projects, alone=alone)
-        moving = [project for group in run.movable for project in group]
-        if moving and dry_run and isinstance(run, Adoption):
-            run.name_trials()
-        elif moving and not dry_run:
-            question = f"Give back {', '.join(moving)}?"
-            if isinstance(run, Adoption):
-                question = run.question(moving)
-            if not yes and not console.is_confirmed(question):
-                raise Failure("Nothing was changed.", "without a terminal, add --yes")
-            run.carry_out()
-            units.watch_docker()
-    if run.failed:
-        failed = ", ".join(sorted(run.failed))
-        if isinstance(run, Adoption):
-            raise Failure(f"not adopted: {failed}", run.remedy())
-        if all(records[project].state == IN_DOCKER for project in run.failed):
-            raise Failure(f"given back, but not serving as before: {failed}")
-        raise Failure(f"not given back: {failed}")
+            way_back = returning.plan(containers, records, chosen, console)
+            if way_back.groups and not dry_run:
+                _require_consent(console, way_back.question(), yes=yes)
+                returning.run(way_back, console)
+            else:
+                returning.raise_failures(way_back.refused, records)
+            return
+        plan = overall_plan.plan(containers, records, chosen, console)
+        if plan.groups and not dry_run:
+            _require_consent(console, plan.question(), yes=yes)
+            adopting.run(plan, console)
+            return
+        if planned := plan.projects_of(*plan.groups):
+            console.say(trial.not_made(planned))
+        adopting.raise_failures(plan.refused, records)
 
 
-def _choose_projects(
-    wanted: Sequence[str],
-    containers: Sequence[Container],
-    records: Mapping[str, Record],
-    *,
-    undo: bool,
-) -> list[str]:
-    """Return the projects that the arguments name, by folder or by name, or else all projects.
-    Raises Failure if there are none."""
-    folders = {r.project: r.folder for r in records.values() if r.state != IN_DOCKER}
-    if not undo:
-        folders |= {
-            container.project: container.folder
-            for container in containers
-            if container.project and container.is_running
-        }
-    what = "adopted project" if undo else "Compose project that Docker runs"
-    projects = [] if wanted else sorted(folders)
-    for word in wanted:
-        in_folder = [p for p in folders if os.path.realpath(folders[p]) == os.path.realpath(word)]
-        if in_folder:
-            projects += in_folder
-        elif word in folders:
-            projects.append(word)
-        else:
-            console.write(f"{word} is no {what}, and is skipped.")
-            if undo and word in records:  # Its way back may have been cut at the very last step.
-                cluster.show_state(records[word])
-    if not projects:
-        known = f"there are: {', '.join(sorted(folders))}" if folders else ""
-        raise Failure(f"found no {what}", known)
-    for project in sorted(portainer.managing_projects(containers) & {*projects}):
-        console.write(f"{project} manages Docker, so it stays there. Start no adopted stack in it.")
-        projects = [other for other in projects if other != project]
-    if not wanted and not undo:
-        rest = ", ".join(c.name for c in containers if c.is_running and not c.project)
-        if rest:
-            console.write(f"These containers belong to no Compose project, and stay: {rest}")
-    return list(dict.fromkeys(projects))
+def _require_consent(console: Console, question: str, *, yes: bool) -> None:
+    """Raise Failure unless the person agrees. The answer may also come from a pipe."""
+    if not yes and not console.confirm(question):
+        raise Failure("Nothing was changed.", "without a terminal, add --yes")

@@ -7,19 +7,21 @@ need, and for each published port a visitor's packet to Docker's container and t
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import closing, suppress
+from functools import partial
 from ipaddress import IPv4Address, IPv4Network, ip_network
 from typing import NamedTuple
 
 from edgek.api.grant import DOCKER, UFW, host_command
-from edgek.cli.adopt import cluster
-from edgek.cli.adopt.plan import Plan
+from edgek.cli.adopt import cluster, messages
+from edgek.cli.adopt.plan import ProjectPlan
 from edgek.cli.adopt.traefik import replacement
 from edgek.cli.grants import docker as docker_grant
 from edgek.cli.grants import lock
 from edgek.cli.grants import ufw as ufw_grant
 from edgek.cli.manifests.compose import local_node
+from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.config import Config
 from edgek.errors import NetworkUnavailable
@@ -56,7 +58,7 @@ class _Port(NamedTuple):
         return Flow(f"the published port {self}", packet._replace(translated=bool(leaves)))
 
 
-def add_to(plan: Plan) -> None:
+def add_to(plan: ProjectPlan) -> None:
     """Add the grant that ufw needs, with its rules, and what the project will notice of the
     firewall. Raises Failure if the firewall blocks traffic that no grant lets through."""
     try:
@@ -78,7 +80,7 @@ class _Rules:
         return firewall.read_blocks(self._netfilter, self.chains, flows)
 
 
-def _examine(plan: Plan, rules: _Rules, config: Config) -> None:
+def _examine(plan: ProjectPlan, rules: _Rules, config: Config) -> None:
     moving = {*replacement.services(plan.found), *(c.service for c in plan.source.containers)}
     containers = [each for each in plan.found if each.is_running and each.service in moving]
     ports = list(_published(containers))
@@ -122,7 +124,7 @@ def _addresses(container: Container, key: str = "IPAddress") -> list[str]:
     return [network[key] for network in networks if network.get(key)]
 
 
-def _compare_visits(plan: Plan, rules: _Rules, config: Config, port: _Port) -> list[Block]:
+def _compare_visits(plan: ProjectPlan, rules: _Rules, config: Config, port: _Port) -> list[Block]:
     """Return what would block a visitor who reaches this port in Docker. Add a doubt to the plan if
     the firewall keeps a visitor out now, and would not then."""
     device, neighbour = firewall.uplink(rules.routes)
@@ -178,7 +180,7 @@ def _open_by_ipv6(rules: _Rules, ports: Sequence[_Port]) -> list[str]:
     return sorted(found)
 
 
-def _add_ufw_grant(plan: Plan, config: Config, ipv6_ports: Sequence[str]) -> None:
+def _add_ufw_grant(plan: ProjectPlan, config: Config, ipv6_ports: Sequence[str]) -> None:
     """Add the project's grant to the plan, and list the rules that are not in ufw's files yet."""
     project = plan.record.project
     words = [word for port in ipv6_ports for word in ("--ipv6-port", port)]
@@ -225,9 +227,10 @@ def _granted() -> list[str]:
     return [entry.grant.name for entry in ledger.recorded() if entry.grant.type == UFW]
 
 
-def take_back(project: str, say: Callable[[str], None], namespace: str = "") -> None:
+def take_back(project: str, console: Console, namespace: str = "") -> None:
     """Revoke the ufw grant of a project that Docker runs. If it has run in a `namespace`, the rules
     stay for other pods of this host. A failure is only reported: Docker runs it all the same."""
+    say = partial(messages.say, console, project)
     try:
         if project in _granted():
             with lock.held():
@@ -237,7 +240,7 @@ def take_back(project: str, say: Callable[[str], None], namespace: str = "") -> 
         say(f"its rules are still in ufw ({error}), so run: {revoke}")
 
 
-def _revoke(project: str, say: Callable[[str], None], namespace: str) -> None:
+def _revoke(project: str, say: messages.Say, namespace: str) -> None:
     names = _granted()
     if project not in names:  # It was revoked during the wait for the lock.
         return

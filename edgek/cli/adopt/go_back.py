@@ -27,14 +27,14 @@ from edgek.api.kinds.restorepoint import BEFORE_UPDATE, ProjectHistory, RestoreP
 from edgek.api.stored import digests, point_requests
 from edgek.api.stored.update_record import as_run
 from edgek.api.workload import Workload
-from edgek.cli.adopt import cluster, console, links
-from edgek.cli.adopt.console import Say
+from edgek.cli.adopt import cluster, links, messages
+from edgek.cli.adopt.messages import Say
 from edgek.cli.manifests import projects
 from edgek.cli.manifests.compose import local_node
-from edgek.cli.output.bar import progress_bar
 from edgek.cli.volumes import archives, move
 from edgek.cli.volumes.places import BASE, Place
 from edgek.client import kinds
+from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.client.watching import Deadline, condition_is
@@ -50,7 +50,7 @@ from edgek.util import atomic
 from edgek.util.humanize import binary_size
 
 START_S = 1.0  # A proxy that cannot resolve a name ends within this time.
-Step = Callable[[Record, Sequence[Container]], None]
+Step = Callable[[Record, Sequence[Container], Console], None]
 
 
 def edgek_has_data(record: Record) -> bool:
@@ -237,20 +237,20 @@ def _check_hosts(namespace: str) -> None:
             raise Failure(f"the claim {name} is on node {node}, which does not answer", hint)
 
 
-def carry_out(records: Sequence[Record], timeout_s: float) -> None:
+def carry_out(records: Sequence[Record], timeout_s: float, console: Console) -> None:
     """Stop all these projects in edgek, bring their data back, and then start them in Docker.
 
     A project that fails is reported and does not hold up the others. Its state tells of that."""
     failed = set[str]()
     found: dict[str, list[Container]] = {}
     for record in records:
-        with console.reporting(failed, record.project):
+        with messages.reporting(console, failed, record.project):
             found[record.project] = _containers(record)
 
     def attempt(step: Step, record: Record) -> None:
         if record.project not in failed:
-            with console.reporting(failed, record.project):
-                step(record, found[record.project])
+            with messages.reporting(console, failed, record.project):
+                step(record, found[record.project], console)
 
     take_from_edgek = partial(_take_from_edgek, timeout_s=timeout_s)
     for step in (_keep_docker_stopped, _stop_in_edgek, take_from_edgek, _let_go):
@@ -264,10 +264,10 @@ def carry_out(records: Sequence[Record], timeout_s: float) -> None:
             attempt(_start_failed_again, record)
     for record in records:
         if record.state == IN_DOCKER:
-            _close_firewall(record)
+            _close_firewall(record, console)
 
 
-def _keep_docker_stopped(record: Record, containers: Sequence[Container]) -> None:
+def _keep_docker_stopped(record: Record, containers: Sequence[Container], console: Console) -> None:
     """Record that a project goes back, and make sure that Docker does not run it meanwhile."""
     if record.state != STARTING_DOCKER:
         record.policies = {
@@ -275,63 +275,64 @@ def _keep_docker_stopped(record: Record, containers: Sequence[Container]) -> Non
             for container in containers
         }
         record.save(GOING_BACK if edgek_has_data(record) else record.state)
-        cluster.show_state(record)
+        cluster.show_state(record, console)
         # An interrupted `docker stop` may still be under way.
         docker.stop(containers, record.needs)
 
 
-def _stop_in_edgek(record: Record, _containers: Sequence[Container]) -> None:
+def _stop_in_edgek(record: Record, _containers: Sequence[Container], console: Console) -> None:
     """Tell edgek to stop a project, if it has started it."""
     if record.state == GOING_BACK:
-        console.say(record.project, "stopping it in edgek")
+        messages.say(console, record.project, "stopping it in edgek")
         _stop_pods(record.namespace)
 
 
-def _take_from_edgek(record: Record, containers: Sequence[Container], timeout_s: float) -> None:
+def _take_from_edgek(
+    record: Record, containers: Sequence[Container], console: Console, timeout_s: float
+) -> None:
     """Wait until no pod of a project writes, and give its data to Docker."""
     if record.state == GOING_BACK:
         namespace = record.namespace
         hint = f"see `edgek get pods -n {namespace}`; remove a project from /etc/edgek first"
         failure = Failure("pods still use its data", hint)
-        changes = cluster.changes("Pod", namespace)
-        cluster.wait(lambda: not _writers(namespace), changes, timeout_s, failure)
-        _bring_data(record, containers, partial(console.say, record.project), timeout_s)
+        cluster.wait(lambda: not _writers(namespace), timeout_s, failure)
+        _bring_data(record, containers, console, timeout_s)
     record.save(STARTING_DOCKER)
 
 
-def _let_go(record: Record, containers: Sequence[Container]) -> None:
+def _let_go(record: Record, containers: Sequence[Container], console: Console) -> None:
     """Name a project's containers as before and release its claims, unless pods run or Docker
     would follow a link of theirs."""
     _refuse_pods(record.namespace)
     # No pod of the group writes any more, and no reboot would start its containers yet.
     links.refuse_new(record, containers)
     docker.restore_names(containers)
-    release(record, partial(console.say, record.project))
+    release(record, partial(messages.say, console, record.project))
 
 
-def _start_in_docker(record: Record, containers: Sequence[Container]) -> None:
+def _start_in_docker(record: Record, containers: Sequence[Container], console: Console) -> None:
     """Give a project's containers their restart policies, and start those that ran."""
-    console.say(record.project, "starting it in Docker")
+    messages.say(console, record.project, "starting it in Docker")
     policies = {c.id: record.policies[c.id] for c in containers if c.id in record.policies}
     docker.set_policies(policies)
     ran_before = [container for container in containers if container.service in record.running]
     docker.start(ran_before, record.needs)
     record.save(IN_DOCKER)
-    cluster.show_state(record)
+    cluster.show_state(record, console)
 
 
-def _start_failed_again(record: Record, containers: Sequence[Container]) -> None:
+def _start_failed_again(record: Record, containers: Sequence[Container], _: Console) -> None:
     """Start the containers that have failed, perhaps because another project was not up yet."""
     ids = {container.id for container in containers if container.service in record.running}
     ended = (c for c in docker.of_project(record.project) if c.id in ids and not c.is_running)
     docker.start([c for c in ended if c.doc["State"].get("ExitCode")], record.needs)
 
 
-def _close_firewall(record: Record) -> None:
+def _close_firewall(record: Record, console: Console) -> None:
     """Take back what the firewall was opened for a project."""
     from edgek.cli.adopt import firewall  # It loads only on Linux.
 
-    firewall.take_back(record.project, partial(console.say, record.project), record.namespace)
+    firewall.take_back(record.project, console, record.namespace)
 
 
 def release(record: Record, say: Say) -> None:
@@ -399,25 +400,26 @@ def _bring_folders(namespace: str, say: Say, timeout_s: float) -> None:
             asked = move.ask(client, "POST", namespace, [held.name], node=node, companions="true")
             move.finish(client, namespace, asked, Deadline(0))
     failure = Failure("a folder is not back in its place", f"see `edgek data -n {namespace}`")
-    cluster.wait(lambda: not elsewhere(), cluster.changes("PersistentVolume"), timeout_s, failure)
+    cluster.wait(lambda: not elsewhere(), timeout_s, failure)
 
 
 def _bring_data(
-    record: Record, containers: Sequence[Container], say: Say, timeout_s: float
+    record: Record, containers: Sequence[Container], console: Console, timeout_s: float
 ) -> None:
     """Put the project's folders back in place, and copy its claims into Docker's volumes."""
     namespace = record.namespace
+    say = partial(messages.say, console, record.project)
     _bring_folders(namespace, say, timeout_s)
     for claim in record.claims.keys() & cluster.every("PersistentVolumeClaim", namespace).keys():
         say(f"copying the claim {claim} into Docker's volume")
         directory = _volume_directory(record, claim, containers)
-        kept = _replace_directory(directory, Place("claim", namespace, claim, ""))
+        kept = _replace_directory(directory, Place("claim", namespace, claim, ""), console)
         say(f"what the volume had is kept in {kept}")
     if _writers(namespace):
         raise Failure("something has started it in edgek again", "remove it from /etc/edgek")
 
 
-def _replace_directory(directory: Path, claim: Place) -> Path:
+def _replace_directory(directory: Path, claim: Place, console: Console) -> Path:
     """Replace a directory with a copy of a claim, and return where the old directory is kept.
 
     Only root can reach the directory above, and the archive's links are created last."""
@@ -428,7 +430,7 @@ def _replace_directory(directory: Path, claim: Place) -> Path:
         with (
             tempfile.TemporaryFile() as log,
             subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=log, stderr=log) as unpacking,
-            progress_bar() as bar,
+            console.bar() as bar,
             closing(archives.exported(claim, {"freeze": 0}, {}, bar.show)) as chunks,
         ):
             assert unpacking.stdin is not None

@@ -16,9 +16,9 @@ from attrs import evolve
 from edgek.api.document import Doc
 from edgek.api.grant import host_command
 from edgek.api.podspec.options import ON_EVERY_HOST
-from edgek.cli.adopt import cluster, console, volumes
-from edgek.cli.adopt.console import Say
-from edgek.cli.adopt.plan import Plan
+from edgek.cli.adopt import cluster, messages, volumes
+from edgek.cli.adopt.plan import ProjectPlan
+from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.errors import FieldError
 from edgek.host.install.system import USER, InstallError
@@ -32,7 +32,7 @@ MEASURE_S = 10.0  # for one folder, which may be a media library
 GRANT_S = 30.0  # for the agent to publish a grant
 
 
-def find(plan: Plan) -> list[Doc]:
+def find(plan: ProjectPlan) -> list[Doc]:
     """Add the grants that the project needs to the plan.
 
     Return the objects as they will be once the grants are given."""
@@ -76,7 +76,9 @@ def _is_about_build(warning: FieldError) -> bool:
     return warning.path.startswith("services") and warning.path.endswith(".build")
 
 
-def _check_bind(plan: Plan, host: Host, ungranted: Ungranted, path: str, *, writes: bool) -> None:
+def _check_bind(
+    plan: ProjectPlan, host: Host, ungranted: Ungranted, path: str, *, writes: bool
+) -> None:
     """Note the grant that a mounted path needs. Raises Failure if pods could not use the path."""
     if host.kind(path) == SPECIAL or not os.path.exists(path):
         return
@@ -116,14 +118,14 @@ def _edgek_may(test: str, path: str) -> bool:
     return done.returncode == 0
 
 
-def _external(plan: Plan) -> Iterator[str]:
+def _external(plan: ProjectPlan) -> Iterator[str]:
     """Yield the claim name of each external volume. Only copying the volume creates that claim."""
     for key, volume in plan.source.project.doc["volumes"].items():
         if volume.get("external"):
             yield dns_name(volume.get("name") or key)
 
 
-def _add_folder_grant(plan: Plan, path: Path, *, is_needed: bool) -> None:
+def _add_folder_grant(plan: ProjectPlan, path: Path, *, is_needed: bool) -> None:
     """Add the command that grants a folder to the plan, with any doubt about that grant.
 
     A folder outside the project's is shared with the host, so it must keep its hard links. That
@@ -180,32 +182,31 @@ def _had_in_docker(words: Sequence[str], kept: Sequence[Container]) -> bool:
     return False
 
 
-def give(plan: Plan, given: set[str], said: set[str], say: Say) -> None:
+def give(plan: ProjectPlan, given: set[str], said: set[str], console: Console) -> None:
     """Run the plan's grant commands that are not among those `given`, and add them there. Wait
     until the agent has taken up the granted folders. `said` has the lines printed so far."""
     granted = []
     for command in plan.grants:
         words = shlex.split(command)[2:]
         if command not in given:
-            say(command)
-            if _run([sys.executable, "-I", "-m", "edgek.cli.main", *words], said):
+            messages.say(console, plan.record.project, command)
+            if _run([sys.executable, "-I", "-m", "edgek.cli.main", *words], said, console):
                 raise Failure("it lacks a grant", f"when `{command}` has worked, adopt it again")
             given.add(command)
         if words[1] == "folder":
             granted += words[2:3]
     cluster.wait(
         lambda: all(map(cluster.host(plan.record.namespace).keeps_owners, granted)),
-        cluster.changes("Node"),
         GRANT_S,
         Failure("the agent has not taken up the grants", "see `sudo edgek doctor`"),
     )
 
 
-def _run(argv: Sequence[str], said: set[str]) -> int:
+def _run(argv: Sequence[str], said: set[str], console: Console) -> int:
     """Run a grant's command, print what is new in its output, and return its exit code."""
     with subprocess.Popen(argv, stdout=subprocess.PIPE, text=True, errors="replace") as process:
         for line in process.stdout or ():
             if line not in said and not line.startswith("Granted: "):  # That repeats the command.
-                console.write(f"  {line.rstrip()}")
+                console.say(f"  {line.rstrip()}")
             said.add(line)
     return process.returncode

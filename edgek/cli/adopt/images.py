@@ -20,12 +20,11 @@ from typing import IO, NamedTuple
 from urllib.parse import urlencode
 
 from edgek.api.document import Doc
-from edgek.cli.adopt import cluster
-from edgek.cli.adopt.console import Say
+from edgek.cli.adopt import cluster, messages
 from edgek.cli.compose.images.pull import PATH as UPDATES
 from edgek.cli.host.image import CHUNK_BYTES, PATH
 from edgek.cli.manifests.compose import local_node
-from edgek.cli.output.bar import progress_bar
+from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.controllers.scheduling.images import runs
@@ -34,6 +33,7 @@ from edgek.host.runtime.image_names import BY_DIGEST, repository, storable
 from edgek.images.architectures import OWN, normalised
 from edgek.procedures.docker import docker
 from edgek.procedures.docker.docker import Container
+from edgek.procedures.docker.record import Record
 from edgek.projects.compose.project import Project
 
 _SOURCE = "containerd.io/distribution.source."  # followed by a registry's host, without its port
@@ -87,7 +87,11 @@ def _recreation(container: Container) -> str:
 
 
 def choose(
-    project: Project, containers: Sequence[Container], every: Sequence[Container], namespace: str
+    project: Project,
+    containers: Sequence[Container],
+    every: Sequence[Container],
+    namespace: str,
+    console: Console,
 ) -> dict[str, Image]:
     """Return each service's image, with the name that it gets in edgek. Raises Failure.
 
@@ -110,14 +114,14 @@ def choose(
         may_be_pulled = may_pin and container.service not in project.built
         if "@" in written:
             name = storable(written)
-        elif may_be_pulled and (digest := _registry_digest(about, written)):
+        elif may_be_pulled and (digest := _registry_digest(about, written, console)):
             name = BY_DIGEST + digest
         else:
             name = None
         chosen[container.service] = Image(
             about["Id"],
             written,
-            name or _own_name(about["Id"], written, known, every, may_pin=may_pin),
+            name or _own_name(about["Id"], written, known, every, console, may_pin=may_pin),
             _unpacked_bytes(about),
             [*((about["Config"] or {}).get("Volumes") or ())],
             is_pulled=name is not None,
@@ -125,7 +129,7 @@ def choose(
     return chosen
 
 
-def _registry_digest(about: Doc, written: str) -> str:
+def _registry_digest(about: Doc, written: str, console: Console) -> str:
     """Return an image's digest in the registry that its name gives, or "" if it was never there."""
     wanted = repository(written)
     if not docker.uses_containerd():
@@ -134,7 +138,7 @@ def _registry_digest(about: Doc, written: str) -> str:
     if identity := about.get("Identity"):  # Newer versions say it, which spares reading the image.
         sources = [pull["Repository"] for pull in identity.get("Pull") or ()]
     else:
-        sources = _labelled_sources(about["Id"]) or [*_archive(about["Id"]).sources]
+        sources = _labelled_sources(about["Id"]) or [*_archive(about["Id"], console).sources]
     return str(about["Id"]) if _without_port(wanted) in map(_without_port, sources) else ""
 
 
@@ -158,7 +162,13 @@ def _without_port(name: str) -> str:
 
 
 def _own_name(
-    id: str, written: str, known: Sequence[Doc], every: Sequence[Container], *, may_pin: bool
+    id: str,
+    written: str,
+    known: Sequence[Doc],
+    every: Sequence[Container],
+    console: Console,
+    *,
+    may_pin: bool,
 ) -> str:
     """Return the name for an image of no registry: its own, unless another import has that.
 
@@ -180,7 +190,7 @@ def _own_name(
             f"{newest.name} runs a newer image with the name {written}",
             f"adopt {newest.project} first, or start that image here too: `docker compose up -d`",
         )
-    if any(each["id"] == _podman_id(id) for each in holders):
+    if any(each["id"] == _podman_id(id, console) for each in holders):
         return written
     # Only an imported name keeps `edgek update` from asking a registry for it.
     if may_pin and all(each["imported"] for each in holders):
@@ -189,9 +199,9 @@ def _own_name(
     raise Failure(f"edgek has another image with the name {name}", hint)
 
 
-def _podman_id(id: str) -> str:
+def _podman_id(id: str, console: Console) -> str:
     """Return the id that one of Docker's images has once it is copied."""
-    return _archive(id).id if docker.uses_containerd() else id
+    return _archive(id, console).id if docker.uses_containerd() else id
 
 
 def _unpacked_bytes(about: Doc) -> int:
@@ -215,14 +225,14 @@ def _saved(id: str) -> Iterator[IO[bytes]]:
 
 
 @cache
-def _archive(id: str) -> _Archive:
+def _archive(id: str, console: Console) -> _Archive:
     """Read through an image of containerd's store for its tables. Raises Failure."""
     tables: Doc = {}
     names = set()
     try:
         with (
             _saved(id) as stream,
-            progress_bar("Reading an image") as bar,
+            console.bar("Reading an image") as bar,
             tarfile.open(fileobj=stream, mode="r|", bufsize=64 << 10) as tar,
         ):
             for member in tar:
@@ -250,40 +260,50 @@ def total_bytes(images: Iterable[Image]) -> int:
     return sum({image.id: image.size_bytes for image in images}.values())
 
 
-def copy(images: Mapping[str, Image], namespace: str, say: Say) -> dict[str, list[str]]:
+def copy(images: Mapping[str, Image], record: Record, console: Console) -> dict[str, list[str]]:
     """Copy each of a project's images that this node lacks. Return them as a record has them: by
     service, Docker's id, and edgek's name and id. Raises Failure."""
     return {
-        service: [image.id, image.name, _present_id(image) or _bring(image, namespace, say)]
+        service: [
+            image.id,
+            image.name,
+            _present_id(image, console) or _bring(image, record, console),
+        ]
         for service, image in images.items()
     }
 
 
-def _present_id(image: Image) -> str:
+def _present_id(image: Image, console: Console) -> str:
     """Return the id of an image in edgek, or "" if it has not been imported on this node."""
     name = image_names.full(image.name)
     for known in cluster.images():
         is_here = local_node() in known["nodes"] and runs(OWN, known["architecture"])
         if known["name"] != name or not known["imported"] or not is_here:
             continue
-        if name.startswith(BY_DIGEST) or known["id"] == _podman_id(image.id):
+        if name.startswith(BY_DIGEST) or known["id"] == _podman_id(image.id, console):
             return str(known["id"])
     return ""
 
 
-def _bring(image: Image, namespace: str, say: Say) -> str:
+def _bring(image: Image, record: Record, console: Console) -> str:
     """Copy an image, or pull that very image if Docker cannot save it. Return its id in edgek."""
+    messages.say(console, record.project, f"copying the image {image.written}")
     try:
-        return _send(image, say)
+        return _send(image, console)
     except Failure:
-        if not docker.uses_containerd() or _archive(image.id).is_whole:
+        if not docker.uses_containerd() or _archive(image.id, console).is_whole:
             raise
     problem = f"Docker's store lacks the archive of a layer of {image.written}"
     if not image.is_pulled:
         raise Failure(problem, "build or load the image again, and start it in Docker")
-    say(f"{problem}, so the same image is pulled")
+    messages.say(console, record.project, f"{problem}, so the same image is pulled")
     exact = f"{repository(image.written)}@{image.name.removeprefix(BY_DIGEST)}"
-    query = {"namespace": namespace, "image": exact, "policy": "IfNotPresent", "node": local_node()}
+    query = {
+        "namespace": record.namespace,
+        "image": exact,
+        "policy": "IfNotPresent",
+        "node": local_node(),
+    }
     with closing(Client()) as client:
         answer = client.request("POST", f"{UPDATES}/pull?{urlencode(query)}").json()
     if "problem" in answer:
@@ -291,15 +311,14 @@ def _bring(image: Image, namespace: str, say: Say) -> str:
     return f"sha256:{answer['id']}"
 
 
-def _send(image: Image, say: Say) -> str:
+def _send(image: Image, console: Console) -> str:
     """Import one of Docker's images, and return its id in edgek."""
-    say(f"copying the image {image.written}")
     path = f"{PATH}?{urlencode({'name': image_names.full(image.name)})}"
     (about,) = docker.inspect("image", [image.id])
     with (
         _saved(image.id) as stream,
         closing(Client()) as client,
-        progress_bar("Sending", about["Size"]) as bar,
+        console.bar("Sending", about["Size"]) as bar,
     ):
 
         def chunks() -> Iterator[bytes]:

@@ -11,7 +11,7 @@ from attrs import Factory, define, evolve
 
 from edgek.api.document import Doc
 from edgek.api.stored.digests import FIRST
-from edgek.cli.adopt import cluster, console, images, source
+from edgek.cli.adopt import cluster, images, messages, source
 from edgek.cli.adopt.images import Image
 from edgek.cli.manifests.compose import local_node
 from edgek.cli.output import formats as output
@@ -57,7 +57,7 @@ class Carried:
 
 
 @define
-class Plan:
+class ProjectPlan:
     record: Record  # It is not stored yet.
     found: list[Container]  # all of the project's
     source: source.Source
@@ -120,7 +120,7 @@ def as_failure(invalid: Invalid) -> Failure:
     return Failure("\n".join(map(str, invalid.errors)) or invalid.message)
 
 
-def lines(plan: Plan) -> Iterator[str]:
+def lines(plan: ProjectPlan) -> Iterator[str]:
     """Yield the lines that show a plan to the user."""
     record = plan.record
     yield f"{record.project} ({record.folder}) becomes the namespace {record.namespace}."
@@ -138,12 +138,12 @@ def lines(plan: Plan) -> Iterator[str]:
         yield output.table(rows).rstrip()
     yield f"  Room needed: {binary_size(room_needed(plan))}"
     yield from (f"  Grant: {command}" for command in plan.grants)
-    yield from (f"  Note: {console.indented(note)}" for note in plan.notes)
-    yield from (f"  In doubt: {console.indented(doubt)}" for doubt in plan.doubts)
+    yield from (f"  Note: {messages.indented(note)}" for note in plan.notes)
+    yield from (f"  In doubt: {messages.indented(doubt)}" for doubt in plan.doubts)
     yield ""
 
 
-def room_needed(*plans: Plan) -> int:
+def room_needed(*plans: ProjectPlan) -> int:
     """Return the bytes that the copies of the images and volumes will take."""
     own = (image for plan in plans for image in plan.images.values())
     copied = (volume.size_bytes for plan in plans for volume in plan.volumes.values())

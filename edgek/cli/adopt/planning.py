@@ -16,9 +16,10 @@ from edgek.cli.adopt import (
     trust,
     volumes,
 )
-from edgek.cli.adopt.plan import Plan, as_failure
+from edgek.cli.adopt.plan import ProjectPlan, as_failure
 from edgek.cli.adopt.traefik import replacement
 from edgek.cli.manifests.compose import local_node
+from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.errors import Invalid
 from edgek.procedures.docker.docker import Container
@@ -32,8 +33,9 @@ def make(
     name: str,
     without: Collection[str],
     records: Mapping[str, Record],
-    group: Collection[str] = (),
-) -> Plan:
+    group: Collection[str],
+    console: Console,
+) -> ProjectPlan:
     """Return the plan for taking over one of Docker's projects.
 
     `name` is the project's in edgek, and `group` has those that move with it. Raises Failure if it
@@ -52,9 +54,11 @@ def make(
     omitted = {*without, *replaced}
     try:
         if replaced and running <= omitted:
-            plan = Plan(record, found, replacement.without_services(record, name))
+            plan = ProjectPlan(record, found, replacement.without_services(record, name))
         else:
-            plan = Plan(record, found, source.read(newest, found, running, stack, name, omitted))
+            plan = ProjectPlan(
+                record, found, source.read(newest, found, running, stack, name, omitted)
+            )
     except Invalid as invalid:
         raise as_failure(invalid) from None
     with plan.checking():
@@ -66,7 +70,7 @@ def make(
         replacement.add_to(plan, every, records, group, without)
     with plan.checking():
         kept = plan.source.containers
-        plan.images = images.choose(plan.source.project, kept, every, record.namespace)
+        plan.images = images.choose(plan.source.project, kept, every, record.namespace, console)
         plan.host_notes += registries.notes(plan.images.values())
         docs = grants.find(plan)
         volumes.find(plan, docs)
@@ -125,7 +129,7 @@ def _check_namespace(record: Record, old: Record | None, records: Mapping[str, R
             raise Failure(f"an earlier copy of {held.folder} is {held.where()}", hint)
 
 
-def _conflicts(plan: Plan, every: Sequence[Container]) -> Iterator[Failure]:
+def _conflicts(plan: ProjectPlan, every: Sequence[Container]) -> Iterator[Failure]:
     """Yield a failure for each container that is unhealthy, or that another one relies on."""
     kept = plan.source.containers
     project = plan.record.project
@@ -145,7 +149,7 @@ def _conflicts(plan: Plan, every: Sequence[Container]) -> Iterator[Failure]:
             yield Failure(f"the container {other.name} depends on it", "stop that first")
 
 
-def _note_left_out(plan: Plan) -> None:
+def _note_left_out(plan: ProjectPlan) -> None:
     """Note the services that edgek will not run, and those that it runs once more."""
     kept = plan.source.containers
     for service in plan.source.left_out:

@@ -17,14 +17,14 @@ import re
 import socket
 import subprocess
 import tomllib
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
 from edgek.api.document import Doc
-from edgek.cli.adopt import cluster, console
-from edgek.cli.adopt.console import Say
+from edgek.cli.adopt import cluster
 from edgek.cli.adopt.images import Image
+from edgek.cli.adopt.messages import Say
 from edgek.cli.objects.data.registry_login import DOCKER_HUB, KEY
 from edgek.client.failure import Failure
 from edgek.host.install import system
@@ -243,14 +243,14 @@ def _write_settings(hosts: Collection[str], say: Say) -> None:
         raise Failure(f"the agent does not start with {SETTINGS}", "see `journalctl -u edgek`")
 
 
-def carry_over(images: Iterable[Image], namespace: str, say: Say, *, asks: bool) -> None:
-    """Do what `notes` has announced. If it `asks`, a login is copied only if the person agrees."""
+def carry_over(
+    images: Iterable[Image], namespace: str, say: Say, agrees: Callable[[str], bool]
+) -> None:
+    """Do what `notes` has announced. A login is copied if the person `agrees` to a question."""
     hosts = _hosts_of(images)
     _write_settings(hosts, say)
     agreed = [
-        login
-        for login in logins(hosts)
-        if not asks or console.is_confirmed(f"Copy {login} into the namespace {namespace}?")
+        login for login in logins(hosts) if agrees(f"Copy {login} into the namespace {namespace}?")
     ]
     _copy_logins(agreed, namespace, say)
 

@@ -8,12 +8,12 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 from edgek.api.document import Doc
-from edgek.cli.adopt import cluster, console, images, volumes
-from edgek.cli.adopt.console import Say
-from edgek.cli.adopt.plan import Plan
+from edgek.cli.adopt import cluster, images, messages, volumes
+from edgek.cli.adopt.plan import ProjectPlan
 from edgek.cli.cluster.join import UNREACHABLE
 from edgek.cli.inspect.settling import UNSETTLED_EXIT, wait_settled
 from edgek.cli.volumes.places import Place
+from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.host.install import units
@@ -28,10 +28,10 @@ STEADY_S = 3.0  # A service without a health check is ready even if it is about 
 FirstCopies = Mapping[Place, Copied | None]
 
 
-def prepare(plan: Plan, state: str, say: Say) -> list[Doc]:
+def prepare(plan: ProjectPlan, state: str, console: Console) -> list[Doc]:
     """Set up what needs no downtime: images and claims. Return the objects to apply."""
     record = plan.record
-    record.images = images.copy(plan.images, record.namespace, say)
+    record.images = images.copy(plan.images, record, console)
     record.save(state)  # It makes the namespace the project's.
     docs = plan.objects(cluster.host(record.namespace))
     cluster.apply(docs, dryRun=True)
@@ -41,7 +41,7 @@ def prepare(plan: Plan, state: str, say: Say) -> list[Doc]:
     claims = [d for d in docs if d["kind"] == "PersistentVolumeClaim"]
     cluster.apply([docs[0], *(d for d in claims if d["metadata"]["name"] in plan.volumes)])
     if record.is_moving:  # That apply has replaced the Namespace's annotations.
-        cluster.show_state(record)
+        cluster.show_state(record, console)
     return docs
 
 
@@ -50,58 +50,65 @@ def _pod_volumes(docs: list[Doc]) -> Iterator[Doc]:
     return (volume for _, pod in cluster.containers_of(docs) for volume in pod.get("volumes", ()))
 
 
-def require_unchanged(plan: Plan) -> None:
+def require_unchanged(plan: ProjectPlan) -> None:
     """Raise Failure if Docker has other containers for a project than those in its plan."""
     if {each.id for each in docker.of_project(plan.record.project)} != plan.record.policies.keys():
         raise Failure("its containers have changed since the plan", "run this command again")
 
 
-def copy_first(plans: Sequence[Plan]) -> FirstCopies:
+def copy_first(plans: Sequence[ProjectPlan], console: Console) -> FirstCopies:
     """Copy the volumes of projects that Docker still runs, so that little is left for the stop."""
     copies = {}
     for plan in plans:
         for claim, volume in plan.volumes.items():
             text = f"making a first copy of {volume.name[:40]} in the claim {claim}"
-            console.say(plan.record.project, text)
+            messages.say(console, plan.record.project, text)
             place = Place("claim", plan.record.namespace, claim, "")
-            copies[place] = volumes.copy_first(volume, place)
+            copies[place] = volumes.copy_first(volume, place, console)
     return copies
 
 
-def switch(plans: Sequence[Plan], docs: Mapping[str, list[Doc]], copies: FirstCopies) -> None:
+def switch(
+    plans: Sequence[ProjectPlan],
+    docs: Mapping[str, list[Doc]],
+    copies: FirstCopies,
+    console: Console,
+) -> None:
     """Stop all these projects in Docker, and then start them in edgek. `docs` is by project."""
     for plan in plans:
         plan.record.started = {}
         plan.record.save(ADOPTING)
-        cluster.show_state(plan.record)
+        cluster.show_state(plan.record, console)
         units.watch_docker()
-        console.say(plan.record.project, "stopping it in Docker")
+        messages.say(console, plan.record.project, "stopping it in Docker")
     with ThreadPoolExecutor(len(plans) or 1) as pool:
         list(pool.map(lambda plan: docker.retire(plan.found, plan.record.needs), plans))
     for plan in plans:
-        _take_data(plan, copies)
+        _take_data(plan, copies, console)
     # A proxy comes last, since some end at once if a name does not resolve.
     for plan in sorted(plans, key=_publishes):
         record = plan.record
-        console.say(record.project, "starting it in edgek")
+        messages.say(console, record.project, "starting it in edgek")
         objects = docs[record.project]
         objects[0]["metadata"]["annotations"] = {TOKEN: record.token}
         cluster.apply(objects, own_files.collect(plan.source.project, Tree()))
 
 
-def _publishes(plan: Plan) -> bool:
+def _publishes(plan: ProjectPlan) -> bool:
     """Return whether one of a project's containers publishes a port."""
     return any(each.doc["HostConfig"]["PortBindings"] for each in plan.found)
 
 
-def _take_data(plan: Plan, copies: FirstCopies) -> None:
+def _take_data(plan: ProjectPlan, copies: FirstCopies, console: Console) -> None:
     """Copy the volumes of a project that Docker has stopped, and record that this is done."""
     record = plan.record
     record.started = _require_stopped(record)
     for claim, volume in plan.volumes.items():
-        console.say(record.project, f"copying the volume {volume.name[:40]} into the claim {claim}")
+        messages.say(
+            console, record.project, f"copying the volume {volume.name[:40]} into the claim {claim}"
+        )
         place = Place("claim", record.namespace, claim, "")
-        volumes.copy(volume, place, copies.get(place))
+        volumes.copy(volume, place, copies.get(place), console)
     if plan.volumes and _require_stopped(record) != record.started:
         raise Failure(f"something has started {record.project} in Docker again")
     record.save(ADOPTING)

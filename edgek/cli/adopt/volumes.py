@@ -13,12 +13,12 @@ from pathlib import Path
 from edgek.api.document import Doc
 from edgek.api.kinds.persistentvolumeclaim import FOLDER
 from edgek.cli.adopt import cluster
-from edgek.cli.adopt.plan import Plan, Volume
+from edgek.cli.adopt.plan import ProjectPlan, Volume
 from edgek.cli.manifests.compose import local_node
-from edgek.cli.output.bar import progress_bar
 from edgek.cli.volumes import snapshots
 from edgek.cli.volumes.places import Place
 from edgek.client import file_sessions
+from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.procedures.docker import docker
@@ -30,7 +30,7 @@ ID_MAX = 65535
 SETTLED_S = 60.0  # A first copy leaves out the files that have changed within this time.
 
 
-def find(plan: Plan, docs: Sequence[Doc]) -> None:
+def find(plan: ProjectPlan, docs: Sequence[Doc]) -> None:
     """Match each of Docker's volumes with the claim that is mounted at the same path."""
     kept = plan.source.containers
     names = (mount["Name"] for each in kept for mount in each.mounts("volume").values())
@@ -92,7 +92,7 @@ def _refuse_high_owners(path: str) -> None:
         raise Failure(f"pods do not have the owner of {file.strip()}", hint)
 
 
-def copy_first(volume: Volume, claim: Place) -> Copied | None:
+def copy_first(volume: Volume, claim: Place, console: Console) -> Copied | None:
     """Copy the settled files of a volume that is in use into a claim. Return which they are, or
     None if one has shrunk meanwhile, which leaves the claim as it was."""
     copied = Copied()
@@ -100,13 +100,13 @@ def copy_first(volume: Volume, claim: Place) -> Copied | None:
     subprocess.run(["sync", "--file-system", volume.path], check=False)
     try:
         chunks = archive.pack_live(volume.path, copied, settled_at)
-        _import(claim, chunks, volume.size_bytes, replace="true")
+        _import(claim, chunks, volume.size_bytes, console, replace="true")
     except archive.Refused:
         return None
     return copied
 
 
-def copy(volume: Volume, claim: Place, copied: Copied | None) -> None:
+def copy(volume: Volume, claim: Place, copied: Copied | None, console: Console) -> None:
     """Make the contents of a claim those of a volume that is no longer in use.
 
     Without a first copy, what an earlier attempt has left in the claim goes to the trash."""
@@ -114,17 +114,19 @@ def copy(volume: Volume, claim: Place, copied: Copied | None) -> None:
         if copied is not None:
             with suppress(Failure):  # The whole copy replaces whatever the claim has then.
                 changes = archive.pack(volume.path, copied)
-                _import(claim, changes, volume.size_bytes, update="true")
+                _import(claim, changes, volume.size_bytes, console, update="true")
                 return
-        _import(claim, archive.pack(volume.path), volume.size_bytes, replace="true")
+        _import(claim, archive.pack(volume.path), volume.size_bytes, console, replace="true")
     except archive.Refused as refused:
         raise Failure(str(refused)) from None
 
 
-def _import(claim: Place, chunks: Iterator[bytes], size_bytes: int, **how: str) -> None:
+def _import(
+    claim: Place, chunks: Iterator[bytes], size_bytes: int, console: Console, **how: str
+) -> None:
     """Send a tar archive to a claim on this node, with a progress bar."""
     path = snapshots.url("import", claim, node=local_node(), archiveBytes=size_bytes, **how)
-    with closing(Client()) as client, progress_bar("Copying", size_bytes) as bar:
+    with closing(Client()) as client, console.bar("Copying", size_bytes) as bar:
 
         def counted() -> Iterator[bytes]:
             for data in chunks:

@@ -10,6 +10,7 @@ from attrs import evolve
 from edgek.api.kinds.restorepoint import ProjectHistory
 from edgek.api.stored.point_requests import DONE, requests_of
 from edgek.cli.adopt import go_back
+from edgek.cli.console import Terminal
 from edgek.client.failure import Failure
 from edgek.procedures.docker.record import GOING_BACK, IN_DOCKER, Record
 from edgek.projects.updates.points import point_requests
@@ -84,7 +85,7 @@ async def test_docker_gets_no_project_during_a_restore_and_no_point_outlasts_tha
 async def test_status_names_the_command_that_finishes_a_move_which_no_editor_can_mark(monkeypatch):
     async def status_in(state):
         saved = Record("Shop", "shop", "", state)
-        await trio.to_thread.run_sync(go_back.cluster.show_state, saved)
+        await trio.to_thread.run_sync(go_back.cluster.show_state, saved, Terminal())
         await caught_up(it.context())
         return (await it.ask("", "GET", "/apis/edgek.dev/v1/status")).body.decode()
 

@@ -18,14 +18,16 @@ from typing import Any, NamedTuple
 from urllib.parse import urlencode
 
 from edgek.api.document import Doc
-from edgek.cli.adopt import cluster, console, grants
+from edgek.cli.adopt import cluster, grants
 from edgek.cli.adopt.checks import processes
 from edgek.cli.adopt.checks.processes import User
-from edgek.cli.adopt.plan import Plan
+from edgek.cli.adopt.plan import ProjectPlan
 from edgek.cli.host.image import PATH as IMAGES
 from edgek.cli.manifests.compose import local_node
 from edgek.client import kinds
+from edgek.client.console import Console
 from edgek.client.failure import Failure
+from edgek.client.following import poll
 from edgek.client.http import Client
 from edgek.client.watching import Deadline
 from edgek.host.install import sample
@@ -84,7 +86,7 @@ def _mounts_below(path: str) -> list[str]:
     return [str(m.point) for m in below if m.may_have_data and os.path.isdir(m.point)]
 
 
-def _writes(plan: Plan) -> Iterator[_Write]:
+def _writes(plan: ProjectPlan) -> Iterator[_Write]:
     """Yield the writes to try for a project: each mount, as the first user who may write there."""
     for container in plan.source.containers:
         binds = plan.binds(container.service)
@@ -96,13 +98,13 @@ def _writes(plan: Plan) -> Iterator[_Write]:
             left = [path for path in left if path not in paths]
 
 
-def _uses_names(plan: Plan) -> bool:
+def _uses_names(plan: ProjectPlan) -> bool:
     """Return whether a project has a container that asks the cluster's name server."""
     modes = (each.doc["HostConfig"]["NetworkMode"] for each in plan.source.containers)
     return any(mode not in ("host", "none") for mode in modes)
 
 
-def not_made(plans: Sequence[Plan]) -> str:
+def not_made(plans: Sequence[ProjectPlan]) -> str:
     """Describe the trials that a dry run cannot make."""
     lines = ["A pod resolves a name."] if any(map(_uses_names, plans)) else []
     for write in (write for plan in plans for write in _writes(plan)):
@@ -112,7 +114,7 @@ def not_made(plans: Sequence[Plan]) -> str:
     return "\n  ".join([head, *lines]) if lines else "There is nothing to try in a pod."
 
 
-def run(plans: Sequence[Plan]) -> dict[str, list[Failure]]:
+def run(plans: Sequence[ProjectPlan], console: Console) -> dict[str, list[Failure]]:
     """Make the trials of all plans at once, and return what failed, by project."""
     writes = {f"write-{n}": w for n, w in enumerate(w for plan in plans for w in _writes(plan))}
     pods = [_writing_pod(name, write) for name, write in writes.items()]
@@ -120,7 +122,7 @@ def run(plans: Sequence[Plan]) -> dict[str, list[Failure]]:
     pods += [_pod("names", [_RESOLVE])] if resolving else []
     if not pods:
         return {}
-    console.write("Trying names and writes in pods")
+    console.say("Trying names and writes in pods")
     outputs = _outputs(pods)
     problems: dict[str, list[Failure]] = {}
     for name, write in writes.items():
@@ -227,8 +229,7 @@ def _await_ends() -> dict[str, list[str]]:
     """Wait until each pod has ended or cannot start, and return its output or the reason."""
     began = time.monotonic()
     outputs: dict[str, list[str]] = {}
-    for _ in cluster.changes("Pod", NAMESPACE):
-        pods = cluster.every("Pod", NAMESPACE)
+    for pods in poll(lambda: cluster.every("Pod", NAMESPACE)):
         waited_s = time.monotonic() - began
         for name in pods.keys() - outputs.keys():
             status = pods[name]["status"]
@@ -269,7 +270,7 @@ def _remove() -> None:
         return NAMESPACE not in cluster.every("Namespace") and not cluster.every("Pod", NAMESPACE)
 
     failure = Failure(f"the pods of an earlier trial are still in {NAMESPACE}")
-    cluster.wait(is_gone, cluster.changes("Namespace"), TRIAL_S, failure)
+    cluster.wait(is_gone, TRIAL_S, failure)
 
 
 def _remove_image() -> bool:

@@ -20,10 +20,11 @@ from typing import NamedTuple
 
 from attrs import define
 
-from edgek.cli.adopt import cluster, console
+from edgek.cli.adopt import cluster
 from edgek.cli.adopt.checks import routes
 from edgek.cli.manifests.compose import local_node
 from edgek.cli.output import formats as output
+from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.procedures.docker.docker import Container
 from edgek.util import atomic
@@ -293,7 +294,7 @@ class Visitor:
             while time.monotonic() < due and began >= self._awaited_at:
                 time.sleep(POLL_S)
 
-    def await_answers(self, timeout_s: float) -> list[str]:
+    def await_answers(self, timeout_s: float, console: Console) -> list[str]:
         """Wait until each route answers as before, to a request that begins from now on.
 
         Return a warning for each route that may be lost and is. Raises Failure for any other."""
@@ -311,7 +312,7 @@ class Visitor:
             if needed and is_fresh and (is_late or (is_wrong and waited_s > PATIENCE_S)):
                 raise Failure("\n".join(seen.problem() for seen in needed))
             if needed and waited_s > TELL_S and not has_told:
-                console.write(f"Waiting, because {needed[0].problem()}.")
+                console.say(f"Waiting, because {needed[0].problem()}.")
                 has_told = True
             time.sleep(POLL_S)
 

@@ -9,10 +9,10 @@ from contextlib import suppress
 from edgek.api.document import Doc
 from edgek.api.kinds.traefik_rules import Match
 from edgek.api.machinery.places import Place
-from edgek.cli.adopt import cluster, console, images
+from edgek.cli.adopt import cluster, images, messages
 from edgek.cli.adopt.checks import routes
 from edgek.cli.adopt.checks.visitor import Check, Route
-from edgek.cli.adopt.plan import Plan
+from edgek.cli.adopt.plan import ProjectPlan
 from edgek.cli.adopt.source import Source
 from edgek.cli.adopt.traefik import access, certificates, configuration, losses, middlewares
 from edgek.cli.adopt.traefik.configuration import Traefik, is_traefik, labels_of, sections
@@ -39,7 +39,7 @@ def without_services(record: Record, name: str) -> Source:
 
 
 def add_to(
-    plan: Plan,
+    plan: ProjectPlan,
     every: Sequence[Container],
     records: Mapping[str, Record],
     group: Collection[str],
@@ -96,7 +96,7 @@ def add_to(
     access.check(routing, routers, ports)
 
 
-def _exposed_ports(plan: Plan) -> dict[str, list[int]]:
+def _exposed_ports(plan: ProjectPlan) -> dict[str, list[int]]:
     """Return the TCP ports that the project's images expose, by the names in its files."""
     described = images.describe(plan.source.containers)
     ports = {}
@@ -108,14 +108,14 @@ def _exposed_ports(plan: Plan) -> dict[str, list[int]]:
     return ports
 
 
-def _origin_in_files(plan: Plan, container: Container) -> Origin:
+def _origin_in_files(plan: ProjectPlan, container: Container) -> Origin:
     """Return a service's labels as its files have them, which is what edgek goes by."""
     service = plan.source.project.doc["services"][container.service]
     labels = {**service.get("labels", {}), **service.get("deploy", {}).get("labels", {})}
     return Origin(labels_of(labels), container, moves=True)
 
 
-def _dropped_labels(plan: Plan) -> Iterator[str]:
+def _dropped_labels(plan: ProjectPlan) -> Iterator[str]:
     """Yield a doubt for each router that runs with a middleware which its files do not name."""
     for container in plan.source.containers:
         written = sections(_origin_in_files(plan, container).settings, "http.routers")
@@ -168,7 +168,7 @@ def _check_proxy(traefik: Container, project: str, group: Collection[str]) -> No
     if traefik.is_running and traefik.project not in {project, *group}:
         hint = f"docker update --restart=no {traefik.name} && docker stop {traefik.name}"
         if traefik.project:
-            hint = console.command(traefik.project, project)
+            hint = messages.command(traefik.project, project)
         message = f"{traefik.name} would keep the ports of its routes, and no longer find it"
         raise Failure(message, f"run: {hint}")
     if packages.locate(packages.HAPROXY) is None:
@@ -176,7 +176,7 @@ def _check_proxy(traefik: Container, project: str, group: Collection[str]) -> No
         raise Failure("its routes need HAProxy, which takes Traefik's place", f"run: {install}")
 
 
-def _add_certificates(plan: Plan, traefik: Traefik, routers: Sequence[Router]) -> None:
+def _add_certificates(plan: ProjectPlan, traefik: Traefik, routers: Sequence[Router]) -> None:
     """Add the Secrets for the routers' host names to the plan, with what it says of them."""
     secure = (router for router in routers if 443 in access.served_ports(router))
     hosts = {match.host for router in secure for match in router.matches()} - {""}

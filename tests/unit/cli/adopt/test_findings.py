@@ -9,6 +9,7 @@ import pytest
 
 from edgek.cli.adopt import grants
 from edgek.cli.adopt.checks import findings, trial
+from edgek.cli.console import Terminal
 from edgek.client.failure import Failure
 from edgek.host.mounts import table
 from tests.unit.cli.adopt.test_plan import site  # noqa: F401
@@ -71,7 +72,9 @@ def test_what_several_grants_print_is_said_once(capsys):
     for code in (0, 3):
         program = f"print('Granted: ufw {code}'); print('Ports are open.'); exit({code})"
         assert (
-            grants._run([sys.executable, "-S", "-c", f"from sys import exit; {program}"], said)
+            grants._run(
+                [sys.executable, "-S", "-c", f"from sys import exit; {program}"], said, Terminal()
+            )
             == code
         )
     assert capsys.readouterr().out == "  Ports are open.\n"

@@ -7,6 +7,7 @@ import pytest
 
 from edgek.api.grant import UFW, Grant
 from edgek.cli.adopt import firewall
+from edgek.cli.console import Terminal
 from edgek.cli.grants import lock
 from edgek.config import Config
 from edgek.network.firewall import Block
@@ -51,7 +52,7 @@ def names(monkeypatch, tmp_path):
 
 @pytest.mark.parametrize(("namespace", "left"), [("", []), ("blog", [""])])
 def test_other_pods_keep_the_rules_only_if_the_project_has_run(names, namespace, left):
-    firewall.take_back("blog", print, namespace)
+    firewall.take_back("blog", Terminal(), namespace)
     assert names == left
 
 
@@ -65,5 +66,5 @@ def test_revoking_waits_for_another_command_and_sees_its_change(names, monkeypat
     said = []
     with ExitStack() as other_command:
         other_command.enter_context(lock.held())
-        firewall.take_back("blog", said.append, "blog")
+        firewall.take_back("blog", SimpleNamespace(say=said.append, note=print), "blog")
     assert (names, said) == (["shop"], [])

@@ -7,9 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from edgek.cli.adopt import cluster, go_back, returning, take_over
-from edgek.cli.adopt.adopting import Adoption
+from edgek.cli.adopt import adopting, cluster, go_back, returning, take_over
 from edgek.cli.adopt.checks.visitor import Visitor
+from edgek.cli.adopt.choosing import Options
+from edgek.cli.adopt.overall_plan import Plan
+from edgek.cli.console import Terminal
 from edgek.client.failure import Failure
 from edgek.procedures.docker import docker, record
 from tests.unit.cli.adopt.test_plan import site  # noqa: F401
@@ -52,7 +54,7 @@ class Project:
 
     def go_back(self):
         saved = record.read_all()["shop"]
-        returning.give_back([saved], Visitor([], saw_start=True), 1)
+        returning.give_back([saved], Visitor([], saw_start=True), 1, Terminal())
         assert ("start", "shopweb") in self.commands
 
     def assert_is_refused(self):
@@ -67,7 +69,7 @@ class Project:
 def project(site, request, monkeypatch, tmp_path, capsys):  # noqa: F811
     project = Project(site, request.param)
     project.capsys = capsys
-    monkeypatch.setattr(go_back, "_close_firewall", lambda _: None)
+    monkeypatch.setattr(go_back, "_close_firewall", lambda *_: None)
     monkeypatch.setattr(record, "FOLDER", tmp_path)
     monkeypatch.setattr(docker, "of_project", lambda _: site.containers)
     monkeypatch.setattr(docker, "run", lambda *words: project.commands.append(words))
@@ -159,8 +161,10 @@ def test_a_resumed_adoption_goes_back_unasked_only_without_doubts(project, monke
     monkeypatch.setattr(cluster, "was_applied", lambda _: True)
     monkeypatch.setattr(take_over, "await_ready", never_ready)
     monkeypatch.setattr(go_back, "doubts", lambda _: iter(doubts))
-    run = Adoption(project.host.containers, {"shop": saved}, 1, {}, (), movable=[["shop"]])
-    run.carry_out()
-    assert run.failed == {"shop"}
+    options = Options(["shop"], timeout_s=1)
+    plan = Plan(project.host.containers, {"shop": saved}, options, groups=[["shop"]])
+    with pytest.raises(Failure) as failed:
+        adopting.run(plan, Terminal())
+    assert failed.value.message == "not adopted: shop"
     assert saved.state == (record.ADOPTING if doubts else record.IN_DOCKER)
-    assert ("--undo shop" in run.remedy()) == bool(doubts)
+    assert ("--undo shop" in failed.value.hint) == bool(doubts)

@@ -1,16 +1,35 @@
 """Projects that share a network move together, after all that needs no downtime."""
 
+import errno
 from types import SimpleNamespace
 
 import pytest
 
-from edgek.cli.adopt import adopting, command, firewall, go_back, groups, take_over
-from edgek.cli.adopt.adopting import Adoption
+from edgek.cli.adopt import (
+    adopting,
+    command,
+    firewall,
+    go_back,
+    groups,
+    overall_plan,
+    returning,
+    take_over,
+)
 from edgek.cli.adopt.checks import trial, visitor
-from edgek.cli.adopt.returning import Return
+from edgek.cli.adopt.choosing import Options, choose_projects
+from edgek.cli.console import Terminal
 from edgek.client.failure import Failure
 from edgek.procedures.docker import docker, record
 from tests.unit.cli.adopt.test_plan import site  # noqa: F401
+
+
+def failed_in(run, plan):
+    """Carry out a plan, and return the projects that its failure names."""
+    try:
+        run(plan, Terminal())
+    except Failure as failure:
+        return set(failure.message.rpartition(": ")[2].split(", "))
+    return set()
 
 
 class Host:
@@ -49,16 +68,14 @@ class Host:
         return 0.0, []
 
     def adopt(self, *projects, alone=False):
-        run = Adoption(self.site.containers, record.read_all(), 1, {}, ())
-        run.plan_all(projects, alone=alone)
-        run.carry_out()
-        return run.failed
+        options = Options(projects, alone=alone, timeout_s=1)
+        plan = overall_plan.plan(self.site.containers, record.read_all(), options, Terminal())
+        return failed_in(adopting.run, plan)
 
     def undo(self, *projects, alone=False, timeout_s=1):
-        run = Return(self.site.containers, record.read_all(), timeout_s)
-        run.plan_all(projects, alone=alone)
-        run.carry_out()
-        return run.failed
+        options = Options(projects, alone=alone, timeout_s=timeout_s)
+        plan = returning.plan(self.site.containers, record.read_all(), options, Terminal())
+        return failed_in(returning.run, plan)
 
     def verbs(self):
         return " ".join(step.split()[0] for step in self.steps)
@@ -73,8 +90,8 @@ def host(site, monkeypatch, tmp_path):  # noqa: F811
     log = host.steps.append
     replaced = {
         (record, "FOLDER"): tmp_path,
-        (adopting, "STATE"): tmp_path,
-        (adopting.findings, "notes"): lambda _: [],
+        (overall_plan, "STATE"): tmp_path,
+        (overall_plan.findings, "notes"): lambda _: [],
         (adopting.registries, "carry_over"): lambda *_, **__: None,
         (docker, "run"): host.docker,
         (docker, "of_project"): lambda name: [c for c in site.containers if c.project == name],
@@ -82,12 +99,12 @@ def host(site, monkeypatch, tmp_path):  # noqa: F811
         (take_over.cluster, "apply"): host.apply,
         (take_over.cluster, "was_applied"): lambda saved: saved.token in host.applied,
         (take_over, "await_ready"): host.await_ready,
-        (trial, "run"): lambda _: log("try") or host.problems,
+        (trial, "run"): lambda *_: log("try") or host.problems,
         (go_back, "doubts"): lambda _: [],
         (go_back, "local_node"): lambda: "pi",
         (go_back, "START_S"): 0,
         (go_back, "release"): lambda *_: None,
-        (go_back, "_close_firewall"): lambda _: None,
+        (go_back, "_close_firewall"): lambda *_: None,
         (go_back, "_stop_pods"): lambda namespace: log(f"delete {namespace}"),
     }
     for (module, name), value in replaced.items():
@@ -187,7 +204,7 @@ def test_an_interrupted_way_back_leaves_the_arguments_that_finish_it(host, monke
     assert host.site.moving == {"solo": None}
     host.site.moving["solo"] = "pi --undo solo"  # The agent has missed the end.
     with pytest.raises(Failure, match="found no adopted project"):
-        command._choose_projects(["solo"], [], record.read_all(), undo=True)
+        choose_projects(["solo"], [], record.read_all(), Terminal(), undo=True)
     assert host.site.moving == {"solo": None}
 
 
@@ -210,7 +227,7 @@ def test_a_take_over_that_is_cut_at_any_record_is_finished_or_undone(
 
     with monkeypatch.context() as cut:
         cut.setattr(record.Record, "save", save)
-        cut.setattr(Adoption, "_go_back", lambda *_: None)
+        cut.setattr(adopting._Adoption, "_go_back", lambda *_: None)
         with pytest.raises(PowerCut):
             host.adopt("blog")
     for name, saved in record.read_all().items():
@@ -219,3 +236,14 @@ def test_a_take_over_that_is_cut_at_any_record_is_finished_or_undone(
     assert not any(host.site.moving.values())
     assert host.adopted() == ({"blog", "proxy"} if finish == "adopt" else set())
     assert [c.is_running for c in host.site.containers[:2]] == [finish == "undo"] * 2
+
+
+def test_a_move_goes_on_when_its_terminal_is_gone(host, monkeypatch):
+    def gone(*_, **__):
+        raise OSError(errno.EIO, "Input/output error")
+
+    console = command._LosableTerminal()
+    plan = overall_plan.plan(host.site.containers, {}, Options(["blog"]), console)
+    monkeypatch.setattr("click.echo", gone)
+    adopting.run(plan, console)
+    assert host.adopted() == {"blog", "proxy"}

@@ -9,6 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from edgek.cli.adopt import cluster, images
+from edgek.cli.console import Terminal
 from edgek.client.failure import Failure
 from edgek.procedures.docker import docker
 from edgek.projects.compose.host import Host
@@ -39,7 +40,7 @@ def store(monkeypatch):
         monkeypatch.setattr(docker, "inspect", lambda *_: [about | store.about])
         project = SimpleNamespace(doc={"services": {"app": {"image": name}}}, built=())
         own = [container(Image=name)]
-        return images.choose(project, own, own + store.others, "shop")["app"]
+        return images.choose(project, own, own + store.others, "shop", Terminal())["app"]
 
     monkeypatch.setattr(docker, "uses_containerd", lambda: True)
     monkeypatch.setattr(docker, "run", lambda *_: "0\n4\n5\n")  # the sizes of `docker history`

@@ -6,8 +6,9 @@ from pathlib import Path
 import pytest
 
 import edgek
-from edgek.cli.adopt import cluster, go_back
-from edgek.cli.adopt.adopting import Adoption
+from edgek.cli.adopt import adopting, cluster, go_back, overall_plan
+from edgek.cli.adopt.choosing import Options
+from edgek.cli.console import Terminal
 from edgek.client.failure import Failure
 from edgek.host.facts.old_containers import FILE_NAME
 from edgek.procedures.docker import docker, record, watch
@@ -51,13 +52,13 @@ class Docker:
         return "\n".join((*self.names(), *self.others))
 
     def adopt(self):
-        run = Adoption(self.containers(), record.read_all(), 1, {}, ())
-        run.plan_all(["shop"], alone=True)
-        run.carry_out()
+        options = Options(["shop"], alone=True, timeout_s=1)
+        plan = overall_plan.plan(self.containers(), record.read_all(), options, Terminal())
+        adopting.run(plan, Terminal())
 
     def undo(self):
         if (saved := record.read_all()["shop"]).state != record.IN_DOCKER:
-            go_back.carry_out([saved], 1)
+            go_back.carry_out([saved], 1, Terminal())
 
 
 @pytest.fixture
@@ -66,8 +67,7 @@ def host(tmp_path, monkeypatch):
     monkeypatch.setattr(record, "FOLDER", tmp_path)
     monkeypatch.setattr(docker, "run", host.run)
     monkeypatch.setattr(docker, "of_project", host.containers)
-    monkeypatch.setattr(cluster, "show_state", lambda _: None)
-    monkeypatch.setattr(cluster, "changes", lambda *_: [None])
+    monkeypatch.setattr(cluster, "show_state", lambda *_: None)
     for step in ("_stop_pods", "_writers", "_bring_data", "release", "_close_firewall"):
         monkeypatch.setattr(go_back, step, lambda *_: None)
     record.Record("shop", "shop", "/srv/shop", running=["db", "web"]).save(record.ADOPTED)

@@ -3,7 +3,6 @@
 import json
 import os
 import pwd
-from itertools import repeat
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -13,6 +12,7 @@ from edgek.api.codec import structure_lenient
 from edgek.api.files.documents import Written
 from edgek.api.stored import digests
 from edgek.cli.adopt import cluster, grants, plan, planning
+from edgek.cli.console import Terminal
 from edgek.cli.manifests import compose
 from edgek.client.failure import Failure
 from edgek.procedures.docker import docker, record
@@ -73,7 +73,7 @@ class Site:
 
     def plan(self, text, without=()):
         (self.folder / "compose.yaml").write_text(text)
-        return planning.make(self.containers, "shop", "shop", without, {})
+        return planning.make(self.containers, "shop", "shop", without, {}, (), Terminal())
 
 
 @pytest.fixture
@@ -82,7 +82,6 @@ def site(tmp_path, monkeypatch):
     site.folder.mkdir()
     monkeypatch.setattr(docker, "inspect", site.inspect)
     monkeypatch.setattr(cluster, "every", lambda *_: {})
-    monkeypatch.setattr(cluster, "changes", lambda *_: repeat(None))
     monkeypatch.setattr(cluster, "host", lambda _: Host())
     monkeypatch.setattr(cluster, "images", lambda: site.known)
     monkeypatch.setattr(cluster, "apply", lambda *_, **__: {"lacks": []})

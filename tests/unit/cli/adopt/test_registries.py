@@ -8,7 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from edgek.cli.adopt import cluster, console, registries
+from edgek.cli.adopt import cluster, registries
 from edgek.cli.adopt.images import Image
 from edgek.host.install import system
 from edgek.procedures.docker import docker
@@ -29,8 +29,8 @@ def host(tmp_path, monkeypatch):
     account = {"default": {"imagePullSecrets": [{"name": "older"}]}}
     (tmp_path / ".docker").mkdir()
     host.log_in = lambda **config: (tmp_path / ".docker/config.json").write_text(json.dumps(config))
-    host.carry = lambda images, asks=False: registries.carry_over(
-        images, "shop", host.said.append, asks=asks
+    host.carry = lambda images, agrees=lambda _: True: registries.carry_over(
+        images, "shop", host.said.append, agrees
     )
     done = SimpleNamespace(returncode=0)
     for name in ("SUDO_UID", "DOCKER_CONFIG"):
@@ -58,10 +58,9 @@ def test_only_the_logins_for_pulled_images_are_copied_and_none_is_shown(host):
     assert not any(entry["auth"] in shown + "".join(host.said) for entry in AUTHS.values())
 
 
-def test_a_login_that_is_declined_or_lost_is_not_copied(host, monkeypatch):
+def test_a_login_that_is_declined_or_lost_is_not_copied(host):
     host.log_in(auths=AUTHS, credHelpers={"ghcr.io": "not-installed"})
-    monkeypatch.setattr(console, "is_confirmed", lambda question: "ghcr.io" in question)
-    host.carry(pulled("nginx", "ghcr.io/me/app"), asks=True)
+    host.carry(pulled("nginx", "ghcr.io/me/app"), lambda question: "ghcr.io" in question)
     assert not host.applied
     assert "is not copied" in host.said[0]
 

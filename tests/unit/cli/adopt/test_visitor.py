@@ -10,6 +10,7 @@ import pytest
 
 from edgek.cli.adopt.checks import routes, visitor
 from edgek.cli.adopt.checks.visitor import NONE, OPEN, SILENT, Check, Route, Visitor
+from edgek.cli.console import Terminal
 from edgek.client.failure import Failure
 from tests.unit.cli.adopt.test_plan import FIXTURE, site  # noqa: F401
 
@@ -120,21 +121,21 @@ def test_the_downtime_lasts_until_the_route_answers_as_before(proxy):
     with watching.visiting():
         proxy.sites["blog.test"] = 502
         with pytest.raises(Failure, match=r"blog.test:\d+ answers 502, and answered 200 before"):
-            watching.await_answers(0.01)
+            watching.await_answers(0.01, Terminal())
         time.sleep(0.2)
         proxy.sites["blog.test"] = 302
-        assert watching.await_answers(0) == []
+        assert watching.await_answers(0, Terminal()) == []
     assert float(watching.report(0).splitlines()[0].split()[-2]) >= 0.2
 
 
 def test_a_route_to_what_stays_behind_may_be_lost_but_not_forbidden(proxy):
     watching = Visitor([Check(proxy.route("dead.test"), 200, may_be_lost=True)], saw_start=True)
     with watching.visiting():
-        (warning,) = watching.await_answers(0)
+        (warning,) = watching.await_answers(0, Terminal())
         assert "answers 502" in warning
         proxy.sites["dead.test"] = 403
         with pytest.raises(Failure, match="answers 403"):
-            watching.await_answers(0)
+            watching.await_answers(0, Terminal())
 
 
 def test_stored_answers_are_read_whole(tmp_path):
