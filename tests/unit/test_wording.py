@@ -30,7 +30,7 @@ FOREIGN = {
     "controllers.certificates.signing": 5,
     "cli.adopt.images": 1,
     "cli.adopt.traefik.configuration": 1,
-    "cli.backup.age": 1,
+    "procedures.backups.age": 1,
     "cli.root": 1,
     "agent.configload": 1,
     "agent.doctor.fencer": 1,

@@ -1,0 +1,1 @@
+"""Backup files and restic repositories: writing, reading and restoring them."""
