@@ -9,9 +9,9 @@ from typing import Any
 import click
 
 from edgek.cli.console import Terminal
-from edgek.cli.manifests.read_options import ReadOptions
-from edgek.cli.manifests.reader import Reader
 from edgek.cli.options import F, trust_option
+from edgek.procedures.manifests.read_options import ReadOptions
+from edgek.procedures.manifests.reader import Reader
 
 _TAKEN = frozenset(ReadOptions._fields) - {"dry_run"}
 

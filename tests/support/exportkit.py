@@ -5,7 +5,7 @@ from pathlib import Path
 import trio
 import yaml
 
-from edgek.cli.manifests.files import stated
+from edgek.procedures.manifests.files import stated
 from tests.integration.cli.test_verbs import COMMAND, Edgek
 from tests.support.quotakit import obj
 from tests.support.readers import reader_of

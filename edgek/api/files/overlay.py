@@ -14,7 +14,7 @@
 Paths are checked against the typed classes. [app] selects a list entry by name or index, or a key
 of a map. Setting a missing entry adds it. A value keeps its position in the text, so an error in
 the result points into the base or the overlay, wherever the value was written.
-`cli/manifests/files.py` reads the folders.
+`procedures/manifests/files.py` reads the folders.
 """
 
 from __future__ import annotations

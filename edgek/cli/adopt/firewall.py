@@ -20,7 +20,6 @@ from edgek.cli.adopt.traefik import replacement
 from edgek.cli.grants import docker as docker_grant
 from edgek.cli.grants import lock
 from edgek.cli.grants import ufw as ufw_grant
-from edgek.cli.manifests.compose import local_node
 from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.config import Config
@@ -34,6 +33,7 @@ from edgek.network.nftables.expressions import IPV6
 from edgek.network.nftables.nfnl import Netfilter
 from edgek.network.nftables.verdicts import TCP, UDP, Packet
 from edgek.procedures.docker.docker import Container
+from edgek.procedures.manifests.compose import local_node
 
 _PROTOCOLS = {"tcp": TCP, "udp": UDP}
 _WORLD_IPV6, _HOST_IPV6 = "2001:db8:1::1", "2001:db8::1"

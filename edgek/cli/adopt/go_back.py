@@ -29,8 +29,6 @@ from edgek.api.stored.update_record import as_run
 from edgek.api.workload import Workload
 from edgek.cli.adopt import cluster, links, messages
 from edgek.cli.adopt.messages import Say
-from edgek.cli.manifests import projects
-from edgek.cli.manifests.compose import local_node
 from edgek.cli.volumes import archives, move
 from edgek.cli.volumes.places import BASE, Place
 from edgek.client import kinds
@@ -43,6 +41,8 @@ from edgek.host.runtime import image_names
 from edgek.procedures.docker import docker
 from edgek.procedures.docker.docker import Container
 from edgek.procedures.docker.record import ADOPTING, GOING_BACK, IN_DOCKER, STARTING_DOCKER, Record
+from edgek.procedures.manifests import projects
+from edgek.procedures.manifests.compose import local_node
 from edgek.projects.compose.draft import SERVICE, dns_name
 from edgek.projects.compose.host import Held
 from edgek.storage import archive, programs

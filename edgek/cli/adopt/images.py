@@ -23,7 +23,6 @@ from edgek.api.document import Doc
 from edgek.cli.adopt import cluster, messages
 from edgek.cli.compose.images.pull import PATH as UPDATES
 from edgek.cli.host.image import CHUNK_BYTES, PATH
-from edgek.cli.manifests.compose import local_node
 from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.client.http import Client
@@ -34,6 +33,7 @@ from edgek.images.architectures import OWN, normalised
 from edgek.procedures.docker import docker
 from edgek.procedures.docker.docker import Container
 from edgek.procedures.docker.record import Record
+from edgek.procedures.manifests.compose import local_node
 from edgek.projects.compose.project import Project
 
 _SOURCE = "containerd.io/distribution.source."  # followed by a registry's host, without its port

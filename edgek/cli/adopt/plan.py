@@ -13,13 +13,13 @@ from edgek.api.document import Doc
 from edgek.api.stored.digests import FIRST
 from edgek.cli.adopt import cluster, images, messages, source
 from edgek.cli.adopt.images import Image
-from edgek.cli.manifests.compose import local_node
 from edgek.cli.output import formats as output
 from edgek.client.failure import Failure
 from edgek.errors import FieldError, Invalid
 from edgek.host.runtime.image_names import BY_DIGEST
 from edgek.procedures.docker.docker import Container
 from edgek.procedures.docker.record import Record
+from edgek.procedures.manifests.compose import local_node
 from edgek.projects.compose.draft import Site, dns_name
 from edgek.projects.compose.host import Host, Ungranted
 from edgek.projects.compose.translate import translate

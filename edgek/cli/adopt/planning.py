@@ -18,12 +18,12 @@ from edgek.cli.adopt import (
 )
 from edgek.cli.adopt.plan import ProjectPlan, as_failure
 from edgek.cli.adopt.traefik import replacement
-from edgek.cli.manifests.compose import local_node
 from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.errors import Invalid
 from edgek.procedures.docker.docker import Container
 from edgek.procedures.docker.record import IN_DOCKER, Record
+from edgek.procedures.manifests.compose import local_node
 from edgek.projects.compose.draft import dns_name
 
 

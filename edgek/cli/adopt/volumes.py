@@ -14,7 +14,6 @@ from edgek.api.document import Doc
 from edgek.api.kinds.persistentvolumeclaim import FOLDER
 from edgek.cli.adopt import cluster
 from edgek.cli.adopt.plan import ProjectPlan, Volume
-from edgek.cli.manifests.compose import local_node
 from edgek.cli.volumes import snapshots
 from edgek.cli.volumes.places import Place
 from edgek.client import file_sessions
@@ -22,6 +21,7 @@ from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.procedures.docker import docker
+from edgek.procedures.manifests.compose import local_node
 from edgek.projects.compose.draft import dns_name
 from edgek.storage import archive
 from edgek.storage.archive import Copied

@@ -9,10 +9,10 @@ import click
 
 from edgek.api.document import Doc
 from edgek.cli import complete, options
-from edgek.cli.client.selection import chosen
 from edgek.cli.objects.updating import update_all
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.procedures.manifests.selection import chosen
 
 _EFFECTS = ("NoSchedule", "PreferNoSchedule", "NoExecute")
 _TAINT = re.compile(

@@ -15,8 +15,8 @@ from edgek.procedures.manifests import locating
 from edgek.projects.compose.names import dns_name, project_name
 
 if TYPE_CHECKING:
-    from edgek.cli.manifests.one_project import Choice
-    from edgek.cli.manifests.reader import Reader
+    from edgek.procedures.manifests.one_project import Choice
+    from edgek.procedures.manifests.reader import Reader
     from edgek.projects.compose.project import Project
 
 
@@ -167,7 +167,7 @@ class Context:
 
     def choice(self, services: Sequence[str] = ()) -> Choice:
         """Return what to read. The profiles of `services` are enabled too. Raises Failure."""
-        from edgek.cli.manifests.one_project import Choice
+        from edgek.procedures.manifests.one_project import Choice
 
         self._require_files()
         return Choice(
@@ -183,7 +183,7 @@ class Context:
 
     def load(self, services: Sequence[str] = ()) -> Project:
         """Return the parsed project. Raises Failure."""
-        from edgek.cli.manifests import one_project
+        from edgek.procedures.manifests import one_project
 
         return one_project.load(self.choice(services))
 

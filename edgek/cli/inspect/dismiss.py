@@ -10,13 +10,13 @@ from typing import Any
 import click
 
 from edgek.cli import complete, options
-from edgek.cli.client.selection import Chosen, chosen
 from edgek.cli.inspect.status import PATH
 from edgek.cli.output import formats as output
 from edgek.client import kinds
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.client.targets import Target
+from edgek.procedures.manifests.selection import Chosen, chosen
 
 DISMISSED, LOSS_PREFIX = "edgek.dev/dismissed-at", "edgek.dev/loss-"
 FOLDER = "edgek.dev/folder"

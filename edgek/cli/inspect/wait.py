@@ -9,13 +9,13 @@ from typing import Any
 import click
 
 from edgek.cli import complete, options, reading
-from edgek.cli.client.selection import Chosen, chosen
-from edgek.cli.manifests.reader import Reader
 from edgek.cli.output import formats as output
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.client.targets import Target
 from edgek.client.watching import Deadline, condition_is, timed_out, until
+from edgek.procedures.manifests.reader import Reader
+from edgek.procedures.manifests.selection import Chosen, chosen
 
 Test = Callable[[dict[str, Any] | None], bool]
 

@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from edgek.cli import options, reading
-from edgek.cli.manifests.reader import Reader
+from edgek.procedures.manifests.reader import Reader
 
 if TYPE_CHECKING:
-    from edgek.cli.manifests.loaded import Loaded
+    from edgek.procedures.manifests.loaded import Loaded
 
 # Validation needs a namespace. This one is removed afterwards, so that `apply -n` still chooses it.
 _NO_NAMESPACE = "no-namespace-stated"
@@ -35,10 +35,10 @@ def convert(reader: Reader, to: str) -> None:
     Comments are lost. So are status, the metadata that the server sets, and fields that edgek
     accepts but ignores.
     """
-    from edgek.cli.manifests import files
-    from edgek.cli.manifests.loaded import placed
     from edgek.cli.manifests.python_source import application
     from edgek.client.failure import printable
+    from edgek.procedures.manifests import files
+    from edgek.procedures.manifests.loaded import placed
     from edgek.util.safe_text import yaml_text
 
     found = files.load(reader, _NO_NAMESPACE)

@@ -33,7 +33,7 @@ def explain(path: str | None, recursive: bool, application: str | None) -> None:
     """Show the documentation of a kind or a field: its type, choices, default and purpose."""
     if application is not None:
         from edgek.cli import reading
-        from edgek.cli.manifests import applications
+        from edgek.procedures.manifests import applications
 
         if path is not None:
             raise click.UsageError("give either a kind or -f, not both")

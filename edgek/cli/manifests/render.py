@@ -7,7 +7,7 @@ import sys
 import click
 
 from edgek.cli import options, reading
-from edgek.cli.manifests.reader import Reader
+from edgek.procedures.manifests.reader import Reader
 
 
 @click.command(
@@ -28,7 +28,7 @@ def render(reader: Reader, namespace: str | None) -> None:
 
     The objects are checked first, and nothing is printed if one is wrong. No defaults are added.
     """
-    from edgek.cli.manifests import files
+    from edgek.procedures.manifests import files
     from edgek.util.safe_text import yaml_text
 
     loaded = files.load(reader, namespace or "default")

@@ -7,11 +7,11 @@ import json
 import click
 
 from edgek.cli import options, reading
-from edgek.cli.client.selection import described
-from edgek.cli.manifests import files
-from edgek.cli.manifests.reader import Reader
 from edgek.cli.output import formats as output
 from edgek.client.http import Client
+from edgek.procedures.manifests import files
+from edgek.procedures.manifests.reader import Reader
+from edgek.procedures.manifests.selection import described
 
 
 @click.command(epilog=options.examples("edgek get cm a -o yaml | sed s/x/y/ | edgek replace -f -"))

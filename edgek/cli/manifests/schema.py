@@ -44,7 +44,7 @@ def schema(kind: str, file: str, application: str | None) -> None:
         raise click.UsageError("give either a kind or -f, not both")
     else:
         from edgek.cli import reading
-        from edgek.cli.manifests import applications
+        from edgek.procedures.manifests import applications
 
         text = json_text(applications.schema(reading.plain_reader("schema"), application))
     if not file:

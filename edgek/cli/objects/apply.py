@@ -7,9 +7,9 @@ import sys
 import click
 
 from edgek.cli import options, reading
-from edgek.cli.manifests.reader import Reader
 from edgek.cli.output import formats as output
 from edgek.client import kinds
+from edgek.procedures.manifests.reader import Reader
 
 
 @click.command(
@@ -66,7 +66,7 @@ def apply(
     if printer is not None:
         output.write(printer(docs, len(docs) == 1))
     if response["leftovers"]:
-        from edgek.cli.objects import pruning
+        from edgek.procedures.manifests import pruning
 
         for line in pruning.prune(client, response["leftovers"], dry_run=dry_run):
             (sys.stderr.write if printer else output.write)(f"{line}{note}\n")

@@ -13,12 +13,12 @@ from contextlib import redirect_stderr
 from functools import partial
 from typing import Any
 
-from edgek.cli.manifests import files
-from edgek.cli.manifests.loaded import Loaded, placed, wrong
-from edgek.cli.manifests.reader import Reader
 from edgek.client.failure import Failure
 from edgek.client.http import Client, failure_of
+from edgek.procedures.manifests import files
+from edgek.procedures.manifests.loaded import Loaded, placed, wrong
 from edgek.procedures.manifests.prerequisites import lack_lines
+from edgek.procedures.manifests.reader import Reader
 
 PATH = "/apis/edgek.dev/v1/apply"
 
@@ -29,7 +29,7 @@ def ask(client: Client, reader: Reader, namespace: str, **how: bool) -> dict[str
     console, prune = reader.console, reader.options.prune
     loaded = files.stated(reader, namespace)
     if names := reader.namespaces:
-        from edgek.cli.manifests import projects
+        from edgek.procedures.manifests import projects
 
         loaded = projects.without_namespaces(client, loaded)
     request = Request(client, reader, loaded, partial(files.load, reader, namespace))
@@ -39,7 +39,7 @@ def ask(client: Client, reader: Reader, namespace: str, **how: bool) -> dict[str
         hint = "name a file or folder, so that the next apply can be matched with this one"
         raise Failure("--prune cannot tell which objects a stream made before", hint)
     if is_known:
-        from edgek.cli.objects import pruning
+        from edgek.procedures.manifests import pruning
 
         first = request.preview()
         previews, lacks = first["items"], first.get("lacks", [])

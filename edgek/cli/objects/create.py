@@ -11,11 +11,11 @@ import click
 
 from edgek.api.document import Doc
 from edgek.cli import options, reading
-from edgek.cli.manifests.reader import Reader
 from edgek.cli.output import formats as output
 from edgek.client import kinds
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.procedures.manifests.reader import Reader
 
 
 def creation_options(command: Any) -> Any:
@@ -86,7 +86,7 @@ def create(ctx: click.Context, /, reader: Reader, **how: Any) -> None:
         return
     if not reader.files:
         raise Failure("specify what to create", "give a kind (see edgek create --help) or -f FILE")
-    from edgek.cli.manifests import files
+    from edgek.procedures.manifests import files
 
     make([it.doc for it in files.load(reader, how["namespace"], named=False)], **how)
 

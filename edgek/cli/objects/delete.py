@@ -12,8 +12,6 @@ import click
 
 from edgek.api.document import Doc
 from edgek.cli import complete, options, reading
-from edgek.cli.client.selection import Chosen, chosen
-from edgek.cli.manifests.reader import Reader
 from edgek.cli.objects import ending
 from edgek.cli.output import formats as output
 from edgek.client import kinds, pods
@@ -21,6 +19,8 @@ from edgek.client.failure import Failure
 from edgek.client.http import Client, warn
 from edgek.client.targets import Target
 from edgek.client.watching import Deadline, timed_out, until
+from edgek.procedures.manifests.reader import Reader
+from edgek.procedures.manifests.selection import Chosen, chosen
 from edgek.projects.membership import SERVICE, USED_BY_PODS, compose_project
 
 _CASCADE = {"background": "Background", "foreground": "Foreground", "orphan": "Orphan"}

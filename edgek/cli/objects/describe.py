@@ -7,10 +7,10 @@ from urllib.parse import quote
 import click
 
 from edgek.cli import complete, options, reading
-from edgek.cli.client.selection import chosen
-from edgek.cli.manifests.reader import Reader
 from edgek.cli.output import formats as output
 from edgek.client.http import Client
+from edgek.procedures.manifests.reader import Reader
+from edgek.procedures.manifests.selection import chosen
 
 
 @click.command(

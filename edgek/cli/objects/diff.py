@@ -11,12 +11,12 @@ from typing import Any
 import click
 
 from edgek.cli import options, reading
-from edgek.cli.manifests.reader import Reader
 from edgek.cli.output import formats as output
 from edgek.cli.terminal import Verbatim, escape
 from edgek.client import kinds
 from edgek.client.failure import Failure, from_os_error
 from edgek.client.kinds import LAST_APPLIED
+from edgek.procedures.manifests.reader import Reader
 
 EXIT_ERROR = 2
 _SYSTEM = ("uid", "resourceVersion", "generation", "creationTimestamp", "managedFields")

@@ -10,13 +10,13 @@ from urllib.parse import urlencode
 import click
 
 from edgek.cli import complete, options, reading
-from edgek.cli.manifests.reader import Reader
 from edgek.cli.output import formats as output
 from edgek.cli.output.documents import Printer
 from edgek.client import targets
 from edgek.client.failure import Failure
 from edgek.client.http import Answer, Client
 from edgek.client.targets import Target
+from edgek.procedures.manifests.reader import Reader
 
 TABLE = "text/plain;as=Table"
 STREAMS_MAX = 20  # The agent accepts 256 connections from all clients together.
@@ -112,7 +112,7 @@ def get(args: tuple[str, ...], reader: Reader, watch: bool, **fields: Any) -> No
         return
     wanted = targets.parse(args) if args else []
     if reader.files:
-        from edgek.cli.client.selection import described
+        from edgek.procedures.manifests.selection import described
 
         wanted += reversed(described(reader, query.namespace))
     shown = {"headers": query.headers, "managed_fields": fields["show_managed_fields"]}

@@ -9,12 +9,12 @@ from typing import Any
 import click
 
 from edgek.cli import complete, options, reading
-from edgek.cli.client.selection import chosen
-from edgek.cli.manifests.reader import Reader
 from edgek.cli.output import formats as output
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.client.targets import Target
+from edgek.procedures.manifests.reader import Reader
+from edgek.procedures.manifests.selection import chosen
 
 TYPES = {
     "strategic": "application/strategic-merge-patch+json",

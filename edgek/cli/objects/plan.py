@@ -10,11 +10,11 @@ from typing import Any
 import click
 
 from edgek.cli import options, reading
-from edgek.cli.manifests.reader import Reader
 from edgek.cli.objects import diff
 from edgek.cli.output import formats as output
 from edgek.client import kinds
 from edgek.procedures.manifests.prerequisites import lack_lines
+from edgek.procedures.manifests.reader import Reader
 from edgek.util.humanize import counted
 
 EVICTED_MAX = 5  # pods named one by one

@@ -16,8 +16,6 @@ import click
 from edgek.api import revisions
 from edgek.api.document import Doc
 from edgek.cli import complete, options, reading
-from edgek.cli.client.selection import chosen
-from edgek.cli.manifests.reader import Reader
 from edgek.cli.objects.rollout_progress import (
     READERS,
     ROLLED_BACK,
@@ -31,6 +29,8 @@ from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.client.targets import Target
 from edgek.client.watching import Deadline, timed_out, until
+from edgek.procedures.manifests.reader import Reader
+from edgek.procedures.manifests.selection import chosen
 
 RESTARTED = "kubectl.kubernetes.io/restartedAt"  # the same key, so that either tool's restart shows
 # As in `api/kinds/autoscaler.py`, whose import would slow the command down.

@@ -14,14 +14,14 @@ import click
 
 from edgek.api.document import Doc
 from edgek.cli import complete, options, reading
-from edgek.cli.client.selection import chosen
-from edgek.cli.manifests.reader import Reader
 from edgek.cli.objects.label import split
 from edgek.cli.objects.updating import update_all
 from edgek.cli.output import formats as output
 from edgek.client import pods, targets
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.procedures.manifests.reader import Reader
+from edgek.procedures.manifests.selection import chosen
 
 _GROUPS = ("initContainers", "containers")
 

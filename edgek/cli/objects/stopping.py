@@ -15,8 +15,6 @@ import click
 
 from edgek.api.document import Doc, Document
 from edgek.cli import complete, options, reading
-from edgek.cli.client.selection import chosen
-from edgek.cli.manifests.reader import Reader
 from edgek.cli.objects import ending
 from edgek.cli.output import formats as output
 from edgek.client import kinds, pods
@@ -24,6 +22,8 @@ from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.client.targets import Target
 from edgek.client.watching import Deadline
+from edgek.procedures.manifests.reader import Reader
+from edgek.procedures.manifests.selection import chosen
 from edgek.projects import stopping
 from edgek.projects.membership import compose_project, service_of
 

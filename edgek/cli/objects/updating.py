@@ -9,10 +9,10 @@ import json
 from collections.abc import Callable, Sequence
 
 from edgek.api.document import Doc
-from edgek.cli.client.selection import Chosen
 from edgek.cli.output import formats as output
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.procedures.manifests.selection import Chosen
 
 ATTEMPTS_MAX = 8  # a pod that starts changes several times a second
 PatchOf = Callable[[Doc], Doc]  # An empty patch is not sent.

@@ -19,9 +19,9 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import IO, BinaryIO
 
-from edgek.cli.manifests.trust import granted_folders
 from edgek.client.failure import Failure
 from edgek.host.install.system import USER
+from edgek.procedures.manifests.trust import granted_folders
 from edgek.storage.file_access import LINKS_MAX, UNMAPPED_ID, opened
 from edgek.util import atomic
 

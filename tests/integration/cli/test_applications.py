@@ -10,8 +10,8 @@ import trio
 import yaml
 
 from edgek.api.meta import ObjectKey
-from edgek.cli.manifests import applications
 from edgek.client.failure import Failure
+from edgek.procedures.manifests import applications
 from edgek.sources.applications import process
 from tests.integration.cli.test_verbs import COMMAND, edgek  # noqa: F401
 from tests.integration.server.test_kubectl_api import KUBECTL, Kubectl

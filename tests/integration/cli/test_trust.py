@@ -8,11 +8,11 @@ import trio
 from click.testing import CliRunner
 
 from edgek.api.grant import Grant
-from edgek.cli.manifests import compose
 from edgek.cli.root import edgek as cli
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.host.facts import grant_file
+from edgek.procedures.manifests import compose
 from tests.integration.cli.test_applications import names
 from tests.integration.cli.test_sources import config_map
 from tests.integration.cli.test_verbs import edgek as edgek

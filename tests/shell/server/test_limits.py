@@ -8,10 +8,10 @@ import yaml
 from edgek.api.files.documents import load_one
 from edgek.api.manifest import load
 from edgek.api.meta import ObjectKey
-from edgek.cli.manifests import files as manifests
 from edgek.client.failure import Failure
 from edgek.cluster.store.api import Create
 from edgek.errors import BadRequest, Invalid
+from edgek.procedures.manifests import files as manifests
 from edgek.util import limits as extent
 from tests.support.readers import reader_of
 from tests.support.serverkit import serving

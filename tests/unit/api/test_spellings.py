@@ -4,9 +4,9 @@ import pytest
 
 from edgek.api.files.documents import load_one
 from edgek.api.manifest import load
-from edgek.cli.manifests import files as manifests
-from edgek.cli.manifests.finding import inside
 from edgek.errors import Invalid
+from edgek.procedures.manifests import files as manifests
+from edgek.procedures.manifests.finding import inside
 from tests.support.readers import reader_of
 
 SERVICE = """\

@@ -2,7 +2,7 @@
 
 import pytest
 
-from edgek.cli.manifests.lacking_grants import _is_asked_for
+from edgek.procedures.manifests.lacking_grants import _is_asked_for
 from edgek.projects.compose.needs import asked_grants
 
 POD = {"hostNetwork": True, "volumes": [{"nfs": {"server": "nas", "path": "/films"}}]}

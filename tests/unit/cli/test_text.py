@@ -13,7 +13,6 @@ from edgek.cli.containers.exec import exit_code
 from edgek.cli.host.agent import agent
 from edgek.cli.inspect.conflicts import restoring
 from edgek.cli.inspect.wait import parse as parse_wait
-from edgek.cli.manifests.finding import expand
 from edgek.cli.objects.diff import changes
 from edgek.cli.objects.rollout_progress import progress
 from edgek.cli.output import formats as output
@@ -27,6 +26,7 @@ from edgek.client import kinds, targets
 from edgek.client.durations import seconds
 from edgek.client.failure import Failure
 from edgek.client.watching import condition_is
+from edgek.procedures.manifests.finding import expand
 from edgek.util.selector_text import selector_text
 from tests.support.readers import reader_of
 

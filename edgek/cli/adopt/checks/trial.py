@@ -23,7 +23,6 @@ from edgek.cli.adopt.checks import processes
 from edgek.cli.adopt.checks.processes import User
 from edgek.cli.adopt.plan import ProjectPlan
 from edgek.cli.host.image import PATH as IMAGES
-from edgek.cli.manifests.compose import local_node
 from edgek.client import kinds
 from edgek.client.console import Console
 from edgek.client.failure import Failure
@@ -35,6 +34,7 @@ from edgek.host.mounts.folders import is_personal
 from edgek.host.mounts.table import Table, entries
 from edgek.procedures.docker.docker import Container
 from edgek.procedures.docker.record import TOKEN
+from edgek.procedures.manifests.compose import local_node
 
 NAMESPACE = "edgek-adopt"
 IMAGE = "localhost/edgek-adopt-trial:1"

@@ -22,11 +22,11 @@ from attrs import define
 
 from edgek.cli.adopt import cluster
 from edgek.cli.adopt.checks import routes
-from edgek.cli.manifests.compose import local_node
 from edgek.cli.output import formats as output
 from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.procedures.docker.docker import Container
+from edgek.procedures.manifests.compose import local_node
 from edgek.util import atomic
 
 CONNECT_S = 1.0

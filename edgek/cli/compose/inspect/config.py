@@ -57,7 +57,7 @@ def config(
     The result has the passwords of the env files. To see whether edgek can run the project, use
     `edgek validate -f .`.
     """
-    from edgek.cli.manifests import one_project
+    from edgek.procedures.manifests import one_project
     from edgek.projects.compose.reading import model
 
     project = one_project.load_to_show(context.choice(names), interpolates=not no_interpolate)

@@ -76,8 +76,8 @@ def run(context: Context, /, service: str, **given: Any) -> None:
     """
     from edgek.cli.compose.images import pull
     from edgek.cli.compose.programs import one_off_pod
-    from edgek.cli.manifests import one_project
     from edgek.errors import BadRequest
+    from edgek.procedures.manifests import one_project
     from edgek.projects.compose import one_off
 
     context.is_quiet |= given["quiet"]
@@ -195,7 +195,7 @@ def _mount(project: Project, text: str) -> Mount:
 
 def _node_for(mounts: Sequence[Mount]) -> str:
     """Return this node if a mount has a host path, and otherwise "". Raises Failure."""
-    from edgek.cli.manifests.compose import local_node
+    from edgek.procedures.manifests.compose import local_node
 
     if not any("hostPath" in mount.source for mount in mounts):
         return ""

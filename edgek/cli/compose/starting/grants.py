@@ -37,7 +37,7 @@ def offer(context: Context, docs: Sequence[Doc], *, agreed: bool, required: bool
 
     Return whether any was given, so that the project must be read again. Raises Failure if a grant
     fails, or if grants are not given although they are `required` or the project is new."""
-    from edgek.cli.manifests import compose, lacking_grants
+    from edgek.procedures.manifests import compose, lacking_grants
 
     node = compose.local_node()
     if not node:

@@ -15,13 +15,13 @@ from edgek.cli.compose import flags, progress, services
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.services import Service
 from edgek.cli.compose.stopping import lifecycle, volumes
-from edgek.cli.manifests import one_project, projects
 from edgek.cli.objects import ending
 from edgek.cli.objects.delete import delete_all, warn_of_pull
 from edgek.client import kinds, pods
 from edgek.client.failure import Failure
 from edgek.client.http import warn
 from edgek.client.watching import Deadline
+from edgek.procedures.manifests import one_project, projects
 from edgek.projects.compose.names import dns_name
 from edgek.projects.membership import ONE_OFF, SERVICE, USED_BY_PODS, service_of
 from edgek.projects.stopping import depends_on_any

@@ -6,8 +6,8 @@ import pytest
 
 from edgek.api.meta import ObjectKey
 from edgek.cli.console import Terminal
-from edgek.cli.manifests import projects
 from edgek.cluster.store.api import Delete
+from edgek.procedures.manifests import projects
 from tests.fakes.slow_images import SlowImages
 from tests.shell.sources.filedrop.test_folder import world  # noqa: F401
 from tests.shell.sources.filedrop.test_projects import DEADLINE_S, says

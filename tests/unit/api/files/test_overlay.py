@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from edgek.cli.manifests import files as manifests
 from edgek.client.failure import Failure
+from edgek.procedures.manifests import files as manifests
 from tests.support.readers import reader_of
 
 BASE = """\

@@ -13,10 +13,10 @@ from edgek.api.files.documents import Written
 from edgek.api.stored import digests
 from edgek.cli.adopt import cluster, grants, plan, planning
 from edgek.cli.console import Terminal
-from edgek.cli.manifests import compose
 from edgek.client.failure import Failure
 from edgek.procedures.docker import docker, record
 from edgek.procedures.docker.docker import LABEL, Container
+from edgek.procedures.manifests import compose
 from edgek.projects.compose.host import Host
 
 FIXTURE = Path(__file__).parents[4] / "fixtures" / "adopted"

@@ -9,8 +9,8 @@ from edgek.cli.compose.context import Context
 from edgek.cli.compose.inspect import listing
 from edgek.cli.compose.programs import run
 from edgek.cli.compose.stopping import lifecycle
-from edgek.cli.manifests import compose, lacking_grants
 from edgek.client.failure import Failure
+from edgek.procedures.manifests import compose, lacking_grants
 from edgek.projects.compose.one_off import Mount
 from edgek.projects.membership import ONE_OFF, SERVICE
 

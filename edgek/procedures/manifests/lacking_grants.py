@@ -9,9 +9,9 @@ from collections.abc import Sequence
 from contextlib import redirect_stderr
 
 from edgek.api.document import Doc
-from edgek.cli.manifests.reader import Reader
 from edgek.client.http import Client
 from edgek.procedures.manifests import survey
+from edgek.procedures.manifests.reader import Reader
 from edgek.projects.compose import needs
 
 _APPLY = "/apis/edgek.dev/v1/apply"

@@ -7,8 +7,8 @@ import re
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from edgek.cli.manifests.reader import Reader
 from edgek.client.failure import Failure
+from edgek.procedures.manifests.reader import Reader
 
 if TYPE_CHECKING:
     from edgek.errors import FieldError

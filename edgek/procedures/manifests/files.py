@@ -12,8 +12,10 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from edgek.cli.manifests.building import built, read_folder
-from edgek.cli.manifests.finding import (
+from edgek.client import kinds
+from edgek.client.failure import Failure
+from edgek.procedures.manifests.building import built, read_folder
+from edgek.procedures.manifests.finding import (
     COMPOSE,
     KUSTOMIZATION,
     OVERLAY,
@@ -21,10 +23,8 @@ from edgek.cli.manifests.finding import (
     form_of,
     is_application,
 )
-from edgek.cli.manifests.loaded import Loaded, wrong
-from edgek.cli.manifests.reader import Reader, shown
-from edgek.client import kinds
-from edgek.client.failure import Failure
+from edgek.procedures.manifests.loaded import Loaded, wrong
+from edgek.procedures.manifests.reader import Reader, shown
 
 if TYPE_CHECKING:
     from edgek.errors import FieldError
@@ -52,7 +52,7 @@ def stated(reader: Reader, namespace: str, *, versioned: bool = False) -> list[L
             elif file != "-" and Path(file).is_dir():
                 parsed, name = read_folder(reader, Path(file), warnings), f"{file}/{OVERLAY}"
             elif is_application(file):
-                from edgek.cli.manifests import applications
+                from edgek.procedures.manifests import applications
 
                 parsed, name = applications.run(reader, file).objects, file
             else:
@@ -125,7 +125,7 @@ def load_one(
 
 
 def _load_application(reader: Reader, file: str, namespace: str, *, named: bool) -> list[Loaded]:
-    from edgek.cli.manifests import applications
+    from edgek.procedures.manifests import applications
 
     run = applications.run(reader, file, namespace=namespace)
     if run.checked is not None:

@@ -10,14 +10,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from edgek.api.files.documents import FILE_BYTES_MAX, Written
-from edgek.cli.manifests.cached_tree import CachedTree
-from edgek.cli.manifests.read_options import ReadOptions
-from edgek.cli.manifests.reader import Reader
 from edgek.client import destination
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.client.reading import open_if_fed
 from edgek.errors import FieldError, Invalid
+from edgek.procedures.manifests.cached_tree import CachedTree
+from edgek.procedures.manifests.read_options import ReadOptions
+from edgek.procedures.manifests.reader import Reader
 from edgek.projects.compose.names import files_in
 from edgek.sources import find, objects
 

@@ -13,10 +13,10 @@ import attrs
 
 from edgek.api.files.documents import Written
 from edgek.api.machinery.places import FileSpot, Place
-from edgek.cli.manifests.loaded import Rendered
-from edgek.cli.manifests.reader import Reader
 from edgek.client.failure import Failure
 from edgek.errors import FieldError, Invalid
+from edgek.procedures.manifests.loaded import Rendered
+from edgek.procedures.manifests.reader import Reader
 from edgek.sources.applications import process
 from edgek.util import input_files
 

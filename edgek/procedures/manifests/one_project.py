@@ -10,11 +10,11 @@ from contextlib import contextmanager
 from typing import NamedTuple
 
 from edgek.api.files.documents import Written
-from edgek.cli.manifests import compose
-from edgek.cli.manifests.loaded import Loaded
-from edgek.cli.manifests.reader import Reader
 from edgek.client.failure import Failure
 from edgek.errors import FieldError, Invalid
+from edgek.procedures.manifests import compose
+from edgek.procedures.manifests.loaded import Loaded
+from edgek.procedures.manifests.reader import Reader
 from edgek.projects.compose.names import Purpose
 from edgek.projects.compose.project import Project
 from edgek.projects.compose.reading import keys, selection

@@ -20,11 +20,11 @@ from urllib.parse import urlencode
 
 from edgek.api.document import Doc
 from edgek.api.pruning import CLAIM, Cluster, why_kept
-from edgek.cli.manifests.loaded import Loaded
 from edgek.client import kinds
 from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.procedures.manifests.loaded import Loaded
 
 PREFIX = "app.edgek.dev/"
 Key = tuple[str, str, str]  # kind, namespace and name

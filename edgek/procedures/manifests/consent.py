@@ -7,11 +7,11 @@ import os
 from collections.abc import Callable, Iterable, Sequence
 
 from edgek.api.document import Doc
-from edgek.cli.manifests.read_options import ReadOptions
 from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.procedures.manifests import exposure
 from edgek.procedures.manifests.exposure import Cluster, Record
+from edgek.procedures.manifests.read_options import ReadOptions
 from edgek.projects.compose import needs
 from edgek.projects.compose.draft import dns_name
 from edgek.projects.compose.needs import Need

@@ -15,10 +15,10 @@ from edgek.client.failure import Failure
 from edgek.projects.compose.names import files_in
 
 if TYPE_CHECKING:
-    from edgek.cli.manifests.consent import Consent
-    from edgek.cli.manifests.read_options import ReadOptions
     from edgek.client.console import Console
+    from edgek.procedures.manifests.consent import Consent
     from edgek.procedures.manifests.exposure import Cluster
+    from edgek.procedures.manifests.read_options import ReadOptions
 
 GRANTS_FILE = "/var/lib/edgek-install/grants.json"  # as the default of `Config.grants_file`
 
@@ -91,7 +91,7 @@ class Trust:
             return None
 
     def _new(self, folder: str) -> Consent:
-        from edgek.cli.manifests.consent import Consent
+        from edgek.procedures.manifests.consent import Consent
 
         options = self._options._replace(verb=self.verb)
         is_open = _is_open(folder)

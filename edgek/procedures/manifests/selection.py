@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from urllib.parse import urlencode
 
-from edgek.cli.manifests.reader import Reader
 from edgek.client import kinds, targets
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.client.targets import Target
+from edgek.procedures.manifests.reader import Reader
 
 Chosen = tuple[Target, str]  # an object and its namespace, "" for what has none
 
@@ -46,7 +46,7 @@ def described(reader: Reader, namespace: str, deleter: Client | None = None) -> 
     their kinds and names have to be valid. With `deleter`, a Compose project is what it has in
     the cluster, without its data."""
     from edgek.api.pruning import is_project_data
-    from edgek.cli.manifests import files
+    from edgek.procedures.manifests import files
 
     found = []
     for it in files.stated(reader, namespace):
@@ -62,7 +62,7 @@ def described(reader: Reader, namespace: str, deleter: Client | None = None) -> 
         elif not it.project:  # It was rendered, or is in the base of an overlay.
             reader.console.note(f"{kind.resource}/{name} is kept: it has a Compose project's data")
     if deleter and reader.namespaces:
-        from edgek.cli.manifests import projects
+        from edgek.procedures.manifests import projects
 
         reader.trust.remember()  # The workloads will no longer tell what the project had.
         return found[::-1] + projects.to_delete(deleter, reader.console, reader.namespaces)

@@ -14,12 +14,12 @@ from typing import TYPE_CHECKING
 from edgek.client.failure import Failure
 
 if TYPE_CHECKING:
-    from edgek.cli.manifests.cached_tree import CachedTree
-    from edgek.cli.manifests.loaded import Rendered
-    from edgek.cli.manifests.read_options import ReadOptions
-    from edgek.cli.manifests.trust import Trust
     from edgek.client.console import Console
     from edgek.errors import FieldError
+    from edgek.procedures.manifests.cached_tree import CachedTree
+    from edgek.procedures.manifests.loaded import Rendered
+    from edgek.procedures.manifests.read_options import ReadOptions
+    from edgek.procedures.manifests.trust import Trust
     from edgek.projects.compose.host import Host, Ungranted
 
 
@@ -44,7 +44,7 @@ class Reader:
 
     @cached_property
     def trust(self) -> Trust:
-        from edgek.cli.manifests.trust import Trust
+        from edgek.procedures.manifests.trust import Trust
 
         return Trust(self.options, self.console)
 

@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from edgek.api.document import Doc
-from edgek.cli.manifests.compose import local_node
-from edgek.cli.manifests.loaded import Loaded
-from edgek.cli.objects.pruning import Leftover, key_of, listed
 from edgek.client import kinds, pods
 from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.client.targets import Target
 from edgek.controllers.admission.reserved import RECORDS_NAMESPACE
+from edgek.procedures.manifests.compose import local_node
+from edgek.procedures.manifests.loaded import Loaded
+from edgek.procedures.manifests.pruning import Leftover, key_of, listed
 from edgek.projects import stopping
 from edgek.projects.compose import changes
 from edgek.projects.compose.draft import PROJECT, SERVICE

@@ -10,9 +10,9 @@ import os
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
 
-from edgek.cli.manifests.finding import COMPOSE, OVERLAY, form_of, inside, is_application
-from edgek.cli.manifests.reader import Reader
 from edgek.client.failure import Failure
+from edgek.procedures.manifests.finding import COMPOSE, OVERLAY, form_of, inside, is_application
+from edgek.procedures.manifests.reader import Reader
 from edgek.util import input_files
 
 if TYPE_CHECKING:
@@ -26,7 +26,7 @@ DEPTH_MAX = 8  # of overlays whose base is an overlay
 
 def built(reader: Reader, file: str, form: str, warnings: list[FieldError] | None) -> list[Written]:
     """The objects of a kustomization or a Compose project. Raises Invalid or Failure."""
-    from edgek.cli.manifests import compose
+    from edgek.procedures.manifests import compose
 
     warnings = [] if warnings is None else warnings
     if form == COMPOSE:
@@ -118,7 +118,7 @@ def _base(
         raise Failure(f"{folder / OVERLAY}: base: {base} is a URL", "a base must be a local folder")
     path = Path(os.path.normpath(folder / base))
     if is_application(str(path)):
-        from edgek.cli.manifests import applications
+        from edgek.procedures.manifests import applications
 
         named = [str(folder / name) for name in parsed.values_files]
         values = [(file, _read_found(reader, file)) for file in named]
