@@ -11,12 +11,12 @@ import click
 
 from edgek.api.document import Doc
 from edgek.cli import options
-from edgek.cli.client import point_question
 from edgek.cli.output import formats as output
 from edgek.cli.output import reports as cluster
 from edgek.client import kinds, left_out
 from edgek.client.failure import Failure, printable
 from edgek.client.http import Client
+from edgek.procedures import point_question
 
 POLICY = "unprotected"  # the WorkloadPolicy that --waive writes
 

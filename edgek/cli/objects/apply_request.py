@@ -54,7 +54,7 @@ def ask(client: Client, reader: Reader, namespace: str, **how: bool) -> dict[str
         leftovers += [it for it in more if it.key not in known]
     leftovers = pruning.judged(client, leftovers, previews) if leftovers else []
     if names and first.get("nextPoints"):
-        from edgek.cli.client import point_question
+        from edgek.procedures import point_question
 
         point_question.before_apply(client, first["nextPoints"], dry_run=bool(how.get("dryRun")))
     response = request.send(**how)

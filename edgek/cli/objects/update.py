@@ -10,7 +10,6 @@ from click.core import ParameterSource
 
 from edgek.api.document import Doc
 from edgek.cli import complete, options
-from edgek.cli.client import point_question
 from edgek.cli.objects.probation_wait import ProbationWait
 from edgek.cli.objects.rollout import undo_open
 from edgek.cli.output import formats as output
@@ -19,6 +18,7 @@ from edgek.client import targets
 from edgek.client.failure import Failure, printable
 from edgek.client.http import Client
 from edgek.client.watching import Deadline, timed_out
+from edgek.procedures import point_question
 
 _HEAD = ("NAMESPACE", "WORKLOAD", "IMAGE", "RUNNING", "OFFERED", "AGE", "SIZE", "STATE")
 _COLUMNS = ("image", "running", "offered", "age", "size")

@@ -8,7 +8,6 @@ import click
 
 from edgek.api.document import Doc
 from edgek.cli import options
-from edgek.cli.client import point_question
 from edgek.cli.inspect.dismiss import accept_losses, lost_spans
 from edgek.cli.output import reports as cluster
 from edgek.cli.projects import agent, common, naming
@@ -16,6 +15,7 @@ from edgek.client import kinds
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.client.watching import Deadline
+from edgek.procedures import point_question
 from edgek.util.humanize import binary_size
 
 INBOX = "edgek.dev/inbox"

@@ -11,13 +11,13 @@ import click
 from edgek.api.document import Doc
 from edgek.cli import options
 from edgek.cli.output import reports as cluster
-from edgek.cli.projects import agent, choice, common, naming
-from edgek.cli.projects.choice import Wishes
+from edgek.cli.projects import agent, common, naming
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.client.watching import Deadline
 from edgek.procedures import local_time
-from edgek.procedures.restore import missing_images, own_files
+from edgek.procedures.restore import choice, missing_images, own_files
+from edgek.procedures.restore.choice import Wishes
 from edgek.util.humanize import binary_size
 
 DIFFERENCES_MAX = 12  # lines in the text
@@ -98,10 +98,10 @@ def restore(
         return
     point = choice.point(client, project, names[0] if names else "", at, form)
     if path is not None:
-        from edgek.cli.projects import restore_file
+        from edgek.procedures.restore import one_file
 
-        asked = restore_file.Asked(path, to, yes=yes, dry_run=dry_run, form=form)
-        restore_file.run(client, project, point, asked)
+        asked = one_file.Asked(path, to, yes=yes, dry_run=dry_run, form=form)
+        one_file.run(client, project, point, asked)
         return
     wishes = Wishes(to or "", force, yes, dry_run, timeout_s, form)
     discard = "true" if discard_present else ""
@@ -109,7 +109,7 @@ def restore(
         client, "POST", project, "restore", dryRun="All", point=point, discard=discard
     )
     if "lostNodes" in plan or "needsHomeOn" in plan:
-        from edgek.cli.projects import bring_back
+        from edgek.procedures.restore import bring_back
 
         bring_back.run(client, plan, wishes)
         return

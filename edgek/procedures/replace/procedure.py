@@ -21,7 +21,7 @@ from edgek.api.kinds.persistentvolume import LOST, RESTORED_WITHOUT_DATA
 from edgek.cli import options
 from edgek.cli.console import Terminal
 from edgek.cli.output import reports as cluster
-from edgek.cli.projects import bring_back, common, move
+from edgek.cli.projects import common, move
 from edgek.client import kinds
 from edgek.client.failure import Failure, printable
 from edgek.client.http import Client
@@ -35,6 +35,7 @@ from edgek.procedures.replace import backups, planning
 from edgek.procedures.replace import handover as notes
 from edgek.procedures.replace.handover import Handover
 from edgek.procedures.replace.planning import Plan
+from edgek.procedures.restore import bring_back
 
 WAIT_S = 60.0  # for a removed member's objects to go, and for a new one's first report
 POLL_S = 0.3

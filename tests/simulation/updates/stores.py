@@ -8,9 +8,9 @@ from collections.abc import Callable
 
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.volumereplica import VolumeReplica
-from edgek.cli.projects import bring_back
 from edgek.client.failure import Failure
 from edgek.cluster.cache import claims
+from edgek.procedures.restore import bring_back
 from tests.simulation.cluster_agent import Machine
 from tests.simulation.cluster_stateful_trials import SEEN_S, expect
 from tests.simulation.cluster_world import small_limits

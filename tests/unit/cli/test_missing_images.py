@@ -6,9 +6,9 @@ import shlex
 import pytest
 from click.testing import CliRunner
 
-from edgek.cli.projects import agent, choice, naming, restore
+from edgek.cli.projects import agent, naming, restore
 from edgek.client.failure import Failure
-from edgek.procedures.restore import own_files
+from edgek.procedures.restore import choice, own_files
 
 POINT = {"name": "monday", "takenAt": "2026-06-01T12:00:00Z", "reason": "Manual"}
 OLD, NEW = ({"image": f"app:{number}", "version": "", "digest": ""} for number in (1, 2))

@@ -4,8 +4,8 @@ from datetime import datetime
 
 import pytest
 
-from edgek.cli.projects import choice
 from edgek.client.failure import Failure
+from edgek.procedures.restore import choice
 
 
 def at(hour):

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from edgek.cli.client import point_question
+from edgek.procedures import point_question
 
 
 @pytest.mark.parametrize(("size", "is_told"), [(1 << 20, False), (1 << 30, True)])

@@ -11,10 +11,10 @@ import pytest
 import trio
 
 from edgek.api.codec import structure_lenient
-from edgek.cli.projects import restore_file
-from edgek.cli.projects.restore_file import _pass_tree
 from edgek.client.failure import Failure
 from edgek.errors import BadRequest
+from edgek.procedures.restore import one_file
+from edgek.procedures.restore.one_file import _pass_tree
 from edgek.server.http.messages import Query, Request
 from edgek.server.volumes import point_files as routes
 from edgek.storage.file_access import Records, Refused
@@ -41,7 +41,7 @@ def put_back(point, volume, path):
 
 
 def source_of(path):
-    return restore_file.Source("blog", "p", {"name": "data", "place": "", "time": 0}, path)
+    return one_file.Source("blog", "p", {"name": "data", "place": "", "time": 0}, path)
 
 
 def tree(root, **files):
@@ -72,7 +72,7 @@ def test_a_sparse_file_keeps_its_holes_and_needs_no_room_for_them(tmp_path):
     assert (volume / "image").read_bytes() == (point / "image").read_bytes()
     assert (volume / "image").stat().st_blocks * 512 < 1 << 20
     assert found["size"] == 20 << 20
-    restore_file._require_room(found, 1 << 20)
+    one_file._require_room(found, 1 << 20)
 
 
 def test_a_folder_keeps_later_files_and_what_it_replaces(tmp_path):
@@ -107,13 +107,13 @@ def test_a_part_of_a_stopped_database_is_refused(tmp_path, path):
 
 def test_a_database_does_not_leave_the_point_without_its_journal(tmp_path, monkeypatch, capsys):
     point = tree(tmp_path / "point", **{"db": "old", "db-wal": "rows", "db-journal": ""})
-    monkeypatch.setattr(restore_file, "session_at", lambda _: nullcontext(run("read", point, "db")))
+    monkeypatch.setattr(one_file, "session_at", lambda _: nullcontext(run("read", point, "db")))
     client = SimpleNamespace(get=lambda _: run("has", point, "db").receive())
-    asked = restore_file.Asked("db", None, yes=False, dry_run=True, form="text")
+    asked = one_file.Asked("db", None, yes=False, dry_run=True, form="text")
     with pytest.raises(Failure, match=r"nothing was changed.*db-wal"):
-        restore_file._data(client, source_of("db"), TAKEN_AT, asked)
+        one_file._data(client, source_of("db"), TAKEN_AT, asked)
     asked = asked._replace(to=str(tmp_path / "new"), dry_run=False)
-    restore_file._data(client, source_of("db"), TAKEN_AT, asked)
+    one_file._data(client, source_of("db"), TAKEN_AT, asked)
     assert "db-wal" in capsys.readouterr().out
     assert (tmp_path / "new/db").read_text() == "old"
     (point / "db-wal").write_text("")
@@ -129,9 +129,9 @@ def test_a_folder_that_is_partly_back_names_what_it_has_replaced(tmp_path, monke
     _pass_tree(reading, Records(io.BytesIO(), sent))
     until_b = sent.getvalue().partition(b'"b"')[0]
     sessions = [run("put", volume, ".", until_b), run("read", point, ".")]
-    monkeypatch.setattr(restore_file, "session_at", lambda *_, **__: nullcontext(sessions.pop()))
+    monkeypatch.setattr(one_file, "session_at", lambda *_, **__: nullcontext(sessions.pop()))
     with pytest.raises(Failure, match="only partly back") as failure:
-        restore_file._relay(source_of("."), "", {"size": 6})
+        one_file._relay(source_of("."), "", {"size": 6})
     kept = failure.value.hint.rpartition("data:")[2]
     assert [(volume / name).read_text() for name in ("a", f"{kept}/a")] == ["old", "new"]
 
@@ -153,9 +153,9 @@ def test_a_path_through_a_link_goes_back_to_where_it_led_in_the_point(tmp_path, 
     point = tree(tmp_path / "point", **{"v1/page": "old"})
     (point / "current").symlink_to("v1")
     client = SimpleNamespace(get=lambda _: run("has", point, "current/page").receive())
-    monkeypatch.setattr(restore_file, "_put_back", lambda source, *_: source.path)
-    asked = restore_file.Asked("current/page", None, yes=True, dry_run=False, form="text")
-    assert restore_file._data(client, source_of("current/page"), TAKEN_AT, asked) == "v1/page"
+    monkeypatch.setattr(one_file, "_put_back", lambda source, *_: source.path)
+    asked = one_file.Asked("current/page", None, yes=True, dry_run=False, form="text")
+    assert one_file._data(client, source_of("current/page"), TAKEN_AT, asked) == "v1/page"
 
 
 def test_a_name_that_is_not_utf_8_reaches_the_volume(tmp_path, monkeypatch):

@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, NamedTuple, cast
 
 from edgek.api import records
 from edgek.api.document import Doc
-from edgek.cli.client import point_question
 from edgek.cli.compose import progress, services, waiting
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.images import build, pull
@@ -22,6 +21,7 @@ from edgek.cli.objects.rollout import RESTARTED
 from edgek.client import kinds
 from edgek.client.failure import Failure
 from edgek.client.http import warn
+from edgek.procedures import point_question
 from edgek.procedures.manifests import one_project, projects, pruning
 from edgek.procedures.manifests.loaded import Loaded
 from edgek.procedures.manifests.prerequisites import lack_lines

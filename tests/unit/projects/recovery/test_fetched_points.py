@@ -7,9 +7,10 @@ from pathlib import Path
 import pytest
 
 from edgek.api.codec import structure_lenient
-from edgek.cli.projects import choice, common
+from edgek.cli.projects import common
 from edgek.client.failure import Failure
 from edgek.cluster.cache.index import Index
+from edgek.procedures.restore import choice
 from edgek.projects.project import Project
 from edgek.status.reports import project_reports
 

@@ -9,8 +9,9 @@ from edgek.api.core import Node
 from edgek.api.kinds.restorepoint import RestorePoint
 from edgek.api.stored.group_record import REVERTING, STOPPING
 from edgek.cli.output import causes, status_page
-from edgek.cli.projects import choice, restore
+from edgek.cli.projects import restore
 from edgek.errors import Conflict
+from edgek.procedures.restore import choice
 from edgek.projects.project import Project
 from edgek.projects.updates.attempts import project_attempts
 from edgek.projects.updates.points import restore_plan

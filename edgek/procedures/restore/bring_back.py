@@ -18,7 +18,6 @@ from edgek.cli import options
 from edgek.cli.console import Terminal
 from edgek.cli.output import reports as cluster
 from edgek.cli.projects import agent, common, move
-from edgek.cli.projects.choice import Wishes
 from edgek.client.backups import Access
 from edgek.client.failure import Failure, printable
 from edgek.client.http import Client
@@ -27,6 +26,7 @@ from edgek.procedures import local_time
 from edgek.procedures.backups import restore
 from edgek.procedures.backups.repository import Repository
 from edgek.procedures.homes import home
+from edgek.procedures.restore.choice import Wishes
 
 STALLED_S = 15.0  # The agent may not have taken up the switch or a grant yet.
 _MOUNTING = ("Deployment", "StatefulSet", "DaemonSet", "Job", "CronJob", "PersistentVolumeClaim")
