@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from edgek.cli.backup import kit as kits
 from edgek.host.install import sample
+from edgek.procedures.kit import kits
 from tests.e2e.conftest import hosts
 from tests.support import disks, sftp_servers
 

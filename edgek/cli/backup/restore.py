@@ -84,7 +84,7 @@ def restore(
     namespace's missing objects and volumes are added to a running cluster, and nothing is replaced.
     """
     if kit is not None:
-        from edgek.cli.backup import from_kit
+        from edgek.procedures.kit import restore as from_kit
 
         if (path, passphrase_file, namespace, claim, source["schedule"]) != (None,) * 5:
             raise click.UsageError("--kit restores the whole site, and names the repository")

@@ -10,15 +10,15 @@ import click
 
 from edgek.api.document import Doc
 from edgek.cli import options
-from edgek.cli.backup import kit as kits
-from edgek.cli.backup import site
-from edgek.cli.backup.kit import PASSWORD, Kit
 from edgek.cli.output import formats as output
 from edgek.cli.output import reports as cluster
 from edgek.cli.projects import common
-from edgek.cli.protect import kit_file, progress, report
+from edgek.cli.protect import report
 from edgek.client.failure import Failure, printable
 from edgek.client.watching import Deadline
+from edgek.procedures.kit import kits, site
+from edgek.procedures.kit.kits import PASSWORD, Kit
+from edgek.procedures.protect import kit_file, progress
 
 _DRY_RUN = "Nothing was changed (dry run)."
 
@@ -112,7 +112,7 @@ class _Proof(NamedTuple):
 
 
 def _prove(kit: Path | Kit) -> _Proof:
-    from edgek.cli.protect import proof  # It is slow to import.
+    from edgek.procedures.protect import proof  # It is slow to import.
 
     try:
         return _Proof(True, proof.read_back(kits.read(kit) if isinstance(kit, Path) else kit))
@@ -137,8 +137,8 @@ class _Setup:
         self, address: str | None, kit: str | None, credentials: str | None, *, replicas: bool
     ) -> tuple[Path | None, str]:
         """Check, ask, and make the objects. Return the kit and the name of the BackupSchedule."""
-        from edgek.cli.protect import replicas as replica_plan  # These are slow to import.
-        from edgek.cli.protect.backups import Backups
+        from edgek.procedures.protect import replicas as replica_plan  # These are slow to import.
+        from edgek.procedures.protect.backups import Backups
 
         lines = replica_plan.plan(self._places) if replicas else []
         backups = Backups(address, kit, credentials) if address else None

@@ -11,10 +11,10 @@ from datetime import datetime
 from edgek.api.document import Doc
 from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.api.stored import project_record
-from edgek.cli.backup import site
 from edgek.cli.output import formats as output
 from edgek.cli.output.live import ago
 from edgek.client.failure import Failure
+from edgek.procedures.kit import site
 from edgek.util.humanize import binary_size
 
 _HEAD = ("PROJECT", "DATA", "BACKUP", "REPLICA")

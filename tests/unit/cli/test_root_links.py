@@ -11,7 +11,6 @@ from types import SimpleNamespace
 import click
 import pytest
 
-from edgek.cli.backup import kit
 from edgek.cli.compose.inspect import config
 from edgek.cli.compose.programs import cp as compose_cp
 from edgek.cli.compose.starting import grants
@@ -23,6 +22,7 @@ from edgek.cli.volumes.places import Place
 from edgek.client.failure import Failure
 from edgek.host.facts import grant_file
 from edgek.procedures.backups import age, archive, writing
+from edgek.procedures.kit import kits
 from edgek.storage.file_access import Records, Refused
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="the rule is root's")
@@ -79,7 +79,7 @@ def write(request, site, monkeypatch):
     monkeypatch.setattr(archives.snapshots, "atomicity", lambda _: "")
     monkeypatch.setattr(archive, "verify", lambda *_: SimpleNamespace(missing=(), volumes=()))
     monkeypatch.setattr(age, "encrypting", lambda *_: io.BytesIO())
-    monkeypatch.setattr(kit, "encode", lambda _: b"x")
+    monkeypatch.setattr(kits, "encode", lambda _: b"x")
     return {
         "compose cp": lambda path: copy_out(site.dump, path),
         "volume cp": lambda path: files.download(Place("claim", "a", "b", "dump"), str(path)),
@@ -87,7 +87,7 @@ def write(request, site, monkeypatch):
         "backup": lambda path: writing._create(
             writing.Options(str(path), b""), lambda _: {}, Terminal()
         ),
-        "kit": lambda path: kit.write(path, None),
+        "kit": lambda path: kits.write(path, None),
         "config": lambda path: config._save(str(path), "x"),
         "schema": lambda path: run(schema.schema, "--save", path),
     }[request.param]

@@ -11,14 +11,14 @@ from pathlib import Path
 import pytest
 
 import edgek
-from edgek.cli.backup import kit
 from edgek.client.failure import Failure
+from edgek.procedures.kit import kits
 
 FIXTURE = Path(__file__).parents[3] / "fixtures" / "kit" / "v1.txt"
 TEXT = FIXTURE.read_text()
 # Each reads the text from the file sys.argv[1]. A process of its own can be ended if it hangs.
 READERS = {
-    "kit": "from edgek.cli.backup import kit; kit.encode(kit.read(path))",
+    "kit": "from edgek.procedures.kit import kits as kit; kit.encode(kit.read(path))",
     "kubeconfig": """
 from edgek.client import kubeconfig
 kubeconfig._find({path: kubeconfig._parse(path)}, "context", "lab")""",
@@ -96,7 +96,7 @@ def test_a_kubeconfig_may_use_aliases(tmp_path):
 
 @pytest.mark.timeout(20)
 def test_a_kit_that_is_no_ordinary_file_is_refused(tmp_path, monkeypatch):
-    monkeypatch.setattr(kit, "WRITER_S", 0.01, raising=False)
+    monkeypatch.setattr(kits, "WRITER_S", 0.01, raising=False)
     os.mkfifo(tmp_path / "fifo")
     (tmp_path / "loop").symlink_to("loop")
     (tmp_path / "empty").touch()
@@ -111,14 +111,14 @@ def test_a_kit_that_is_no_ordinary_file_is_refused(tmp_path, monkeypatch):
         "/dev/zero": "no recovery kit",
     }.items():
         with pytest.raises(Failure, match=words):
-            kit.read(tmp_path / name)
+            kits.read(tmp_path / name)
 
 
 def test_a_kit_can_come_through_a_pipe_from_a_password_manager(tmp_path):
     os.mkfifo(path := tmp_path / "fifo")
     writer = threading.Timer(0.1, path.write_text, [TEXT])
     writer.start()
-    assert kit.read(path) == kit.read(FIXTURE)
+    assert kits.read(path) == kits.read(FIXTURE)
     writer.join()
 
 
@@ -137,10 +137,10 @@ def test_a_mutated_kit_is_refused_without_its_password_or_can_be_written_again()
     rng, refusals = random.Random(1), []
     for _ in range(1500):
         try:
-            found = kit.decode(mutated(rng), "kit")
+            found = kits.decode(mutated(rng), "kit")
         except Failure as failure:
             refusals.append(str(failure))
         else:
-            assert kit.decode(kit.encode(found), "kit") == found
+            assert kits.decode(kits.encode(found), "kit") == found
     assert 0 < len(refusals) < 1500
     assert not any("horse" in refusal for refusal in refusals)

@@ -9,9 +9,9 @@ import shlex
 from collections.abc import Sequence
 
 from edgek.api.stored.project_record import NAMESPACE, RESTORING
-from edgek.cli.backup import site
 from edgek.client import kinds
 from edgek.client.failure import printable
+from edgek.procedures.kit import site
 
 
 def mark(node: str, arguments: Sequence[str]) -> None:

@@ -13,11 +13,11 @@ from typing import NamedTuple
 
 from edgek.api.document import Doc
 from edgek.api.kinds.backupschedule import KIT_REPOSITORY
-from edgek.cli.backup.kit import PASSWORD
 from edgek.cli.output import reports as cluster
 from edgek.client import kinds
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.procedures.kit.kits import PASSWORD
 
 SECRETS = "kube-system"
 POLICY = "all"  # the name of the ReplicaPolicy

@@ -7,11 +7,11 @@ from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
 from edgek.api.document import Doc
-from edgek.cli.backup import site
 from edgek.cli.output.live import Live
 from edgek.cli.protect import report
 from edgek.client.failure import INTERRUPTED, Failure
 from edgek.client.watching import Deadline
+from edgek.procedures.kit import site
 from edgek.util.humanize import binary_size
 
 POLL_S = 1.0  # Each look has the agent judge every replica that lacks its copy.

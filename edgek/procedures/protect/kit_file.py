@@ -16,11 +16,10 @@ from pathlib import Path
 import click
 
 from edgek.api.stored import project_record
-from edgek.cli.backup import kit as kits
-from edgek.cli.backup import site
-from edgek.cli.backup.kit import PASSWORD, Kit
 from edgek.client.failure import Failure, printable
 from edgek.procedures.hosts import person
+from edgek.procedures.kit import kits, site
+from edgek.procedures.kit.kits import PASSWORD, Kit
 
 _PREFIX = "edgek-kit-"
 _PENDING = ".pending"

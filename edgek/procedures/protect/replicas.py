@@ -12,13 +12,13 @@ from edgek.api.core import Node
 from edgek.api.document import Doc
 from edgek.api.kinds import replicapolicy
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
-from edgek.cli.backup import site
 from edgek.client import kinds
 from edgek.client.failure import Failure
 from edgek.cluster.cache import claims
 from edgek.cluster.cache.index import Index
 from edgek.controllers.claims import replicas
 from edgek.controllers.claims.space import storage_on
+from edgek.procedures.kit import site
 from edgek.storage.layout.on_disk import SPARE_BYTES
 from edgek.util.humanize import binary_size, counted
 

@@ -3,10 +3,10 @@
 import pytest
 
 from edgek.api.stored import project_record
-from edgek.cli.backup import kit_point
-from edgek.cli.backup.kit import Kit
 from edgek.client.failure import Failure
 from edgek.procedures.backups.archive import Backup
+from edgek.procedures.kit import kit_point
+from edgek.procedures.kit.kits import Kit
 
 KIT = Kit("/repository", "offsite", "ours", {})
 

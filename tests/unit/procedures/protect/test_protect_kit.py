@@ -11,12 +11,12 @@ from types import SimpleNamespace
 import pytest
 from click.testing import CliRunner
 
-from edgek.cli.backup import kit as kits
-from edgek.cli.backup import kit_point, probing, site
-from edgek.cli.protect import command, progress, report
+from edgek.cli.protect import command, report
 from edgek.client.failure import Failure
 from edgek.procedures.backups.repository import Repository
 from edgek.procedures.hosts import person
+from edgek.procedures.kit import kit_point, kits, probing, site
+from edgek.procedures.protect import progress
 from edgek.storage.offsite import states
 
 GOOD, OTHER = "sftp:nas@nas.test:backups", "sftp:nas@nas.test:more"

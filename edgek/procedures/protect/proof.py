@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from edgek.cli.backup import kit_point, probing, site
-from edgek.cli.backup.kit import Kit
 from edgek.cli.console import Terminal
 from edgek.client.backups import Access
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.procedures.backups.repository import Repository
+from edgek.procedures.kit import kit_point, probing, site
+from edgek.procedures.kit.kits import Kit
 from edgek.storage.offsite import states
 
 

@@ -7,24 +7,24 @@ from types import SimpleNamespace
 
 import pytest
 
-from edgek.cli.backup import from_kit, kit, kit_plan, site
-from edgek.cli.backup.kit_point import Choice
 from edgek.client.failure import Failure
 from edgek.controllers.storage import losses
 from edgek.procedures.backups import survivors
+from edgek.procedures.kit import kit_plan, kits, restore, site
+from edgek.procedures.kit.kit_point import Choice
 from edgek.storage.backup import new_host
 from edgek.storage.backup import plan as planning
 from edgek.storage.backup.new_host import Data
 from edgek.storage.layout.on_disk import COPIES
 from tests.support.offsitekit import static_claim
 
-FIXTURE = Path(__file__).parents[3] / "fixtures" / "kit" / "v1.txt"
+FIXTURE = Path(__file__).parents[4] / "fixtures" / "kit" / "v1.txt"
 TEXT = FIXTURE.read_text()
 TAKEN_AT = 1_000_000
 
 
 def test_format_1_opens():
-    found = kit.read(FIXTURE)
+    found = kits.read(FIXTURE)
     assert found[:3] == ("sftp:pi@nas.example:backups", "offsite", "5f" * 32)
     assert found.secret["RESTIC_PASSWORD"] == "0123-correct_horse"
     assert found.secret["identity"].splitlines()[1:3] == ["b3BlbnNzaC1rZXk", "bm90IGEga2V5"]
@@ -32,13 +32,13 @@ def test_format_1_opens():
 
 @pytest.mark.parametrize("password", ["007", "no", "a: #b", "'", "zwölf\tx\xa0y", "a\n b", "~"])
 def test_any_password_comes_back(password):
-    saved = kit.read(FIXTURE)._replace(secret={"RESTIC_PASSWORD": password})
-    assert kit.decode(kit.encode(saved), "kit") == saved
+    saved = kits.read(FIXTURE)._replace(secret={"RESTIC_PASSWORD": password})
+    assert kits.decode(kits.encode(saved), "kit") == saved
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 def test_a_copy_from_windows_opens(encoding):
-    assert kit.decode(TEXT.replace("\n", " \r\n").encode(encoding), "kit") == kit.read(FIXTURE)
+    assert kits.decode(TEXT.replace("\n", " \r\n").encode(encoding), "kit") == kits.read(FIXTURE)
 
 
 @pytest.mark.parametrize(
@@ -54,7 +54,7 @@ def test_a_copy_from_windows_opens(encoding):
     ids=["letter", "quoted", "indented", "wrapped", "unindented", "curly"],
 )
 def test_a_copy_from_a_mail_opens(text):
-    assert kit.decode(text.encode(), "kit") == kit.read(FIXTURE)
+    assert kits.decode(text.encode(), "kit") == kits.read(FIXTURE)
 
 
 @pytest.mark.parametrize(
@@ -68,7 +68,7 @@ def test_a_copy_from_a_mail_opens(text):
 )
 def test_a_damaged_kit_is_refused_and_not_quoted(text, words):
     with pytest.raises(Failure, match=words) as failure:
-        kit.decode(text.encode(), "kit")
+        kits.decode(text.encode(), "kit")
     assert "correct" not in str(failure.value)
 
 
@@ -83,7 +83,7 @@ def test_backups_go_on_unless_they_were_suspended(monkeypatch, was_suspended):
         objects=[head | {"spec": {"repository": "/r", "suspend": was_suspended}}]
     )
     for _ in range(2):
-        (line,) = from_kit.resume_backups(found, kit.read(FIXTURE), is_changed=False)
+        (line,) = restore.resume_backups(found, kits.read(FIXTURE), is_changed=False)
         (schedule,) = stored
         assert (bool(schedule["spec"]["suspend"]), "suspended" in line) == (was_suspended,) * 2
         schedule["spec"]["suspend"] = True  # as an unready restore of 2026.12.4 has left it

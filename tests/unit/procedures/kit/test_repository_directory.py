@@ -7,10 +7,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from edgek.cli.backup import kit_point, probing
-from edgek.cli.backup.kit import Kit
 from edgek.client.failure import Failure
 from edgek.host.install import packages
+from edgek.procedures.kit import kit_point, probing
+from edgek.procedures.kit.kits import Kit
 from edgek.storage.offsite import probe, states
 
 PATH = "/mnt/my nas/backups"

@@ -18,9 +18,6 @@ from typing import NamedTuple
 
 from edgek.api.document import Doc
 from edgek.api.kinds.backupschedule import FOLDERS
-from edgek.cli.backup import kit as kits
-from edgek.cli.backup import kit_plan, kit_point, site, unfinished
-from edgek.cli.backup.kit import Kit
 from edgek.cli.backup.options import PARTIAL
 from edgek.cli.console import Terminal
 from edgek.cli.output.live import Live
@@ -33,6 +30,8 @@ from edgek.procedures.backups import homes, repository, sending, survivors
 from edgek.procedures.backups.archive import Backup
 from edgek.procedures.backups.repository import Repository
 from edgek.procedures.homes import home
+from edgek.procedures.kit import kit_plan, kit_point, kits, site, unfinished
+from edgek.procedures.kit.kits import Kit
 from edgek.storage.backup import new_host
 
 POLL_S = 0.5

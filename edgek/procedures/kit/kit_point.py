@@ -7,14 +7,14 @@ from functools import cache
 from typing import NamedTuple
 
 from edgek.api.document import Doc
-from edgek.cli.backup import kit_projects, probing
-from edgek.cli.backup.kit import Kit
 from edgek.cli.projects.common import say
 from edgek.client.failure import Failure
 from edgek.cluster.security.authority import fingerprint
 from edgek.procedures import local_time
 from edgek.procedures.backups.archive import Backup
 from edgek.procedures.backups.repository import Repository
+from edgek.procedures.kit import kit_projects, probing
+from edgek.procedures.kit.kits import Kit
 from edgek.storage.offsite import layout, states
 
 _MOVED = "if the repository is elsewhere now, name it with --repository"

@@ -13,7 +13,6 @@ from pathlib import Path
 from typing import NamedTuple
 
 from edgek.api.document import Doc
-from edgek.cli.backup.kit_point import Choice
 from edgek.cli.inspect.dismiss import lost_spans
 from edgek.cli.output.live import ago
 from edgek.client.failure import Failure
@@ -23,6 +22,7 @@ from edgek.procedures.backups import homes, omissions, sending, survivors
 from edgek.procedures.backups.archive import Backup
 from edgek.procedures.backups.survivors import Survivor
 from edgek.procedures.homes import home
+from edgek.procedures.kit.kit_point import Choice
 from edgek.procedures.restore.own_files import read_text
 from edgek.storage.backup import new_host
 from edgek.storage.backup.new_host import Data

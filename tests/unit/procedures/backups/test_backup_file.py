@@ -17,7 +17,7 @@ from edgek.storage.offsite import layout
 from edgek.util.atomic import draft
 
 needs_age = pytest.mark.skipif(not shutil.which("age"), reason="needs the program age")
-FIXTURES = Path(__file__).parents[3] / "fixtures" / "backup"
+FIXTURES = Path(__file__).parents[4] / "fixtures" / "backup"
 LISTING = {"warnings": [], "volumeWarnings": []}
 SAMPLE, PASSPHRASE = FIXTURES / "v1.age", b"correct horse battery staple"
 

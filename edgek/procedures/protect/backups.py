@@ -16,12 +16,12 @@ import click
 
 from edgek.api.document import Doc
 from edgek.cli import options
-from edgek.cli.backup import probing, site
-from edgek.cli.backup.kit import PASSWORD, Kit
-from edgek.cli.protect import kit_file, sftp
 from edgek.client.failure import Failure
 from edgek.procedures.backups import repository
 from edgek.procedures.hosts import person
+from edgek.procedures.kit import probing, site
+from edgek.procedures.kit.kits import PASSWORD, Kit
+from edgek.procedures.protect import kit_file, sftp
 from edgek.storage.offsite import states
 from edgek.util.humanize import binary_size
 

@@ -2,8 +2,9 @@
 
 import pytest
 
-from edgek.cli.backup import site
-from edgek.cli.protect import progress, report
+from edgek.cli.protect import report
+from edgek.procedures.kit import site
+from edgek.procedures.protect import progress
 
 
 @pytest.mark.parametrize(
