@@ -3,20 +3,28 @@
 from __future__ import annotations
 
 import sys
+from contextlib import ExitStack
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
 import click
 
+from edgek.api.document import Doc
 from edgek.cli import complete, options
 from edgek.cli.cluster import stranded
 from edgek.cli.console import Terminal
 from edgek.cli.output import formats as output
-from edgek.cli.output import reports as cluster
+from edgek.cli.output import reports
+from edgek.client import cluster
+from edgek.client.console import say_lines
 from edgek.client.failure import Failure, printable
 from edgek.client.http import Client
+from edgek.client.watching import Deadline
 from edgek.util.humanize import counted
+
+if TYPE_CHECKING:
+    from edgek.procedures.replace.new_host import Options
 
 
 @click.group(
@@ -60,7 +68,7 @@ _file_option = click.option(
 @click.option("-y", "--yes", is_flag=True, help="With --replace: the dead host is off for good.")
 @click.option("--dry-run", is_flag=True, help="With --replace: only show the plan.")
 @_file_option
-@cluster.form_option
+@reports.form_option
 def add(
     *,
     destination: str,
@@ -88,13 +96,32 @@ def add(
     if old == "" or (old is None and (dry_run or form != "text")):
         raise click.UsageError("--dry-run and --output need --replace with the name of a node")
     if old is not None:
-        from edgek.procedures.replace import procedure
+        from edgek.procedures.replace.new_host import Options
 
-        chosen = procedure.Flags(old, name, flags, yes, dry_run, form)
-        procedure.replace(destination, builds.Builds(file), chosen)
+        _replace(Options(destination, builds.Builds(file), old, name, flags, dry_run), yes, form)
         return
     name = node_add.add(destination, builds.Builds(file), name, flags, Terminal())
     output.write(printable(f"node {name} is ready\n"))
+
+
+def _replace(chosen: Options, yes: bool, form: str) -> None:
+    from edgek.procedures.replace import new_host, planning, procedure
+
+    client, console = Client(), Terminal(is_document=form != "text")
+    with ExitStack() as stack:
+        new = new_host.reach(stack, client, chosen, console)
+        document: Doc = {"node": new.name, "replaces": chosen.old, "projects": []}
+        if new.stage != "Done":
+            plan = planning.plan(client, new, console)
+            document = plan.document()
+            say_lines(console, plan.lines)
+            if chosen.dry_run:
+                console.say("Nothing was changed (dry run).")
+            else:
+                procedure.require_switched_off(chosen.old, console, yes=yes or new.stage != "New")
+                procedure.run(client, plan, console)
+    if form != "text":
+        reports.show(document, form)
 
 
 @node.command(short_help="Upgrade the members over SSH, one at a time.")
@@ -123,23 +150,37 @@ def upgrade(
 @click.option("-y", "--yes", is_flag=True, help="Do not ask: the host is switched off.")
 @click.option("--dry-run", is_flag=True, help="Only say what would happen.")
 @options.timeout_option("0")
-@cluster.form_option
+@reports.form_option
 def failover(name: str, yes: bool, dry_run: bool, timeout_s: float, form: str) -> None:
     """Run a dead host's projects from their replicas, and take over its backups and other duties.
 
     It shows what would be lost, and asks whether the host is switched off. That host may return
     later, and starts nothing on its old data. After an interruption, run it again.
     """
-    from edgek.procedures.failover.procedure import run
+    from edgek.procedures.failover import procedure, report
 
-    run(name, yes=yes, dry_run=dry_run, timeout_s=timeout_s, form=form)
+    client, console = Client(), Terminal(is_document=form != "text")
+    with ExitStack() as stack:
+        plan = procedure.plan(stack, client, name, console)
+        say_lines(console, plan.lines())
+        if dry_run:
+            console.say("Nothing was changed (dry run).")
+            if form != "text":
+                reports.show(plan.document, form)
+            return
+        procedure.require_switched_off(name, console, yes=yes)
+        result = procedure.run(client, plan, console, Deadline(timeout_s))
+    say_lines(console, report.result_lines(result))
+    if form != "text":
+        reports.show(result, form)
+    report.require_done(result)
 
 
 @node.command(short_help="Remove a host from the cluster permanently.")
 @click.argument("name", metavar="NAME", shell_complete=complete.nodes)
 @click.option("--force", is_flag=True, help="Allow removing this host or a fencing voter.")
 @click.option("-y", "--yes", is_flag=True, help="Do not ask.")
-@cluster.form_option
+@reports.form_option
 def remove(name: str, force: bool, yes: bool, form: str) -> None:
     """Remove a host from the cluster and revoke its key.
 
@@ -152,7 +193,7 @@ def remove(name: str, force: bool, yes: bool, form: str) -> None:
         _confirm(name, found)
     result = found | cluster.post(Client(), f"removals/{quote(name, safe='')}", {"force": force})
     if form != "text":
-        cluster.show(result, form)
+        reports.show(result, form)
         return
     lines = (*stranded.lines(result), *_pods(result))
     output.write(printable(f"node {name} removed\n" + "".join(f"  {line}\n" for line in lines)))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Mapping
 from typing import Any
 
 import click
@@ -25,7 +26,7 @@ def form_option(command: Any, *forms: str) -> Any:
     )(command)
 
 
-def show(document: dict[str, Any], form: str) -> None:
+def show(document: Mapping[str, object], form: str) -> None:
     """As JSON or YAML."""
     if form == "yaml":
         output.write(output.yaml_text(document))

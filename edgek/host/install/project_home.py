@@ -17,6 +17,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path, PurePosixPath
 from typing import NamedTuple, NotRequired, TypedDict
 
+from edgek.api.answers.failovers import Examined
 from edgek.api.grant import Grant
 from edgek.host.install import record
 from edgek.host.install.grants import folder as folder_grant
@@ -66,15 +67,6 @@ class Survey(TypedDict):
     givesGrants: bool
     granted: dict[str, dict[str, str]]  # the options of each grant
     folderGrants: list[FolderGrant]  # those that are lacking
-
-
-class Examined(TypedDict):
-    """What this host has at the path of a dead host's volume."""
-
-    changedAt: float | None  # when the newest file was written, if there is one
-    foundBytes: int | None  # None if the path is missing, or too large to measure
-    isKnownDisk: bool  # An installation of edgek has used the disk.
-    snapshots: list[str]  # the names of the copies on that disk
 
 
 class _Owner(NamedTuple):

@@ -12,19 +12,19 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from itertools import product
 from pathlib import PurePosixPath
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
+from edgek.api.answers.failovers import Failover, ProjectFailover
 from edgek.api.document import Doc
-from edgek.cli.console import Terminal
-from edgek.cli.projects import move
+from edgek.api.stored.project_record import ProjectRecord
+from edgek.client import projects
+from edgek.client.console import Console, say_lines
 from edgek.client.failure import INTERRUPTED, Failure
 from edgek.client.http import Client
 from edgek.client.watching import Deadline
 from edgek.procedures.homes import home
-
-if TYPE_CHECKING:
-    from edgek.api.stored.project_record import ProjectRecord
-
+from edgek.procedures.move import planning as move
+from edgek.procedures.move import running
 
 # Up to this size, a copy into the folder takes less time than a second stop and start would.
 AT_ONCE_BYTES = 512 << 20
@@ -52,11 +52,11 @@ class Home(NamedTuple):
         yield "  Edits that were never applied, and any other files in the old folder, stay behind."
 
 
-def plan(stack: ExitStack, client: Client, planned: Doc) -> dict[str, Home]:
+def plan(stack: ExitStack, client: Client, planned: Failover, console: Console) -> dict[str, Home]:
     """Plan the home of each project whose folders fail over, by its name."""
     targets = dict[str, home.Target]()
     homes = dict[str, Home]()
-    needed_bytes = 0  # by those that are first
+    needed_bytes = 0.0  # by those that are first
     for item in planned["projects"]:
         has_folders = any(claim["folder"] for claim in item["claims"])
         is_new = item["state"] in ("Planned", "Switching") and has_folders
@@ -64,10 +64,10 @@ def plan(stack: ExitStack, client: Client, planned: Doc) -> dict[str, Home]:
             continue
         try:
             node = item["node"]
-            record = move.recorded_files(client, item["project"])
+            record = projects.recorded_files(client, item["project"])
             if not record.trusted_folder():
                 raise Failure("no administrator has applied it from a folder")
-            targets[node] = targets.get(node) or home.reach(stack, client, Terminal(), node)
+            targets[node] = targets.get(node) or home.reach(stack, client, console, node)
             root = _plan_root(client, targets[node], record, item, planned["node"])
             _refuse_shared(root, homes.values())
         except Failure as failure:
@@ -83,7 +83,7 @@ def plan(stack: ExitStack, client: Client, planned: Doc) -> dict[str, Home]:
 
 
 def _plan_root(
-    client: Client, target: home.Target, record: ProjectRecord, item: Doc, lost: str
+    client: Client, target: home.Target, record: ProjectRecord, item: ProjectFailover, lost: str
 ) -> home.Plan:
     """Plan what root prepares for one project. Raises Failure if its data cannot go there."""
     folders = [claim["folder"] for claim in item["claims"] if claim["folder"]]
@@ -118,8 +118,8 @@ def _data_paths(root: home.Plan) -> list[PurePosixPath]:
     return [PurePosixPath(root.path, name) for name in root.found["changedAt"]]
 
 
-def prepare(client: Client, homes: Mapping[str, Home]) -> dict[str, Doc]:
-    """Prepare the homes that get their data first, and return what each adds to its project's item.
+def prepare(client: Client, homes: Mapping[str, Home]) -> dict[str, tuple[Doc, list[str]]]:
+    """Prepare the homes that get their data first, and return the document and the notes of each.
 
     If that fails, the project starts in ordinary volumes, and its move tries again."""
     prepared = {}
@@ -127,44 +127,55 @@ def prepare(client: Client, homes: Mapping[str, Home]) -> dict[str, Doc]:
         if shown.is_first and shown.target and shown.root:
             with suppress(Failure):
                 notes = home.prepare(shown.target, shown.root, client)
-                prepared[name] = {"home": shown.root.document(), "notes": notes}
+                prepared[name] = shown.root.document(), notes
     return prepared
 
 
-def carry_out(client: Client, homes: Mapping[str, Home], deadline: Deadline) -> dict[str, Doc]:
-    """Move the projects into their homes, and return what that changes in the item of each.
+def move_in(
+    client: Client,
+    homes: Mapping[str, Home],
+    items: Sequence[ProjectFailover],
+    console: Console,
+    deadline: Deadline,
+) -> None:
+    """Move the projects that run in ordinary volumes into their homes, and update their items.
 
     The agents move them side by side, so their restarts overlap. Raises Failure if interrupted."""
-    changes = dict[str, Doc]()
-    started = dict[str, tuple[move.Plan, list[str]]]()
-    for name, shown in homes.items():
-        with _noting_failure(name, changes):
-            planned = _plan_move(client, shown, [other for other, _ in started.values()])
-            started[name] = planned, move.start(client, planned)
-    for name, (planned, notes) in started.items():
-        with _noting_failure(name, changes):
-            moved = move.finish(client, planned, notes, deadline)
-            changes[name] = {"home": moved["home"], "notes": moved["notes"], "command": ""}
-            changes[name]["unready"] = move.unexpected(moved)
-    return changes
+    homeless = {i["project"]: i for i in items if i["state"] == "Done" and i["command"]}
+    due = [name for name, shown in homes.items() if shown.root and name in homeless]
+    if due:
+        names = ", ".join(due)
+        say_lines(console, [f"Running again: {names}. The data now goes into the folders."])
+    started = list[tuple[ProjectFailover, move.Plan, list[str]]]()
+    for name in due:
+        with _noting_failure(homeless[name]):
+            planned = _plan_move(client, homes[name], [other for _, other, _ in started])
+            started.append((homeless[name], planned, running.start(client, planned)))
+    for item, planned, notes in started:
+        with _noting_failure(item):
+            moved = running.finish(client, planned, notes, console, deadline)
+            item.update({"home": moved["home"], "notes": moved["notes"], "command": ""})
+            item["unready"] = running.unexpected(moved)
 
 
 @contextmanager
-def _noting_failure(name: str, changes: dict[str, Doc]) -> Iterator[None]:
+def _noting_failure(item: ProjectFailover) -> Iterator[None]:
     """Keep one project's failure from ending the others' moves."""
     try:
         yield
     except Failure as failure:
         if failure.code == INTERRUPTED:
             raise
-        changes[name] = {"home": None, "homeProblem": failure.message}
+        item.update({"home": None, "homeProblem": failure.message})
 
 
 def _plan_move(client: Client, shown: Home, others: Sequence[move.Plan]) -> move.Plan:
     """Plan the move into a home, beside the `others` that are under way. Raises Failure."""
     assert shown.root is not None
     root = shown.root
-    planned = move.plan(client, root.project, root.node, root.path, shown.target)
+    planned = move.plan_on(
+        client, move.MoveOptions(root.project, root.node, root.path), shown.target
+    )
     if planned.root is None:  # It is under way already.
         return planned
     if any(words not in root.root_commands for words in planned.root.root_commands):

@@ -23,8 +23,9 @@ from edgek.client.watching import Deadline
 from edgek.util.humanize import binary_size
 
 if TYPE_CHECKING:
+    from edgek.api.answers.failovers import Examined
     from edgek.api.stored.project_record import ProjectRecord
-    from edgek.host.install.project_home import Examined, Request, Survey
+    from edgek.host.install.project_home import Request, Survey
     from edgek.procedures.hosts.ssh import Host
 
 GRANT_S = 30.0  # for the agent to publish a grant
@@ -71,13 +72,11 @@ class Plan(NamedTuple):
         }
 
 
-def this_host(stack: ExitStack, node: str, console: Console | None = None) -> Target:
+def this_host(stack: ExitStack, node: str, console: Console) -> Target:
     """Return this host as a target, without asking any agent. Raises Failure."""
-    from edgek.cli.console import Terminal
     from edgek.host.install import project_home
     from edgek.procedures.hosts.ssh import Host
 
-    console = console or Terminal()
     return Target(node, Host(stack, None, console) if project_home.gives_grants() else None)
 
 
@@ -231,11 +230,11 @@ def _root_commands(found: Survey, docs: Sequence[Doc], used: Sequence[str]) -> I
     from edgek.api.podspec.devices import ALWAYS_REFUSED, is_device
     from edgek.projects.compose import needs
 
-    for grant in found["folderGrants"]:
-        if grant["close"]:
-            yield ["chmod", "o=", grant["close"]]
-        trust = ["--trust-edgek"] if grant["risk"] else []
-        yield ["edgek", "host", "folder", grant["path"], "--keep-owners", *trust]
+    for folder in found["folderGrants"]:
+        if folder["close"]:
+            yield ["chmod", "o=", folder["close"]]
+        trust = ["--trust-edgek"] if folder["risk"] else []
+        yield ["edgek", "host", "folder", folder["path"], "--keep-owners", *trust]
     granted = found["granted"]
     pods = [needs.pod_of(doc) for doc in docs]
     port = min(_host_network_ports(pods), default=_FIRST_HIGH_PORT)

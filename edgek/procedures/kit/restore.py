@@ -11,7 +11,7 @@ import os
 import sys
 import time
 from collections.abc import Iterable, Sequence
-from contextlib import ExitStack, redirect_stdout
+from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
@@ -78,8 +78,7 @@ def restore(file: str, address: str | None, credentials: str | None, wishes: Wis
         raise Failure("nothing was changed: this host is in the cluster that made the backup", hint)
     unread = list[str]()
     with ExitStack() as stack:
-        with redirect_stdout(sys.stderr):
-            target = home.this_host(stack, node)
+        target = home.this_host(stack, node, Terminal())
         if _has_objects_of(choice.backup, here):
             plans = _finish_homes(target, choice.backup, wishes)
         else:

@@ -4,62 +4,58 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from edgek.api.document import Doc
-from edgek.api.kinds.persistentvolume import NODE
-from edgek.cli.console import Terminal
-from edgek.cli.projects import agent
-from edgek.client import kinds
+from edgek.api.answers.projects import BringBackPlan, History, Point
+from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.client import project_objects, projects
+from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.procedures.hosts.ssh import step
 from edgek.procedures.replace import copies
 
 
-def history_of(client: Client, project: str) -> Doc:
-    """Return the project's history with all stores. Raises Failure."""
-    return agent.call(client, "GET", project, "history", stores="all")
-
-
-def in_history(history: Doc) -> list[Doc]:
-    """Return the backups that this cluster has made."""
+def in_history(history: History) -> list[Point]:
+    """Return the backups that this cluster has made, of a history with all stores."""
     return [p for p in history["otherItems"] if p["store"] == copies.BACKUP and not p["foreign"]]
 
 
-def restore(client: Client, project: str, claims: Collection[str], node: str, path: str) -> None:
+def restore(
+    client: Client, project: str, claims: Collection[str], node: str, path: str, console: Console
+) -> None:
     """`path` is the project's future folder. Raises Failure if a claim is left without data."""
-    history = history_of(client, project)
-    points = {claim: copies.newest(in_history(history), claim) for claim in claims}
-    by_name = {point["name"]: point for point in points.values() if point}
+    history = projects.history(client, project, "all")
+    points = copies.newest(in_history(history), claims)
+    by_name = {point["name"]: point for point in points.values()}
     node = _node_of_the_rest(client, project, claims, node)
     for name in sorted(by_name, key=lambda name: by_name[name]["takenAt"], reverse=True):
-        step(Terminal(), f"Restoring {project} from its backup")
-        _switch(client, project, name, claims, node, path)
-    if lacking := sorted(claim for claim in claims if not points[claim]):
+        step(console, f"Restoring {project} from its backup")
+        plan = _plan(client, project, name, claims, node)
+        projects.begin_restore(client, plan, console, path=path)
+    if lacking := sorted(claim for claim in claims if claim not in points):
         commands = "; ".join(f"edgek volume recover {project}/{claim}" for claim in lacking)
         message = "; ".join(["some of its data was only on the old host", *history["unread"]])
         raise Failure(message, f"to choose a copy or to start empty, run: {commands}")
 
 
-def _switch(
-    client: Client, project: str, point: str, lost: Collection[str], node: str, path: str
-) -> None:
-    """Give the point's lost claims its data. Raises Failure if the agent would replace others."""
-    plan = agent.call(client, "POST", project, "restore", point=point, node=node, dryRun="All")
+def _plan(
+    client: Client, project: str, point: str, lost: Collection[str], node: str
+) -> BringBackPlan:
+    """Plan that the lost claims get the point's data. Raises Failure if others would get it too."""
+    plan = projects.plan_restore(client, project, point, node=node)
     if "lostNodes" not in plan:
         raise Failure(f"{node} has not found that the data is lost", "see: edgek status")
     for claim in (claim["name"] for claim in plan["claims"] if claim["name"] not in lost):
         hint = f"see: edgek why pvc/{claim} -n {project}"
         raise Failure(f"the claim {claim} is not usable yet, and a backup would replace it", hint)
-    agent.begin_restore(client, plan, node=node, path=path, force="true")
+    return plan
 
 
 def _node_of_the_rest(client: Client, project: str, lost: Collection[str], new: str) -> str:
     """Return the node to which the other claims have failed over, or else the new one. A project
     moves from one node only."""
-    claims = client.get(kinds.find("PersistentVolumeClaim").path(project))["items"]
-    names = {c["spec"].get("volumeName") for c in claims if c["metadata"]["name"] not in lost}
-    volumes = client.get(kinds.find("PersistentVolume").path(""))["items"]
-    marks = (
-        v["metadata"].get("annotations", {}) for v in volumes if v["metadata"]["name"] in names
-    )
-    return min({str(each[NODE]) for each in marks if each.get(NODE)} - {new}, default=new)
+    snapshot = project_objects.named(client, project).snapshot
+    rest = (c for c in snapshot.list(PersistentVolumeClaim, project) if c.key.name not in lost)
+    names = {claim.spec.volume_name for claim in rest}
+    nodes = {v.node() for v in snapshot.list(PersistentVolume) if v.key.name in names}
+    return min(nodes - {"", new}, default=new)

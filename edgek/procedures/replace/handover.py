@@ -8,7 +8,9 @@ from typing import NamedTuple
 
 from edgek.api.document import Doc
 from edgek.api.stored.failovers import REPLACEMENT_PREFIX
+from edgek.client import kinds
 from edgek.client.failure import Failure
+from edgek.client.http import Client
 
 FORMAT = "1"
 
@@ -45,3 +47,23 @@ def decode(note: Doc) -> Handover:
     except (ValueError, KeyError, TypeError):
         hint = f"to plan anew, run: edgek delete configmap {name} -n kube-system"
         raise Failure("the note of an earlier run is damaged", hint) from None
+
+
+def path_for(old: str) -> str:
+    return kinds.find("ConfigMap").path("kube-system", name_for(old))
+
+
+def read(client: Client, old: str) -> Handover | None:
+    """Return what an earlier run has noted, if anything. Raises Failure."""
+    try:
+        return decode(client.get(path_for(old)))
+    except Failure as failure:
+        if failure.reason != "NotFound":
+            raise
+        return None
+
+
+def write(client: Client, old: str, handover: Handover, *, exists: bool) -> None:
+    path = path_for(old)
+    method, path = ("PUT", path) if exists else ("POST", path.rpartition("/")[0])
+    client.request(method, path, json.dumps(encode(old, handover)).encode())

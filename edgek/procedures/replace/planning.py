@@ -5,54 +5,62 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from pathlib import PurePosixPath
 from typing import NamedTuple
-from urllib.parse import quote
 
+from edgek.api.answers.failovers import LeftHome, ProjectFailover
+from edgek.api.answers.projects import History
 from edgek.api.document import Doc
 from edgek.api.stored.project_record import ProjectRecord
-from edgek.cli.output import reports as cluster
-from edgek.client import kinds, project_objects
+from edgek.client import cluster, failovers, kinds, project_objects, projects
+from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.procedures import local_time
-from edgek.procedures.failover import procedure
+from edgek.procedures.failover.report import project_lines
 from edgek.procedures.homes import home
+from edgek.procedures.hosts.ssh import step
 from edgek.procedures.replace import backups, copies
-from edgek.procedures.replace.copies import Choice
+from edgek.procedures.replace.copies import Choice, Copy, Volume
 from edgek.procedures.replace.handover import Handover
+from edgek.procedures.replace.new_host import NewHost
 from edgek.util.classes import evolve
 
 _OWN_PREFIXES = ("kubernetes.io/", "beta.kubernetes.io/", "node.kubernetes.io/", "edgek.dev/")
 
 
 class Plan(NamedTuple):
+    """What `procedure.run` will do. Once the new host has joined, only the handover is left."""
+
+    new: NewHost
     handover: Handover
-    homes: list[home.Plan]
-    stale: list[str]  # the folders on the new host that are renamed
-    keep: list[str]  # the claims that do not fail over, as NAMESPACE/NAME
-    lost_folders: list[str]  # those of `handover.lost` that are folders
-    fails_over: bool
-    lines: list[str]
+    homes: Sequence[home.Plan] = ()
+    stale: Sequence[str] = ()  # the folders on the new host that are renamed
+    keep: Sequence[str] = ()  # the claims that do not fail over, as NAMESPACE/NAME
+    lost_folders: Sequence[str] = ()  # those of `handover.lost` that are folders
+    fails_over: bool = False
+    lines: Sequence[str] = ()
+
+    def document(self) -> Doc:
+        """Return the plan for `-o json`, which is also the result."""
+        handover = self.handover
+        return {
+            "node": self.new.name,
+            "replaces": self.new.options.old,
+            "keptVolumes": handover.volumes,
+            "labels": handover.labels,
+            "taints": handover.taints,
+            "projects": [{"project": key, "path": path} for key, path in handover.homes.items()],
+        }
 
 
-def route(old: str) -> str:
-    return f"removals/{quote(old, safe='', errors='replace')}/successor"
-
-
-def left_by(client: Client, old: str) -> Doc:
-    """Return what names the old host: its volumes, its projects and pins. Raises Failure."""
-    try:
-        return cluster.get(client, route(old))
-    except Failure as failure:
-        if not failure.is_unknown_route():
-            raise
-        raise Failure("this agent cannot replace a host", "upgrade edgek on its host") from None
-
-
-def make(client: Client, target: home.Target, old: str, earlier: Handover | None) -> Plan:
-    """Plan the replacement of `old`, which an `earlier` run may have removed. Raises Failure."""
-    left = left_by(client, old)
+def plan(client: Client, new: NewHost, console: Console) -> Plan:
+    """Plan to replace the old host, which an earlier run may have removed. Raises Failure."""
+    old, earlier, target = new.options.old, new.earlier, home.Target(new.name, new.host)
+    if earlier is not None and new.stage == "Joined":
+        return Plan(new, earlier)
+    step(console, f"Planning how {new.name} replaces {old}")
+    left = failovers.inventory(client, old)
     found = home.examine(target, [volume["path"] for volume in left["volumes"]])
-    volumes = [volume | found[volume["path"]] for volume in left["volumes"]]
+    volumes = [Volume(**volume, **found[volume["path"]]) for volume in left["volumes"]]
     choices, lines = _choices(client, target.node, old, [v for v in volumes if v["isBound"]])
     kept = [volume for choice in choices.values() for volume in choice.kept]
     lost = [volume for choice in choices.values() for volume in choice.lost]
@@ -74,6 +82,7 @@ def make(client: Client, target: home.Target, old: str, earlier: Handover | None
         lost={name: [v["name"] for v in each.lost] for name, each in choices.items() if each.lost},
     )
     return Plan(
+        new,
         handover,
         homes,
         stale=[volume["path"] for volume in stale],
@@ -84,23 +93,23 @@ def make(client: Client, target: home.Target, old: str, earlier: Handover | None
     )
 
 
-def _claim_name(volume: Doc) -> str:
+def _claim_name(volume: Volume) -> str:
     return f"{volume['project']}/{volume['claim']}"
 
 
 def _choices(
-    client: Client, new: str, old: str, bound: Sequence[Doc]
+    client: Client, new: str, old: str, bound: Sequence[Volume]
 ) -> tuple[dict[str, Choice], list[str]]:
     """Choose the copies of each project that still has a volume on the old host, and say which."""
     replicas = _replicas(client, old) if bound else {}
     choices = {}
     lines = list[str]()
     for project in sorted({volume["project"] for volume in bound}):
-        history = backups.history_of(client, project)
-        points = backups.in_history(history)
-        if replica := replicas.get(project):
+        history = projects.history(client, project, "all")
+        points = list[Copy](backups.in_history(history))
+        if (replica := replicas.get(project)) and replica["takenAt"]:
             claims = [claim["name"] for claim in replica["claims"]]
-            points.insert(0, {**replica, "store": copies.REPLICA, "claims": claims})
+            points.insert(0, Copy(store=copies.REPLICA, takenAt=replica["takenAt"], claims=claims))
         choice = copies.choose([volume for volume in bound if volume["project"] == project], points)
         choices[project] = choice
         lines += copies.lines(project, new, choice)
@@ -111,20 +120,22 @@ def _choices(
     return choices, lines
 
 
-def _replicas(client: Client, old: str, keep: Sequence[str] = ()) -> dict[str, Doc]:
+def _replicas(client: Client, old: str, keep: Sequence[str] = ()) -> dict[str, ProjectFailover]:
     """Return the failover's plan for each project that has a usable replica."""
-    items = procedure.plan(client, old, keep)["projects"]
+    items = failovers.plan(client, old, keep)["projects"]
     return {item["project"]: item for item in items if item["state"] == "Planned"}
 
 
-def _replica_lines(client: Client, old: str, item: Doc, choice: Choice) -> Iterator[str]:
+def _replica_lines(
+    client: Client, old: str, item: ProjectFailover, choice: Choice
+) -> Iterator[str]:
     """The failover's remarks are about what stays behind, so they fit only if it takes all."""
     if keep := list(map(_claim_name, (*choice.kept, *choice.lost))):
         item = {**_replicas(client, old, keep).get(item["project"], item), "lines": []}
-    return procedure.project_lines(item)
+    return project_lines(item)
 
 
-def _cautions(project: str, new: str, choice: Choice, history: Doc) -> Iterator[str]:
+def _cautions(project: str, new: str, choice: Choice, history: History) -> Iterator[str]:
     if copies.has_several_moments(choice):
         yield f"The data of {project} is then of different moments, which may not fit each other."
     if point := copies.surviving_point(choice, history["items"]):
@@ -136,7 +147,12 @@ def _cautions(project: str, new: str, choice: Choice, history: Doc) -> Iterator[
 
 
 def _home(
-    client: Client, target: home.Target, old: str, project: str, left: Doc, kept: Sequence[Doc]
+    client: Client,
+    target: home.Target,
+    old: str,
+    project: str,
+    left: LeftHome,
+    kept: Sequence[Volume],
 ) -> home.Plan:
     """Plan the project's home at the path that it had. Raises Failure."""
     path, folders = left["path"], left["folders"]
@@ -181,12 +197,12 @@ def _of_node(client: Client, old: str) -> tuple[dict[str, str], list[Doc], list[
     )
 
 
-def _stale_line(volume: Doc) -> str:
+def _stale_line(volume: Volume) -> str:
     why = f"is older or much smaller than that copy of {volume['project']}"
     if not volume["isBound"]:
         why = f"is from before {volume['project']} went on elsewhere"
     return (
-        f"{volume['path']} on the new host, last written {copies.when(volume['changedAt'])}, "
+        f"{volume['path']} on the new host, last written {copies.last_written([volume])}, "
         f"{why}. It is kept under another name."
     )
 

@@ -11,8 +11,8 @@ from typing import Any
 
 from attrs import evolve
 
+from edgek.api.answers.failovers import Inventory, LeftHome, LeftVolume
 from edgek.api.codec import structure_lenient, unstructure
-from edgek.api.document import Doc
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds import persistentvolumeclaim as pvc
 from edgek.api.kinds.persistentvolume import PersistentVolume
@@ -31,9 +31,9 @@ from edgek.projects.recovery import new_home
 _PINNING = ("Deployment", "StatefulSet", "DaemonSet", "CronJob", "VolumeReplica", "ReplicaPolicy")
 
 
-def inventory(node: str, snapshot: Snapshot) -> Doc:
+def inventory(node: str, snapshot: Snapshot) -> Inventory:
     """Describe the volumes that a node had, the objects that name it, and its projects."""
-    volumes = []
+    volumes = list[LeftVolume]()
     by_volume = {place.volume: place for place in places.of(snapshot)}
     for volume in sorted(snapshot.indexed(PersistentVolume, "node", node), key=lambda v: v.key):
         claim = claims.claim_named_by(volume, snapshot)
@@ -62,7 +62,7 @@ def inventory(node: str, snapshot: Snapshot) -> Doc:
     }
 
 
-def _folder_sizes(project: str, snapshot: Snapshot) -> Doc:
+def _folder_sizes(project: str, snapshot: Snapshot) -> LeftHome:
     """Return a project's folder, and the size of each of its data folders, if that is known."""
     measured = {p.name: p.size_bytes for p in places.of(snapshot, namespace=project) if p.claim}
     own = (claim for claim in snapshot.list(PersistentVolumeClaim, project) if claim.folder())

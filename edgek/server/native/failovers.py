@@ -14,8 +14,8 @@ from collections.abc import Sequence
 import orjson
 
 from edgek.api import levels
+from edgek.api.answers.failovers import Failover, ProjectFailover
 from edgek.api.cluster import Member
-from edgek.api.document import Doc
 from edgek.api.pod import Pod
 from edgek.api.stored import failovers
 from edgek.api.stored.failovers import Order
@@ -45,7 +45,7 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
         raise NotFound(f"there is no node {lost}", hint="`edgek members` lists them")
     if request.method == "GET":
         nodes = reports.claim_nodes(snapshot)
-        return Reply.json({**_progress(context, lost, []), "claimNodes": nodes})
+        return Reply.json(_progress(context, lost, []) | {"claimNodes": nodes})
     await require_current(context.cache, context.config.node_name)
     _require_lost(context, lost)
     orders = []
@@ -91,7 +91,7 @@ def _require_lost(context: Context, lost: str) -> None:
         raise Conflict(f"a failover needs feature level {failovers.LEVEL}", hint=hint)
 
 
-async def _checked(context: Context, request: Request, node: str, order: Order) -> Doc:
+async def _checked(context: Context, request: Request, node: str, order: Order) -> ProjectFailover:
     """Return the order's item in the plan, after the node with the copies has looked at them."""
     snapshot = context.cache.snapshot
     task = context.replicas()
@@ -106,7 +106,9 @@ async def _checked(context: Context, request: Request, node: str, order: Order) 
     return reports.plan_item(node, evolve(order, taken_at=found.taken_at), found.ran, snapshot)
 
 
-async def _asked(context: Context, request: Request, node: str, order: Order) -> Doc | None:
+async def _asked(
+    context: Context, request: Request, node: str, order: Order
+) -> ProjectFailover | None:
     """Return the order's item in the plan of the node with the copies. Without an answer, that node
     still checks the order when it gets it."""
     if request.peer.node or context.remote is None:
@@ -146,7 +148,7 @@ def _is_interchangeable(pod: Pod) -> bool:
     return owner is not None and owner.kind == "ReplicaSet" and not (pod.claim_names() or has_paths)
 
 
-def _progress(context: Context, lost: str, planned: list[Doc]) -> Doc:
+def _progress(context: Context, lost: str, planned: list[ProjectFailover]) -> Failover:
     """Return the answer with these items, and with the recorded orders of other projects."""
     snapshot = context.cache.snapshot
     listed = {item["project"] for item in planned}

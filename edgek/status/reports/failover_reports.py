@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
 
+from edgek.api.answers.failovers import Failover, ProjectFailover
 from edgek.api.cluster import Member
-from edgek.api.document import Doc
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.kinds.certificate import Certificate
@@ -34,7 +34,6 @@ from edgek.projects.updates.attempts import project_attempts
 from edgek.projects.updates.records import versions
 from edgek.status.reports import project_reports
 
-PLANNED, SWITCHING, STARTING, DONE, STAYS = "Planned", "Switching", "Starting", "Done", "Stays"
 _LED: tuple[type[Object], ...] = (BackupSchedule, CronJob, GitSource, Certificate)
 
 
@@ -68,7 +67,7 @@ def recorded(lost: str, snapshot: Snapshot) -> Iterator[tuple[str, Order]]:
         yield from ((member.key.name, o) for o in failovers.orders_of(member) if o.lost == lost)
 
 
-def document(lost: str, items: Sequence[Doc], snapshot: Snapshot) -> Doc:
+def document(lost: str, items: Sequence[ProjectFailover], snapshot: Snapshot) -> Failover:
     """Return the answer with these projects, and with those that only wait for the node."""
     listed = {item["project"] for item in items}
     others = (name for name in project_reports.names(snapshot) if name not in listed)
@@ -91,7 +90,9 @@ def claim_nodes(snapshot: Snapshot) -> dict[str, str]:
     return {f"{key.namespace}/{key.name}": volume.node() for key, volume in volumes if volume}
 
 
-def plan_item(node: str, order: Order, ran: Sequence[WorkloadVersion], snapshot: Snapshot) -> Doc:
+def plan_item(
+    node: str, order: Order, ran: Sequence[WorkloadVersion], snapshot: Snapshot
+) -> ProjectFailover:
     """Describe an order that is not recorded yet. `ran` has the versions of its copies."""
     item = _order_item(node, order, snapshot)
     lines = [*_version_lines(order, ran, snapshot), *_cautions(order, snapshot), *item["lines"]]
@@ -100,7 +101,7 @@ def plan_item(node: str, order: Order, ran: Sequence[WorkloadVersion], snapshot:
     parts = (part for part in (point.parts if point else ()) if part.claim in order.volumes)
     return {
         **item,
-        "state": STAYS if order.problem else PLANNED,
+        "state": "Stays" if order.problem else "Planned",
         "lines": lines,
         "sizeBytes": sum(part.copy.size_bytes for part in parts),
         "hasLaterBackup": _has_later_backup(order, snapshot),
@@ -118,7 +119,7 @@ def _has_later_backup(order: Order, snapshot: Snapshot) -> bool:
     return not order.is_final and any(run and times.to_epoch(run) > order.taken_at for run in runs)
 
 
-def progress_item(node: str, order: Order, snapshot: Snapshot, now: float) -> Doc:
+def progress_item(node: str, order: Order, snapshot: Snapshot, now: float) -> ProjectFailover:
     """Describe how far a recorded order is."""
     item = _order_item(node, order, snapshot)
     project = Project(order.project, snapshot)
@@ -127,7 +128,7 @@ def progress_item(node: str, order: Order, snapshot: Snapshot, now: float) -> Do
             return {**item, "problem": f"node {node}, which has its copies, is unreachable"}
         left = _volumes_on(order.lost, order.project, snapshot).keys() & order.volumes.keys()
         is_tried = left and replicas.is_lost(order.lost, snapshot) and not order.problem
-        return {**item, "state": SWITCHING if is_tried else STAYS}
+        return {**item, "state": "Switching" if is_tried else "Stays"}
     here = _volumes_on(node, order.project, snapshot)
     waiting = {
         f"{w.KIND.lower()}/{w.key.name}" for w, _ in _waiting(project, order.lost, order.volumes)
@@ -143,13 +144,13 @@ def progress_item(node: str, order: Order, snapshot: Snapshot, now: float) -> Do
     )
     return {
         **item,
-        "state": STARTING if unready or is_arriving or not order.has_followed else DONE,
+        "state": "Starting" if unready or is_arriving or not order.has_followed else "Done",
         "unready": unready,
         "command": f"edgek project move {order.project} {node}" if has_left else item["command"],
     }
 
 
-def _order_item(node: str, order: Order, snapshot: Snapshot) -> Doc:
+def _order_item(node: str, order: Order, snapshot: Snapshot) -> ProjectFailover:
     """Return what the plan and the progress of an order have in common."""
     project = Project(order.project, snapshot)
     taken = (place for place in project.places() if place.name in order.volumes)
@@ -184,7 +185,7 @@ def _folder(place: places.Place) -> str:
     return place.stale[-1].data_path() if place.stale and place.kind == places.CLAIM else place.path
 
 
-def _item(project: Project, lost: str, taken: Collection[str]) -> Doc:
+def _item(project: Project, lost: str, taken: Collection[str]) -> ProjectFailover:
     """Return the item of a project that stays, with what cannot follow the claims `taken`."""
     left = [p for p in project.places() if p.node == lost and p.name not in taken]
     left = [place for place in left if place.kind != places.IMAGE]
@@ -194,7 +195,7 @@ def _item(project: Project, lost: str, taken: Collection[str]) -> Doc:
     has_backup = not taken and any(place.claim and place.schedules for place in left)
     return {
         "project": project.name,
-        "state": STAYS,
+        "state": "Stays",
         "node": "",
         "takenAt": None,
         "final": False,

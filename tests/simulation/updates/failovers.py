@@ -197,7 +197,7 @@ def into_its_folders(world: FailoverWorld, accident: Callable | None = None, at:
         mounted(agent, mount, volume)
 
     world.data.mounted = checked
-    with mock.patch.object(homes, "prepare", return_value={PROJECT: {}}):
+    with mock.patch.object(homes, "prepare", return_value={PROJECT: (None, [])}):
         count = dead_host(world, accident, at)
     for claim in world.spare.agent.snapshot.list(PersistentVolumeClaim):
         node = claim.metadata.annotations[FOLDER_NODE]
@@ -208,7 +208,7 @@ def into_its_folders(world: FailoverWorld, accident: Callable | None = None, at:
 def there_and_back(world: FailoverWorld) -> None:
     """The plan of a second failover knows that the first host's stale folders are the project's."""
     world.kill(world.home)
-    with mock.patch.object(homes, "prepare", return_value={PROJECT: {}}):
+    with mock.patch.object(homes, "prepare", return_value={PROJECT: (None, [])}):
         world.fail_over(world.home, world.spare)
     world.start(world.home)
     world.net.run(2 * PASS_S)

@@ -8,11 +8,11 @@ from types import SimpleNamespace
 
 from edgek.api.cluster import Member
 from edgek.api.core import Node
-from edgek.cli.output import reports
+from edgek.client import cluster
 from edgek.host.install import project_home
 from edgek.procedures.homes import home
 from edgek.procedures.hosts import node_add
-from edgek.procedures.replace import procedure
+from edgek.procedures.replace import new_host
 from tests.simulation.cluster_world import node_id
 from tests.simulation.storage import drive, terminal
 from tests.simulation.storage.tasks import Patched
@@ -37,18 +37,18 @@ class NewHost:
             shutil.move(self.old.drive.real(f"{drive.FOLDERS}/{claim}"), self.folder(claim))
 
     def add(self) -> terminal.Result:
-        get, post = reports.get, reports.post
+        get, post = cluster.get, cluster.post
         host = SimpleNamespace(name="new", ask=self._init)
         stand_ins = [
-            (procedure, "Host", lambda *_: host),
-            (procedure, "Cluster", lambda *_: None),
+            (new_host, "Host", lambda *_: host),
+            (new_host, "Cluster", lambda *_: None),
             (node_add, "install_if_needed", lambda _, __, found, ___: found),
             (node_add, "check_ports", lambda _: None),
             (node_add, "join", self._join),
             (node_add, "wait_until_ready", self._await_node),
             (home, "_ask", self._as_root),
-            (reports, "get", lambda client, path: self._get(path) or get(client, path)),
-            (reports, "post", lambda c, path, body: self._post(path) or post(c, path, body)),
+            (cluster, "get", lambda client, path: self._get(path) or get(client, path)),
+            (cluster, "post", lambda c, path, body: self._post(path) or post(c, path, body)),
         ]
         words = f"edgek node add pi@new --name {self.name} --replace {self.old.name} --yes"
         with Patched(stand_ins):

@@ -11,7 +11,7 @@ from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.client.failure import Failure
 from edgek.cluster.cache import claims
-from edgek.procedures.replace import procedure
+from edgek.procedures.replace.succession import Succession
 from edgek.projects.compose.host import SOURCE
 from edgek.projects.recovery import replacement
 from tests.simulation.cluster_stateful_trials import SEEN_S, expect
@@ -146,7 +146,7 @@ def failover_meanwhile(world: StoresWorld) -> None:
     """One person hands the folders over while another, cut off, fails over. The failover wins, and
     what was written on the new host meanwhile is reported."""
     new, _ = _die(world, *CLAIMS, takes_name=False)
-    with Patched([(procedure._Replacement, "_take_over", _interrupt)]):
+    with Patched([(Succession, "take_over", _interrupt)]):
         new.add()
     world.net.run(SEEN_S)
     agent, old = new.machine.agent, world.home.name

@@ -2,9 +2,11 @@
 
 import pytest
 
+from edgek.cli.console import Terminal
+from edgek.client import failovers
 from edgek.client.failure import Failure
 from edgek.client.watching import Deadline
-from edgek.procedures.failover import procedure
+from edgek.procedures.failover import report, switching
 
 ORDERED = {
     "project": "shop", "state": "Switching", "node": "n1", "takenAt": "2026-12-01T10:00:00Z",
@@ -15,14 +17,14 @@ ORDERED = {
 
 def outcome(monkeypatch, nodes, homes=()):
     """Return what the command prints, and why it fails."""
-    ordered = {"node": "n2", "projects": [ORDERED]}
-    answers = iter([ordered, {"node": "n2", "projects": [], "claimNodes": nodes}])
-    monkeypatch.setattr(procedure, "_call", lambda *_, **__: next(answers))
-    monkeypatch.setattr(procedure.agent, "POLL_S", 0)
-    result = procedure.carry_out(None, "n2", Deadline(60), homes=homes)
+    lost = {"node": "n2", "switchedOff": True, "takesOver": []}
+    ordered, gone = {"projects": [{**ORDERED}]}, {"projects": [], "claimNodes": nodes}
+    monkeypatch.setattr(failovers, "start", lambda *_: lost | ordered)
+    monkeypatch.setattr(failovers, "progress", lambda *_: lost | gone)
+    result = switching.switch(None, "n2", Terminal(), Deadline(60), homes=homes)
     with pytest.raises(Failure) as failure:
-        procedure.require_done(result)
-    return "\n".join(procedure.result_lines(result)), failure.value.message
+        report.require_done(result)
+    return "\n".join(report.result_lines(result)), failure.value.message
 
 
 @pytest.mark.parametrize(

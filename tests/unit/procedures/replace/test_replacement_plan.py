@@ -29,7 +29,8 @@ def sources(volumes, *points):
     choice = copies.choose(volumes, points)
     found = {each["name"]: "disk" for each in choice.kept}
     found |= {each["name"]: "replica" for each in choice.replicated}
-    found |= {v["name"]: choice.points[v["claim"]].get("store", "none") for v in choice.lost}
+    stores = {claim: point["store"] for claim, point in choice.points.items()}
+    found |= {each["name"]: stores.get(each["claim"], "none") for each in choice.lost}
     return [found[each["name"]] for each in volumes]
 
 

@@ -18,7 +18,7 @@ from edgek.controllers.claims import known_copies
 from edgek.controllers.runtime.writes import create, edit, with_annotations
 from edgek.controllers.settled import UNSETTLED
 from edgek.controllers.storage import losses, promotion, superseded, switch
-from edgek.procedures.failover.procedure import plan_lines
+from edgek.procedures.failover.report import plan_lines
 from edgek.projects.recovery import takeover
 from edgek.status.behaviours.registry import settled, summary
 from edgek.status.explain.failovers import of_claim

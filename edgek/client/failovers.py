@@ -1,0 +1,62 @@
+"""The routes for a dead host's failover and for its successor. They raise Failure."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, cast
+from urllib.parse import quote, urlencode
+
+from edgek.api.answers.failovers import Failover, Inventory
+from edgek.client.cluster import BASE
+from edgek.client.failure import Failure
+from edgek.client.http import Client
+
+
+def plan(client: Client, node: str, keep: Sequence[str] = ()) -> Failover:
+    """Say what a failover would do. `keep` has the claims that stay, as NAMESPACE/NAME."""
+    return cast("Failover", _call(client, "POST", node, dryRun="All", keep=",".join(keep)))
+
+
+def start(client: Client, node: str, keep: Sequence[str], homes: Sequence[str]) -> Failover:
+    """Say that the host is off. The projects in `homes` start in their prepared folders."""
+    return cast("Failover", _call(client, "POST", node, keep=",".join(keep), homes=",".join(homes)))
+
+
+def progress(client: Client, node: str) -> Failover:
+    return cast("Failover", _call(client, "GET", node))
+
+
+def _call(client: Client, method: str, node: str, **query: str) -> Any:
+    stated = urlencode({key: value for key, value in query.items() if value}, errors="replace")
+    path = f"{BASE}/failovers/{quote(node, safe='', errors='replace')}?{stated}"
+    try:
+        return client.request(method, path).json()
+    except Failure as failure:
+        if failure.reason == "NotFound" and not failure.hint:  # This route always gives one.
+            hint = "upgrade edgek on its host, or use `edgek volume recover`"
+            raise Failure("this agent cannot fail over whole projects", hint) from None
+        raise
+
+
+def inventory(client: Client, node: str) -> Inventory:
+    try:
+        return cast("Inventory", client.get(_successor(node)))
+    except Failure as failure:
+        if not failure.is_unknown_route():
+            raise
+        raise Failure("this agent cannot replace a host", "upgrade edgek on its host") from None
+
+
+def hand_over_data(
+    client: Client, old: str, new: str, volumes: Sequence[str], snapshots: Sequence[str]
+) -> None:
+    """Give `new` these volumes of `old`, and the restore points of those in `snapshots`."""
+    client.post(_successor(old), {"node": new, "volumes": volumes, "snapshots": snapshots})
+
+
+def hand_over_pins(client: Client, old: str, new: str) -> None:
+    client.post(_successor(old), {"node": new, "pins": True})
+
+
+def _successor(node: str) -> str:
+    return f"{BASE}/removals/{quote(node, safe='', errors='replace')}/successor"
