@@ -22,8 +22,13 @@ from hypothesis import settings
 from hypothesis.internal.conjecture import providers
 from trio.testing import MockClock
 
-from tests.support import isolation
-from tests.support.durations import Recorder, Remainder
+# A failed assertion in a harness shows its values too. The simulations word their own failures.
+REWRITTEN = ("support", "unit", "shell", "integration", "reference", "e2e", "installed", "machine")
+pytest.register_assert_rewrite(*(f"tests.{folder}" for folder in REWRITTEN))
+pytest.register_assert_rewrite("tests.simulation.replication_clients")
+
+from tests.support import isolation  # noqa: E402
+from tests.support.durations import Recorder, Remainder  # noqa: E402
 
 EXAMPLES = int(os.environ.get("EDGEK_EXAMPLES", "100"))
 settings.register_profile("edgek", deadline=None, max_examples=EXAMPLES, derandomize=True)

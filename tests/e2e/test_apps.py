@@ -4,41 +4,13 @@ containers, real packets. Between them they use what a Pod and a Service can say
 from __future__ import annotations
 
 import json
-import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
 
 import pytest
 
-from tests.e2e.conftest import ROOT, Node
-from tests.support.polling import pause
+from tests.e2e.conftest import Node
+from tests.e2e.harness.apps import APPS, fetch, running, until
 
-APPS = ROOT / "fixtures" / "apps"
 pytestmark = pytest.mark.timeout(300)
-
-
-@contextmanager
-def running(node: Node, name: str) -> Iterator[None]:
-    file = str(APPS / f"{name}.yaml")
-    node.edgek("apply", "-f", file)
-    try:
-        node.settled()
-        yield
-    finally:
-        node.edgek("delete", "-f", file, "--timeout=60s")
-
-
-def fetch(node: Node, service: str, path: str = "/", *more: str) -> str:
-    name, _, namespace = service.partition(".")
-    url = f"http://{name}.{namespace or 'default'}.svc.cluster.local{path}"
-    return node.run("curl", "-sSf", "-m5", url, *more).stdout
-
-
-def until(told: Callable[[], object], wanted: object, timeout_s: float = 60) -> None:
-    deadline = time.monotonic() + timeout_s
-    while (found := told()) != wanted:
-        assert time.monotonic() < deadline, f"{found!r}, not {wanted!r}"
-        pause(deadline - timeout_s)
 
 
 def test_guestbook(node: Node) -> None:

@@ -16,8 +16,8 @@ from edgek.config import Config
 from edgek.host.install.sample import IMAGE, root_tar
 from edgek.storage.backup import periodic
 from tests.e2e.conftest import NAME, Node, cluster, hosts
-from tests.e2e.test_apps import until
-from tests.e2e.test_volume_disks import TAKE_OVER, inside, manifest
+from tests.e2e.harness.apps import until
+from tests.e2e.harness.volumes import TAKE_OVER, inside, manifest
 from tests.support import archives
 
 pytestmark = pytest.mark.timeout(600)

@@ -10,7 +10,8 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.conftest import NAME, Node, hosts
-from tests.e2e.test_apps import until
+from tests.e2e.harness.apps import until
+from tests.e2e.harness.projects import COMPOSE, found
 from tests.support import archives
 from tests.support.offsitekit import backup_schedule
 
@@ -19,24 +20,6 @@ pytestmark = [
     pytest.mark.timeout(900),
     pytest.mark.skipif(not shutil.which("restic"), reason="restic is not installed"),
 ]
-# Each round adds an upload, and then its row. A start notes how many the data had of each.
-COMPOSE = """\
-services:
-  web:
-    image: localhost/diary:1
-    restart: always
-    stop_grace_period: 0s
-    command:
-      - sh
-      - -c
-      - |
-        exec 3>>/db/rows
-        echo $$MARK $$(wc -l </db/rows) $$(ls /uploads | wc -l) >/found
-        rm -f /uploads/*; : >/db/rows; n=0
-        while :; do n=$$((n+1)); : >/uploads/$$n; echo $$n >&3; sleep 0.05; done
-    volumes: ["db:/db", "uploads:/uploads"]
-volumes: {db: {}, uploads: {}}
-"""
 
 
 def apply(node: Node, version: str, tmp_path: Path) -> None:
@@ -49,11 +32,6 @@ def apply(node: Node, version: str, tmp_path: Path) -> None:
     (folder / "compose.yaml").write_text(COMPOSE.replace("diary:1", f"diary:{version}"))
     node.edgek("apply", "-f", str(folder))
     until(lambda: found(node)[:1], [version], 180)
-
-
-def found(node: Node) -> list[str]:
-    command = "edgek", "exec", "-n", "diary", "deploy/web", "--", "cat", "/found"
-    return node.run(*command, check=False).stdout.split()
 
 
 def test_a_backup_on_probation_runs_the_new_version_on_data_of_one_instant(tmp_path: Path) -> None:

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 import pytest
 
 from tests.e2e.conftest import Node, cluster, hosts
-from tests.e2e.test_many_hosts import config, until
+from tests.e2e.harness.three_hosts import config, until
 
 NAME = "catchup"
 SLOW = "tc qdisc add dev eth0 root tbf rate 256kbit burst 8kb latency 100ms"

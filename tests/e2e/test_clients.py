@@ -11,7 +11,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from tests.e2e.test_apps import fetch, until
+from tests.e2e.harness.apps import fetch, until
 from tests.support.clients import HELM, KUBECTL, needs
 
 pytestmark = [pytest.mark.timeout(400), needs("kubectl")]

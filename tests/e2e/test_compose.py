@@ -15,8 +15,8 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.conftest import ROOT, Node, cluster, hosts
-from tests.e2e.test_apps import until
-from tests.e2e.test_postgres import import_image
+from tests.e2e.harness.apps import until
+from tests.e2e.harness.postgres import import_image
 from tests.installed import cache
 from tests.support import clients, gitserver
 

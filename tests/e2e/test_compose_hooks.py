@@ -3,7 +3,7 @@
 import pytest
 
 from tests.e2e.conftest import hosts
-from tests.e2e.test_compose_up import RUN, Project, shell
+from tests.e2e.harness.projects import RUN, Project, shell
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.conftest import Node, hosts
-from tests.e2e.test_image_updates import REGISTRY, push, running
-from tests.e2e.test_many_hosts import until
+from tests.e2e.harness.three_hosts import until
+from tests.e2e.harness.updates import REGISTRY, push, running
 from tests.support import archives
 
 # Each start adds the image's mark to the data. An image with the mark "bad" then exits.

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -11,57 +10,16 @@ import pytest
 
 from edgek.api.codec import structure_lenient
 from tests.e2e.conftest import Node, hosts
-from tests.e2e.test_many_hosts import until
-from tests.support import archives
-from tests.support.podman_host import root_archive
+from tests.e2e.harness.projects import RUN, Project, shell
+from tests.e2e.harness.three_hosts import until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
-RUN = "exec sleep 9999"
 
 
 @pytest.fixture(scope="module")
 def host() -> Iterator[Node]:
     with hosts(1, "bringup") as nodes:
         yield nodes[0]
-
-
-def shell(script: str, **keys: object) -> dict:
-    """Return a service that runs a script."""
-    usual = {"image": "localhost/edgek-hello:1", "stop_grace_period": "0s"}
-    return {**usual, "entrypoint": ["sh", "-c", script], **keys}
-
-
-class Project:
-    def __init__(self, host: Node, name: str) -> None:
-        self.host = host
-        self.folder = host.projects_dir / name
-        self.folder.mkdir()
-
-    def write(self, **services: dict) -> None:
-        text = json.dumps({"services": services, "volumes": {"data": {}}})
-        (self.folder / "compose.yaml").write_text(text)
-
-    def edgek(self, command: str, code: int = 0) -> subprocess.CompletedProcess[str]:
-        done = self.host.run("edgek", *command.split(), cwd=self.folder, input="", check=False)
-        print(f"$ {command}\n{done.stdout}{done.stderr}")
-        assert done.returncode == code, done.stderr
-        return done
-
-    def load(self, tag: str, version: str, then: str) -> dict:
-        """Import an image that adds its version to the data, and return its service."""
-        name = f"localhost/{self.folder.name}:{tag}"
-        root = root_archive()
-        about = json.loads(archives.config(root, version))
-        about["config"] = {"Cmd": ["sh", "-c", f"echo {version} >>/data/versions; {then}"]}
-        manifest = [{"Config": "app.json", "Layers": ["app.tar"], "RepoTags": [name]}]
-        files = {"manifest.json": json.dumps(manifest), "app.json": json.dumps(about)}
-        parts = {file: text.encode() for file, text in files.items()} | {"app.tar": root}
-        (self.folder / "image.tar").write_bytes(archives.tar(parts))
-        self.edgek("image import image.tar")
-        return {"image": name, "stop_grace_period": "0s", "volumes": ["data:/data"]}
-
-    def versions(self) -> set[str]:
-        return set(self.edgek("compose exec -T app cat /data/versions").stdout.split())
 
 
 def test_an_edited_tag_is_an_update_and_stays_undone(host):

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.test_shared_images import until
+from tests.e2e.harness.waiting import until
 from tests.support import archives
 
 pytestmark = pytest.mark.timeout(300)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.e2e.conftest import Node
-from tests.e2e.test_apps import APPS, fetch, running, until
+from tests.e2e.harness.apps import APPS, fetch, running, until
 
 pytestmark = pytest.mark.timeout(300)
 

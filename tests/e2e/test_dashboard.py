@@ -14,21 +14,27 @@ import signal
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
-from urllib.parse import urlsplit
 
 import pytest
-from playwright.sync_api import Browser, BrowserContext, Locator, Page, expect
+from playwright.sync_api import Locator, Page, expect
 
 from edgek.controllers.access.principal import SESSION_PREFIX
 from tests.e2e.conftest import Node, cluster, hosts
-from tests.e2e.test_hosts_that_fail import supervisor_of
-from tests.e2e.test_many_hosts import HELLO, Trio, config, members, pods, ready, until
+from tests.e2e.harness.dashboard import MARKUP, Observer, region, visit
+from tests.e2e.harness.three_hosts import (
+    HELLO,
+    Trio,
+    config,
+    members,
+    pods,
+    ready,
+    supervisor_of,
+    until,
+)
 from tests.support.browser import CHROMIUM, chromium, login_link
 from tests.support.webhook import certificate
 
 NAME = "browser"
-PATIENCE_MS = 60_000
-MARKUP = "<img src=x onerror=alert(1)><b>bold"
 PROCESSES = "cat /proc/[0-9]*/cmdline 2>/dev/null; true"
 PASSWORD = "correct-horse-battery"
 OBJECTS = f"""
@@ -121,38 +127,6 @@ pytestmark = [
     pytest.mark.timeout(300),
     pytest.mark.skipif(not CHROMIUM, reason="needs chromium (scripts/test installs it)"),
 ]
-expect.set_options(timeout=PATIENCE_MS)
-
-
-class Observer:
-    """Opens browser profiles, and records their requests and what must never happen in them."""
-
-    def __init__(self, browser: Browser) -> None:
-        self.browser = browser
-        self.requests: list[str] = []
-        self.problems: list[str] = []
-
-    def profile(self, link: str, **options) -> BrowserContext:
-        def on_request(url: str) -> None:
-            self.requests.append(url)
-            if urlsplit(url).netloc != urlsplit(link).netloc:
-                self.problems.append(f"request to another origin: {url}")
-
-        def on_console(message) -> None:
-            # Chromium also logs the API's refusals, and failed connections to a node that is away.
-            # Violations of the content security policy have other texts.
-            refusal = re.match("Failed to load resource|WebSocket connection to", message.text)
-            is_file = "/ui/" in message.location["url"] and "status of 404" in message.text
-            if message.type == "error" and (is_file or not refusal):
-                self.problems.append(f"console: {message.text} {message.location['url']}")
-
-        context = self.browser.new_context(**options)
-        context.set_default_timeout(PATIENCE_MS)
-        context.on("request", lambda request: on_request(request.url))
-        context.on("page", lambda page: page.on("websocket", lambda ws: on_request(ws.url)))
-        context.on("console", on_console)
-        context.on("weberror", lambda error: self.problems.append(f"exception: {error.error}"))
-        return context
 
 
 @pytest.fixture(scope="module")
@@ -194,20 +168,12 @@ def page(tab: Page, observer: Observer, three: Trio) -> Iterator[Page]:
     assert problems == []
 
 
-def visit(page: Page, route: str) -> None:
-    page.goto(f"{page.url.partition('#')[0]}#/{route}")
-
-
 def follow(scope: Page | Locator, name: str) -> None:
     scope.get_by_role("link", name=name, exact=True).click()
 
 
 def host(page: Page, name: str) -> Locator:
     return page.get_by_role("article", name=f"Host {name}")
-
-
-def region(page: Page, name: str) -> Locator:
-    return page.get_by_role("region", name=name)
 
 
 def another_tab(page: Page, route: str) -> Page:

@@ -18,8 +18,8 @@ import pytest
 from playwright.sync_api import expect
 
 from tests.e2e.conftest import cluster, hosts
-from tests.e2e.test_dashboard import MARKUP, Observer, region, visit
-from tests.e2e.test_many_hosts import until
+from tests.e2e.harness.dashboard import MARKUP, Observer, region, visit
+from tests.e2e.harness.three_hosts import until
 from tests.support.browser import CHROMIUM, chromium
 
 NAME = "dashphon"

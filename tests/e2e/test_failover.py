@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.conftest import Node, cluster, hosts
-from tests.e2e.test_apps import until
-from tests.e2e.test_folder_comes_home import shell
-from tests.support import archives
+from tests.e2e.harness.apps import until
+from tests.e2e.harness.projects import WIKI, import_image
+from tests.e2e.harness.volumes import shell
 from tests.support.offsitekit import backup_schedule
 
 pytestmark = [
@@ -38,16 +38,6 @@ services:
     volumes: ["./rows:/rows", "./db.conf:/db.conf:ro"]
     x-edgek: {data: {/rows: true, /db.conf: true}, replica: {interval: 1h}}
 """
-WIKI = """\
-services:
-  web:
-    image: localhost/diary:1
-    restart: always
-    stop_grace_period: 0s
-    command: [sh, -c, "while :; do date +%s >>/rows/log; sleep 0.2; done"]
-    volumes: ["./rows:/rows"]
-    x-edgek: {data: {/rows: true}, replica: {interval: 1h}}
-"""
 LED = """\
 apiVersion: edgek.dev/v1
 kind: GitSource
@@ -68,13 +58,6 @@ spec: {secretName: web, dnsNames: [web.test], issuerRef: {kind: ClusterIssuer, n
 
 def compose(node: Node, folder: Path, *words: str) -> subprocess.CompletedProcess[str]:
     return node.run("edgek", "compose", "-f", str(folder / "compose.yaml"), *words, timeout=300)
-
-
-def import_image(node: Node, top: Path, mark: str) -> None:
-    archive = top / "image.tar"
-    archive.write_bytes(archives.docker("localhost/diary:1", mark=mark))
-    with archive.open("rb") as image:
-        node.edgek("image", "import", "-", stdin=image)
 
 
 def commit(node: Node, top: Path, name: str) -> None:

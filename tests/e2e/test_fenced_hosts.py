@@ -5,38 +5,16 @@ from __future__ import annotations
 
 import subprocess
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 
 import pytest
 
 from tests.e2e.conftest import Node, cluster, hosts
+from tests.e2e.harness.fencing import POD, POLICY, _containers, alive, once, running, token, until
 
 NAME = "fence"
 LEASE_S = 10.0  # An agent has to restart within what is left of it, on a busy machine too.
 DEAD_S = LEASE_S + 1.0  # from the cut on: a lease, and the fencer's haste
-TOKEN = "/run/edgek/fencing-token"
-POLICY = """
-apiVersion: edgek.dev/v1
-kind: WorkloadPolicy
-metadata: {name: once}
-spec:
-  targets: {kind: Pod, selector: {matchLabels: {app: once}}}
-  onPartition: witness
-  lostAfter: 10m
-"""  # nobody but a person moves it here; test_witness.py has how it moves by itself
-POD = """
-apiVersion: v1
-kind: Pod
-metadata: {name: once, labels: {app: once}}
-spec:
-  terminationGracePeriodSeconds: 1
-  containers:
-  - name: main
-    image: localhost/edgek-hello:1
-    imagePullPolicy: Never
-    command: [sleep, "86399"]
-"""
-PROCESS = "sleep 86399"  # nothing else on this machine is called so
 pytestmark = [pytest.mark.long, pytest.mark.timeout(240)]
 
 Trio = tuple[Node, Node, Node]
@@ -50,38 +28,8 @@ def three() -> Iterator[Trio]:
         yield nodes
 
 
-def until(condition: Callable[[], object], what: str, timeout_s: float = 60) -> None:
-    deadline = time.monotonic() + timeout_s
-    while not condition():
-        assert time.monotonic() < deadline, f"not in {timeout_s} s: {what}"
-        time.sleep(0.1)
-
-
-def once(node: Node) -> dict:
-    items = node.json("get", "pods", "-l", "app=once")["items"]
-    return items[0] if items else {}
-
-
-def running(node: Node) -> bool:
-    return any("running" in c["state"] for c in _containers(node))
-
-
 def waits(node: Node) -> str:
     return " ".join(c["state"].get("waiting", {}).get("message", "") for c in _containers(node))
-
-
-def _containers(node: Node) -> list[dict]:
-    return once(node).get("status", {}).get("containerStatuses", [])
-
-
-def token(node: Node) -> int:
-    return int(node.edgek("exec", "once", "--", "cat", TOKEN))
-
-
-def alive() -> int:
-    """How many of it run on all hosts together, as the kernel says."""
-    told = subprocess.run(["pgrep", "-x", "-f", PROCESS], capture_output=True, text=True)
-    return len(told.stdout.split())
 
 
 def fencers(node: Node) -> list[str]:

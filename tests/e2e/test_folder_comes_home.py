@@ -1,15 +1,15 @@
 """A project's git repository moves to another real host, gets commits there, and comes home."""
 
 import re
-import subprocess
 import tempfile
 import time
 from pathlib import Path
 
 import pytest
 
-from tests.e2e.conftest import Node, hosts
-from tests.e2e.test_apps import until
+from tests.e2e.conftest import hosts
+from tests.e2e.harness.apps import until
+from tests.e2e.harness.volumes import shell
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
 
@@ -26,19 +26,6 @@ services:
 """
 DATA, SETTINGS = "wiki/folder-data", "wiki/folder-app-env"
 COMMIT = "echo {0} | tee page > .env; git add .; git -c user.name=a -c user.email=a@b commit -m {0}"
-
-
-def shell(node: Node, directory: Path | str, script: str) -> str:
-    """Run a script as the node's user, who is root in its containers."""
-    owner = node.state_dir.stat()
-    return subprocess.check_output(
-        ["sh", "-ec", script],
-        cwd=directory,
-        user=owner.st_uid,
-        group=owner.st_gid,
-        env={"PATH": "/usr/bin:/bin"},
-        text=True,
-    )
 
 
 def test_a_repository_comes_home_whole_and_is_restored_whole() -> None:

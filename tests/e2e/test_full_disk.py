@@ -12,8 +12,17 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.conftest import Node, cluster, missing
-from tests.e2e.test_hosts_that_fail import APP, containers_or_none
-from tests.e2e.test_many_hosts import Trio, config, containers, data, everywhere, ready, until
+from tests.e2e.harness.three_hosts import (
+    APP,
+    Trio,
+    config,
+    containers,
+    containers_or_none,
+    data,
+    everywhere,
+    ready,
+    until,
+)
 from tests.support.disks import mount_disk
 
 NAME = "full"

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.conftest import NAME, Node, cluster, hosts
-from tests.e2e.test_many_hosts import until
+from tests.e2e.harness.three_hosts import until
 from tests.support import archives
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]

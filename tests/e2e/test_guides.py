@@ -20,7 +20,7 @@ import pytest
 import yaml
 
 from tests.e2e.conftest import ROOT, missing
-from tests.e2e.test_many_hosts import until
+from tests.e2e.harness.three_hosts import until
 from tests.soak.hosts.base import DATA, run
 from tests.soak.hosts.light import LightHosts
 from tests.soak.laptop import Laptop

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import json
-import shutil
-import tempfile
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from tests.e2e.conftest import Node
-from tests.e2e.test_apps import until
+from tests.e2e.harness.apps import until
+from tests.e2e.harness.volumes import place
+
+__all__ = ["place"]
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -50,16 +50,6 @@ def pod(name: str, volumes: dict[str, dict], sub_paths: dict | None = None, **sp
 
 def host(path: Path | str) -> dict:
     return {"hostPath": {"path": str(path)}}
-
-
-@pytest.fixture
-def place(node: Node) -> Iterator[Path]:
-    path = Path(tempfile.mkdtemp(prefix="edgek-host-paths-", dir="/var/tmp"))
-    path.chmod(0o777)
-    yield path
-    node.edgek("delete", "pods,pvc,pv", "-l", "test=host-paths")
-    node.edgek("delete", "runtimeclass", "plain", "sandbox", "--ignore-not-found")
-    shutil.rmtree(path)
 
 
 def ready(node: Node, name: str) -> None:

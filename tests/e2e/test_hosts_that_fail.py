@@ -16,32 +16,23 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.conftest import Node, cluster, hosts
-from tests.e2e.test_many_hosts import (
+from tests.e2e.harness.three_hosts import (
+    APP,
     Trio,
+    all_alive,
     config,
     containers,
+    containers_or_none,
     data,
     everywhere,
     members,
     ready,
+    supervisor_of,
     until,
     vip,
 )
 
 NAME = "failing"
-APP = """\
-apiVersion: apps/v1
-kind: Deployment
-metadata: {name: hello}
-spec:
-  replicas: 3
-  selector: {matchLabels: {app: hello}}
-  template:
-    metadata: {labels: {app: hello}}
-    spec:
-      terminationGracePeriodSeconds: 0
-      containers: [{name: web, image: "localhost/edgek-hello:1", imagePullPolicy: Never}]
-"""
 pytestmark = [pytest.mark.long, pytest.mark.timeout(420)]
 
 
@@ -52,17 +43,6 @@ def three() -> Iterator[Trio]:
         for node in nodes:
             until(lambda node=node: len(containers_or_none(node)) == 3, "three pods run")
         yield nodes
-
-
-def containers_or_none(node: Node) -> dict[str, str]:
-    try:
-        return containers(node)
-    except (KeyError, IndexError):
-        return {}
-
-
-def all_alive(nodes: Trio) -> None:
-    everywhere(nodes, lambda n: set(members(n).values()) == {"alive"} and len(members(n)) == 3)
 
 
 def test_a_host_that_hears_but_is_not_heard(three: Trio) -> None:
@@ -182,10 +162,6 @@ def asked(node: Node, times: int = 12) -> Counter[str]:
     url = f"http://{vip(node)}/"
     told = [node.run("curl", "-sS", "-m5", url, check=False) for _ in range(times)]
     return Counter("nobody" if t.returncode else t.stdout.split()[0] for t in told)
-
-
-def supervisor_of(node: Node) -> int:
-    return int((node.socket.parent / "supervisor.pid").read_text())
 
 
 def is_over(pid: int) -> bool:

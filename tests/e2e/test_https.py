@@ -14,9 +14,9 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.conftest import Node, cluster, hosts
-from tests.e2e.test_lost_host import explained
-from tests.e2e.test_many_hosts import until
-from tests.e2e.test_postgres import import_image
+from tests.e2e.harness.backups import explained
+from tests.e2e.harness.postgres import import_image
+from tests.e2e.harness.three_hosts import until
 from tests.installed import cache
 from tests.support.acmekit import ZONE, bind, pebble
 

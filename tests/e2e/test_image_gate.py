@@ -5,7 +5,7 @@ import json
 import pytest
 
 from tests.e2e.conftest import NAME, hosts
-from tests.e2e.test_shared_images import until
+from tests.e2e.harness.waiting import until
 from tests.support import archives
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]

@@ -15,10 +15,10 @@ from edgek.api.machinery.dualstack import ipv6_of
 from edgek.config import Config
 from edgek.network.ipam import gateway
 from tests.e2e.conftest import ROOT, Node
-from tests.e2e.test_journey import agent_answers, report, wait_until
+from tests.e2e.harness.waiting import agent_answers, report, wait_until
 from tests.support import gatewaykit
-from tests.unit.controllers.networking.test_ingress import ingress_yaml, key_pair, secret_yaml
-from tests.unit.projects.compose.test_routes import LOGIN
+from tests.support.compose import LOGIN
+from tests.support.ingresses import ingress_yaml, key_pair, secret_yaml
 from tests.unit.status.behaviours.delivered.cases_middlewares import ingressroute, middleware, rule
 
 SHOP = ROOT / "fixtures" / "apps" / "shop.yaml"

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from tests.e2e.test_apps import until
+from tests.e2e.harness.apps import until
 from tests.support.jobkit import cron_doc, job_doc
 
 IMAGE = "localhost/edgek-hello:1"

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.conftest import CLUSTER, NAME, ROOT, Node
-from tests.support.polling import pause
+from tests.e2e.harness.waiting import agent_answers, report, wait_until
 
 HELLO = (ROOT / "fixtures" / "hello" / "hello.yaml").read_text()
 pytestmark = pytest.mark.timeout(300)
@@ -56,11 +56,6 @@ def container_pid(node: Node, pod: str) -> int:
             if inner.split()[-1] == "1":
                 return int(entry)
     raise AssertionError(f"no process of pod {pod} ({uid})")
-
-
-def report(load: subprocess.Popen[str]) -> dict:
-    out, _ = load.communicate(timeout=120)
-    return json.loads(out)
 
 
 def test_each_replica_answers_by_address(hello: Node) -> None:
@@ -134,22 +129,6 @@ def test_stalled_agent_is_replaced_and_no_pod_notices(hello: Node) -> None:
     hello.settled()
     after = {n: p["status"]["containerStatuses"][0]["containerID"] for n, p in pods(hello).items()}
     assert after == names
-
-
-def agent_answers(node: Node, old_pid: int) -> bool:
-    try:
-        if node.agent_pid == old_pid:
-            return False
-    except (OSError, ValueError):
-        return False
-    return node.run("edgek", "version", check=False).returncode == 0
-
-
-def wait_until(condition, timeout_s: float = 30) -> None:
-    deadline = time.monotonic() + timeout_s
-    while not condition():
-        assert time.monotonic() < deadline, "did not happen in time"
-        pause(deadline - timeout_s)
 
 
 ASK_AND_KILL = """

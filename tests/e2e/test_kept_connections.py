@@ -9,9 +9,9 @@ from contextlib import contextmanager
 import pytest
 
 from tests.e2e.conftest import cluster, hosts
-from tests.e2e.test_many_hosts import members, until
+from tests.e2e.harness.three_hosts import members, until
 from tests.installed import cache
-from tests.unit.controllers.networking.test_ingress import ingress_yaml
+from tests.support.ingresses import ingress_yaml
 from tests.unit.status.behaviours.delivered.cases_routes import policy
 
 NAME = "kept"

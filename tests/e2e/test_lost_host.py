@@ -8,25 +8,30 @@ and from an S3 server.
 from __future__ import annotations
 
 import shutil
-import subprocess
 import time
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
-from datetime import datetime
 from pathlib import Path
 
 import pytest
 
 from tests.e2e.conftest import Node, cluster, hosts
-from tests.e2e.test_many_hosts import Trio, members, until
-from tests.e2e.test_postgres import APPS, answers, import_image, pods, ready_on, servers, sql
+from tests.e2e.harness.backups import (
+    CLAIM,
+    KEYS,
+    NOTES,
+    SLOW_S,
+    backup_arguments,
+    copy_of,
+    copy_time,
+    explained,
+    s3_server,
+)
+from tests.e2e.harness.postgres import APPS, answers, import_image, pods, ready_on, servers, sql
+from tests.e2e.harness.three_hosts import Trio, members, until
 from tests.installed import cache
 from tests.support import clients
 
 NAME = "lost"
-CLAIM = "data-postgres-0"
-SLOW_S = 150
 REPLICAS = f"""\
 apiVersion: edgek.dev/v1
 kind: VolumeReplica
@@ -37,34 +42,6 @@ apiVersion: edgek.dev/v1
 kind: VolumeReplica
 metadata: {{name: notes}}
 spec: {{claimName: notes, nodeName: NODE, interval: 1h, autoPromote: {{maxAge: 2h}}}}
-"""
-NOTES = """\
-apiVersion: edgek.dev/v1
-kind: WorkloadPolicy
-metadata: {name: notes}
-spec: {targets: {selector: {matchLabels: {app: notes}}}, onPartition: witness}
----
-apiVersion: v1
-kind: PersistentVolumeClaim
-metadata: {name: notes}
-spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}
----
-apiVersion: apps/v1
-kind: Deployment
-metadata: {name: notes}
-spec:
-  selector: {matchLabels: {app: notes}}
-  template:
-    metadata: {labels: {app: notes}}
-    spec:
-      terminationGracePeriodSeconds: 1
-      volumes: [{name: data, persistentVolumeClaim: {claimName: notes}}]
-      containers:
-        - name: main
-          image: localhost/edgek-hello:1
-          command: [sh, -c, "echo $NODE >> /data/nodes; exec sleep 9999"]
-          env: [{name: NODE, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}]
-          volumeMounts: [{name: data, mountPath: /data}]
 """
 SCHEDULE = """\
 apiVersion: edgek.dev/v1
@@ -77,7 +54,6 @@ spec:
   freezeLimit: 5m
   keep: {last: 8, daily: 0, weekly: 0, monthly: 0}
 """
-KEYS = {"RESTIC_PASSWORD": "horse", "AWS_ACCESS_KEY_ID": "site", "AWS_SECRET_ACCESS_KEY": "staple"}
 ROUNDS = 10
 # Every transaction adds a row to both halves, so a copy of two moments would show a difference.
 WRITER = (
@@ -259,53 +235,11 @@ def go_back_to_parts_of_it(node: Node, address: str) -> None:
     assert "notes" in node.edgek("get", "deployments")
 
 
-@contextmanager
-def s3_server(node: Node, folder: Path) -> Iterator[str]:
-    """Serve the folder in the host's network namespace, and yield the repository's address."""
-    folder.mkdir(exist_ok=True)
-    key = f"--auth-key={KEYS['AWS_ACCESS_KEY_ID']},{KEYS['AWS_SECRET_ACCESS_KEY']}"
-    serve = clients.RCLONE, "serve", "s3", "-q", "--config=", f"--addr={node.address}:9000", key
-    argv = ["ip", "netns", "exec", node.netns, *serve, "--no-cleanup", folder]
-    with subprocess.Popen(argv) as server:
-        try:
-            until(lambda: node.run("ss", "-Hltn", "sport = :9000").stdout, "the server listens")
-            yield f"s3:http://{node.address}:9000/site"
-        finally:
-            server.kill()
-
-
 def credentials(node: Node) -> str:
     (folder := node.manifests_dir / ".keys").mkdir(exist_ok=True)
     for name, value in KEYS.items():
         (folder / name).write_text(f"{value}\n")
     return str(folder)
-
-
-@contextmanager
-def explained(nodes: tuple[Node, ...]) -> Iterator[None]:
-    """Print the hosts' views of a failure while they still exist."""
-    try:
-        yield
-    except Exception:
-        print(*(node.seen() for node in nodes), sep="\n")
-        raise
-
-
-def backup_arguments(node: Node) -> tuple[str, str, str]:
-    passphrase = node.manifests_dir / "passphrase"
-    passphrase.write_text("correct horse\n")
-    return str(node.manifests_dir / "shelf.age"), "--passphrase-file", str(passphrase)
-
-
-def copy_of(node: Node, replica: str) -> dict:
-    every = node.json("get", "volumereplicas")["items"]
-    found = (each.get("status", {}) for each in every if each["metadata"]["name"] == replica)
-    return next(found, {}).get("copy", {})
-
-
-def copy_time(node: Node, replica: str) -> float:
-    taken = copy_of(node, replica).get("time")
-    return datetime.fromisoformat(taken).timestamp() if taken else 0.0
 
 
 def notes(node: Node) -> list[str]:

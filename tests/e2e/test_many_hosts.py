@@ -8,9 +8,7 @@ import re
 import shutil
 import subprocess
 import tempfile
-import time
-from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
 from urllib.parse import urlencode
@@ -20,17 +18,26 @@ import yaml
 
 from edgek.cluster.security import api_certificates, authority
 from tests.e2e.conftest import ROOT, Node, cluster, hosts
+from tests.e2e.harness.three_hosts import (
+    FAILOVER_S,
+    HELLO,
+    Trio,
+    answers,
+    config,
+    containers,
+    data,
+    everywhere,
+    members,
+    pods,
+    ready,
+    until,
+)
 from tests.support.clients import PROMETHEUS, needs
 from tests.support.laptop import EDGEK, KUBECTL, Laptop, plugged_into
-from tests.support.polling import pause
 
 NAME = "many"
-HELLO = (ROOT / "fixtures" / "hello" / "hello.yaml").read_text()
 GUESTBOOK = str(ROOT / "fixtures" / "apps" / "guestbook.yaml")
-FAILOVER_S = 60  # a bound, not a figure: scripts/bench/failover measures
 pytestmark = pytest.mark.timeout(420)
-
-Trio = tuple[Node, Node, Node]
 
 
 @pytest.fixture(scope="module")
@@ -48,57 +55,6 @@ def hello(three: Trio) -> Iterator[Trio]:
     yield three
     first.edgek("delete", "deployment,service", "hello")
     everywhere(three, lambda n: not pods(n))
-
-
-def pods(node: Node) -> dict[str, dict]:
-    items = node.json("get", "pods", "-l", "app=hello")["items"]
-    return {p["metadata"]["name"]: p for p in items if "deletionTimestamp" not in p["metadata"]}
-
-
-def ready(node: Node) -> dict[str, str]:
-    """pod -> node, of those that are ready."""
-    return {
-        name: p["spec"]["nodeName"]
-        for name, p in pods(node).items()
-        if any(c["type"] == "Ready" and c["status"] == "True"
-               for c in p["status"].get("conditions", ()))
-    }  # fmt: skip
-
-
-def containers(node: Node) -> dict[str, str]:
-    return {
-        name: p["status"]["containerStatuses"][0]["containerID"] for name, p in pods(node).items()
-    }
-
-
-def vip(node: Node) -> str:
-    return node.json("get", "service", "hello")["spec"]["clusterIP"]
-
-
-def answers(node: Node, times: int = 12) -> Counter[str]:
-    """Who answered so many requests through the VIP, seen from that host: pod's node -> count;
-    "nobody" for those that failed."""
-    address = vip(node)
-    asked = [
-        node.run("curl", "-sS", "-m2", f"http://{address}/", check=False) for _ in range(times)
-    ]
-    return Counter("nobody" if done.returncode else done.stdout.split()[1] for done in asked)
-
-
-def until(condition: Callable[[], object], what: str, timeout_s: float = FAILOVER_S) -> None:
-    deadline = time.monotonic() + timeout_s
-    while not condition():
-        assert time.monotonic() < deadline, f"not in {timeout_s} s: {what}"
-        pause(deadline - timeout_s)
-
-
-def everywhere(nodes: tuple[Node, ...], condition: Callable[[Node], object]) -> None:
-    for node in nodes:
-        until(lambda node=node: condition(node), f"on {node.name}")
-
-
-def members(node: Node) -> dict[str, str]:
-    return {m["name"]: m["state"] for m in node.json("members")["members"]}
 
 
 def test_all_are_members_and_all_say_so(three: Trio) -> None:
@@ -332,17 +288,6 @@ def test_both_sides_of_a_partition_work_on_and_meet_again(hello: Trio) -> None:
     everywhere(hello, lambda n: "both" in n.edgek("conflicts"))
     everywhere(hello, lambda n: len(ready(n)) == 3 and len(pods(n)) == 3)
     first.edgek("delete", "configmap", "a", "b", "both")
-
-
-def config(name: str, value: str) -> str:
-    return json.dumps(
-        {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}, "data": {"v": value}}
-    )
-
-
-def data(node: Node, name: str) -> str | None:
-    done = node.run("edgek", "get", "configmap", name, "-o", "json", check=False)
-    return json.loads(done.stdout)["data"]["v"] if done.returncode == 0 else None
 
 
 def test_everything_restarted_at_once_comes_back_as_it_was(hello: Trio) -> None:

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.conftest import hosts
-from tests.e2e.test_image_updates import REGISTRY, application, push, running
-from tests.e2e.test_many_hosts import until
+from tests.e2e.harness.three_hosts import until
+from tests.e2e.harness.updates import REGISTRY, application, push, running
 
 PROJECT = f"""
 name: wiki

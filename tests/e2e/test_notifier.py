@@ -8,25 +8,12 @@ from contextlib import ExitStack
 import pytest
 
 from tests.e2e.conftest import cluster, hosts
-from tests.e2e.test_many_hosts import everywhere, until
-from tests.support.webhook import PATH, notifier, secret
+from tests.e2e.harness.three_hosts import everywhere, until
+from tests.support.webhook import PATH, RECEIVER, notifier, secret
 
 pytestmark = pytest.mark.long
 
 NAME = "notify"
-# Each host has one on its own loopback address, and all of them append to one file.
-RECEIVER = """
-import http.server, sys
-class Handler(http.server.BaseHTTPRequestHandler):
-    def do_POST(self):
-        with open(sys.argv[1], "ab") as file:
-            file.write(self.rfile.read(int(self.headers["content-length"])) + b"\\n")
-        self.send_response(204)
-        self.end_headers()
-server = http.server.HTTPServer(("127.0.0.1", 8099), Handler)
-print(flush=True)
-server.serve_forever()
-"""
 STUCK = """\
 apiVersion: v1
 kind: Pod

@@ -21,8 +21,8 @@ from edgek.api.presentation import present
 from edgek.host.install.sample import root_tar
 from tests.e2e.conftest import NAME as E2E
 from tests.e2e.conftest import ROOT, Node, cluster, hosts
-from tests.e2e.test_fenced_hosts import until
-from tests.e2e.test_release import (
+from tests.e2e.harness.fencing import until
+from tests.e2e.harness.releases import (
     HELLO,
     IMPORTED,
     TOUR,
@@ -38,7 +38,7 @@ from tests.e2e.test_release import (
     together,
     tour,
 )
-from tests.e2e.test_volume_disks import inside, manifest
+from tests.e2e.harness.volumes import inside, manifest
 from tests.support import archives, release
 from tests.support.release import LEVEL_1, LEVEL_2
 

@@ -14,8 +14,8 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.conftest import NAME, Node, cluster, missing
-from tests.e2e.test_image_updates import REGISTRY, push, running
-from tests.e2e.test_shared_images import until
+from tests.e2e.harness.updates import REGISTRY, push, running
+from tests.e2e.harness.waiting import until
 from tests.support import archives
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]

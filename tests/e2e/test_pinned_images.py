@@ -13,7 +13,7 @@ import pytest
 from edgek.api.codec import structure_lenient
 from edgek.api.stored import digests
 from tests.e2e.conftest import Node, hosts
-from tests.e2e.test_many_hosts import until
+from tests.e2e.harness.three_hosts import until
 from tests.support import archives
 
 REGISTRY = "10.90.0.1:5000"  # on the first host

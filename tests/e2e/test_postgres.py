@@ -13,19 +13,26 @@ import threading
 from collections import Counter
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
-from pathlib import Path
+from contextlib import contextmanager
 
 import pytest
 
-from tests.e2e.conftest import ROOT, Node, cluster, hosts
-from tests.e2e.test_hosts_that_fail import all_alive
-from tests.e2e.test_many_hosts import Trio, members, until
+from tests.e2e.conftest import Node, cluster, hosts
+from tests.e2e.harness.postgres import (
+    APPS,
+    DATABASES,
+    answers,
+    import_image,
+    numbers,
+    pods,
+    ready_on,
+    servers,
+    sql,
+)
+from tests.e2e.harness.three_hosts import Trio, all_alive, members, until
 from tests.installed import cache
 
 NAME = "postgres"
-APPS = ROOT / "fixtures" / "apps"
-DATABASES = {"postgres": "statefulset", "ledger": "deployment"}
 CLIENT = """\
 apiVersion: v1
 kind: Pod
@@ -218,51 +225,3 @@ def until_rows_are_added(node: Node) -> None:
 
 def confirmed(node: Node, database: str) -> set[int]:
     return numbers(node.edgek("logs", "client", "-c", database))
-
-
-def numbers(text: str) -> set[int]:
-    return {int(line) for line in text.splitlines() if line.isdigit()}
-
-
-def sql(node: Node, database: str, statement: str) -> str:
-    target = f"{DATABASES[database]}/{database}"
-    return node.edgek("exec", target, "--", "psql", "-U", "postgres", "-qAtc", statement)
-
-
-def pods(node: Node, app: str) -> list[dict]:
-    return node.json("get", "pods", "-l", f"app={app}")["items"]
-
-
-def ready_on(node: Node, app: str) -> list[str]:
-    return [
-        pod["spec"]["nodeName"]
-        for pod in pods(node, app)
-        for condition in pod.get("status", {}).get("conditions", ())
-        if (condition["type"], condition["status"]) == ("Ready", "True")
-    ]
-
-
-def answers(node: Node) -> bool:
-    return node.run("edgek", "get", "nodes", check=False).returncode == 0
-
-
-def import_image(node: Node, archive: Path) -> None:
-    with archive.open("rb") as file:
-        node.edgek("image", "import", "-", stdin=file)
-
-
-def servers(nodes: Trio) -> dict[int, tuple[str, str]]:
-    """Return the database and the host of each PostgreSQL server on these hosts, by process ID."""
-    found = {}
-    for process in Path("/proc").glob("[0-9]*"):
-        with suppress(OSError):  # It has ended meanwhile.
-            if (process / "comm").read_text() != "postgres\n":
-                continue
-            if f"NSpid:\t{process.name}\t1\n" not in (process / "status").read_text():
-                continue  # It is a child of the server, which is process 1 in its container.
-            database = (process / "root/etc/hostname").read_text().partition("-")[0]
-            mounts = (process / "mountinfo").read_text()
-            for node in nodes:
-                if f"{node.state_dir}/" in mounts:
-                    found[int(process.name)] = (database, node.name)
-    return found

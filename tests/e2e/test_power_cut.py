@@ -5,7 +5,7 @@ import pytest
 from edgek.host.install import sample
 from edgek.util import atomic
 from tests.e2e.conftest import NAME, cluster, hosts
-from tests.e2e.test_many_hosts import until
+from tests.e2e.harness.three_hosts import until
 from tests.support import disks
 
 POD = f"""\

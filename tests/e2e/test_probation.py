@@ -19,8 +19,8 @@ import pytest
 
 from edgek.api.stored.update_record import merged
 from tests.e2e.conftest import Node, cluster, hosts
-from tests.e2e.test_image_updates import REGISTRY, push, running
-from tests.e2e.test_many_hosts import until
+from tests.e2e.harness.three_hosts import until
+from tests.e2e.harness.updates import REGISTRY, push, running
 from tests.support import archives
 from tests.support.podman_host import root_archive
 

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.conftest import Node, hosts
-from tests.e2e.test_apps import until
-from tests.e2e.test_failover import WIKI, import_image
-from tests.e2e.test_folder_comes_home import shell
+from tests.e2e.harness.apps import until
+from tests.e2e.harness.projects import WIKI, import_image
+from tests.e2e.harness.volumes import shell
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
 

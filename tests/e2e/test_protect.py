@@ -12,7 +12,7 @@ import pytest
 
 from edgek.host.install import sample
 from tests.e2e.conftest import hosts
-from tests.e2e.test_lost_host import KEYS, s3_server
+from tests.e2e.harness.backups import KEYS, s3_server
 from tests.support import clients
 
 pytestmark = [

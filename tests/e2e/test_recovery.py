@@ -26,11 +26,12 @@ from pathlib import Path
 import pytest
 
 from edgek.host.facts.disk import SHORT_SHARE
-from tests.e2e import conftest, test_many_hosts
+from tests.e2e import conftest
 from tests.e2e.conftest import ROOT, Node, cluster
-from tests.e2e.test_lost_host import CLAIM, SLOW_S, backup_arguments, copy_of, copy_time, explained
-from tests.e2e.test_many_hosts import Trio, members
-from tests.e2e.test_postgres import APPS, answers, import_image, numbers, servers
+from tests.e2e.harness import three_hosts
+from tests.e2e.harness.backups import CLAIM, SLOW_S, backup_arguments, copy_of, copy_time, explained
+from tests.e2e.harness.postgres import APPS, answers, import_image, numbers, servers
+from tests.e2e.harness.three_hosts import Trio, members
 from tests.installed import cache
 
 NAME = "recovery"
@@ -48,7 +49,7 @@ metadata: {{name: postgres}}
 spec: {{claimName: {CLAIM}, interval: 4s, freezeLimit: 1m, staleAfter: 10m}}
 """
 PSQL = ("postgres-0", "--", "psql", "-U", "postgres", "-qAt", "-v", "ON_ERROR_STOP=1")
-until = partial(test_many_hosts.until, timeout_s=SLOW_S)
+until = partial(three_hosts.until, timeout_s=SLOW_S)
 pytestmark = [
     pytest.mark.timeout(900),
     pytest.mark.skipif(not shutil.which("debootstrap"), reason="needs debootstrap for the image"),

@@ -15,9 +15,9 @@ import pytest
 from edgek.storage.layout import on_disk
 from tests.e2e.conftest import NAME as E2E
 from tests.e2e.conftest import ROOT, Node, cluster, hosts
-from tests.e2e.test_many_hosts import until
-from tests.e2e.test_release import SCHEDULE, checked_out, command, has_run
-from tests.e2e.test_volume_disks import manifest
+from tests.e2e.harness.releases import SCHEDULE, checked_out, command, has_run
+from tests.e2e.harness.three_hosts import until
+from tests.e2e.harness.volumes import manifest
 from tests.support import release
 
 NAME = f"c{E2E}"[:8]

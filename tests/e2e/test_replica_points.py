@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.conftest import NAME, Node, cluster, hosts
-from tests.e2e.test_apps import until
-from tests.e2e.test_backup_points import COMPOSE, found
+from tests.e2e.harness.apps import until
+from tests.e2e.harness.projects import COMPOSE, found
 from tests.support import archives
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]

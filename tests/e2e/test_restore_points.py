@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.conftest import Node
-from tests.e2e.test_many_hosts import until
+from tests.e2e.harness.three_hosts import until
 from tests.support import archives
 
 COMPOSE = """\

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.conftest import NAME, Node, cluster, hosts
-from tests.e2e.test_apps import until
+from tests.e2e.harness.apps import until
 from tests.support import archives
 from tests.support.offsitekit import backup_schedule
 

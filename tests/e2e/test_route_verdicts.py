@@ -6,9 +6,9 @@ import time
 import pytest
 
 from tests.e2e.conftest import hosts
-from tests.e2e.test_journey import report
-from tests.e2e.test_many_hosts import HELLO, until
-from tests.unit.controllers.networking.test_ingress import ingress_yaml, key_pair, secret_yaml
+from tests.e2e.harness.three_hosts import HELLO, until
+from tests.e2e.harness.waiting import report
+from tests.support.ingresses import ingress_yaml, key_pair, secret_yaml
 from tests.unit.status.behaviours.delivered.cases_routes import CHART, policy
 
 pytestmark = [

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.conftest import Node
-from tests.e2e.test_apps import until
+from tests.e2e.harness.apps import until
 
 pytestmark = pytest.mark.timeout(300)
 

@@ -3,7 +3,7 @@
 import json
 
 from tests.e2e.conftest import Node
-from tests.e2e.test_fenced_hosts import until
+from tests.e2e.harness.fencing import until
 
 BLINKS = """
 apiVersion: v1

@@ -5,25 +5,17 @@ from __future__ import annotations
 import json
 import shutil
 import subprocess
-import time
 
 import pytest
 
 from edgek.images.architectures import OWN
 from tests.e2e.conftest import NAME, cluster, hosts
+from tests.e2e.harness.waiting import until
 from tests.support import archives
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 APP = "docker.io/library/app:1"
 OTHER = "riscv64"
-
-
-def until(condition, node):
-    deadline = time.monotonic() + 120
-    while not (found := condition()):
-        assert time.monotonic() < deadline, node.seen()
-        time.sleep(0.3)
-    return found
 
 
 def drop(node, file, data):

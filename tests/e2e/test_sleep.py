@@ -7,7 +7,7 @@ import shutil
 import pytest
 
 from tests.e2e.conftest import Node
-from tests.e2e.test_apps import running, until
+from tests.e2e.harness.apps import running, until
 
 pytestmark = [
     pytest.mark.timeout(300),

@@ -8,9 +8,13 @@ import tarfile
 import pytest
 
 from tests.e2e.conftest import Node
-from tests.e2e.test_apps import until
-from tests.e2e.test_host_paths import place  # noqa: F401
-from tests.e2e.test_volume_disks import directory, inside, manifest
+from tests.e2e.harness.apps import until
+from tests.e2e.harness.volumes import (
+    directory,
+    inside,
+    manifest,
+    place,  # noqa: F401
+)
 
 pytestmark = pytest.mark.timeout(600)
 # At any moment, `a` has as many lines as `z`, or one more. Other files are copied in between.

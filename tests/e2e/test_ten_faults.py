@@ -16,10 +16,9 @@ from datetime import datetime
 import pytest
 
 from tests.e2e.conftest import cluster, hosts
-from tests.e2e.test_many_hosts import until
-from tests.e2e.test_notifier import RECEIVER
-from tests.support.webhook import PATH, notifier, secret
-from tests.unit.controllers.networking.test_ingress import ingress_yaml, key_pair, secret_yaml
+from tests.e2e.harness.three_hosts import until
+from tests.support.ingresses import ingress_yaml, key_pair, secret_yaml
+from tests.support.webhook import PATH, RECEIVER, notifier, secret
 from tests.unit.status.behaviours.delivered.cases_routes import CHART, policy
 
 NAME = "faults"

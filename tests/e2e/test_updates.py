@@ -12,7 +12,18 @@ import pytest
 
 from edgek.api.workload import GOOD_IMAGES
 from tests.e2e.conftest import Node, hosts
-from tests.e2e.test_many_hosts import (
+from tests.e2e.harness.postgres import sql
+from tests.e2e.harness.rollbacks import (
+    ROWS,
+    WAIT_S,
+    damage,
+    is_restored,
+    serves,
+    set_args,
+    start_postgres,
+    why,
+)
+from tests.e2e.harness.three_hosts import (
     HELLO,
     Trio,
     answers,
@@ -23,34 +34,9 @@ from tests.e2e.test_many_hosts import (
     until,
     vip,
 )
-from tests.e2e.test_postgres import APPS, import_image, ready_on, sql
-from tests.installed import cache
 from tests.support import archives
 
 NAME = "updates"
-ROWS = 1000
-WAIT_S = 180
-RESTORING = """\
-apiVersion: edgek.dev/v1
-kind: WorkloadPolicy
-metadata: {name: postgres}
-spec:
-  targets: {selector: {matchLabels: {app: postgres}}}
-  rollback: {probation: 5m, data: Restore}
-"""
-SECOND_CLAIM = """\
-            - {name: more, mountPath: /more}
-  volumeClaimTemplates:
-    - metadata: {name: more}
-      spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}
-"""
-BAD_MIGRATION = """\
-echo 'delete from numbers where n % 2 = 0' | /entrypoint postgres --single postgres > /dev/null
-echo "migration failed after $(echo 'select count(*) from numbers' |
-  /entrypoint postgres --single postgres | grep -o 'count = "[0-9]*"')"
-touch /more/damage
-exit 1
-"""
 pytestmark = pytest.mark.timeout(420)
 
 
@@ -83,44 +69,6 @@ def test_an_update_that_damages_a_table_and_crashes_is_undone_with_every_row(thr
     assert sql(second, "postgres", "select count(*) from numbers") == f"{ROWS + 1}\n"
     first.edgek("delete", "sts/postgres", "svc/postgres", "wp/postgres")
     first.edgek("delete", "pvc", "data-postgres-0", "more-postgres-0")
-
-
-def start_postgres(node: Node) -> None:
-    """Run PostgreSQL on this host, with a table and a policy."""
-    import_image(node, cache.postgres())
-    node.edgek("create", "secret", "generic", "postgres", "--from-literal=password=sesame")
-    pinned = f"      nodeSelector: {{kubernetes.io/hostname: {node.name}}}\n      containers:"
-    manifest = (APPS / "postgres.yaml").read_text().replace("      containers:", pinned)
-    node.apply(manifest.replace("  volumeClaimTemplates:\n", SECOND_CLAIM))
-    until(lambda: ready_on(node, "postgres"), "PostgreSQL is ready", WAIT_S)
-    sql(node, "postgres", f"create table numbers as select generate_series(1, {ROWS}) n")
-    node.apply(RESTORING.replace("5m", "1s"))
-    until(lambda: "passed its probation" in why(node), "the first template is good", WAIT_S)
-    node.apply(RESTORING)
-
-
-def why(node: Node) -> str:
-    return node.run("edgek", "why", "sts/postgres", check=False).stdout
-
-
-def damage(node: Node) -> None:
-    set_args(node, "sh", "-c", BAD_MIGRATION)
-
-
-def set_args(node: Node, *args: str) -> None:
-    spec = {"containers": [{"name": "postgres", "args": args}]}
-    node.edgek("patch", "sts/postgres", "-p", json.dumps({"spec": {"template": {"spec": spec}}}))
-
-
-def is_restored(node: Node) -> bool:
-    volume = node.json("get", "pvc/data-postgres-0")["spec"]["volumeName"]
-    return "-e2-" in volume and serves(node, "100")
-
-
-def serves(node: Node, max_connections: str) -> bool:
-    psql = ("psql", "-h", "127.0.0.1", "-U", "postgres", "-qAtc", "show max_connections")
-    asked = node.run("edgek", "exec", "postgres-0", "--", *psql, check=False)
-    return asked.stdout == f"{max_connections}\n"
 
 
 MOVING = """\

@@ -18,8 +18,8 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.conftest import Node, cluster, hosts
-from tests.e2e.test_many_hosts import everywhere, members, until
-from tests.unit.controllers.networking.test_ingress import ingress_yaml
+from tests.e2e.harness.three_hosts import everywhere, members, until
+from tests.support.ingresses import ingress_yaml
 
 NAME = "vpn"
 SIZE = 300_000

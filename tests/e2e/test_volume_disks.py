@@ -5,34 +5,16 @@ from __future__ import annotations
 import io
 import json
 import tarfile
-from pathlib import Path
 
 import pytest
 
-from edgek.host.install.sample import IMAGE, root_tar
+from edgek.host.install.sample import root_tar
 from tests.e2e.conftest import Node
-from tests.e2e.test_apps import until
+from tests.e2e.harness.apps import until
+from tests.e2e.harness.volumes import TAKE_OVER, directory, inside, manifest
 from tests.support import archives
 
 pytestmark = pytest.mark.timeout(300)
-# What a database does with its directory. Only the owner may change the mode.
-TAKE_OVER = "chmod 700 /data && echo row >> /data/rows && exec sleep 1000"
-
-
-def manifest(name: str, script: str, *, image: str = IMAGE, mount=None, **security) -> str:
-    claim = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "10Mi"}}}
-    container = {
-        "name": "main", "image": image, "command": ["/bin/sh", "-c", script],
-        "volumeMounts": [{"name": "data", "mountPath": "/data", **(mount or {})}],
-    }  # fmt: skip
-    pod = {
-        "terminationGracePeriodSeconds": 1, "securityContext": security, "containers": [container],
-        "volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": name}}],
-    }  # fmt: skip
-    return "\n---\n".join(
-        json.dumps({"apiVersion": "v1", "kind": kind, "metadata": {"name": name}, "spec": spec})
-        for kind, spec in (("PersistentVolumeClaim", claim), ("Pod", pod))
-    )
 
 
 def image_of_nobody(name: str) -> bytes:
@@ -46,14 +28,6 @@ def image_of_nobody(name: str) -> bytes:
     entry["Config"] = f"{archives.digest(about)}.json"
     changed = {entry["Config"]: about, "manifest.json": json.dumps([entry]).encode()}
     return archives.tar(files | changed)
-
-
-def inside(node: Node, pod: str, script: str) -> str:
-    return node.run("edgek", "exec", pod, "--", "sh", "-c", script, check=False).stdout
-
-
-def directory(node: Node, claim: str) -> Path:
-    return node.state_dir / "volumes" / node.json("get", "pvc", claim)["spec"]["volumeName"]
 
 
 def test_every_kind_of_user_can_take_over_a_fresh_claim(node: Node) -> None:

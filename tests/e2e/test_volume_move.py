@@ -3,7 +3,7 @@
 import pytest
 
 from tests.e2e.conftest import cluster, hosts
-from tests.e2e.test_apps import until
+from tests.e2e.harness.apps import until
 
 pytestmark = pytest.mark.timeout(400)
 NAME = "e2emove"

@@ -16,15 +16,14 @@ import pytest
 
 from scripts.lib import runtime
 from tests.installed import bare, cache
+from tests.installed.bare import APT, PYTHONS, assert_serves
 from tests.installed.cache import sh
 from tests.installed.host import AS_EDGEK, Host, eventually
-from tests.installed.test_readme import INSTALL, INSTALLING, QUICKSTART, SECOND_HOST, tours
+from tests.installed.tours import INSTALL, INSTALLING, QUICKSTART, SECOND_HOST, tours
 from tests.support.isolation import machine_network
 
 pytestmark = pytest.mark.long
-APT = "DEBIAN_FRONTEND=noninteractive apt-get -y"
 CLONE = "/home/pi/edgek"
-PYTHONS = {12: "3.11", 13: "3.13"}
 PR_CAPBSET_DROP, CAP_IPC_LOCK, CAP_SYS_NICE, CAP_SYS_RESOURCE = 24, 14, 23, 24
 FENCER = "$(systemctl show --value --property=MainPID edgek-fencer)"
 # Holds the lock of apt and dpkg for five seconds, as unattended-upgrades does.
@@ -50,13 +49,6 @@ def pack(content: bytes, folder: Path) -> Path:
 def on_a_terminal(host: Host, line: str, keys: str = "") -> str:
     script = f"script -qec {shlex.quote(line)}"
     return host.run(f"runuser -l pi -c {shlex.quote(script)}", keys, timeout_s=600)
-
-
-def assert_serves(host: Host) -> None:
-    eventually(lambda: host.attempt("edgek get service hello").returncode == 0, "the Service")
-    ask = f"exec 3<>/dev/tcp/{host.service_address('hello')}/80"
-    ask += r"; printf 'GET / HTTP/1.0\r\n\r\n' >&3; cat <&3"
-    eventually(lambda: "hello-" in host.attempt(f'timeout 3 bash -c "{ask}"').stdout, "the sample")
 
 
 def assert_services_are_off(host: Host) -> None:

@@ -7,8 +7,8 @@ import json
 import pytest
 
 from tests.installed import cache
+from tests.installed.bare import APT, PYTHONS, assert_serves
 from tests.installed.host import AS_EDGEK, Host, eventually
-from tests.installed.test_bare import APT, PYTHONS, assert_serves
 from tests.support import release
 
 pytestmark = pytest.mark.long

@@ -7,60 +7,31 @@ import re
 import shlex
 import shutil
 import subprocess
-from dataclasses import dataclass, field
-from pathlib import Path
 
 import pytest
 
 from tests.installed import differences, environments
 from tests.installed.cache import ROOT
 from tests.installed.host import Host, eventually
+from tests.installed.tours import (
+    CLUSTER,
+    INSTALLING,
+    ONE_HOST,
+    OVERLAYS,
+    OWNER,
+    PROJECT,
+    QUICKSTART,
+    README,
+    SECOND_HOST,
+    TOURS,
+    TWO_HOSTS,
+    WHEEL,
+    Step,
+    tours,
+)
 from tests.support.storagekit import claim_yaml, manifest, pod_spec
 
-README, DOCS = ROOT / "README.md", ROOT / "edgek" / "docs"
-# Each tour is a page and a heading.
-INSTALL = DOCS / "install.md", "Install"  # in test_bare.py
-WHEEL = DOCS / "install.md", "From a wheel"
-QUICKSTART = README, "Run it and test it"
-OWNER = README, "From Docker to a protected site"
-SECOND_HOST = README, "Add a second host"
-INSTALLING = 2  # So many of its steps install that host, and are run in test_bare.py.
-PROJECT = DOCS / "tour.md", "A Compose project"
-ONE_HOST = DOCS / "tour.md", "Kubernetes manifests"
-WORKERS = DOCS / "autoscaling.md", "Workers that follow a queue"  # in e2e/test_queue_workers.py
-OVERLAYS = DOCS / "manifests.md", "Overlays"
-TWO_HOSTS = DOCS / "clusters.md", "Add a host"
-CLUSTER = DOCS / "clusters.md", "Three hosts on one machine"
-TOURS = {QUICKSTART, OWNER, SECOND_HOST}
-TOURS |= {INSTALL, WHEEL, PROJECT, ONE_HOST, WORKERS, OVERLAYS, TWO_HOSTS, CLUSTER}
 KIT = "/home/pi/edgek-kit-offsite.txt"
-
-
-@dataclass
-class Step:
-    prompt: str  # the host's name, where there are several
-    line: str
-    shown: list[str] = field(default_factory=list)  # the output that the page shows
-
-    @property
-    def command(self) -> str:
-        return re.sub(r"\s+# .*", "", self.line)
-
-
-def tours() -> dict[tuple[Path, str], list[Step]]:
-    """The steps of all console blocks on the pages with tours, by page and heading."""
-    found: dict[tuple[Path, str], list[Step]] = {}
-    heading = ""
-    parts = r"^#+ ([^\n]+)|^```(\w*)\n(.*?)^```"
-    for page in {page for page, _ in TOURS}:
-        for title, language, block in re.findall(parts, page.read_text(), re.M | re.S):
-            heading = title or heading
-            for line in block.splitlines() if language == "console" else ():
-                if typed := re.fullmatch(r"(\w*)\$ +(.*)", line):
-                    found.setdefault((page, heading), []).append(Step(*typed.groups()))
-                elif not re.match(r"# \d\. ", line):  # the title of the next steps
-                    found[page, heading][-1].shown.append(line)
-    return found
 
 
 def type_in(host: Host, line: str, folder: str = "/root") -> subprocess.CompletedProcess[str]:

@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from tests.installed.test_site import acknowledged, missing, site  # noqa: F401
+from tests.installed.visited_site import acknowledged, missing, site  # noqa: F401
 from tests.site.images import FIXTURES
 from tests.site.site import Site
 

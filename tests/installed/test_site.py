@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-import os
 import time
-from collections.abc import Iterator
 from dataclasses import dataclass
 
 import pytest
 
-from tests.installed.conftest import RUNNING
+from tests.installed.visited_site import acknowledged, missing, site
 from tests.site.applications import BY_PROJECT
 from tests.site.images import FIXTURES
-from tests.site.site import Site, lacking
+from tests.site.site import Site
+
+__all__ = ["site"]
 
 pytestmark = pytest.mark.long
 
@@ -28,25 +28,6 @@ class Engine:
 
 DOCKER = Engine("docker", "docker compose up -d", "docker compose exec -T db")
 EDGEK = Engine("edgek", "edgek apply -f . --wait", "edgek exec -i -n ${PWD##*/} deploy/db --")
-
-
-@pytest.fixture
-def site(wheel) -> Iterator[Site]:
-    if reason := lacking():
-        pytest.skip(reason)
-    site = Site(f"test{os.getpid()}-site")
-    RUNNING.append(site.one)
-    yield site
-    RUNNING.remove(site.one)
-    site.down()
-
-
-def missing(site: Site, project: str) -> set[str]:
-    return {write.name for write in site.missing(project)}
-
-
-def acknowledged(site: Site, project: str) -> list[str]:
-    return [write.name for write in site.log(project).acknowledged()]
 
 
 @pytest.mark.parametrize("engine", [DOCKER, EDGEK], ids=lambda engine: engine.name)

@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.e2e.test_lost_host import NOTES
+from tests.e2e.harness.backups import NOTES
 from tests.installed import cache
 from tests.installed.host import Host, eventually
 

@@ -9,7 +9,7 @@ from contextlib import suppress
 
 import pytest
 
-from tests.machine.test_machine import CHECKOUT, machine  # noqa: F401 (a fixture)
+from tests.machine.booted import CHECKOUT, machine  # noqa: F401 (a fixture)
 
 pytestmark = [pytest.mark.machine, pytest.mark.timeout(3600)]
 LINK = "/dev/serial/by-id/usb-QEMU_QEMU_USB_SERIAL_A1-if00-port0"

@@ -6,47 +6,22 @@ from __future__ import annotations
 import json
 import os
 import random
-import shutil
-import subprocess
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
 from tests.installed.cache import one_file
-from tests.machine.image import ROOT, build
+from tests.machine.booted import CHECKOUT, machine, say
 from tests.machine.machine import Machine
 
+__all__ = ["machine"]
+
 pytestmark = [pytest.mark.machine, pytest.mark.timeout(2400)]
-TOOLS = ("qemu-system-x86_64", "qemu-img", "debootstrap", "ssh", "mkfs.ext4")
-CHECKOUT = "/srv/edgek"
 EDGEK = f"{CHECKOUT}/.venv/bin/edgek"
 POWER_CUTS = int(os.environ.get("EDGEK_POWER_CUTS", "20"))
 RATE = 5  # requests a second: software emulation is twenty times slower than the machine
-
-
-@pytest.fixture(scope="module")
-def machine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machine]:
-    missing = [tool for tool in TOOLS if shutil.which(tool) is None]
-    if missing or os.geteuid() != 0:
-        pytest.skip(f"machine: needs root and {', '.join(missing) or 'root'}")
-    work = tmp_path_factory.mktemp("machine")
-    box = Machine(*build(), work)
-    try:
-        say(f"boot {box.boot():.0f} s")
-        tracked = subprocess.run(
-            ["git", "ls-files", "-co", "--exclude-standard"], cwd=ROOT, capture_output=True,
-            text=True, check=True,
-        ).stdout.split("\n")  # fmt: skip
-        box.put_tree(ROOT, [f for f in tracked if f and (ROOT / f).exists()], CHECKOUT)
-        yield box
-    finally:
-        box.power_cut()
-
-
-def say(message: str) -> None:
-    print(f"\n[machine] {message}", flush=True)
 
 
 def pods(box: Machine) -> dict[str, dict]:

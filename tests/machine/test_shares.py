@@ -6,8 +6,8 @@ import json
 
 import pytest
 
+from tests.machine.booted import CHECKOUT, machine  # noqa: F401 (a fixture)
 from tests.machine.machine import Machine
-from tests.machine.test_machine import CHECKOUT, machine  # noqa: F401 (a fixture)
 
 pytestmark = [pytest.mark.machine, pytest.mark.timeout(2400)]
 SERVERS = "nfs-server smbd"

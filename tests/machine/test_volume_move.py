@@ -10,8 +10,8 @@ import json
 
 import pytest
 
+from tests.machine.booted import CHECKOUT, machine, say  # noqa: F401 (a fixture)
 from tests.machine.machine import Machine
-from tests.machine.test_machine import CHECKOUT, machine, say  # noqa: F401 (a fixture)
 
 pytestmark = [pytest.mark.machine, pytest.mark.timeout(2400)]
 CLUSTER = f"{CHECKOUT}/scripts/cluster"

@@ -17,9 +17,8 @@ import yaml
 from edgek.api.kinds.gateway import ReferenceGrant
 from edgek.api.kinds.httproute import HTTPRoute
 from edgek.errors import Invalid
-from tests.integration.network.ingress.test_gateway import on_loopback
-from tests.integration.network.ingress.test_routes import ask, play  # noqa: F401
 from tests.support.gatewaykit import certificate
+from tests.support.route_player import ask, on_loopback, play  # noqa: F401
 from tests.support.storagekit import three_nodes
 
 SUITE = Path(os.environ["GATEWAY_API"]) / "conformance"

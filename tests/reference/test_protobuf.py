@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from edgek.util.limits import VALUES_MAX
-from tests.reference import exchanges, test_api
+from tests.reference import exchanges, recorded_api
 from tests.support import protobuf
 from tests.support.serverkit import serving
 
@@ -17,7 +17,7 @@ async def send(client, method, path, doc, headers=HEADERS):
     return await client.ask(method, path, body=protobuf.encode(head | doc), headers=headers)
 
 
-class Server(test_api.Server):
+class Server(recorded_api.Server):
     async def ask(self, method, path, body, headers):
         if body is None or method == "PATCH" or body.get("kind") == "Status":
             return await super().ask(method, path, body, headers)
@@ -27,9 +27,9 @@ class Server(test_api.Server):
 
 @pytest.mark.slow
 async def test_every_kind_is_answered_as_in_json(monkeypatch):
-    monkeypatch.setattr(test_api, "Server", Server)
-    found = [line for case in test_api.CASES for line in await test_api.differences(case)]
-    assert [line for line in found if not test_api.explanation(line)] == []
+    monkeypatch.setattr(recorded_api, "Server", Server)
+    found = [line for case in recorded_api.CASES for line in await recorded_api.differences(case)]
+    assert [line for line in found if not recorded_api.explanation(line)] == []
 
 
 @pytest.mark.parametrize("case", ["Pod", "Deployment", "StatefulSet", "Job", "CronJob"])

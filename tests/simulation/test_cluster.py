@@ -2,29 +2,20 @@
 order of sets is part of a history. EDGEK_SIM_SEEDS=200 runs more of them; a failure names its seed
 and the command that replays it."""
 
-import json
 import os
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
 from tests.simulation import cluster_trials as trials
 from tests.simulation.mutants.cluster import planted
+from tests.simulation.running import ROOT, sim
 from tests.simulation.seeds import seeds, share
 
-ROOT = Path(__file__).resolve().parents[2]
 SEEDS = int(os.environ.get("EDGEK_SIM_SEEDS", share(100)))
 HOURS = "0.02"  # a storm of 70 s and its calm; many short lives meet more than a few long ones
 BLOCK = 5  # seeds of one test: what fits into its time on a busy machine
-
-
-def sim(*options: str) -> dict:
-    command = [sys.executable, ROOT / "scripts" / "sim", *options, "--json"]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-    assert done.stdout, done.stderr
-    return json.loads(done.stdout)
 
 
 @pytest.mark.slow

@@ -6,19 +6,12 @@ import pytest
 
 from tests.simulation.mutants.cluster import planted
 from tests.simulation.mutants.groups import BUGS
+from tests.simulation.running import long, name_of
 from tests.simulation.seeds import seeds
 from tests.simulation.updates import group, trials
 from tests.simulation.updates.group import FILES, TAGS
 
 pytestmark = pytest.mark.slow
-
-
-def long(*values):
-    return pytest.param(*values, marks=pytest.mark.long)
-
-
-def name_of(value):
-    return getattr(value, "__name__", None)
 
 
 @pytest.mark.parametrize(

@@ -6,8 +6,8 @@ import pytest
 
 from tests.simulation.mutants.cluster import planted
 from tests.simulation.mutants.points import BUGS
+from tests.simulation.running import long, name_of
 from tests.simulation.seeds import seeds
-from tests.simulation.test_cluster_groups import long, name_of
 from tests.simulation.updates import points, trials
 from tests.simulation.updates.group import FILES, TAGS
 from tests.simulation.updates.points import COMPOSE, ONE_HOST

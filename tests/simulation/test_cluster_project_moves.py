@@ -7,9 +7,9 @@ import trio
 
 from edgek.storage import obstacles
 from edgek.storage.operations import move
+from tests.simulation.running import name_of
 from tests.simulation.seeds import seeds
 from tests.simulation.storage import drive, project_moves, restores, workers
-from tests.simulation.test_cluster_updates import name_of
 from tests.simulation.updates.trials import blackout, crash, partition, power_cut
 
 pytestmark = pytest.mark.slow

@@ -5,8 +5,8 @@ from random import Random
 import pytest
 
 from edgek.storage.copies import staged
+from tests.simulation.running import name_of
 from tests.simulation.seeds import seeds
-from tests.simulation.test_cluster_updates import name_of
 from tests.simulation.updates import replica_points as trials
 from tests.simulation.updates.failovers import TWO, run
 from tests.simulation.updates.trials import blackout, crash, partition, power_cut

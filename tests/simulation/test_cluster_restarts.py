@@ -11,7 +11,7 @@ from edgek.controllers.runtime.writes import edit, with_annotations
 from tests.simulation.cluster_trials import _apply, _fair
 from tests.simulation.cluster_world import small_limits
 from tests.simulation.seeds import seeds
-from tests.unit.projects.updates.test_restarts import policy, secret, settings, web
+from tests.support.restarts import policy, secret, settings, web
 
 ROUNDS = 3
 

@@ -5,10 +5,10 @@ from random import Random
 import pytest
 
 from tests.simulation.mutants.restores import BUGS
+from tests.simulation.running import name_of
 from tests.simulation.seeds import seeds
 from tests.simulation.storage import restores
 from tests.simulation.storage.tasks import Patched
-from tests.simulation.test_cluster_updates import name_of
 from tests.simulation.updates.trials import blackout, crash, partition, power_cut
 
 pytestmark = pytest.mark.slow

@@ -4,8 +4,8 @@ import pytest
 
 from tests.simulation import cluster_stateful_trials as trials
 from tests.simulation.mutants.cluster import planted
+from tests.simulation.running import sim
 from tests.simulation.seeds import seeds
-from tests.simulation.test_cluster import sim
 
 pytestmark = pytest.mark.slow
 

@@ -4,8 +4,8 @@ from random import Random
 
 import pytest
 
+from tests.simulation.running import long, name_of
 from tests.simulation.seeds import seeds
-from tests.simulation.test_cluster_groups import long, name_of
 from tests.simulation.updates import failovers, stores, trials
 from tests.simulation.updates.failovers import THREE, TWO
 

@@ -6,15 +6,12 @@ import pytest
 
 from tests.simulation.mutants.cluster import planted
 from tests.simulation.mutants.updates import BUGS
+from tests.simulation.running import name_of
 from tests.simulation.seeds import seeds
 from tests.simulation.updates import trials
 from tests.simulation.updates.world import FOLDERS, SHAPES
 
 pytestmark = pytest.mark.slow
-
-
-def name_of(value):
-    return getattr(value, "__name__", None)
 
 
 @pytest.mark.parametrize(

@@ -12,8 +12,8 @@ from edgek.cluster.store import core, history
 from edgek.cluster.store.api import Create, Delete, Scale
 from tests.fakes.store import MemoryTxn
 from tests.simulation.replicas import Host, World
+from tests.simulation.replication_clients import Clients, converge, deployment, living
 from tests.simulation.seeds import seeds
-from tests.simulation.test_replication import Clients, converge, deployment, living
 
 KEPT = 16  # entries of a log: a few seconds of absence end in a snapshot
 OLDER, NEWER = 5, 7  # replicas, in the continuation that was forgotten and in the other

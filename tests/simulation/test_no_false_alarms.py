@@ -28,8 +28,8 @@ from tests.support import jobkit
 from tests.support.controllerkit import deployment_yaml, service_yaml
 from tests.support.historykit import HistoryBench, written_by
 from tests.support.memberkit import member
+from tests.support.statefulsets import manifest as stateful_set
 from tests.support.storagekit import claim, claim_yaml, volumes
-from tests.unit.controllers.workloads.test_statefulset import manifest as stateful_set
 
 pytestmark = pytest.mark.slow
 

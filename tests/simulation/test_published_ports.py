@@ -6,7 +6,7 @@ from tests.simulation import cluster_pods
 from tests.simulation.cluster_trials import _apply, _fair
 from tests.simulation.cluster_world import small_limits
 from tests.simulation.seeds import seeds
-from tests.unit.controllers.workloads.test_published_ports import PORTS, service
+from tests.support.compose import PORTS, service
 
 pytestmark = pytest.mark.slow
 

@@ -6,7 +6,7 @@ import trio
 import yaml
 
 from edgek.procedures.manifests.files import stated
-from tests.integration.cli.test_verbs import COMMAND, Edgek
+from tests.support.command import COMMAND, Edgek
 from tests.support.quotakit import obj
 from tests.support.readers import reader_of
 from tests.support.serverkit import serving

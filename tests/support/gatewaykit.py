@@ -3,7 +3,7 @@
 import base64
 import json
 
-from tests.unit.controllers.networking.test_ingress import key_pair, secret_yaml
+from tests.support.ingresses import key_pair, secret_yaml
 
 HTTP = "name: http, port: 80, protocol: HTTP"
 HTTPS = "name: https, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: web}]}"

@@ -3,9 +3,11 @@
 import json
 
 from edgek.api.kinds import pod_state as podstate
+from edgek.api.kinds.cronjob import CronJob
 from edgek.api.kinds.job import Job
 from edgek.api.machinery import times
 from edgek.api.pod import ContainerState, ContainerStateTerminated, ContainerStatus
+from tests.support.controllerkit import START, Bench
 
 
 def job_spec(restart="Never", **spec):
@@ -50,3 +52,29 @@ def end(bench, pod, code=0, *, reason=None, settle=True, **status):
 
 def conditions(job):
     return {c.type: c.reason for c in job.status.conditions if c.status == "True"}
+
+
+HOUR, YEAR = 3600, 365 * 86400
+
+
+def runs(bench):
+    """The schedule times of all Jobs that were ever created, in hours after the start."""
+    made = (line for line in bench.log if line.startswith("cronjob: create"))
+    return [(int(line.rpartition("-")[2]) * 60 - START) / HOUR for line in made]
+
+
+def cron(bench):
+    return bench.snapshot.get(CronJob, "default", "tick")
+
+
+COMPLETE = dict.fromkeys(("SuccessCriteriaMet", "Complete"), "CompletionsReached")
+
+
+def failed(reason):
+    return dict.fromkeys(("FailureTarget", "Failed"), reason)
+
+
+def running(**spec):
+    bench = Bench()
+    start(bench, job_doc(**spec))
+    return bench

@@ -105,3 +105,14 @@ async def cluster(**options):
             *map(binding, ("vera", "ed", "ada"), ("view", "edit", "admin")),
         )
         yield it
+
+
+def autoscaler(name="x", namespace="shop"):
+    target = {"apiVersion": "apps/v1", "kind": "Deployment", "name": name}
+    spec = {"scaleTargetRef": target, "maxReplicas": 3}
+    return doc("HorizontalPodAutoscaler", name, namespace, spec=spec)
+
+
+def static_volume(name, **spec):
+    source = {"hostPath": {"path": "/srv"}, "capacity": {"storage": "1Gi"}}
+    return doc("PersistentVolume", name, spec={"accessModes": ["ReadWriteOnce"], **source, **spec})

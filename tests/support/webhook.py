@@ -124,3 +124,18 @@ class Webhook:
             said = [] if head.method == b"HEAD" else [h11.Data(data=head.target)]
             events = (answer, *said, h11.EndOfMessage())
             await stream.send_all(b"".join(map(http.send, events)))
+
+
+# Each host has one on its own loopback address, and all of them append to one file.
+RECEIVER = """
+import http.server, sys
+class Handler(http.server.BaseHTTPRequestHandler):
+    def do_POST(self):
+        with open(sys.argv[1], "ab") as file:
+            file.write(self.rfile.read(int(self.headers["content-length"])) + b"\\n")
+        self.send_response(204)
+        self.end_headers()
+server = http.server.HTTPServer(("127.0.0.1", 8099), Handler)
+print(flush=True)
+server.serve_forever()
+"""

@@ -13,8 +13,9 @@ from edgek.api.meta import ObjectKey
 from edgek.client.failure import Failure
 from edgek.procedures.manifests import applications
 from edgek.sources.applications import process
-from tests.integration.cli.test_verbs import COMMAND, edgek  # noqa: F401
-from tests.integration.server.test_kubectl_api import KUBECTL, Kubectl
+from tests.integration.cli.helpers import names
+from tests.support.command import COMMAND, edgek  # noqa: F401
+from tests.support.kubectl import KUBECTL, Kubectl
 from tests.support.readers import reader_of
 
 HEAD = "from dataclasses import dataclass; from edgek.manifests import *\n"
@@ -37,12 +38,6 @@ def write(path, text=APP):
     path.parent.mkdir(exist_ok=True)
     path.write_text(HEAD + text)
     return str(path)
-
-
-def names(edgek, kind="ConfigMap", namespace="default"):  # noqa: F811
-    docs = edgek.world.store.list(kind, namespace).docs
-    metas = (doc["metadata"] for doc in docs)
-    return sorted(meta["name"] for meta in metas if not meta.get("deletionTimestamp"))
 
 
 async def test_every_verb_takes_an_application(edgek):  # noqa: F811

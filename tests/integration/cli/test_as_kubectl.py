@@ -6,9 +6,9 @@ import pytest
 import yaml
 
 from edgek.api.decoding.decode import admit
-from tests.integration.cli.test_verbs import Edgek
-from tests.integration.server.test_kubectl_api import KUBECTL, Kubectl
 from tests.support.clients import needs_busybox
+from tests.support.command import Edgek
+from tests.support.kubectl import KUBECTL, Kubectl
 from tests.support.serverkit import BusyboxPodIO, serving
 
 pytestmark = pytest.mark.skipif(KUBECTL is None, reason="kubectl is not installed")

@@ -2,8 +2,8 @@
 
 import json
 
-from tests.integration.cli.test_loops import HPA, app
-from tests.integration.cli.test_verbs import Edgek
+from tests.integration.cli.helpers import HPA, app
+from tests.support.command import Edgek
 from tests.support.serverkit import serving
 
 

@@ -17,13 +17,11 @@ from edgek.controllers.claims import known_copies
 from edgek.storage.offsite import layout, sender
 from edgek.storage.offsite.sender import Access
 from edgek.storage.operations import backups
-from tests.integration.cli.test_verbs import Edgek
+from tests.integration.stored_repository import FIXTURE, PASSWORD, POINT, VOLUME
+from tests.support.command import Edgek
 from tests.support.serverkit import serving, start_here
 
 pytestmark = pytest.mark.skipif(not shutil.which("restic"), reason="needs restic")
-FIXTURE = Path(__file__).parents[3] / "fixtures" / "backup" / "repository"
-PASSWORD = "correct horse"
-VOLUME, POINT = "5ce1e573", "2c4be562"  # two snapshots of the fixture
 UID = "4e16fd15-8d53-5800-b457-438cbebcfd94"  # of its claim
 CLUSTER = "ad42aee3-2c23-4737-bcc3-fdf6791048eb"  # that made it
 

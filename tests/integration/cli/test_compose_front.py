@@ -15,8 +15,8 @@ from edgek.cli.compose.starting import grants
 from edgek.client.failure import Failure
 from edgek.cluster.store.api import Delete
 from edgek.procedures.manifests import survey
-from tests.integration.cli.test_sources import folder as folder
-from tests.integration.cli.test_verbs import Edgek
+from tests.integration.cli.helpers import folder as folder
+from tests.support.command import Edgek
 from tests.support.serverkit import FakePodIO, serving
 
 BLOG = "services:\n  My_web: {image: web, volumes: ['./data:/data']}\n"

@@ -6,11 +6,11 @@ import shlex
 
 from edgek.cli.inspect import data
 from edgek.cli.objects import renames
-from tests.integration.cli.test_verbs import edgek  # noqa: F401
+from tests.support.command import edgek  # noqa: F401
 from tests.support.offsitekit import writer
 from tests.support.storagekit import claim_yaml
+from tests.support.verdicts import running, verdict
 from tests.unit.status.behaviours.delivered.cases_protection import app, replica, schedule
-from tests.unit.status.behaviours.test_protection import running, verdict
 
 
 async def test_waivers_add_up_and_the_list_shows_them(edgek):  # noqa: F811

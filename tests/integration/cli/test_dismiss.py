@@ -5,7 +5,7 @@ from edgek.cli.inspect import dismiss
 from edgek.client.kinds import named
 from edgek.client.targets import Target
 from edgek.controllers.storage import losses
-from tests.integration.cli.test_verbs import edgek  # noqa: F401
+from tests.support.command import edgek  # noqa: F401
 from tests.support.storagekit import claim_yaml
 
 LOSS = losses.Loss("a test", 60, 120)

@@ -8,9 +8,9 @@ from edgek.api.decoding.decode import admit
 from edgek.api.kinds.service import STATED_NODE_PORTS
 from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import Allocate
-from tests.integration.cli.test_remote import create
-from tests.integration.cli.test_verbs import Edgek
+from tests.integration.cli.helpers import create
 from tests.support.accesskit import serving_tls
+from tests.support.command import Edgek
 from tests.support.controllerkit import Bench
 from tests.support.exportkit import apply_apps, export_of, key_of, run_export
 from tests.support.quotakit import obj, path, pod, service

@@ -3,7 +3,7 @@
 import pytest
 
 from edgek.api.meta import ObjectKey
-from tests.integration.cli.test_verbs import Edgek
+from tests.support.command import Edgek
 from tests.support.serverkit import serving
 
 NGINX = "nginx.ingress.kubernetes.io/"

@@ -5,11 +5,11 @@ import json
 import pytest
 import yaml
 
-from tests.integration.cli.test_remote import create
-from tests.integration.cli.test_verbs import WEB, Edgek
-from tests.integration.server.test_kubectl_api import KUBECTL, Kubectl
+from tests.integration.cli.helpers import create
 from tests.support.accesskit import serving_tls
+from tests.support.command import WEB, Edgek
 from tests.support.exportkit import run_export
+from tests.support.kubectl import KUBECTL, Kubectl
 from tests.support.serverkit import serving
 
 pytestmark = pytest.mark.skipif(KUBECTL is None, reason="kubectl is not installed")

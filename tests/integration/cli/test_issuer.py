@@ -4,7 +4,7 @@ import base64
 import json
 
 from edgek.api.kinds.issuer import DEFAULT
-from tests.integration.cli.test_verbs import Edgek
+from tests.support.command import Edgek
 from tests.support.serverkit import serving
 
 CREATE = ("issuer", "create")

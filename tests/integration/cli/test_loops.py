@@ -10,18 +10,12 @@ from edgek.api.meta import ObjectKey
 from edgek.cluster.cache.node_liveness import Away, NodeLiveness
 from edgek.controllers.runtime.events import event_document, put_event
 from edgek.status.explain.loops import Action, ControlLoop, of_autoscaler, of_workload
-from tests.integration.cli.test_verbs import Edgek
+from tests.integration.cli.helpers import HPA, POD, app
+from tests.support.command import Edgek
 from tests.support.controllerkit import Bench
 from tests.support.serverkit import serving
 from tests.support.webhook import Webhook, notifier, secret
 
-POD = "{metadata: {labels: {app: %s}}, spec: {%s containers: [{name: c, image: 'img:1'}]}}"
-APP = """
-apiVersion: apps/v1
-kind: %s
-metadata: {name: %s, namespace: %s}
-spec: {%s selector: {matchLabels: {app: %s}}, template: %s}
-"""
 BATCH = f"""
 apiVersion: batch/v1
 kind: Job
@@ -35,16 +29,6 @@ spec:
   schedule: "0 3 * * *"
   jobTemplate: {{spec: {{template: {POD % ("nightly", "restartPolicy: Never,")}}}}}
 """
-HPA = """
-apiVersion: autoscaling/v2
-kind: HorizontalPodAutoscaler
-metadata: {name: web}
-spec: {scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: web}, maxReplicas: 5}
-"""
-
-
-def app(kind, name, spec="", namespace="default"):
-    return APP % (kind, name, namespace, spec, name, POD % (name, ""))
 
 
 @pytest.fixture

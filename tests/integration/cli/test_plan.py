@@ -5,12 +5,12 @@ import shlex
 
 import pytest
 
-from tests.integration.cli.test_verbs import edgek  # noqa: F401
 from tests.support.apikit import obj, pod
+from tests.support.command import edgek  # noqa: F401
+from tests.support.files import write
 from tests.support.gatewaykit import gateway, gateway_class
 from tests.support.memberkit import node
-from tests.unit.cli.test_tree import write
-from tests.unit.server.test_prerequisites import balancer, claim, ingress
+from tests.support.prerequisites import balancer, claim, ingress
 
 
 async def test_the_printed_commands_leave_nothing_to_list(edgek, tmp_path):  # noqa: F811

@@ -3,7 +3,6 @@
 import io
 import json
 import os
-import re
 import socket
 import stat
 import tarfile
@@ -23,8 +22,9 @@ from edgek.client.websocket import WebSocket
 from edgek.cluster.store.api import Bind, Delete, PutStatus
 from edgek.errors import PeerUnavailable
 from edgek.storage.file_access import Refused
-from tests.integration.cli.test_verbs import COMMAND, POD, Edgek
+from tests.integration.cli.helpers import forwarded
 from tests.support.clients import needs_busybox
+from tests.support.command import COMMAND, POD, Edgek
 from tests.support.memberkit import node
 from tests.support.serverkit import BusyboxPodIO, serving
 
@@ -158,17 +158,6 @@ def test_an_archive_in_any_order_keeps_its_members():
     out.seek(0)
     with tarfile.open(fileobj=out) as made:
         assert made.getnames() == ["a", "a/b", "a/b/one", "c", "a", "a/two"]
-
-
-async def forwarded(edgek, nursery, *words):
-    """The process, and the port it listens on."""
-    process = await nursery.start(edgek.run, "port-forward", *words)
-    said = b""
-    while not (found := re.search(rb"from 127.0.0.1:(\d+) -> 7\n", said)):
-        data = await process.stdout.receive_some()
-        assert data, said
-        said += data
-    return process, int(found[1])
 
 
 @pytest.mark.parametrize("words", [("pod", ":7"), ("svc/web", ":80"), ("svc/web", ":echo")])

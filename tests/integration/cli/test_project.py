@@ -15,9 +15,9 @@ from edgek.client.failure import Failure
 from edgek.procedures.docker.record import GOING_BACK, IN_DOCKER, Record
 from edgek.projects.updates.points import point_requests
 from edgek.server.context import caught_up
-from tests.integration.cli.test_verbs import Edgek
-from tests.shell.server.test_restore_points import RESTORE, commit, history_in, project
-from tests.shell.server.test_roles import workload
+from tests.support.command import Edgek
+from tests.support.rolekit import workload
+from tests.support.stored_points import RESTORE, commit, history_in, project
 
 pytestmark = pytest.mark.real_clock
 

@@ -8,9 +8,9 @@ import trio
 from edgek.api.stored import project_record
 from edgek.client import project_objects
 from edgek.client.http import Client
-from tests.integration.cli.test_trust import app
-from tests.integration.cli.test_trust import site as site
-from tests.integration.cli.test_verbs import edgek as edgek
+from tests.integration.cli.writable_projects import app
+from tests.integration.cli.writable_projects import site as site
+from tests.support.command import edgek as edgek
 
 KEY = project_record.key_of("site")
 

@@ -8,12 +8,11 @@ import pytest
 from edgek.controllers.runtime import task as runtime
 from edgek.controllers.scheduler import controller as scheduler
 from edgek.controllers.workloads import deployment, moves, replicaset
-from tests.integration.cli.test_rollouts import run_pods
-from tests.integration.cli.test_verbs import Edgek
+from tests.integration.cli.helpers import run_pods
+from tests.support.command import Edgek
 from tests.support.memberkit import member, node
 from tests.support.serverkit import serving
-from tests.unit.controllers.workloads.test_rebalancing import app, policy
-from tests.unit.controllers.workloads.test_spread import SCRATCH
+from tests.support.spreading import SCRATCH, app, policy
 
 
 @pytest.fixture

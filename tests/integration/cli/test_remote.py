@@ -18,10 +18,10 @@ from edgek.client import destination, kubeconfig
 from edgek.client.failure import Failure
 from edgek.cluster.security import api_certificates, authority
 from edgek.procedures.hosts import local_files
-from tests.integration.cli.test_pods import forwarded
-from tests.integration.cli.test_verbs import COMMAND, Edgek
+from tests.integration.cli.helpers import create, forwarded
 from tests.support.accesskit import serving_tls
 from tests.support.clients import needs_busybox
+from tests.support.command import COMMAND, Edgek
 from tests.support.serverkit import BusyboxPodIO
 
 CONFIG = """
@@ -42,14 +42,6 @@ async def edgek(tmp_path):
     async with serving_tls(tmp_path / "state", pod_io=BusyboxPodIO()) as site:
         await site.world.put_pod("pod", status={"phase": "Running"})
         yield Edgek(site.world, tmp_path)
-
-
-async def create(edgek, name, *options):
-    file = edgek.home / f"{name}.kubeconfig"
-    with file.open("w") as output:
-        argv = [*COMMAND, "user", "create", name, *options]
-        await trio.run_process(argv, stdout=output, env=edgek.environment)
-    return file
 
 
 async def test_users_are_created_used_listed_and_revoked(edgek):

@@ -11,20 +11,18 @@ from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.api.stored.decisions import ACCEPTED, EXTENDED
 from edgek.api.stored.group_record import PASSED, UNDO, Group
 from edgek.api.stored.update_record import OFF, PREFIX, RETRY, ROLLED_BACK, Update, wanted
-from edgek.cluster.store.api import Delete, PutStatus
 from edgek.controllers.runtime import task as runtime
 from edgek.controllers.runtime.naming import template_hash
 from edgek.controllers.runtime.writes import create, edit, with_annotations
 from edgek.controllers.scheduler import controller as scheduler
 from edgek.controllers.workloads import daemonset, statefulset
-from edgek.errors import EdgekError
 from edgek.projects.updates import history
-from tests.integration.cli.test_verbs import Edgek
-from tests.integration.server.test_kubectl_api import KUBECTL, Kubectl
+from tests.integration.cli.helpers import run_pods
+from tests.support.command import Edgek
+from tests.support.kubectl import KUBECTL, Kubectl
 from tests.support.memberkit import node
 from tests.support.serverkit import FakePodIO, serving
 
-RUNNING = {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}
 KINDS = {"ds": "DaemonSet", "sts": "StatefulSet"}
 
 
@@ -40,25 +38,6 @@ spec:
     metadata: {{labels: {{app: app, v{version}: x}}}}
     spec: {{containers: [{{name: c, image: "img:{version}"}}]}}
 """.encode()
-
-
-async def run_pods(store):
-    """What the node's agent does."""
-    with store.watch() as watcher:
-        while True:
-            for doc in store.list("Pod").docs:
-                key, uid = (
-                    ObjectKey("Pod", "default", doc["metadata"]["name"]),
-                    doc["metadata"]["uid"],
-                )
-                try:
-                    if doc["metadata"].get("deletionTimestamp"):
-                        await store.commit([Delete(key, uid=uid)])
-                    elif doc["spec"].get("nodeName") and doc["status"]["phase"] == "Pending":
-                        await store.commit([PutStatus(key, RUNNING, uid=uid)])
-                except EdgekError:
-                    continue  # A controller was faster.
-            await watcher.batch()
 
 
 @pytest.fixture

@@ -3,17 +3,18 @@
 import shutil
 from pathlib import Path
 
-import pytest
 import yaml
 
 from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import Create, Delete
-from tests.integration.cli.test_applications import names
-from tests.integration.cli.test_verbs import edgek as edgek
+from tests.integration.cli.helpers import config_map, folder, names
 from tests.support import prunekit
 from tests.support.clients import needs
 from tests.support.clients import on_path as on_path
+from tests.support.command import edgek as edgek
 from tests.support.memberkit import node
+
+__all__ = ["folder"]
 
 SHOP = Path(__file__).parents[3] / "fixtures" / "compose" / "shop"
 BLOG = """
@@ -24,20 +25,9 @@ volumes: {data: }
 """
 
 
-@pytest.fixture
-def folder(edgek, monkeypatch):
-    (path := edgek.home / "blog").mkdir()
-    monkeypatch.chdir(path)
-    return path
-
-
 def pod(edgek, name, namespace):
     doc = edgek.world.store.get(ObjectKey("Deployment", namespace, name))
     return doc["spec"]["template"]["spec"]
-
-
-def config_map(name):
-    return f"apiVersion: v1\nkind: ConfigMap\nmetadata: {{name: {name}}}\n"
 
 
 async def test_a_project_from_its_plan_to_its_deletion(edgek, folder):

@@ -7,8 +7,8 @@ import trio
 
 from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import Create, Delete, PutStatus
-from tests.integration.cli.test_sources import folder as folder
-from tests.integration.cli.test_verbs import Edgek
+from tests.integration.cli.helpers import folder as folder
+from tests.support.command import Edgek
 from tests.support.serverkit import FakePodIO, serving
 
 BLOG = """

@@ -13,7 +13,7 @@ from edgek.cluster.cache.node_liveness import Away, NodeLiveness
 from edgek.cluster.store.api import Apply, PutStatus
 from edgek.sources.gitsource.repository import Repositories
 from edgek.sources.gitsource.task import Sources
-from tests.integration.cli.test_verbs import Edgek
+from tests.support.command import Edgek
 from tests.support.gitkit import gitsource, maps
 from tests.support.gitserver import Repository
 from tests.support.serverkit import serving

@@ -14,8 +14,8 @@ from edgek.api.stored.update_record import PASSED, PREFIX, Update
 from edgek.cluster.accounts import pull_secret_names
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.errors import EdgekError
-from tests.integration.cli.test_sources import folder as folder
-from tests.integration.cli.test_verbs import Edgek
+from tests.integration.cli.helpers import folder as folder
+from tests.support.command import Edgek
 from tests.support.serverkit import serving
 
 pytestmark = pytest.mark.slow

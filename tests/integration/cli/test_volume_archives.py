@@ -10,9 +10,9 @@ import pytest
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.host.runtime.exec.nsexec import open_zygote
 from edgek.storage.operations import trash
-from tests.integration.cli.test_verbs import Edgek
-from tests.integration.pods.test_copies import Side
+from tests.integration.pods.copying import Side
 from tests.support import privileges
+from tests.support.command import Edgek
 from tests.support.podman_rig import NODE
 from tests.support.serverkit import serving, start_here
 from tests.support.volume_rig import volume_rig

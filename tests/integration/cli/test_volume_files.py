@@ -17,8 +17,9 @@ from edgek.cluster.store.api import Create, PutStatus
 from edgek.controllers.storage import switch
 from edgek.errors import Conflict
 from edgek.storage.volumes.volumes import NodeVolumes
-from tests.integration.cli.test_verbs import COMMAND, Edgek
+from tests.integration.cli.helpers import put_claim
 from tests.support import privileges
+from tests.support.command import COMMAND, Edgek
 from tests.support.serverkit import FakePodIO, LocalSession, serving
 
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="it changes owners")
@@ -56,17 +57,6 @@ class Volumes(NodeVolumes):
 
     async def ensure(self, volume):
         return self.path_of(volume)
-
-
-async def put_claim(world, name, volume=None):
-    key = ObjectKey("PersistentVolumeClaim", "default", name)
-    spec = {"resources": {"requests": {"storage": "1Gi"}}} | (
-        {"volumeName": volume} if volume else {}
-    )
-    meta = {"name": name, "namespace": "default"}
-    doc = {"apiVersion": "v1", "kind": key.kind, "metadata": meta, "spec": spec}
-    (written,) = await world.store.commit([Create(key, doc)])
-    return {**meta, "uid": written.doc["metadata"]["uid"]}
 
 
 async def put_volume(world, name, claim, path, node="n1"):

@@ -9,8 +9,8 @@ from edgek.cli.root import run
 from edgek.cli.volumes import recover
 from edgek.server.streams import forward
 from edgek.server.volumes import serve as route
-from tests.integration.cli.test_verbs import Edgek
-from tests.integration.cli.test_volume_files import put_claim
+from tests.integration.cli.helpers import put_claim
+from tests.support.command import Edgek
 from tests.support.memberkit import member
 from tests.support.serverkit import serving
 

@@ -13,8 +13,8 @@ from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import Replace
 from edgek.storage.layout.records import Entry
 from edgek.storage.operations import trash
-from tests.integration.cli.test_verbs import Edgek
-from tests.integration.cli.test_volume_files import put_claim
+from tests.integration.cli.helpers import put_claim
+from tests.support.command import Edgek
 from tests.support.serverkit import serving
 
 DIRECTORY = Path("/volumes")

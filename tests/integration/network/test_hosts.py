@@ -17,8 +17,8 @@ from edgek.network.external import announced
 from edgek.network.links.announce import LIFETIME_S_MIN, device_of
 from edgek.network.links.peers import VNI
 from edgek.network.route_plan import mac
-from tests.integration.network.test_policed import REFUSED, document
-from tests.integration.network.test_policed import ip as block
+from tests.integration.network.dataplane import REFUSED, document
+from tests.integration.network.dataplane import ip as block
 from tests.support.nethosts import NODE_PORT, VIP, fits, introduce, lan, meet, member, routed, web
 from tests.support.netns import Echo, ask, skip_unless_possible
 

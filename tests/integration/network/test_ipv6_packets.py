@@ -16,7 +16,7 @@ import trio
 from edgek.api.codec import unstructure
 from edgek.api.container import Container, ContainerPort
 from edgek.api.core import LoadBalancerIngress, LoadBalancerStatus, Node, ServiceStatus
-from edgek.api.machinery.dualstack import FAMILIES, ipv6_of
+from edgek.api.machinery.dualstack import FAMILIES
 from edgek.api.pod import PodSpec
 from edgek.cluster.cache.cache import Cache
 from edgek.cluster.store.api import Event, EventType
@@ -27,20 +27,23 @@ from edgek.network.links.host import NODE_DEVICE, Links
 from edgek.network.task import run_dataplane
 from edgek.network.teardown import teardown
 from edgek.util.systemd import FdStore
-from tests.integration.network.test_packets import (
+from tests.integration.network.dataplane import (
     BOTH,
     CONFIG,
     READY,
+    REFUSED,
     A,
     B,
     eventually,
+    ip,
     pod_object,
+    policy,
     service,
+    six,
     slice_,
     staged,
     udp_talk,
 )
-from tests.integration.network.test_policed import REFUSED, ip, policy
 from tests.support.nethosts import VIP, fits, introduce, lan, routed, web
 from tests.support.netns import Echo, Namespace, ask, family_of, skip_unless_possible
 
@@ -53,10 +56,6 @@ def _possible():
     skip_unless_possible()
     if missing := ipv6_missing():
         pytest.skip(f"this machine has no IPv6: {missing}")
-
-
-def six(address: str) -> str:
-    return ipv6_of(CONFIG.ipv6_prefix, address)
 
 
 CLIENT, GATEWAY, SERVICE = six("10.42.0.2"), six("10.42.0.1"), six("10.43.0.7")

@@ -6,34 +6,24 @@ import socket
 
 import pytest
 
-from edgek.api.codec import structure
-from edgek.api.decoding.decode import admit
-from tests.integration.network.test_packets import BOTH, READY, A, service, slice_, staged
+from tests.integration.network.dataplane import (
+    BOTH,
+    READY,
+    REFUSED,
+    A,
+    document,
+    ip,
+    policy,
+    service,
+    slice_,
+    staged,
+)
 from tests.support.nethosts import VIP, introduce, lan, web
 from tests.support.netns import Echo, ask, skip_unless_possible
 
 pytestmark = pytest.mark.netns
 
 CLIENT = "10.42.0.2"
-REFUSED = ("refused", "")
-
-
-def document(name="p", selector=None, **spec):
-    said = {
-        "apiVersion": "networking.k8s.io/v1",
-        "kind": "NetworkPolicy",
-        "metadata": {"name": name, "namespace": "d"},
-        "spec": {"podSelector": selector or {}, **spec},
-    }
-    return admit(said, create=True)
-
-
-def policy(*args, **spec):
-    return structure(document(*args, **spec))
-
-
-def ip(cidr):
-    return {"ipBlock": {"cidr": cidr}}
 
 
 @pytest.mark.parametrize("kind", ["tcp", "udp"])

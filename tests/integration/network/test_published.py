@@ -17,9 +17,18 @@ from edgek.api.pod import Pod, PodSpec
 from edgek.host.facts.ipv6 import ipv6_missing
 from edgek.network import ipv6_relay, port_arbiter, port_keeper, task
 from edgek.network.host_ports import HostPorts
-from tests.integration.network.test_ipv6_packets import six
-from tests.integration.network.test_packets import A, B, eventually, pod_object, staged, udp_talk
-from tests.integration.network.test_policed import REFUSED, ip, policy
+from tests.integration.network.dataplane import (
+    REFUSED,
+    A,
+    B,
+    eventually,
+    ip,
+    pod_object,
+    policy,
+    six,
+    staged,
+    udp_talk,
+)
 from tests.support.netns import Echo, family_of
 
 pytestmark = pytest.mark.netns

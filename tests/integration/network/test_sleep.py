@@ -27,7 +27,7 @@ from edgek.network.nftables import balancing, nflog
 from edgek.network.nftables.expressions import Limit
 from edgek.network.task import run_dataplane
 from tests.fakes.store import MemoryStore
-from tests.integration.network.test_packets import (
+from tests.integration.network.dataplane import (
     CONFIG,
     DRAINING,
     READY,

@@ -15,6 +15,7 @@ import trio
 from edgek.api.pod import DEVICES_ACCESSIBLE
 from edgek.api.podspec import options
 from edgek.api.podspec.sysctls import ALLOWED
+from tests.integration.pods.real_pods import end, said, shell, start, until_said
 from tests.support.podman_agent import Agent, running_agent
 from tests.support.podman_host import IMAGE, PodmanHost
 from tests.support.podman_rig import pod_document
@@ -28,44 +29,11 @@ def host() -> Iterator[PodmanHost]:
         yield made
 
 
-def shell(line: str, **more: Any) -> dict[str, Any]:
-    return {"image": IMAGE, "command": ["/bin/sh", "-c", line], **more}
-
-
-def said(host: PodmanHost, container: str = "main") -> str:
-    """All that containers of that name have logged, without the times."""
-    lines = (
-        line.split(" ", 3)[-1]
-        for path in sorted(host.state.glob(f"pods/*/logs/{container}/*.log"))
-        for line in path.read_text().splitlines()
-    )
-    return "\n".join(lines)
-
-
-async def until_said(host: PodmanHost, text: str, container: str = "main") -> None:
-    """conmon writes when the container speaks, a moment after it runs."""
-    with trio.fail_after(30):
-        while text not in said(host, container):  # noqa: ASYNC110
-            await trio.sleep(0.05)  # what we wait for is in another process
-
-
 def rights(text: str) -> dict[str, str]:
     """What a /proc/PID/status says of a process' ids and rights."""
     fields = ("Uid", "Gid", "Groups", "CapEff", "CapBnd", "NoNewPrivs", "Seccomp")
     lines = dict(line.split(":\t", 1) for line in text.splitlines() if ":\t" in line)
     return {field: lines[field].strip() for field in fields}
-
-
-async def start(agent: Agent, doc: dict[str, Any]) -> str:
-    name = doc["metadata"]["name"]
-    await agent.tell(do="create", doc=doc)
-    await agent.until_running(name)
-    return name
-
-
-async def end(agent: Agent, name: str, grace: int = 20) -> None:
-    await agent.tell(do="delete", name=name, grace=grace)
-    await agent.until_gone(name)
 
 
 async def test_variables_and_hooks(host):

@@ -7,21 +7,11 @@ import subprocess
 import pytest
 
 from edgek.storage.copies.node import worker_command
+from tests.integration.pods.folder_trees import files, tree
 from tests.support import privileges
 from tests.support.copy_workers import mounted
 
 pytestmark = pytest.mark.skipif(bool(privileges.lacking()), reason=privileges.lacking())
-
-
-def tree(top, files):
-    for name, text in files.items():
-        (top / name).parent.mkdir(parents=True, exist_ok=True)
-        (top / name).write_text(text)
-    return top
-
-
-def files(top):
-    return {str(p.relative_to(top)): p.read_text() for p in top.rglob("*") if p.is_file()}
 
 
 def work(do, folder, source, parts=("",), **job):

@@ -1,15 +1,13 @@
 """What a replica's pass sends and writes, and that no crash harms its complete generation."""
 
-import hashlib
 import io
 import os
 import shutil
 import socket
-import stat
 import struct
 import subprocess
 import time
-from contextlib import ExitStack, chdir, contextmanager, suppress
+from contextlib import chdir, suppress
 from pathlib import Path
 from random import Random
 
@@ -17,11 +15,11 @@ import pytest
 
 from edgek.storage.copies.node import worker_command
 from edgek.storage.worker import listing
+from tests.integration.pods.copying import MIB, disk, put, tree
 from tests.support import privileges, release
 from tests.support.copy_workers import NAME, Broken, Replica, frames, mounted
 
 pytestmark = pytest.mark.skipif(bool(privileges.lacking()), reason=privileges.lacking())
-MIB = 1 << 20
 SAMPLE = Path(__file__).parents[3] / "fixtures/copies"
 # The receiver runs `{then}` in place of its write number `{count}`.
 AT_WRITE = """
@@ -43,25 +41,6 @@ host.sync_file_system = sync
 """
 
 
-def tree(top):
-    found, first_names = {}, {}
-    for path in sorted([top, *top.rglob("*")]):
-        s, name = path.lstat(), str(path.relative_to(top))
-        content = hashlib.md5(path.read_bytes()).hexdigest() if stat.S_ISREG(s.st_mode) else None
-        extended = {n: os.getxattr(path, n) for n in os.listxattr(path, follow_symlinks=False)}
-        found[name] = (
-            s.st_mode, s.st_uid, s.st_gid, s.st_mtime_ns, content, extended,
-            path.is_symlink() and path.readlink(), first_names.setdefault(s.st_ino, name),
-        )  # fmt: skip
-    return found
-
-
-def put(path, offset, data):
-    with open(os.open(path, os.O_WRONLY | os.O_CREAT, 0o644), "wb") as file:
-        file.seek(offset)
-        file.write(data)
-
-
 def renewed(replica, *arguments, **options):
     record = replica.renew(*arguments, **options)
     assert tree(replica.data()) == tree(replica.source)
@@ -72,16 +51,6 @@ def renewed(replica, *arguments, **options):
 def replica(tmp_path):
     (tmp_path / "source").mkdir()
     return Replica(tmp_path / "source", tmp_path / "class")
-
-
-@contextmanager
-def disk(image, kind, size):
-    with ExitStack() as stack:
-        try:
-            place = stack.enter_context(mounted(image, kind, size))
-        except (FileNotFoundError, subprocess.CalledProcessError):
-            pytest.skip(f"mkfs.{kind} or loop devices are missing")
-        yield place
 
 
 def test_a_changed_page_costs_a_few_blocks_and_an_open_file_nothing(replica, tmp_path):

@@ -13,7 +13,7 @@ from edgek.storage.copies import point_snapshots
 from edgek.storage.copies.snapshots import copy_name
 from edgek.storage.operations.snapshots import Snapshot
 from edgek.storage.volumes import mover
-from tests.integration.pods.test_copies import fill, pair, pytestmark, successor  # noqa: F401
+from tests.integration.pods.copying import fill, pair, pytestmark, successor  # noqa: F401
 
 
 class Project:

@@ -11,7 +11,7 @@ from random import Random
 import pytest
 
 from edgek.storage.worker import listing
-from tests.integration.pods.test_copies_patching import MIB, disk, put, tree
+from tests.integration.pods.copying import MIB, disk, put, tree
 from tests.support import disks
 from tests.support.copy_workers import Broken, Point, _run, mounted
 

@@ -16,7 +16,7 @@ from edgek.storage.copies import node as node_module
 from edgek.storage.copies.interface import Stage
 from edgek.storage.copies.staged import StagedCopies
 from edgek.storage.layout import on_disk
-from tests.integration.pods.test_copies import FAR, pair, pytestmark  # noqa: F401
+from tests.integration.pods.copying import FAR, pair, pytestmark  # noqa: F401
 
 NAMES = ("replica-db", "replica-uploads")
 SAMPLE = Path(__file__).parents[3] / "fixtures/copies/staged.json"

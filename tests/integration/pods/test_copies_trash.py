@@ -21,7 +21,7 @@ from edgek.errors import NotFound, Unavailable
 from edgek.storage import archive
 from edgek.storage.copies import node as node_module
 from edgek.storage.layout import on_disk
-from tests.integration.pods.test_copies import disks, fill, pair, pytestmark, successor  # noqa: F401
+from tests.integration.pods.copying import disks, fill, pair, pytestmark, successor  # noqa: F401
 from tests.support.podman_rig import NODE
 
 # ruff: noqa: F811

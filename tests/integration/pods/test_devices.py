@@ -7,7 +7,7 @@ import subprocess
 import pytest
 
 from edgek.api.kinds.pod import DEVICES_CURRENT
-from tests.integration.pods.test_containers import end, said, shell, start, until_said
+from tests.integration.pods.real_pods import end, said, shell, start, until_said
 from tests.support.podman_agent import running_agent
 from tests.support.podman_host import PodmanHost
 from tests.support.podman_rig import pod_document

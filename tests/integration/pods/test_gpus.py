@@ -7,7 +7,7 @@ import subprocess
 
 import pytest
 
-from tests.integration.pods.test_containers import end, said, shell, start, until_said
+from tests.integration.pods.real_pods import end, said, shell, start, until_said
 from tests.support import cdi
 from tests.support.podman_agent import running_agent
 from tests.support.podman_host import PodmanHost

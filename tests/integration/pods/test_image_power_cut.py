@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.pods.test_image_verbs import Node
+from tests.integration.pods.real_pods import Node
 from tests.support import archives, disks
 from tests.support.podman_host import IMAGE, LAUNCHER, USER, PodmanHost, root_archive
 from tests.support.polling import pause

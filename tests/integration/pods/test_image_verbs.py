@@ -8,103 +8,21 @@ import json
 import os
 import shutil
 import subprocess
-import sys
-import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
-from pathlib import Path
+from contextlib import ExitStack
 
 import pytest
 
 from edgek.images.architectures import OWN
+from tests.integration.pods.real_pods import Node, background, until
 from tests.support import archives
 from tests.support.podman_host import PodmanHost, root_archive
 
 pytestmark = [pytest.mark.podman, pytest.mark.timeout(240)]
-EDGEK = str(Path(sys.executable).with_name("edgek"))
 PLAIN, PRIVATE = "127.0.0.1:5000", "127.0.0.1:5443"
 HTPASSWD = (
     "me:$2b$04$ux8HHuGTZwLVaMqnrPHEzOKklAxVL6Y3SsZZE.y/a4EMZUbmyllSq"  # password: open sesame
 )
-
-
-def until(condition: Callable[[], object]):
-    """pytest's time-out ends what never comes."""
-    while not (found := condition()):
-        time.sleep(0.2)
-    return found
-
-
-@contextmanager
-def background(*argv: str) -> Iterator[subprocess.Popen]:
-    with subprocess.Popen(argv, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL) as process:
-        try:
-            yield process
-        finally:
-            process.terminate()
-
-
-class Node:
-    def __init__(self, host: PodmanHost, netns: str) -> None:
-        self.host, self.netns = host, netns
-        self.inside = ("ip", "netns", "exec", netns)
-
-    @contextmanager
-    def agent(self, **settings: object) -> Iterator[subprocess.Popen]:
-        host, file = self.host, self.host.home / "agent.toml"
-        settings |= {
-            "node_name": "attic", "node_ip": "127.0.0.1", "network": False, "podman_spawn": True,
-            "state_dir": str(host.state), "run_dir": str(host.runtime),
-            "manifests_dir": str(host.home / "manifests"), "podman_socket": str(host.socket),
-        }  # fmt: skip
-        file.write_text("".join(f"{k} = {json.dumps(v)}\n" for k, v in settings.items()))
-        launcher, *rest = host.prefix()
-        argv = (launcher, "--netns", self.netns, *rest, EDGEK, "agent", "--config", str(file))
-        with background(*argv) as process:
-            until(lambda: process.poll() is not None or not self.run("image", "ls").returncode)
-            assert process.poll() is None
-            yield process
-            self.run("delete", "pods", "--all", "--grace-period=1")
-
-    def run(self, *argv: str, data: bytes = b"", path: str = "") -> subprocess.CompletedProcess:
-        env = {**os.environ, "EDGEK_SOCKET": str(self.host.runtime / "edgek.sock")}
-        env["PATH"] = path or env["PATH"]
-        return subprocess.run([EDGEK, *argv], input=data, capture_output=True, env=env)
-
-    def edgek(self, *argv: str, **more) -> str:
-        done = self.run(*argv, **more)
-        assert done.returncode == 0, done.stderr.decode()
-        return done.stdout.decode()
-
-    def refusal(self, *argv: str, **more) -> str:
-        done = self.run(*argv, **more)
-        assert done.returncode == 1
-        return done.stderr.decode()
-
-    def imported(self) -> dict[str, str]:
-        items = json.loads(self.edgek("image", "ls", "-o", "json"))["items"]
-        return {item["name"]: item["id"] for item in items if item["imported"]}
-
-    def pod(self, name: str, image: str, **spec: object) -> None:
-        spec |= {"containers": [{"name": "main", "image": image}]}
-        spec |= {"terminationGracePeriodSeconds": 0}
-        pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec}
-        self.edgek("apply", "-f", "-", data=json.dumps(pod).encode())
-
-    def container(self, pod: str) -> dict:
-        status = json.loads(self.edgek("get", "pod", pod, "-o", "json")).get("status", {})
-        return (status.get("containerStatuses") or [{"state": {}}])[0]
-
-    def outcome(self, pod: str) -> str:
-        """ "running", or why it cannot get its image."""
-
-        def look() -> str:
-            state = self.container(pod)["state"]
-            waiting = state.get("waiting", {})
-            failed = waiting["message"] if "Image" in waiting.get("reason", "") else ""
-            return "running" if "running" in state else failed
-
-        return until(look)
 
 
 @pytest.fixture(scope="module")

@@ -22,10 +22,10 @@ from edgek.errors import Unavailable
 from edgek.host.runtime.exec.nsexec import open_zygote
 from edgek.storage.operations import recover
 from edgek.storage.volumes.mover import Mover, end_of_second
-from tests.integration.pods.test_copies import Side, pytestmark  # noqa: F401
-from tests.integration.pods.test_copies_in_place import files, tree
-from tests.shell.storage.volumes.test_recover import context
+from tests.integration.pods.copying import Side, pytestmark  # noqa: F401
+from tests.integration.pods.folder_trees import files, tree
 from tests.support.podman_rig import NODE, pod_document
+from tests.support.replica_tasks import context
 from tests.support.volume_rig import volume_rig
 
 CLAIM = ObjectKey("PersistentVolumeClaim", "default", "data")

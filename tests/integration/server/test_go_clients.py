@@ -13,7 +13,7 @@ import trio
 from edgek.api.meta import ObjectKey
 from tests.installed import rig
 from tests.reference import exchanges, go_client
-from tests.reference.test_api import allocating, explanation
+from tests.reference.recorded_api import allocating, explanation
 from tests.support.clients import K9S, needs
 from tests.support.serverkit import BusyboxPodIO, serving
 

@@ -4,7 +4,7 @@ import re
 
 from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import Allocate
-from tests.integration.server.test_kubectl_api import kubectl, pytestmark  # noqa: F401
+from tests.support.kubectl import kubectl, pytestmark  # noqa: F401
 from tests.support.storagekit import claim_yaml, class_yaml, volume_yaml
 
 

@@ -13,9 +13,9 @@ import trio
 
 from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import PutStatus
-from tests.shell.server.streams.test_forward import POD, two
 from tests.support.clients import KUBECTLS, needs_busybox
 from tests.support.serverkit import BusyboxPodIO, serving
+from tests.support.two_nodes import POD, two
 
 
 @asynccontextmanager

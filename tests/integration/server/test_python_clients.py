@@ -11,7 +11,7 @@ import trio
 from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import PutStatus
 from tests.reference import exchanges
-from tests.reference.test_api import allocating
+from tests.reference.recorded_api import allocating
 
 
 def official(url):

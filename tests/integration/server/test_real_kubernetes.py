@@ -7,10 +7,9 @@ import pytest
 import trio
 
 from edgek.api.registry import KINDS
-from tests.e2e.test_apps import until
+from tests.e2e.harness.apps import until
 from tests.reference import exchanges
-from tests.shell.server import test_scraping as scraping
-from tests.support import kubernetes, quotakit
+from tests.support import kubernetes, quotakit, scraping
 from tests.support.controllerkit import Bench
 from tests.support.exportkit import apply_apps, export_of
 

@@ -19,11 +19,11 @@ from edgek.storage.local import room
 from edgek.storage.offsite import layout, reader, restoring, sender
 from edgek.storage.offsite.sender import Access
 from edgek.storage.offsite.sizes import Size
-from tests.integration.cli.test_backup_repository import FIXTURE, PASSWORD, VOLUME
-from tests.integration.server import test_offsite
-from tests.integration.server.test_offsite import SECRET, empty, node, repository  # noqa: F401
+from tests.integration.server import backup_node
+from tests.integration.server.backup_node import SECRET, empty, node, repository  # noqa: F401
+from tests.integration.stored_repository import FIXTURE, PASSWORD, VOLUME
 
-pytestmark = test_offsite.pytestmark
+pytestmark = backup_node.pytestmark
 # ruff: noqa: F811
 
 
@@ -83,7 +83,7 @@ async def test_restic_fetches_nothing_twice_that_it_can_keep(node, repository):
     intact = pack.read_bytes()
     pack.write_bytes(b"")
     assert await fetch() == folder.name  # It is complete.
-    if b"--overwrite" not in test_offsite.run(repository, "restore", "--help"):
+    if b"--overwrite" not in backup_node.run(repository, "restore", "--help"):
         pack.write_bytes(intact)
     (folder / "complete").unlink()
     (folder / "data/second").write_bytes(bytes(len(second)))
@@ -100,7 +100,7 @@ async def test_a_volume_of_a_listed_size_takes_one_read(node, repository, monkey
 
     (node.source / "rows").write_bytes(b"row")
     snapshot = await node.send(volume=node.rig.volume().key.name)
-    saved = layout.parse(test_offsite.run(repository, "snapshots", "--json", snapshot))[0]
+    saved = layout.parse(backup_node.run(repository, "snapshots", "--json", snapshot))[0]
     commands, real, restore = [], sender.work, Restore(node)
     monkeypatch.setattr(sender, "work", work)
     access, place = Access(str(repository), SECRET), ("pvc-old", restore.directory)
@@ -199,12 +199,12 @@ async def test_a_sparse_file_needs_no_room_for_its_holes(
         image.write(b"end")
     snapshot = await node.send(volume=node.rig.volume().key.name)
     if is_of_release:  # It recorded no size.
-        test_offsite.run(repository, "tag", "--set=edgek", snapshot)
-        snapshot = layout.parse(test_offsite.run(repository, "snapshots", "--json"))[-1].id
+        backup_node.run(repository, "tag", "--set=edgek", snapshot)
+        snapshot = layout.parse(backup_node.run(repository, "snapshots", "--json"))[-1].id
     with_free_bytes(monkeypatch, node, 100 << 20)
     restore, access = Restore(node), Access(str(repository), SECRET)
     fetch = partial(repositories.fetch, node.context, access, snapshot, "old", restore.directory)
-    if b"--sparse" not in test_offsite.run(repository, "restore", "--help"):
+    if b"--sparse" not in backup_node.run(repository, "restore", "--help"):
         with pytest.raises(NoRoom, match=r"fills the holes of sparse files, which 0\.15"):
             await fetch()
         return
@@ -242,4 +242,4 @@ async def test_a_slow_source_is_not_taken_for_a_stalled_repository(node, reposit
 
     access = Access(str(repository), SECRET, stall_s=5)
     saved = await sender.run(node.start, access, "backup", "--json", "--stdin", source=source)
-    assert test_offsite.run(repository, "dump", layout.new_id(saved), "/stdin") == b"image"
+    assert backup_node.run(repository, "dump", layout.new_id(saved), "/stdin") == b"image"

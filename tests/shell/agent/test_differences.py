@@ -26,7 +26,7 @@ from edgek.controllers.settled import SETTLED, UNSETTLED
 from edgek.host.facts.health import NETWORK, RUNTIME, HealthRegistry
 from edgek.status.behaviours.node import NODE
 from tests.fakes.store import MemoryStore
-from tests.shell.cluster.replication.test_task import Views
+from tests.shell.cluster.replication.nodes import Views
 from tests.support.controllerkit import config, facts
 
 SETTINGS = ObjectKey("ConfigMap", "default", "settings")

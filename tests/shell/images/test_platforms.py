@@ -20,7 +20,7 @@ from edgek.errors import RuntimeFailed
 from edgek.host.runtime.model import Image
 from edgek.images import platforms
 from edgek.images.tags import mirrors, registry
-from tests.shell.images.test_sharing import MEMBER, rest, world  # noqa: F401
+from tests.shell.images.sharing_hosts import MEMBER, rest, world  # noqa: F401
 from tests.support.podman_rig import pod_document
 from tests.support.tagkit import Hosts
 

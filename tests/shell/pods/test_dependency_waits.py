@@ -12,7 +12,7 @@ from edgek.controllers.runtime.writes import delete
 from edgek.pods.dependency_waits import RESUME_WAIT_S
 from edgek.storage.obstacles import Obstacle
 from edgek.storage.task import Storage
-from tests.shell.host.runtime.test_shutdown import WORDS, running
+from tests.shell.pods.helpers import WORDS, running
 from tests.support.podman_rig import Rig, pod_document, running_rig
 
 CHAIN = {"db": "", "app": "db", "web": "app"}

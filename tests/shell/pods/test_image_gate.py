@@ -10,8 +10,7 @@ from edgek.errors import StoreUnavailable
 from edgek.images.gc_task import ImageCollector
 from edgek.projects.updates import history
 from edgek.projects.updates.records import versions
-from tests.shell.pods.test_kept_images import GOOD, NAME, SPEC
-from tests.shell.pods.test_pinned_images import removed
+from tests.shell.pods.images import GOOD, NAME, SPEC, removed
 from tests.support.podman_rig import pod_document, running_rig
 
 KEY = ObjectKey("ProjectHistory", "default", HISTORY)

@@ -10,19 +10,8 @@ from edgek.cluster.store.api import Create, Delete, PutStatus
 from edgek.host.runtime.model import Image
 from edgek.pods.worker import CLIENT_WAIT_S
 from edgek.status.behaviours.registry import settled
+from tests.shell.pods.helpers import marked, waits
 from tests.support.podman_rig import IMAGE, pod_document, running_rig
-
-
-def marked(doc, **marks):
-    doc["metadata"]["annotations"] = {
-        f"edgek.dev/{key.replace('_', '-')}": value for key, value in marks.items()
-    }
-    return doc
-
-
-def waits(rig):
-    states = (c.state.waiting for c in rig.status("web").container_statuses)
-    return next((s.message for s in states if s and s.reason == "WaitingForDependency"), "")
 
 
 async def test_a_first_start_waits_for_each_dependency(tmp_path, autojump_clock):

@@ -10,7 +10,7 @@ from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.host.runtime.image_names import BY_DIGEST
 from edgek.host.runtime.model import Image
 from edgek.images.architectures import OWN
-from tests.shell.pods.test_kept_images import NAME, SPEC, create, image_of, start, web
+from tests.shell.pods.images import NAME, SPEC, create, image_of, removed, start, web
 from tests.support.podman_rig import pod_document, running_rig
 
 PIN = {"targets": {"selector": {}}, "images": {"follow": "Pin"}}
@@ -71,11 +71,6 @@ async def updated(rig, number, state):
     id = rig.status(name).container_statuses[0].container_id.removeprefix("podman://")
     await trio.sleep(30)
     return rig.runtime.containers[id].image_id
-
-
-async def removed(rig, name):
-    rig.delete(name)
-    await rig.until(lambda: all(w.state.key.name != name for w in rig.pods.workers.values()))
 
 
 async def test_a_moved_tag_reaches_no_new_pod_and_no_registry_is_asked(tmp_path, autojump_clock):

@@ -2,7 +2,7 @@
 
 from edgek.api.kinds.pod import PORTS_FREE
 from edgek.api.meta import ObjectKey, get_condition
-from tests.shell.pods.host.test_lan import waits
+from tests.shell.pods.host.lan_waits import waits
 from tests.support.podman_rig import pod_document, running_rig
 
 

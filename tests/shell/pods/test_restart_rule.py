@@ -8,7 +8,7 @@ from edgek.api.kinds import pod_state as podstate
 from edgek.cluster.store.api import Create, PutStatus
 from edgek.host.runtime.model import Image, Phase
 from edgek.status.behaviours.registry import settled
-from tests.shell.pods.test_options import marked, waits
+from tests.shell.pods.helpers import marked, waits
 from tests.support.podman_rig import IMAGE, Rig, key, pod_document
 
 

@@ -8,8 +8,8 @@ from edgek.api.meta import ObjectMeta
 from edgek.api.stored import saved_config, update_record
 from edgek.controllers.runtime import writes
 from edgek.projects.updates.probation import template_id
-from tests.shell.pods.test_kept_images import create, record, web
-from tests.shell.pods.test_volumes import mounted, put, volume
+from tests.shell.pods.helpers import mounted, put, volume
+from tests.shell.pods.images import create, record, web
 from tests.support.podman_rig import pod_document, running_rig
 
 

@@ -14,7 +14,7 @@ from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import Allocate, Create
 from edgek.pods import service_account
 from edgek.pods.service_account import MOUNT_PATH
-from tests.shell.pods.test_volumes import mounted, volume
+from tests.shell.pods.helpers import mounted, volume
 from tests.support.podman_rig import pod_document, running_rig
 
 

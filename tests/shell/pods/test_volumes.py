@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import base64
 import json
 import threading
 import time
-from pathlib import Path
 
 import pytest
 import trio
@@ -16,42 +14,17 @@ from edgek.api.core import Secret
 from edgek.api.kinds.pod import CONFIG_CURRENT
 from edgek.api.meta import ObjectKey, get_condition
 from edgek.api.stored import restarts
-from edgek.cluster.store.api import Apply, Delete, Replace
+from edgek.cluster.store.api import Delete, Replace
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.host.mounts import staleness
 from edgek.host.runtime.podman.payload import POD
 from edgek.pods import actions
 from edgek.status.behaviours import registry as behaviours
-from tests.shell.pods.test_kept_images import create
+from tests.shell.pods.helpers import mounted, put, volume
+from tests.shell.pods.images import create
 from tests.support.podman_rig import Rig, key, make_pod, pod_document, running_rig
 
 OWN = {"path": "labels", "fieldRef": {"fieldPath": "metadata.labels"}}
-
-
-def put(rig: Rig, kind: str, name: str, **said) -> None:
-    """Make or change a ConfigMap or Secret; data is text."""
-    data = said.pop("data")
-    if kind == "Secret":
-        data = {k: base64.b64encode(v.encode()).decode() for k, v in data.items()}
-    document = {
-        "apiVersion": "v1", "kind": kind, "metadata": {"name": name, "namespace": "default"},
-        "data": data, **said,
-    }  # fmt: skip
-    rig.store.commit_now([Apply(ObjectKey(kind, "default", name), document)])
-
-
-def volume(source: dict[str, object], *, name: str = "v", **container) -> dict[str, object]:
-    """Of a pod with one volume, mounted at /v."""
-    mounts = [{"name": name, "mountPath": "/v"}]
-    return {
-        "volumes": [{"name": name, **source}],
-        "container": {"volumeMounts": mounts, **container},
-    }
-
-
-def mounted(rig: Rig, at: str = "/v") -> Path:
-    mounts = rig.runtime.payloads[rig.runtime.find("main").id]["mounts"]
-    return next(Path(m["source"]) for m in mounts if m["destination"] == at)
 
 
 async def test_a_changed_object_is_followed_without_a_restart(tmp_path, autojump_clock):

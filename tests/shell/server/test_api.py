@@ -6,29 +6,11 @@ import trio
 
 from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import Create, Delete, PutStatus, Replace
+from tests.shell.server.documents import MAPS, config_map, deployment
 from tests.support.serverkit import serving
 
 PODS = "/api/v1/namespaces/default/pods"
-MAPS = "/api/v1/namespaces/default/configmaps"
 APPLIES = {"content-type": "application/apply-patch+yaml"}
-
-
-def config_map(name, data=None, labels=None):
-    meta = {"name": name, "labels": labels or {}}
-    return {"apiVersion": "v1", "kind": "ConfigMap", "metadata": meta, "data": data or {"a": "1"}}
-
-
-def deployment(name="web", replicas=2):
-    return {
-        "apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": name},
-        "spec": {
-            "replicas": replicas, "selector": {"matchLabels": {"app": name}},
-            "template": {
-                "metadata": {"labels": {"app": name}},
-                "spec": {"containers": [{"name": "c", "image": "x:1"}]},
-            },
-        },
-    }  # fmt: skip
 
 
 async def test_an_object_lives_from_create_to_delete():

@@ -10,8 +10,7 @@ from edgek.server import app, autoscaling
 from edgek.server.http.messages import Query, Request
 from edgek.status.settledness.fields import record_scaling
 from tests.fakes.store import MemoryStore
-from tests.shell.server.test_role_limits import autoscaler
-from tests.shell.server.test_roles import NATIVE, cluster, doc
+from tests.support.rolekit import NATIVE, autoscaler, cluster, doc
 
 HPA = "HorizontalPodAutoscaler"
 

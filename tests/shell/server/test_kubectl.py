@@ -13,7 +13,7 @@ from edgek.cluster.store.api import Allocate, Delete
 from edgek.errors import NotFound
 from edgek.server.rest import allocation_wait
 from edgek.server.rest.write import DELETE_ATTEMPTS_MAX
-from tests.shell.server.test_api import MAPS, config_map, deployment
+from tests.shell.server.documents import MAPS, config_map, deployment
 from tests.support.memberkit import member
 from tests.support.serverkit import serving
 

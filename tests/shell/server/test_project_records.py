@@ -10,7 +10,6 @@ from attrs import evolve
 from edgek.agent.peers import imports
 from edgek.api import levels
 from edgek.api.codec import structure_lenient
-from edgek.api.kinds.persistentvolumeclaim import FOLDER_CLASS
 from edgek.api.meta import ObjectKey
 from edgek.api.stored import project_record
 from edgek.cluster.store.api import Apply, Delete
@@ -18,18 +17,12 @@ from edgek.controllers.lifecycle import namespace
 from edgek.projects import spared_files
 from edgek.server.context import caught_up
 from edgek.storage.backup import admit, plan
-from tests.shell.server.test_roles import NATIVE, SIZE, binding, cluster, doc, path, pod
+from tests.shell.server.documents import CLAIM
+from tests.support.rolekit import NATIVE, binding, cluster, doc, path, pod
 
 SAMPLE = json.loads((Path(__file__).parents[3] / "fixtures/project-files/v1.json").read_text())
 RECORD = project_record.read(structure_lenient(SAMPLE))
 KEY = project_record.key_of("shop")
-MARKS = {"edgek.dev/folder": "/srv/shop", "edgek.dev/compose-source": "."}
-CLAIM = doc(
-    "PersistentVolumeClaim",
-    "folder",
-    meta={"annotations": MARKS},
-    spec=SIZE | {"storageClassName": FOLDER_CLASS},
-)
 
 
 async def apply(it, user, **changes):

@@ -3,24 +3,11 @@
 import pytest
 
 from edgek.api.podspec.options import COMPOSE_PROJECT, DEPENDS_ON
-from tests.shell.server.test_roles import (
-    HOST_PATH,
-    NATIVE,
-    binding,
-    cluster,
-    doc,
-    path,
-    rule,
-    workload,
-)
+from tests.shell.server.documents import projects
+from tests.support.rolekit import HOST_PATH, binding, cluster, doc, path, rule, workload
 
 pytestmark = pytest.mark.slow
 MERGE = {"content-type": "application/merge-patch+json"}
-
-
-async def projects(it, user, query=""):
-    answer = await it.ask(user, "GET", f"{NATIVE}/dashboard/projects{query}")
-    return {item["name"]: item for item in answer.json()["items"]}
 
 
 def states(project):

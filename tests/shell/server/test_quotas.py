@@ -6,8 +6,8 @@ import pytest
 import trio
 
 from edgek.api.meta import ObjectKey
-from tests.integration.server.test_kubectl_api import Kubectl
 from tests.support import quotakit
+from tests.support.kubectl import Kubectl
 from tests.support.quotakit import claim, limits, path, pod, quota
 from tests.support.serverkit import serving
 

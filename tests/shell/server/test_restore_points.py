@@ -1,7 +1,6 @@
 """Who may read, take, restore and delete restore points, and what leaves the cluster with them."""
 
 import json
-from contextlib import asynccontextmanager
 from types import SimpleNamespace
 
 import pytest
@@ -17,7 +16,7 @@ from edgek.api.stored import project_record, saved_config
 from edgek.api.stored.point_requests import requests_of
 from edgek.cli.inspect import settling
 from edgek.cluster.security import pending
-from edgek.cluster.store.api import Apply, Delete, PutStatus
+from edgek.cluster.store.api import Delete, PutStatus
 from edgek.controllers.runtime.writes import delete, edit
 from edgek.controllers.storage import losses
 from edgek.errors import Conflict, EdgekError
@@ -28,40 +27,22 @@ from edgek.server.native import projects
 from edgek.server.streams import forward
 from edgek.storage.backup import admit, histories, plan
 from edgek.storage.backup.plan import key_of
-from tests.shell.server.test_project_records import CLAIM as FOLDER_CLAIM
-from tests.shell.server.test_roles import HOST_PATH, NATIVE, SIZE, cluster, doc, path, workload
+from tests.shell.server.documents import CLAIM as FOLDER_CLAIM
+from tests.support.rolekit import HOST_PATH, NATIVE, SIZE, cluster, doc, path, workload
+from tests.support.stored_points import (
+    HISTORY,
+    RESTORE,
+    SHOP,
+    as_agent,
+    commit,
+    history_in,
+    point,
+    project,
+    version,
+)
 
-SHOP = f"{NATIVE}/projects/shop"
-RESTORE = f"{SHOP}/restore?point=monday"
 LAST_FILES = f"{project_record.NAME_PREFIX}shop.last.run"
 UNDONE = ImageVersion(image="app:2")
-
-
-def version(image="app:1", **pod_spec):
-    made = workload("Deployment", "web", container={"image": image}, **pod_spec)
-    template = made["spec"]["template"]
-    return {"kind": "Deployment", "name": "web", "template": template, "images": [{"image": image}]}
-
-
-def point(name="monday", day=1, **spec):
-    usual = {"takenAt": f"2026-06-0{day}T12:00:00Z", "reason": "Manual", "workloads": [version()]}
-    return doc("RestorePoint", name, spec=usual | spec)
-
-
-HISTORY = doc("ProjectHistory", "history", spec={"workloads": [version()]})
-
-
-async def commit(it, *writes):
-    await it.world.store.commit(writes)
-    await caught_up(it.context())
-
-
-async def as_agent(it, *docs):
-    await commit(it, *(Apply(key_of(each), each) for each in docs))
-
-
-def history_in(it):
-    return history.of("shop", it.world.cache.snapshot)
 
 
 def saved_copy(it, name, **marks):
@@ -71,14 +52,6 @@ def saved_copy(it, name, **marks):
         "annotations": {saved_config.WORKLOAD: "Deployment web", **marks},
     }
     return doc("Secret", name, meta=meta, type="Opaque")
-
-
-@asynccontextmanager
-async def project():
-    async with cluster() as it:
-        await it.put(workload("Deployment", "web"), doc("PersistentVolumeClaim", "a", spec=SIZE))
-        await as_agent(it, HISTORY, point())
-        yield it
 
 
 async def test_no_client_writes_a_point_a_history_or_their_secrets():

@@ -11,13 +11,14 @@ from edgek.server import app
 from edgek.server.http.messages import Request
 from edgek.server.native import planning
 from edgek.server.streams import proxy
-from tests.shell.server.streams.test_proxy import Pod as ScriptedPod
-from tests.shell.server.streams.test_proxy import put_pod
-from tests.shell.server.test_roles import (
+from tests.shell.server.streams.scripted import Pod as ScriptedPod
+from tests.shell.server.streams.scripted import put_pod
+from tests.support.rolekit import (
     HOST_PATH,
     NATIVE,
     RBAC,
     SIZE,
+    autoscaler,
     binding,
     cluster,
     doc,
@@ -33,12 +34,6 @@ APPLY = {"content-type": "application/apply-patch+yaml"}
 
 def mounting(claim):
     return pod("mine", volumes=[{"name": "v", "persistentVolumeClaim": {"claimName": claim}}])
-
-
-def autoscaler(name="x", namespace="shop"):
-    target = {"apiVersion": "apps/v1", "kind": "Deployment", "name": name}
-    spec = {"scaleTargetRef": target, "maxReplicas": 3}
-    return doc("HorizontalPodAutoscaler", name, namespace, spec=spec)
 
 
 async def test_edit_cannot_make_the_file_drop_prune():

@@ -34,6 +34,7 @@ from tests.support.rolekit import (
     path,
     pod,
     rule,
+    static_volume,
     workload,
 )
 from tests.support.serverkit import websocket_headers
@@ -506,11 +507,6 @@ async def test_a_service_account_with_more_rights_is_out_of_reach():
         assert (await it.create("ed", pod(serviceAccountName="weak"))).status == 201
         await it.put(binding("default", "cluster-admin", "", subject="ServiceAccount"))
         await it.refuses("ed", pod("y", automountServiceAccountToken=True), "default")
-
-
-def static_volume(name, **spec):
-    source = {"hostPath": {"path": "/srv"}, "capacity": {"storage": "1Gi"}}
-    return doc("PersistentVolume", name, spec={"accessModes": ["ReadWriteOnce"], **source, **spec})
 
 
 async def test_a_claim_cannot_reach_a_static_volume():

@@ -11,17 +11,12 @@ from edgek.cluster.store.api import Bind, Create, PutStatus
 from edgek.server import routes
 from edgek.server.context import caught_up
 from tests.reference import exchanges
-from tests.shell.server.streams.test_forward import Way
-from tests.shell.server.test_roles import SIZE, binding, cluster, doc, path, pod, rule
-from tests.unit.server.native.test_prometheus import check
+from tests.support.prometheus import check
+from tests.support.rolekit import SIZE, binding, cluster, doc, path, pod, rule
+from tests.support.scraping import RECORDING, THREE, api_path
+from tests.support.two_nodes import Way
 
-THREE = ("Service", "Endpoints", "EndpointSlice")
-RECORDING = exchanges.FOLDER / "api-service.json"
 PROXY = "/api/v1/nodes/{}/proxy/metrics"
-
-
-def api_path(kind, named=True):
-    return path(doc(kind, "kubernetes", "default"), named)
 
 
 async def store(it, document, status):

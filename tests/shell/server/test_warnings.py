@@ -4,7 +4,7 @@ from functools import partial
 
 import pytest
 
-from tests.shell.server.test_roles import cluster, pod, workload
+from tests.support.rolekit import cluster, pod, workload
 from tests.support.serverkit import serving
 
 

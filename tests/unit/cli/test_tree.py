@@ -1,26 +1,9 @@
 """`-R` reads the manifests of a tree, and leaves out what else a repository holds."""
 
 import pytest
-import yaml
 
 from edgek.cli.root import run
-
-
-def config_map(name):
-    return f"apiVersion: v1\nkind: ConfigMap\nmetadata: {{name: {name}}}\n"
-
-
-def write(root, files):
-    for name, text in files.items():
-        (root / name).parent.mkdir(parents=True, exist_ok=True)
-        (root / name).write_text(text)
-
-
-def rendered(capsys, *words):
-    assert run(["render", *map(str, words)]) == 0
-    out, err = capsys.readouterr()
-    metas = [doc["metadata"] for doc in yaml.safe_load_all(out)]
-    return [f"{meta.get('namespace', '')}/{meta['name']}" for meta in metas], err
+from tests.support.files import config_map, rendered, write
 
 
 def test_only_manifests_are_read_and_the_rest_is_named(tmp_path, capsys):

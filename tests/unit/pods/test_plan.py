@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from datetime import UTC, datetime
-
 import attrs
 import pytest
 from attrs import evolve
@@ -21,7 +19,6 @@ from edgek.host.runtime.model import (
     CreateSandbox,
     Finish,
     Hook,
-    Image,
     KillSandbox,
     ObservedContainer,
     ObservedPod,
@@ -51,30 +48,7 @@ from edgek.pods.plan import (
     restart_delay_s,
 )
 from tests.support.podman_rig import IMAGE, make_pod, pod_document
-
-HERE = {IMAGE: Image("sha256:1")}
-READY = PlanInputs(now=100.0, address="10.42.0.2", prepared=True, images=HERE)
-RUNNING = Sandbox(id="pod", infra_id="infra", phase=Phase.RUNNING, pid=1, attached=True)
-
-
-def container(phase: Phase = Phase.RUNNING, **more) -> ObservedContainer:
-    given_ = {"id": "c0", "name": "main", "kind": ContainerKind.APP, "attempt": 0, "sandbox": "pod",
-              "since": 100.0}  # fmt: skip
-    return ObservedContainer(**{**given_, "phase": phase, **more})
-
-
-def seen(*containers: ObservedContainer, sandbox: Sandbox | None = RUNNING) -> ObservedPod:
-    return ObservedPod(sandbox=sandbox, containers=containers)
-
-
-def deleted(pod: Pod, grace_s: int = 30) -> Pod:
-    meta = evolve(
-        pod.metadata,
-        deletion_timestamp=datetime(2026, 1, 1, tzinfo=UTC),
-        deletion_grace_period_seconds=grace_s,
-    )
-    return evolve(pod, metadata=meta)
-
+from tests.unit.pods.planning import HERE, READY, RUNNING, container, deleted, seen
 
 # --- starting ------------------------------------------------------------------------------
 

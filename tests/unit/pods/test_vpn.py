@@ -21,7 +21,7 @@ from edgek.host.runtime.model import (
 )
 from edgek.pods.plan import plan
 from tests.support.podman_rig import IMAGE, pod_document
-from tests.unit.pods.test_plan import READY, RUNNING, container, deleted, seen
+from tests.unit.pods.planning import READY, RUNNING, container, deleted, seen
 
 NET_ADMIN = {"capabilities": {"add": ["NET_ADMIN"]}}
 DISCONNECTED = evolve(RUNNING, attached=False, disconnected=True)

@@ -12,9 +12,10 @@ from edgek.controllers.scheduler.needs import lacking
 from edgek.procedures.manifests.prerequisites import lack_lines
 from edgek.server.native.prerequisites import Survey
 from edgek.status.behaviours.registry import simulate_scheduling
-from tests.support.apikit import container, deployment, obj, pod, service
+from tests.support.apikit import container, deployment, obj, pod
 from tests.support.controllerkit import Bench
 from tests.support.memberkit import node
+from tests.support.prerequisites import balancer, claim, ingress, named
 
 PRIVILEGED = {"containers": [container(securityContext={"privileged": True})]}
 GRANT = "sudo edgek host privileged"
@@ -44,10 +45,6 @@ def commands(bench, *docs, **site):
     return [entry["command"] for entry in entries(bench, *docs, **site)]
 
 
-def named(doc, name, **annotations):
-    return {**doc, "metadata": {**doc["metadata"], "name": name, "annotations": annotations}}
-
-
 def workload(kind, spec, **more):
     template = {"metadata": {"labels": {"app": "web"}}, "spec": spec}
     if kind == "CronJob":
@@ -56,23 +53,6 @@ def workload(kind, spec, **more):
             kind, spec={"schedule": "@daily", "jobTemplate": {"spec": {"template": template}}}
         )
     return obj(kind, spec=deployment(template=template, **more)["spec"])
-
-
-def claim(name="x", **spec):
-    size = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
-    return obj("PersistentVolumeClaim", name, spec={**size, **spec})
-
-
-def ingress(name="x", *, host="a.example.com", of=None, **annotations):
-    spec = {
-        "defaultBackend": {"service": {"name": "web", "port": {"number": 80}}},
-        "tls": [{"hosts": [host], "secretName": name}],
-    }
-    return named(obj("Ingress", spec={**spec, "ingressClassName": of}), name, **annotations)
-
-
-def balancer(name, ip=None, **annotations):
-    return named(service(type="LoadBalancer", loadBalancerIP=ip), name, **annotations)
 
 
 @pytest.mark.parametrize(

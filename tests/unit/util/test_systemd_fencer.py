@@ -1,28 +1,15 @@
 """The fencer's unit as systemd's own tools read it; no running systemd is needed."""
 
 import re
-import shutil
-import subprocess
 from pathlib import Path
 
-import pytest
-
 from edgek.fencer.serve import DIRECTORY
+from tests.unit.host.units import SYSTEMD, needs_analyze, run
 
-SYSTEMD = Path(__file__).parents[3] / "systemd"
 UNIT = (SYSTEMD / "edgek-fencer.service").read_text()
 AGENT = (SYSTEMD / "edgek.service").read_text()
 PROGRAM = "/opt/edgek/venv/bin/python -m edgek.fencer --dir /run/edgek/fencer"
 EXPOSURE_MAX = 1.5
-
-needs_analyze = pytest.mark.skipif(
-    shutil.which("systemd-analyze") is None, reason="systemd-analyze is not installed"
-)
-
-
-def run(*argv: str | Path) -> subprocess.CompletedProcess[str]:
-    env = {"PATH": "/usr/bin:/bin:/usr/sbin:/sbin"}
-    return subprocess.run(argv, capture_output=True, text=True, check=False, env=env)
 
 
 def setting(name: str) -> list[str]:

@@ -8,7 +8,7 @@ import pytest
 
 from edgek.config import Config
 from edgek.network.ingress import proxy, task
-from tests.unit.util.test_systemd_fencer import SYSTEMD, needs_analyze, run
+from tests.unit.host.units import SYSTEMD, needs_analyze, run
 
 SERVICE, PATH = SYSTEMD / "edgek-ingress.service", SYSTEMD / "edgek-ingress.path"
 EXPOSURE_MAX = 1.5

@@ -18,7 +18,7 @@ from edgek.host.install.grants import docker
 from edgek.network import firewall
 from edgek.network.foreign import filter_chains
 from edgek.network.nftables.nfnl import Netfilter
-from tests.integration.network.test_packets import (
+from tests.integration.network.dataplane import (
     BOTH,
     CONFIG,
     A,

@@ -6,7 +6,7 @@ from edgek.api.kinds import persistentvolume as pv
 from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import Create, PutStatus
 from edgek.controllers.storage import move
-from tests.integration.cli.cluster.test_drain import (
+from tests.integration.cli.cluster.draining import (
     RUNNING,
     budgeted,
     edgek,  # noqa: F401 (a fixture)

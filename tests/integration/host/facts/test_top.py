@@ -9,8 +9,8 @@ import pytest
 from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import Create, PutStatus
 from edgek.host.facts.usage import Measured, Use
-from tests.integration.cli.test_verbs import Edgek
-from tests.integration.server.test_kubectl_api import KUBECTL, Kubectl
+from tests.support.command import Edgek
+from tests.support.kubectl import KUBECTL, Kubectl
 from tests.support.serverkit import serving
 
 MIB = 1 << 20

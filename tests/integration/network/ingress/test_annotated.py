@@ -7,11 +7,10 @@ from attrs import evolve
 
 from edgek.api.kinds.ingress_annotations import TRAEFIK
 from edgek.network.routes.merge import routes
-from tests.integration.network.ingress.test_routes import FRIEND, app, ask, play, pytestmark
+from tests.support.annotations import BASIC, annotated, nginx, users, using
+from tests.support.compose import LOGIN, labelled
 from tests.support.controllerkit import Bench, service_yaml
-from tests.unit.network.ingress.test_annotations import annotated
-from tests.unit.network.ingress.test_honoured_annotations import BASIC, nginx, users, using
-from tests.unit.projects.compose.test_routes import LOGIN, labelled
+from tests.support.route_player import FRIEND, app, ask, play, pytestmark
 from tests.unit.status.behaviours.delivered.cases_middlewares import (
     HTTPS,
     chain,

@@ -8,10 +8,11 @@ import trio
 from edgek.api.codec import structure_lenient
 from edgek.api.meta import ObjectKey
 from edgek.network.ingress import counters
-from tests.integration.network.ingress.test_proxy import (  # noqa: F401  # noqa: F401
+from tests.support.haproxy import (  # noqa: F401  # noqa: F401
     DEADLINE_S,
     Client,
     answers,
+    get,
     ingress,
     meta,
     pytestmark,
@@ -39,14 +40,6 @@ async def counts(world):  # noqa: F811
 
 async def is_counting(world):  # noqa: F811
     return "stick-table" in await trio.Path(world.proxy.directory / "running.cfg").read_text()
-
-
-async def get(world, path):  # noqa: F811
-    client = Client(world, tls=False)
-    try:
-        return await client.get(path)
-    finally:
-        await client.close()
 
 
 async def answer_slowly(stream):

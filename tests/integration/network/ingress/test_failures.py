@@ -5,7 +5,6 @@ import itertools
 import re
 import socket
 import ssl
-from contextlib import asynccontextmanager, suppress
 from functools import partial
 from unittest.mock import Mock
 
@@ -14,22 +13,23 @@ import trio
 from attrs import evolve
 
 from edgek.api.core import ServicePort, ServiceSpec
-from edgek.api.kinds.endpointslice import (
-    SERVICE_NAME_LABEL,
-    Endpoint,
-    EndpointConditions,
-    EndpointPort,
-    EndpointSlice,
-)
 from edgek.host.facts.health import BACKENDS
 from edgek.network.ingress import aliases, failures, logins, task
 from edgek.network.routes.model import Backend, BackendTls, ForwardLogin, Match, Route, Routes
-from tests.integration.network.ingress.test_counters import get
-from tests.integration.network.ingress.test_proxy import (
+from tests.integration.network.ingress.failing_backends import (
+    ONE,
+    THREE,
+    TWO,
+    annotated,
+    endpoints,
+    listen,
+    running,
+)
+from tests.support.haproxy import (
     Client,
     answers,
+    get,
     ingress,
-    meta,
     pytestmark,
     read_head,
     serve,
@@ -37,10 +37,9 @@ from tests.integration.network.ingress.test_proxy import (
     until,
     world,
 )
-from tests.unit.controllers.networking.test_ingress import key_pair
+from tests.support.ingresses import key_pair
 
 __all__ = ["pytestmark", "world"]
-ONE, TWO, THREE = "127.81.3.1", "127.81.3.2", "127.81.3.3"
 
 
 @pytest.fixture(autouse=True)
@@ -49,30 +48,6 @@ def _hurried(monkeypatch):
     monkeypatch.setattr(failures, "PROBE_S_MIN", 0.1)
     monkeypatch.setattr(aliases, "AGAIN_S", 0.2)
     monkeypatch.setattr("edgek.network.ingress.haproxy.RETRIES", 0)
-
-
-@asynccontextmanager
-async def running(world):
-    with trio.fail_after(30):
-        async with world.agent(), trio.open_nursery() as nursery:
-            await until(world.is_serving)
-            yield nursery
-            nursery.cancel_scope.cancel()
-
-
-def endpoints(name, *ready, unready=()):
-    listed = tuple(
-        Endpoint(addresses=(ip,), conditions=EndpointConditions(ready=ip in ready))
-        for ip in (*ready, *unready)
-    )
-    metadata = evolve(meta(name), labels={SERVICE_NAME_LABEL: name})
-    return EndpointSlice(metadata=metadata, endpoints=listed, ports=(EndpointPort(port=8080),))
-
-
-def annotated(**given):
-    site = ingress(root="web")
-    named = {f"nginx.ingress.kubernetes.io/{k.replace('_', '-')}": v for k, v in given.items()}
-    return evolve(site, metadata=evolve(site.metadata, annotations=named))
 
 
 def said(world):
@@ -88,16 +63,6 @@ async def reported(world, path="/"):
 
 async def is_quiet(world):
     return not said(world)
-
-
-async def listen(nursery, address, handle, context=None):
-    async def each(stream):
-        stream = trio.SSLStream(stream, context, server_side=True) if context else stream
-        with suppress(trio.BrokenResourceError):
-            await handle(stream)
-        await trio.aclose_forcefully(stream)
-
-    await nursery.start(partial(trio.serve_tcp, each, 8080, host=address))
 
 
 async def plain(stream):

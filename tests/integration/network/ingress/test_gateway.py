@@ -2,30 +2,16 @@
 
 import base64
 
-from attrs import evolve
-
-from edgek.network.routes import merge
-from tests.integration.network.ingress.test_routes import SERVERS, ask, play, pytestmark  # noqa: F401
 from tests.support.controllerkit import service_yaml
 from tests.support.gatewaykit import HTTP, HTTPS, authority, certificate, gateway, route, tls_policy
+from tests.support.ingresses import key_pair
+from tests.support.route_player import SERVERS, ask, on_loopback, play, pytestmark  # noqa: F401
 from tests.support.storagekit import three_nodes
-from tests.unit.controllers.networking.test_ingress import key_pair
 
 APPS = [service_yaml(f"app{n}", ports="[{port: 8080}]") for n in (1, 2, 3)]
 MIDDLEWARE = "group: traefik.io, kind: Middleware"
 LAN = """{apiVersion: traefik.io/v1alpha1, kind: Middleware, metadata: {name: lan},
   spec: {ipAllowList: {sourceRange: [127.0.0.7/32]}}}"""
-
-
-def on_loopback(snapshot, number=lambda backend: backend.service[-1]):
-    """The routes, with the address of the test's application in place of each cluster IP."""
-
-    def moved(backend):
-        return evolve(backend, address=backend.address and f"127.0.0.{number(backend)}")
-
-    found = merge.routes(snapshot)
-    routes = (evolve(each, backends=tuple(map(moved, each.backends))) for each in found.routes)
-    return evolve(found, routes=tuple(routes))
 
 
 def rule(path, app=1, match="", filters="", port=8080):

@@ -29,8 +29,8 @@ from edgek.network.ingress.default_certificate import default_certificate
 from edgek.network.nftables.balancing import Hold
 from edgek.network.nftables.render import Place, ports_of
 from edgek.network.routes.model import Backend, BackendTls, Match, Route, Routes
-from tests.integration.network.ingress.test_failures import endpoints, running
-from tests.integration.network.ingress.test_proxy import (  # noqa: F401
+from tests.integration.network.ingress.failing_backends import endpoints, running
+from tests.support.haproxy import (  # noqa: F401
     Client,
     answers,
     ingress,

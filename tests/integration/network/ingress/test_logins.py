@@ -15,15 +15,16 @@ from edgek.network.ingress.default_certificate import default_certificate
 from edgek.network.ingress.haproxy import ListenConfig, render
 from edgek.network.routes import logins, powers
 from edgek.network.routes.model import Backend, BasicLogin, Match, Route, Routes
-from tests.integration.network.ingress import test_access
+from tests.integration.network.ingress import restricted
+from tests.support import route_player
+from tests.support.annotations import NGINX, annotated
 from tests.support.controllerkit import Bench, service_yaml
-from tests.unit.cli.objects.data.test_passwords import run as create_login
-from tests.unit.controllers.networking.test_ingress import key_pair
-from tests.unit.network.ingress.test_annotations import NGINX, annotated
-from tests.unit.network.routes.test_logins import HASHES
+from tests.support.ingresses import key_pair
+from tests.support.logins import HASHES
+from tests.support.logins import run as create_login
 from tests.unit.status.behaviours.delivered.cases_middlewares import chain, middleware
 
-pytestmark = test_access.pytestmark
+pytestmark = route_player.pytestmark
 APP = (Backend("default", "app", 80, "127.0.0.2"),)
 SESSION = ("Cookie", "session=good")
 ADA = BasicLogin((("ada", HASHES["bcrypt"]),))
@@ -89,12 +90,12 @@ def test_every_kind_of_hash_admits_its_password_only(ask):
 def test_an_ingress_with_a_secret_from_the_command(tmp_path):
     secret = create_login("--user=ada", "--password-stdin", stdin="sécret\n").output
     asked = {f"{NGINX}auth-type": "basic", f"{NGINX}auth-secret": "family"}
-    head = test_access.get("a.test")
+    head = restricted.get("a.test")
     wanted = {head: 401}
     for text, status in (("sécret", 200), ("secret", 401)):
         wanted[f"{head}\r\n{': '.join(password('ada', text))}"] = status
     docs = [secret, annotated("site", asked, "a.test/ Prefix web:80")]
-    test_access.check(tmp_path, docs, {(test_access.FRIEND, h): s for h, s in wanted.items()})
+    restricted.check(tmp_path, docs, {(restricted.FRIEND, h): s for h, s in wanted.items()})
 
 
 def test_a_remembered_password_opens_nothing_else(ask):

@@ -18,7 +18,8 @@ from edgek.network.ingress.haproxy import Files, ListenConfig, render
 from edgek.network.ingress.refusals import Refusals
 from edgek.network.routes import certificates
 from edgek.network.routes.model import CLOSED, Backend, Certificate, Match, Route, Routes
-from tests.integration.network.ingress.test_proxy import (  # noqa: F401
+from tests.support import gatewaykit
+from tests.support.haproxy import (  # noqa: F401
     DEADLINE_S,
     GATEWAY,
     Client,
@@ -33,8 +34,7 @@ from tests.integration.network.ingress.test_proxy import (  # noqa: F401
     until_gone,
     world,
 )
-from tests.support import gatewaykit
-from tests.unit.controllers.networking.test_ingress import key_pair
+from tests.support.ingresses import key_pair
 
 # ruff: noqa: F811
 ONE, TWO = "127.81.3.1", "127.81.3.2"

@@ -15,12 +15,11 @@ from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import PutStatus, Replace
 from edgek.controllers.storage.losses import Loss, marks
 from edgek.status.settledness.fields import record_scaling
-from tests.shell.server.test_role_limits import autoscaler
-from tests.shell.server.test_roles import SIZE, cluster, doc, path, pod, workload
 from tests.support import netns
 from tests.support.browser import CHROMIUM, chromium, login_link
 from tests.support.offsitekit import writer
 from tests.support.peerkit import until
+from tests.support.rolekit import SIZE, autoscaler, cluster, doc, path, pod, workload
 from tests.support.serverkit import FakePodIO
 
 pytestmark = [

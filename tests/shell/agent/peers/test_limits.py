@@ -8,7 +8,7 @@ from edgek.cluster.security import joining, tokens, trust
 from edgek.cluster.security.joining import Seed, Welcome
 from edgek.errors import BadRequest, Invalid, PeerRefused, PeerUnavailable
 from edgek.util import files
-from tests.shell.agent.peers.test_tls import SYNC, _ended, echo, pair, together
+from tests.shell.agent.peers.tls_pair import SYNC, _ended, echo, pair, together
 from tests.support.peerkit import line, make_host, running, until
 
 

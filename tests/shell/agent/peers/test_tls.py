@@ -2,7 +2,6 @@
 
 import random
 import ssl
-from contextlib import asynccontextmanager
 
 import h11
 import pytest
@@ -20,35 +19,10 @@ from edgek.server.http.messages import Peer as ApiPeer
 from edgek.server.http.messages import Reply
 from edgek.server.listener import Server
 from edgek.util import sockets
+from tests.shell.agent.peers.tls_pair import SYNC, _ended, echo, pair, together
 from tests.support.peerkit import line, make_host, running, until
 
-SYNC = "edgek-sync/1"
 DAY_S = 86_400
-
-
-async def pair(tmp_path, **config):
-    """Two members of one cluster that know each other; not running."""
-    first, lone = make_host(tmp_path / "1", "n1"), make_host(tmp_path / "2", "n2")
-    async with running(first):
-        await lone.cluster.join(line(first), "")
-    first = make_host(tmp_path / "1", "n1", disk=first.store.disk, **config)
-    return first, make_host(tmp_path / "2", "n2", **config)
-
-
-@asynccontextmanager
-async def together(first, second, handlers=None):
-    async with running(first, second, handlers=handlers):
-        await first.knows(second)
-        await second.knows(first)
-        yield
-
-
-async def echo(host, other, said=b"hello"):
-    stream, peer = await host.peers.dial(other.peer(), SYNC)
-    await stream.send_all(said)
-    got = await stream.receive_some()
-    await stream.aclose()
-    return got, peer
 
 
 @pytest.mark.slow
@@ -305,13 +279,6 @@ async def test_half_open_and_slow_ones_end_at_the_deadline(tmp_path):
         assert first.peers.listener.statistics().refused == 2
         await silent.aclose()
         await dripping.aclose()
-
-
-async def _ended(stream):
-    try:
-        return await stream.receive_some() == b""
-    except trio.BrokenResourceError:
-        return True
 
 
 @pytest.mark.slow

@@ -22,7 +22,7 @@ from edgek.host.install.grants import device
 from edgek.host.install.grants.base import Files
 from edgek.host.install.system import InstallError
 from edgek.pods.host import devices as of_pods
-from tests.shell.server.rest.test_metrics import two
+from tests.shell.server.rest.measured_nodes import two
 from tests.support import podman_rig
 from tests.support.podman_rig import pod_document, running_rig
 

@@ -8,19 +8,9 @@ import trio
 
 from edgek.agent import daemon
 from edgek.config import Config
-from edgek.host.runtime.model import Phase
 from edgek.util.systemd import Notifier
+from tests.shell.pods.helpers import WORDS, running
 from tests.support.podman_rig import Rig, pod_document, running_rig
-
-WORDS = "The host is shutting down"
-
-
-def running(rig: Rig) -> set[str]:
-    return {
-        c.labels["io.edgek.pod"]
-        for c in rig.runtime.containers.values()
-        if c.phase is Phase.RUNNING and not c.infra
-    }
 
 
 async def test_pods_end_in_order_and_stay_ended(tmp_path, autojump_clock):

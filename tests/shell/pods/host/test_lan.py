@@ -13,6 +13,7 @@ from edgek.cluster.store.api import Create, Delete
 from edgek.host.facts import grant_file
 from edgek.host.runtime.model import Phase
 from edgek.network.links.lan_device import Outcome
+from tests.shell.pods.host.lan_waits import waits
 from tests.support.podman_rig import pod_document, running_rig
 
 POLICY = ObjectKey("WorkloadPolicy", "default", "web")
@@ -53,11 +54,6 @@ async def on_lan(folder, *, granted=True, **spec):
 def told(rig):
     condition = get_condition(rig.status("web").conditions, LAN_ADDRESS)
     return condition and (condition.status, condition.reason)
-
-
-def waits(rig):
-    waiting = [c.state.waiting for c in rig.status("web").container_statuses]
-    return waiting and waiting[0] and waiting[0].reason
 
 
 async def test_containers_wait_for_the_address_which_lasts_as_long_as_the_policy(

@@ -3,7 +3,6 @@
 import os
 import re
 import subprocess
-import sys
 from base64 import b64encode
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -14,11 +13,10 @@ import pytest
 import trio
 
 from tests.shell.server.dashboard.page import LOGIN, PODS, WATCH, Page, bearer, upgrade
+from tests.shell.server.documents import EDGEK
 from tests.support.accesskit import CREDENTIALS
 from tests.support.peerkit import until
 from tests.support.serverkit import Client, serving
-
-EDGEK = (sys.executable, "-m", "edgek.cli.main")
 
 
 class Loopback:

@@ -13,7 +13,7 @@ import trio
 
 from edgek.server.dashboard import link_port, login
 from tests.shell.server.dashboard.page import LINK, LOGIN, PODS, bearer
-from tests.shell.server.dashboard.test_command import EDGEK
+from tests.shell.server.documents import EDGEK
 from tests.support.accesskit import serving_tls
 from tests.support.peerkit import until
 

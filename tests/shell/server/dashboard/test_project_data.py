@@ -4,8 +4,8 @@ import pytest
 
 from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import PutStatus
-from tests.shell.server.test_projects import projects
-from tests.shell.server.test_roles import SIZE, binding, cluster, doc, rule
+from tests.shell.server.documents import projects
+from tests.support.rolekit import SIZE, binding, cluster, doc, rule
 
 pytestmark = pytest.mark.slow
 CLAIM = "PersistentVolumeClaim"

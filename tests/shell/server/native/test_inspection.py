@@ -5,7 +5,7 @@ import base64
 import yaml
 from cryptography import x509
 
-from tests.shell.server.test_roles import NATIVE, binding, cluster, doc, path, pod, rule, workload
+from tests.support.rolekit import NATIVE, binding, cluster, doc, path, pod, rule, workload
 from tests.support.webhook import certificate
 
 JSON_PATCH = {"content-type": "application/json-patch+json"}

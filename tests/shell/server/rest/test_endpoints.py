@@ -3,22 +3,10 @@
 import pytest
 import trio
 
+from tests.shell.server.documents import CORE, SLICES, service, slice_
 from tests.support.serverkit import serving
 
-CORE = "/api/v1/namespaces/default"
-SLICES = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices"
 MERGE = {"content-type": "application/merge-patch+json"}
-
-
-def service(name, selector=True, **labels):
-    spec = {"ports": [{"port": 80}], **({"selector": {"app": name}} if selector else {})}
-    return {"metadata": {"name": name, "labels": labels}, "spec": spec}
-
-
-def slice_(name, *endpoints):
-    meta = {"name": name, "labels": {"kubernetes.io/service-name": "web"}}
-    listed = [{"addresses": [ip], "conditions": conditions} for ip, conditions in endpoints]
-    return {"metadata": meta, "addressType": "IPv4", "ports": [{"port": 8080}], "endpoints": listed}
 
 
 def written(name, ip="192.0.2.7"):

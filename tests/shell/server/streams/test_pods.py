@@ -5,46 +5,10 @@ import pytest
 import trio
 import trio.testing
 from wsproto.connection import Connection, ConnectionType
-from wsproto.events import BytesMessage, CloseConnection, Ping, Pong, TextMessage
+from wsproto.events import BytesMessage, CloseConnection, Ping, TextMessage
 
+from tests.shell.server.streams.scripted import POD, Exec
 from tests.support.serverkit import FakePodIO, serving, websocket_headers
-
-POD = "/api/v1/namespaces/default/pods/web"
-
-
-class Exec:
-    """A client of the exec subresource."""
-
-    def __init__(self, stream, ahead):
-        self._stream = stream
-        self._protocol = Connection(ConnectionType.CLIENT, trailing_data=ahead)
-
-    @classmethod
-    async def open(cls, client, query, *protocols, verb="exec"):
-        headers = websocket_headers(*(protocols or ("v5.channel.k8s.io", "v4.channel.k8s.io")))
-        head = await client.begin("GET", f"{POD}/{verb}?{query}", headers=headers)
-        assert head.status == 101, head
-        return cls(client.stream, client.trailing()), head
-
-    async def send(self, event):
-        await self._stream.send_all(self._protocol.send(event))
-
-    async def messages(self):
-        """Every message until the server closes: {channel: bytes}."""
-        out = {}
-        while True:
-            for event in self._protocol.events():
-                if isinstance(event, CloseConnection):
-                    return out
-                if isinstance(event, BytesMessage):
-                    data = bytes(event.data)
-                    out[data[0]] = out.get(data[0], b"") + data[1:]
-                if isinstance(event, Pong):
-                    out["pong"] = bytes(event.payload)
-            data = await self._stream.receive_some(65536)
-            if not data:
-                return out
-            self._protocol.receive_data(data)
 
 
 async def test_a_log_over_websocket_ends_with_a_status():

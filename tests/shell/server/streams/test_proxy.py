@@ -7,32 +7,13 @@ import pytest
 import trio
 import trio.testing
 
-from edgek.cluster.store.api import Allocate
 from edgek.server.streams import proxy
 from edgek.server.streams.proxy import Target
-from tests.shell.server.rest.test_endpoints import CORE, SLICES, service, slice_
+from tests.shell.server.documents import CORE, SLICES, service, slice_
+from tests.shell.server.streams.scripted import Pod, put_pod
 from tests.support.serverkit import serving
 
 WEB = f"{CORE}/pods/web:8080/proxy"
-OK = b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok"
-
-
-class Pod:
-    """Records the targets and requests, and sends `answer`."""
-
-    def __init__(self):
-        self.targets, self.answer, self.stream = [], OK, None
-
-    async def connect(self, target):
-        ours, self.stream = trio.testing.memory_stream_pair()
-        self.targets.append(target)
-        await self.stream.send_all(self.answer)
-        return ours
-
-
-async def put_pod(world, name, phase, address):
-    key = await world.put_pod(name, status={"phase": phase})
-    await world.store.commit([Allocate(key, {"status.podIP": address})])
 
 
 @pytest.fixture

@@ -13,8 +13,8 @@ from edgek.server.http.messages import Request, Upgrade
 from edgek.server.http.websocket import RawSocket
 from edgek.server.streams import remote_command, spdy
 from edgek.server.streams.spdy import Accept, Data, Open, Ping, Reset
-from tests.shell.server.streams.test_forward import POD, two
-from tests.shell.server.streams.test_tunnel import Client
+from tests.shell.server.streams.scripted import Client
+from tests.support.two_nodes import POD, two
 
 OFFER = {
     "connection": "Upgrade",

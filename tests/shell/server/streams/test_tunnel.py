@@ -13,7 +13,8 @@ from edgek.errors import BadRequest
 from edgek.server.http.websocket import RawSocket
 from edgek.server.streams import spdy, tunnel
 from edgek.server.streams.spdy import Accept, Data, Encoder, Open, Parser, Ping, Reset
-from tests.shell.server.streams.test_forward import POD, two
+from tests.shell.server.streams.scripted import Client
+from tests.support.two_nodes import POD, two
 
 IDS = st.integers(1, 2**31 - 1)
 TEXT = st.text("abc:", max_size=9)
@@ -66,24 +67,6 @@ def test_nothing_large_is_held():
         with pytest.raises(BadRequest, match="too large"):
             list(Parser().feed(data))
     assert list(Parser().feed(b"\0\0\0\x01\x01\xff\xff\xffab")) == [Data(1, b"ab", last=False)]
-
-
-class Client:
-    def __init__(self, stream):
-        self.stream, self._encoder, self._parser, self._frames = stream, Encoder(), Parser(), []
-
-    async def send(self, frame):
-        await self.stream.send_all(self._encoder.encode(frame))
-
-    async def next(self):
-        with trio.fail_after(30):
-            while not self._frames:
-                self._frames += self._parser.feed(await self.stream.receive_some())
-        return self._frames.pop(0)
-
-    async def open(self, id_, type_, request=0, port="7"):
-        await self.send(Open(id_, {"streamtype": type_, "port": port, "requestid": str(request)}))
-        return await self.next()
 
 
 @asynccontextmanager

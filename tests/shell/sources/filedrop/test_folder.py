@@ -13,7 +13,17 @@ import trio
 
 from edgek.api.meta import ObjectKey
 from edgek.sources.filedrop import watching
-from tests.shell.sources.filedrop.test_task import World, directory, key, manifest, opened, quick  # noqa: F401
+from tests.shell.sources.filedrop.busy_folder import busy, world
+from tests.shell.sources.filedrop.watched_folder import (  # noqa: F401
+    World,
+    directory,
+    key,
+    manifest,
+    opened,
+    quick,
+)
+
+__all__ = ["busy", "world"]
 
 pytestmark = pytest.mark.slow
 
@@ -23,27 +33,6 @@ MOVES = "apiVersion: v1\nkind: Namespace\nmetadata: {name: shop}\n---\n" + manif
     "moves", namespace="shop"
 )
 BOTH = f"{STAYS}---\n{MOVES}"
-
-
-@pytest.fixture
-async def world(directory):  # noqa: F811
-    made = World(directory)
-    await made.prepare()
-    return made
-
-
-@pytest.fixture
-def busy(monkeypatch):
-    """Keeps the folder from being quiet. Calling the result lets it become quiet."""
-    monkeypatch.setattr(watching, "QUIET_S", 3600.0)
-
-    async def end(world):
-        monkeypatch.setattr(watching, "QUIET_S", 0.1)
-        world.drop._watching.retry_in(0.0)
-        await world.rest()
-        monkeypatch.setattr(watching, "QUIET_S", 3600.0)
-
-    return end
 
 
 def run(*command, cwd=None):

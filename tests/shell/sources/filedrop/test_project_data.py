@@ -9,9 +9,12 @@ from edgek.cli.console import Terminal
 from edgek.cluster.store.api import Delete
 from edgek.procedures.manifests import projects
 from tests.fakes.slow_images import SlowImages
-from tests.shell.sources.filedrop.test_folder import world  # noqa: F401
-from tests.shell.sources.filedrop.test_projects import DEADLINE_S, says
-from tests.shell.sources.filedrop.test_task import directory, manifest, quick  # noqa: F401
+from tests.shell.sources.filedrop.busy_folder import (
+    DEADLINE_S,
+    says,
+    world,  # noqa: F401
+)
+from tests.shell.sources.filedrop.watched_folder import directory, manifest, quick  # noqa: F401
 
 # ruff: noqa: F811
 pytestmark = [pytest.mark.slow, pytest.mark.real_clock]

@@ -11,28 +11,21 @@ from edgek.api.stored import project_record
 from edgek.cluster.store.api import Create, Delete
 from edgek.sources.filedrop import upgrade
 from edgek.sources.filedrop.commits import Committer
-from tests.shell.sources.filedrop.test_folder import busy, world  # noqa: F401
-from tests.shell.sources.filedrop.test_task import directory, key, manifest, quick  # noqa: F401
+from tests.shell.sources.filedrop.busy_folder import DEADLINE_S, busy, says, world  # noqa: F401
+from tests.shell.sources.filedrop.watched_folder import directory, key, manifest, quick  # noqa: F401
 from tests.support.clients import needs, on_path  # noqa: F401
+from tests.support.files import write
 from tests.support.mounting import mounting_pod
 from tests.support.prunekit import pod
-from tests.unit.cli.test_tree import write
 
 # ruff: noqa: F811
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("on_path"), pytest.mark.real_clock]
 
-DEADLINE_S = 300
 PREFIXED = "namePrefix: k-\nresources: [a.yaml]"
 
 
 def names(world):
     return {doc["metadata"]["name"] for doc in world.store.list("ConfigMap", "default").docs}
-
-
-async def says(world, name, words):
-    await world.until(
-        lambda: any(words in s.message for s in world.drop.status() if s.file == name)
-    )
 
 
 @needs("kubectl")

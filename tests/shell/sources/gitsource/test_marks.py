@@ -9,7 +9,7 @@ from edgek.api.kinds.gitsource import SYNC
 from edgek.api.kinds.persistentvolumeclaim import SELECTED_NODE
 from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import Delete, PutStatus
-from tests.shell.sources.gitsource.test_task import POLL_S, SITE, World, following, key
+from tests.support.git_follower import POLL_S, SITE, World, following, key
 from tests.support.gitkit import gitsource, maps
 from tests.support.jobkit import job_doc
 

@@ -9,7 +9,7 @@ from edgek.cluster.store.api import Apply, Delete
 from edgek.projects.compose.host import Host
 from edgek.sources import objects
 from edgek.sources.tree import Tree
-from tests.shell.sources.gitsource.test_task import POLL_S, SITE, World
+from tests.support.git_follower import POLL_S, SITE, World
 from tests.support.gitkit import gitsource
 
 

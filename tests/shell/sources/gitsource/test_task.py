@@ -2,112 +2,36 @@
 
 import itertools
 import json
-from contextlib import asynccontextmanager
 
 import pytest
 import trio
 
 from edgek.api.kinds.gateway import SERVE
-from edgek.api.kinds.gitsource import SYNC, GitSource
+from edgek.api.kinds.gitsource import SYNC
 from edgek.api.manifest import load
 from edgek.api.meta import ObjectKey
 from edgek.api.stored import project_record
-from edgek.cluster.cache.cache import Cache
 from edgek.cluster.cache.node_liveness import Away, NodeLiveness
-from edgek.cluster.store.api import Allocate, Apply, Delete, Replace, Scale
-from edgek.config import Config
-from edgek.controllers.admission.batch import Batch
+from edgek.cluster.store.api import Allocate, Delete, Scale
 from edgek.errors import Invalid, StoreUnavailable
 from edgek.sources.filedrop.commits import Committer
 from edgek.sources.gitsource.errors import Refused, Unreachable
 from edgek.sources.gitsource.hiding import hidden
-from edgek.sources.gitsource.task import Sources
 from edgek.sources.process import Dialect
-from edgek.status.behaviours.registry import explain, settled
-from tests.fakes.store import MemoryStore
+from edgek.status.behaviours.registry import explain
 from tests.support.controllerkit import deployment_yaml, service_yaml
 from tests.support.gatewaykit import gateway_class
-from tests.support.gitkit import FakeGit, gitsource, maps
+from tests.support.git_follower import POLL_S, SITE, WEB, World, following, key
+from tests.support.gitkit import gitsource, maps
 from tests.support.jobkit import job_doc
 from tests.support.prunekit import MARKED, deployment, gateway, pod, record, secret
 from tests.support.prunekit import text as text_of
 
-POLL_S = 11
-SITE, WEB = ObjectKey("GitSource", "", "site"), ObjectKey("Deployment", "default", "web")
 SHOP = "---\n{apiVersion: v1, kind: Namespace, metadata: {name: shop}}\n"
 CLAIM = """---
 {apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: data, namespace: shop},
  spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}}
 """
-
-
-def key(name, namespace="default"):
-    return ObjectKey("ConfigMap", namespace, name)
-
-
-class World:
-    def __init__(self):
-        self.config, self.git = Config(node_name="n"), FakeGit()
-        self.store = MemoryStore(self.config)
-
-    @asynccontextmanager
-    async def agent(self):
-        self.cache = Cache()
-        async with trio.open_nursery() as nursery:
-            await nursery.start(self.cache.run, self.store)
-            sources = Sources(self.config, self.store, self.cache, self.git, trio.current_time)
-            nursery.start_soon(sources.run)
-            await trio.sleep(1)
-            yield self
-            nursery.cancel_scope.cancel()
-
-    async def write(self, *writes):
-        await self.store.commit(writes)
-        await trio.sleep(1)
-
-    async def apply(self, manifest):
-        text = manifest if isinstance(manifest, str) else json.dumps(manifest)
-        for each in load(text.encode()):
-            batch = Batch(self.store, self.config, self.cache)
-            doc = await batch.admit(each.doc, self.store.get(each.key), apply=True)
-            await self.write(Apply(each.key, doc))
-
-    async def edit(self, key, change):
-        doc = json.loads(json.dumps(self.store.get(key)))
-        change(doc)
-        await self.write(Replace(key, doc))
-
-    async def push(self, text, name="site"):
-        commit = self.git.push(text, name)
-        await trio.sleep(POLL_S)
-        return commit
-
-    def values(self, namespace="default"):
-        docs = self.store.list("ConfigMap", namespace).docs
-        return {doc["metadata"]["name"]: doc["data"]["value"] for doc in docs}
-
-    def status(self, name="site"):
-        return self.cache.snapshot.get(GitSource, "", name).status
-
-    def events(self):
-        return {(doc["reason"], doc["message"]) for doc in self.store.list("Event").docs}
-
-    def verdict(self):
-        snapshot = self.cache.snapshot
-        return settled(snapshot.find(SITE), snapshot, trio.current_time())
-
-    async def rests(self):
-        before = self.store.revision(), self.git.fetches
-        await trio.sleep(10 * POLL_S)
-        return (self.store.revision(), self.git.fetches) == before
-
-
-@asynccontextmanager
-async def following(text, **spec):
-    async with World().agent() as it:
-        it.first = it.git.push(text)
-        await it.apply(gitsource(**spec))
-        yield it
 
 
 async def test_a_class_that_edgek_was_told_to_serve_stays_so():

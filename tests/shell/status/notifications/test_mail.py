@@ -16,7 +16,7 @@ from edgek.api.codec import structure_lenient
 from edgek.status.notifications import mail, sending
 from edgek.status.notifications.messages import Message
 from edgek.status.notifications.receiver import NotDelivered, Receiver
-from tests.shell.status.notifications.test_task import _quick, agent, until  # noqa: F401
+from tests.shell.status.notifications.sender import _quick, agent, until  # noqa: F401
 from tests.support import webhook
 from tests.support.webhook import cause, key, private_authority, secret
 

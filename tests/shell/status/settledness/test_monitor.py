@@ -14,7 +14,7 @@ from edgek.status.behaviours import registry
 from edgek.status.settledness.monitor import Monitor
 from tests.fakes.store import MemoryStore
 from tests.support.controllerkit import Bench, deployment_yaml, service_yaml
-from tests.unit.status.explain.test_settled import INGRESS, container
+from tests.support.verdicts import INGRESS, container
 
 START = 1_800_000_000.0
 SETTINGS = ObjectKey("ConfigMap", "default", "settings")

@@ -22,17 +22,19 @@ from edgek.controllers.storage.stops import Stop
 from edgek.errors import Conflict, Unavailable
 from edgek.storage.copies.node import Located
 from edgek.storage.volumes import mover  # noqa: F401  (An import would let virtual time pass.)
-from tests.shell.storage.volumes.test_replicas import (
+from tests.support.memberkit import member
+from tests.support.memberkit import node as other_node
+from tests.support.podman_rig import NODE, pod_document
+from tests.support.replica_tasks import (
     CLAIM,
     KEY,
     copies,  # noqa: F401
     holding,
-    replicated,
+    in_use,
+    runs,
+    set_spec,
     status,
 )
-from tests.support.memberkit import member
-from tests.support.memberkit import node as other_node
-from tests.support.podman_rig import NODE, pod_document
 from tests.support.storagekit import storage
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("copies")]
@@ -41,24 +43,6 @@ pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("copies")]
 @pytest.fixture
 def fake(request):
     return request.getfixturevalue("copies")
-
-
-async def in_use(rig, **spec):
-    """The pod `web` runs on the replicated volume, which is on this node."""
-    await replicated(rig)
-    await rig.until(lambda: status(rig).copy)
-    set_spec(rig, **spec)
-    rig.user()
-    await rig.until_phase("web", "Running")
-
-
-def set_spec(rig, **spec):
-    document = rig.store.get(KEY)
-    rig.store.commit_now([Apply(KEY, {**document, "spec": {**document["spec"], **spec}})])
-
-
-def runs(rig):
-    return any(rig.pods.processes().values())
 
 
 def hear(rig, *names):

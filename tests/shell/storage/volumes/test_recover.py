@@ -23,28 +23,26 @@ from edgek.cluster.store.api import Create, Delete, PutStatus
 from edgek.controllers.storage import losses, recovery, stops, switch
 from edgek.controllers.storage import volume as volume_controller
 from edgek.errors import Conflict, NotFound, PeerUnavailable, Unavailable
-from edgek.server.context import Context
 from edgek.server.http.messages import Query, Request
 from edgek.server.volumes import serve
 from edgek.storage.copies import snapshots  # noqa: F401  (An import would let virtual time pass.)
 from edgek.storage.operations import recover, trash
 from edgek.storage.volumes import mover  # noqa: F401
-from tests.shell.storage.volumes.test_promotion import in_use, runs
-from tests.shell.storage.volumes.test_replicas import CLAIM, KEY, copies, holding  # noqa: F401
-from tests.shell.storage.volumes.test_superseded import supersede
 from tests.support.memberkit import member
 from tests.support.podman_rig import NODE, pod_document
+from tests.support.replica_tasks import (  # noqa: F401
+    CLAIM,
+    KEY,
+    context,
+    copies,
+    holding,
+    in_use,
+    runs,
+    supersede,
+)
 from tests.support.storagekit import storage
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("copies")]
-
-
-def context(rig, **more):
-    async def volumes():
-        return rig.pods.storage.volumes.get()
-
-    more["replicas"] = lambda: rig.pods.storage.replicas.built
-    return Context(rig.config, rig.store, rig.cache, None, dict, volumes=volumes, **more)
 
 
 async def listed(rig, **more):

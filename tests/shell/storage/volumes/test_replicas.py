@@ -1,106 +1,23 @@
 """One node's replica tasks: the passes, the reported age, freeing, and the wait after a boot."""
 
 import time
-from contextlib import nullcontext
 
 import pytest
 import trio
-from attrs import evolve
 
-from edgek.api.codec import structure_lenient
-from edgek.api.kinds import persistentvolume as pv
 from edgek.api.meta import ObjectKey
 from edgek.cluster.cache.node_liveness import Away, NodeLiveness
 from edgek.cluster.replication.copies import Copies
-from edgek.cluster.store.api import Create, Delete, PutStatus
-from edgek.controllers.claims import known_copies, replicas
-from edgek.controllers.runtime.writes import edit, with_annotations
-from edgek.errors import Unavailable
+from edgek.cluster.store.api import Delete, PutStatus
+from edgek.controllers.claims import known_copies
 from edgek.status.behaviours import registry
-from edgek.storage.copies.interface import Copy
-from edgek.storage.layout import records
 from edgek.storage.replicas import task  # noqa: F401  (An import would let virtual time pass.)
 from edgek.storage.replicas.sender import Costs
-from edgek.storage.volumes.volumes import NodeVolumes
-from tests.support.memberkit import member
-from tests.support.memberkit import node as other_node
 from tests.support.podman_rig import NODE
+from tests.support.replica_tasks import CLAIM, KEY, copies, holding, replicated, status
 from tests.support.storagekit import storage
 
-KEY = ObjectKey("VolumeReplica", "default", "spare")
-CLAIM = ObjectKey("PersistentVolumeClaim", "default", "data")
-
-
-class FakeCopies:
-    """Keeps each copy as a directory, and counts the calls that would start a process."""
-
-    def __init__(self):
-        self.here, self.sent, self.listings, self.failure = {}, [], 0, ""
-        self.trashed, self.freeze_s = [], 0.25
-
-    async def send(self, volume, node, name, *, pause):
-        self.sent.append(trio.current_time())
-        async with pause():
-            await trio.sleep(self.freeze_s)
-        await trio.sleep(1 - self.freeze_s)
-        if self.failure:
-            raise Unavailable(self.failure)
-        return copy_of(volume, node, name, time.time() + len(self.sent))
-
-    def freeze(self, volume, limit_s):
-        return nullcontext()
-
-    async def list(self):
-        self.listings += 1
-        return [copy for copy, _ in self.here.values()]
-
-    async def path(self, name):
-        return self.here[name][1]
-
-    async def require_room(self, name, volume):
-        pass
-
-    async def activate(self, name, volume):
-        self.here.pop(name)[1].rename(volume.spec.host_path.path)
-
-    async def discard(self, name, former):
-        if self.here.pop(name, None):
-            self.trashed.append(records.claim_in(former).key)
-
-
-def copy_of(volume, node, name, taken_at):
-    return Copy(
-        name=name, node=node, claim_uid=volume.claim_uid(), epoch=1, taken_at=taken_at,
-        atomic=True, size_bytes=1, written_bytes=1000,
-    )  # fmt: skip
-
-
-@pytest.fixture
-def copies(monkeypatch):
-    fake = FakeCopies()
-    shared = property(lambda _: fake, lambda *_: None)
-    monkeypatch.setattr(NodeVolumes, "copies", shared, raising=False)
-    return fake
-
-
-async def replicated(rig, on=NODE):
-    """Create a used claim on a node, the node `other`, and a replica on the second of the two."""
-    rig.store.commit_now([member(NODE), member("other"), other_node("other")])
-    rig.store.commit_now([PutStatus(ObjectKey("Node", "", "other"), {"storage": [storage()]})])
-    rig.claim()
-    await rig.use()
-    if on != NODE:
-        rig.store.commit_now(edit(rig.volume(), with_annotations(rig.volume(), {pv.NODE: on})))
-    classed = evolve(rig.volume().spec, storage_class_name="local")
-    rig.store.commit_now(edit(rig.volume(), evolve(rig.volume(), spec=classed)))
-    spec = {"claimName": "data", "interval": "1m"}
-    meta = {"name": KEY.name, "namespace": KEY.namespace}
-    replica = {"apiVersion": "edgek.dev/v1", "kind": KEY.kind, "metadata": meta, "spec": spec}
-    rig.store.commit_now([Create(KEY, replica)])
-
-
-def status(rig):
-    return structure_lenient(rig.store.get(KEY)).status
+__all__ = ["copies"]
 
 
 async def test_passes_follow_the_interval_and_only_the_first_is_synced(
@@ -172,20 +89,6 @@ async def test_after_a_boot_the_pod_waits_for_word(node, autojump_clock, copies,
         else:
             rig.store.commit_now([Delete(KEY)])
         await rig.until_phase("web", "Running")
-
-
-async def holding(rig, copies):
-    """This node has a copy of which the status knows nothing, and starts again."""
-    await replicated(rig, on="other")
-    rig.store.commit_now([PutStatus(KEY, {"node": NODE})])
-    await trio.sleep(5)
-    name = replicas.copy_name(rig.cache.snapshot.find(KEY), rig.cache.snapshot)
-    path = rig.directory / ".edgek" / "copies" / name
-    path.mkdir(parents=True)
-    (path / "rows").write_text("42")
-    copies.here[name] = copy_of(rig.volume(), NODE, name, 1_700_000_000), path
-    await rig.restart()
-    await rig.until(lambda: status(rig).copy)
 
 
 async def test_the_holder_reports_the_age_from_its_own_disk(node, autojump_clock, copies):

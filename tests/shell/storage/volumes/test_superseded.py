@@ -8,21 +8,10 @@ import trio
 
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolumeclaim import LOSS_PREFIX, PersistentVolumeClaim
-from edgek.cluster.store.api import Allocate
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import losses
 from edgek.storage.volumes import mover  # noqa: F401  (An import would let virtual time pass.)
-from tests.shell.storage.volumes.test_trash import filled, listed
-
-
-async def supersede(rig, marks):
-    """Bind the claim to a volume of epoch 2 on another node."""
-    rig.bind("pvc-next", "data", node="other")
-    old, new = rig.volume(), rig.volume("pvc-next")
-    writes = edit(new, with_annotations(new, {pv.EPOCH: "2"}))
-    named = Allocate(old.claim_key(), {"spec.volumeName": "pvc-next"})
-    rig.store.commit_now([*writes, *edit(old, with_annotations(old, marks)), named])
-    await trio.sleep(5)
+from tests.support.replica_tasks import filled, listed, supersede
 
 
 @pytest.mark.parametrize("later_s", [-100, 100])

@@ -16,26 +16,14 @@ from edgek.controllers.admission.request import Request
 from edgek.errors import NotFound, Unavailable
 from edgek.storage.layout import on_disk
 from tests.fakes.store import MemoryStore
+from tests.support.replica_tasks import filled, listed
 
 HOUR = 3600
-
-
-async def filled(rig, name="data", **options):
-    path = rig.claim(name, **options)
-    volumes = rig.pods.storage.volumes.get()
-    assert await volumes.ensure(rig.volume(f"pvc-{name}")) == path
-    (path / "rows").write_text(name)
-    await trio.sleep(5)
-    return path
 
 
 def delete_claim(rig, name="data"):
     rig.store.commit_now([Delete(ObjectKey("PersistentVolumeClaim", "default", name))])
     rig.delete_volume(f"pvc-{name}")
-
-
-async def listed(rig, which):
-    return await getattr(rig.pods.storage.volumes.get(), which)()
 
 
 def renamed(volume, path):

@@ -12,7 +12,7 @@ from edgek.cli.adopt.checks import findings, trial
 from edgek.cli.console import Terminal
 from edgek.client.failure import Failure
 from edgek.host.mounts import table
-from tests.unit.cli.adopt.test_plan import site  # noqa: F401
+from tests.unit.cli.adopt.docker_project import site  # noqa: F401
 
 
 @pytest.mark.parametrize(

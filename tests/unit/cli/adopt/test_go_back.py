@@ -14,7 +14,7 @@ from edgek.cli.adopt.overall_plan import Plan
 from edgek.cli.console import Terminal
 from edgek.client.failure import Failure
 from edgek.procedures.docker import docker, record
-from tests.unit.cli.adopt.test_plan import site  # noqa: F401
+from tests.unit.cli.adopt.docker_project import site  # noqa: F401
 
 TICK_S = 0.03  # longer than a step of the clock that files get their times from
 

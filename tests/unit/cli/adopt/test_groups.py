@@ -20,7 +20,7 @@ from edgek.cli.adopt.choosing import Options, choose_projects
 from edgek.cli.console import Terminal
 from edgek.client.failure import Failure
 from edgek.procedures.docker import docker, record
-from tests.unit.cli.adopt.test_plan import site  # noqa: F401
+from tests.unit.cli.adopt.docker_project import site  # noqa: F401
 
 
 def failed_in(run, plan):

@@ -12,7 +12,7 @@ from edgek.cli.adopt.checks import routes, visitor
 from edgek.cli.adopt.checks.visitor import NONE, OPEN, SILENT, Check, Route, Visitor
 from edgek.cli.console import Terminal
 from edgek.client.failure import Failure
-from tests.unit.cli.adopt.test_plan import FIXTURE, site  # noqa: F401
+from tests.unit.cli.adopt.docker_project import FIXTURE, site  # noqa: F401
 
 CADDYFILE = "blog.test, www.blog.test {\n reverse_proxy blog:80\n}\nhttp://dead.test {\n}\n"
 

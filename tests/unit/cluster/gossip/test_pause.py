@@ -11,7 +11,7 @@ from edgek.cluster.gossip.messages import EXTENSION_BYTES_MAX, Dead, Known, Pack
 from edgek.cluster.gossip.settings import LAN
 from edgek.cluster.membership import State
 from tests.support.gossipkit import encode_packet
-from tests.unit.cluster.gossip.test_roster import ME, A, B, C, alive, hear, roster
+from tests.unit.cluster.gossip.claims import ME, A, B, C, alive, hear, roster
 
 GONE = with_away(alive(incarnation=3), 60)
 

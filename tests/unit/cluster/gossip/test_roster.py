@@ -9,37 +9,13 @@ from hypothesis import strategies as st
 
 from edgek.cluster.gossip import names
 from edgek.cluster.gossip import roster as roster_module
-from edgek.cluster.gossip.broadcast import Broadcasts
 from edgek.cluster.gossip.events import Changed, Clone, NameClash, NameClashEnded
 from edgek.cluster.gossip.extension import moved, with_adrift, with_moved
-from edgek.cluster.gossip.messages import Alive, Claim, Dead, Known, Suspect
+from edgek.cluster.gossip.messages import Claim, Dead, Known, Suspect
 from edgek.cluster.gossip.roster import EVENTS_MAX, Roster
 from edgek.cluster.gossip.settings import LAN
-from edgek.cluster.gossip.suspicion import Awareness
-from edgek.cluster.gossip.timers import Timers
 from edgek.cluster.membership import State, View
-
-ME, A, B, C = (f"{n:016x}" for n in range(4))
-
-
-def alive(node_id=A, incarnation=1, **change) -> Alive:
-    base = Alive(
-        node_id=node_id,
-        incarnation=incarnation,
-        instance=int(node_id, 16) + 1,
-        gossip_port=7946,
-        name=f"n{int(node_id, 16)}",
-        address="10.0.0.1",
-    )
-    return evolve(base, **change)
-
-
-def roster(*members: Alive, me: Alive | None = None) -> Roster:
-    made = Roster(me or alive(ME), LAN, Timers(), Broadcasts(), Awareness(LAN.awareness_max), 0.0)
-    for member in members:
-        made.hear_alive(member, 0.0)
-    made.events.clear()
-    return made
+from tests.unit.cluster.gossip.claims import ME, A, B, C, alive, hear, roster
 
 
 def said(r: Roster, kind: type) -> list:
@@ -53,16 +29,6 @@ words = st.one_of(
     st.builds(lambda i, who: Suspect(A, i, who), st.integers(1, 4), st.sampled_from([B, C])),
     st.builds(lambda i, left: Dead(A, i, B, left), st.integers(1, 4), st.booleans()),
 )
-
-
-def hear(r: Roster, word: Alive | Suspect | Dead, now: float) -> None:
-    match word:
-        case Alive():
-            r.hear_alive(word, now)
-        case Suspect():
-            r.hear_suspect(word, now)
-        case Dead():
-            r.hear_dead(word, now)
 
 
 @given(st.lists(words, max_size=8), st.data())

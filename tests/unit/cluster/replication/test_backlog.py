@@ -8,14 +8,7 @@ from edgek.cluster.replication.backlog import DISCARDS_MAX, Behind
 from edgek.cluster.replication.wire import At, Decoder, Have, Hello, Snapshot, encode
 from edgek.cluster.store.api import Create
 from edgek.cluster.store.layout import node_id
-from tests.unit.cluster.replication.test_exchange import (
-    PEER,
-    THIRD,
-    Node,
-    deployment,
-    entries_of,
-    of,
-)
+from tests.unit.cluster.replication.nodes import PEER, THIRD, Node, deployment, entries_of, of
 
 
 @pytest.fixture

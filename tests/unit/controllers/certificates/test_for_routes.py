@@ -8,26 +8,10 @@ from edgek.api.kinds.gateway import Gateway
 from edgek.api.kinds.httproute import HTTPRoute
 from edgek.api.kinds.ingress import Ingress
 from edgek.controllers.certificates.attempts import Failure
-from edgek.network.routes.merge import routes
 from edgek.status.behaviours.registry import explain, settled, summary
 from tests.support.certificatekit import DNS01, acme, certificate, ingress, manifest, secret
-from tests.support.controllerkit import Bench, deployment_yaml, service_yaml
-
-
-def bench(*manifests):
-    it = Bench()
-    it.apply(service_yaml(), deployment_yaml(replicas=1), *manifests)
-    it.run_all()
-    it.advance(5)
-    return it
-
-
-def made(it):
-    return {each.key.name: each.spec.dns_names for each in it.snapshot.list(Certificate)}
-
-
-def served(it):
-    return {host for each in routes(it.snapshot).certificates for host in each.hosts}
+from tests.support.controllerkit import Bench
+from tests.unit.controllers.certificates.routes import bench, made, served
 
 
 def verdict(it):

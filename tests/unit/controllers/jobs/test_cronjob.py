@@ -7,9 +7,7 @@ from edgek.api.kinds.job import Job
 from edgek.cluster.store.api import PutStatus
 from edgek.status.behaviours import registry as behaviours
 from tests.support.controllerkit import START, Bench
-from tests.support.jobkit import active, cron_doc, end, start
-
-HOUR, YEAR = 3600, 365 * 86400
+from tests.support.jobkit import HOUR, YEAR, active, cron, cron_doc, end, runs, start
 
 
 def scheduled(**spec):
@@ -18,18 +16,8 @@ def scheduled(**spec):
     return bench
 
 
-def runs(bench):
-    """The schedule times of all Jobs that were ever created, in hours after the start."""
-    made = (line for line in bench.log if line.startswith("cronjob: create"))
-    return [(int(line.rpartition("-")[2]) * 60 - START) / HOUR for line in made]
-
-
 def jobs(bench):
     return bench.snapshot.list(Job)
-
-
-def cron(bench):
-    return bench.snapshot.get(CronJob, "default", "tick")
 
 
 def run_for(bench, hours, code=0):

@@ -8,8 +8,17 @@ from edgek.api.core import Node
 from edgek.api.kinds.job import Job
 from edgek.api.pod import Pod
 from tests.support.controllerkit import Bench, facts
-from tests.support.jobkit import active, conditions, end, job_doc, job_of, start
-from tests.unit.controllers.jobs.test_job import COMPLETE, failed, running
+from tests.support.jobkit import (
+    COMPLETE,
+    active,
+    conditions,
+    end,
+    failed,
+    job_doc,
+    job_of,
+    running,
+    start,
+)
 
 IGNORE_DISRUPTIONS = {
     "rules": [{"action": "Ignore", "onPodConditions": [{"type": "DisruptionTarget"}]}]

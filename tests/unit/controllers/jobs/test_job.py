@@ -6,20 +6,17 @@ from edgek.api.kinds.job import COMPLETION_INDEX, Job
 from edgek.api.pod import ContainerStatus, Pod
 from edgek.cluster.store.api import PutStatus
 from edgek.status.behaviours import registry as behaviours
-from tests.support.controllerkit import Bench
-from tests.support.jobkit import active, conditions, end, job_doc, job_of, start
-
-COMPLETE = dict.fromkeys(("SuccessCriteriaMet", "Complete"), "CompletionsReached")
-
-
-def failed(reason):
-    return dict.fromkeys(("FailureTarget", "Failed"), reason)
-
-
-def running(**spec):
-    bench = Bench()
-    start(bench, job_doc(**spec))
-    return bench
+from tests.support.jobkit import (
+    COMPLETE,
+    active,
+    conditions,
+    end,
+    failed,
+    job_doc,
+    job_of,
+    running,
+    start,
+)
 
 
 def state(bench):

@@ -21,9 +21,20 @@ from edgek.status.behaviours.registry import settled
 from edgek.status.printers.pod_summary import pod_status
 from tests.support.clusterkit import Cluster
 from tests.support.controllerkit import START
-from tests.support.jobkit import active, conditions, cron_doc, end, job_doc, job_of, start
-from tests.unit.controllers.jobs.test_cronjob import HOUR, cron, runs
-from tests.unit.controllers.jobs.test_job import COMPLETE, failed
+from tests.support.jobkit import (
+    COMPLETE,
+    HOUR,
+    active,
+    conditions,
+    cron,
+    cron_doc,
+    end,
+    failed,
+    job_doc,
+    job_of,
+    runs,
+    start,
+)
 
 
 def lost_on_n2(*before, **spec):

@@ -1,13 +1,9 @@
 """Ingresses to routes and status: Kubernetes' precedence, and errors that stay with their owner."""
 
 import base64
-import datetime
 
 import pytest
-from cryptography import x509
-from cryptography.hazmat.primitives import hashes, serialization
-from cryptography.hazmat.primitives.asymmetric import ec, rsa
-from cryptography.x509.oid import NameOID
+from cryptography.hazmat.primitives.asymmetric import rsa
 
 from edgek.api.core import Secret, Service
 from edgek.api.ingress import Ingress
@@ -17,72 +13,10 @@ from edgek.cluster.store.api import Allocate, PutStatus
 from edgek.network.routes.certificates import pair
 from edgek.network.routes.ingress import is_ours, problems
 from edgek.network.routes.merge import routes
-from edgek.network.routes.model import Backend, Route, Routes
+from edgek.network.routes.model import Backend, Routes
 from edgek.status.behaviours.registry import settled
 from tests.support.controllerkit import Bench, service_yaml
-
-
-def ingress_yaml(name: str, *rules: str, more: str = "") -> str:
-    """A rule: "HOST/PATH TYPE SERVICE:PORT", HOST perhaps "" ."""
-    text = f"""
-apiVersion: networking.k8s.io/v1
-kind: Ingress
-metadata: {{name: {name}, namespace: default}}
-spec:
-  {more}
-"""
-    if rules:
-        text += "  rules:\n"
-    for rule in rules:
-        where, type_, to = rule.split()
-        host, _, path = where.partition("/")
-        service, _, port = to.partition(":")
-        which = f"number: {port}" if port.isdigit() else f"name: {port}"
-        backend = f"{{service: {{name: {service}, port: {{{which}}}}}}}"
-        path_ = f"{{path: /{path}, pathType: {type_}, backend: {backend}}}"
-        host_ = f'host: "{host}", ' if host else ""
-        text += f"  - {{{host_}http: {{paths: [{path_}]}}}}\n"
-    return text
-
-
-def key_pair(
-    name: str = "web.test", key=None, signer=None, *, valid=(1.6e9, 4.7e9), names=(), issuer=None
-) -> dict[str, str]:
-    key = key or ec.generate_private_key(ec.SECP256R1())
-    subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
-    first, last = (datetime.datetime.fromtimestamp(at, datetime.UTC) for at in valid)
-    builder = (
-        x509.CertificateBuilder()
-        .subject_name(subject)
-        .issuer_name(x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, issuer or name)]))
-        .public_key(key.public_key())
-        .serial_number(1)
-        .not_valid_before(first)
-        .not_valid_after(last)
-    )
-    if names:
-        builder = builder.add_extension(
-            x509.SubjectAlternativeName(map(x509.DNSName, names)), False
-        )
-    made = builder.sign(signer or key, hashes.SHA256())
-    pem = serialization.Encoding.PEM
-    private = key.private_bytes(
-        pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
-    )
-    encoded = (base64.b64encode(raw).decode() for raw in (made.public_bytes(pem), private))
-    return dict(zip(("tls.crt", "tls.key"), encoded, strict=True))
-
-
-def secret_yaml(name: str, data: dict[str, str]) -> str:
-    fields = ", ".join(f'{k}: "{v}"' for k, v in data.items())
-    meta = f"{{name: {name}, namespace: default}}"
-    return f"""
-apiVersion: v1
-kind: Secret
-metadata: {meta}
-type: kubernetes.io/tls
-data: {{{fields}}}
-"""
+from tests.support.ingresses import CLASS, by_place, ingress_yaml, key_pair, secret_yaml, state
 
 
 @pytest.fixture
@@ -93,25 +27,12 @@ def bench() -> Bench:
     return made
 
 
-def by_place(found: Routes) -> dict[str, Route]:
-    """The routes by host and path, with "=" before an exact one."""
-    return {
-        "=" * (r.match.kind == "Exact") + r.host.lstrip("*") + r.match.key: r for r in found.routes
-    }
-
-
 def targets(bench: Bench) -> dict[str, Backend]:
     return {place: r.backends[0] for place, r in by_place(routes(bench.snapshot)).items()}
 
 
 def shown(found: Routes) -> dict[str, str]:
     return {place: route.backends[0].service for place, route in by_place(found).items()}
-
-
-def state(bench: Bench, name: str = "site") -> list[tuple[int, str | None]]:
-    made = bench.snapshot.get(Ingress, "default", name)
-    assert made is not None
-    return [(p.port, p.error) for i in made.status.load_balancer.ingress for p in i.ports]
 
 
 def test_keys_of_hosts_paths_and_types(bench: Bench):
@@ -245,14 +166,6 @@ def test_pairs_that_the_proxy_would_refuse():
     assert "not a PEM certificate" in pair("%%", good["tls.key"])[1]
     weak = key_pair(key=rsa.generate_private_key(65537, 1024))
     assert "too weak" in pair(weak["tls.crt"], weak["tls.key"])[1]
-
-
-CLASS = """
-apiVersion: networking.k8s.io/v1
-kind: IngressClass
-metadata: {{name: {name}, annotations: {{ingressclass.kubernetes.io/is-default-class: "{usual}"}}}}
-spec: {{controller: {controller}}}
-"""
 
 
 def test_classes(bench: Bench):

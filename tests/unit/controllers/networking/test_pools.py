@@ -13,7 +13,7 @@ from edgek.controllers.admission import chain
 from edgek.controllers.admission.request import Request
 from edgek.errors import Invalid
 from edgek.status.behaviours.registry import explain, settled
-from tests.unit.controllers.networking.test_service import FIRST, KEY, POOL, bench, held, put
+from tests.unit.controllers.networking.services import FIRST, KEY, POOL, bench, held, put
 
 NAMED = "metallb.io/address-pool"
 LAN, DMZ = "192.0.2.10", "192.0.2.20"

@@ -8,19 +8,23 @@ from edgek.api.core import Service
 from edgek.api.kinds.service import MOVE_ADDRESS
 from edgek.api.levels import ANNOTATION
 from edgek.api.meta import ObjectKey
-from edgek.cluster.store.api import Allocate, Apply, Create
-from edgek.controllers.admission import chain
-from edgek.controllers.admission.request import Request
+from edgek.cluster.store.api import Allocate, Create
 from edgek.controllers.networking import service
 from edgek.status.behaviours.registry import settled
 from tests.support.admissionkit import address_errors
-from tests.support.controllerkit import Bench, config, service_yaml
+from tests.support.controllerkit import config, service_yaml
+from tests.unit.controllers.networking.services import (
+    ASKS,
+    FIRST,
+    KEY,
+    POOL,
+    SECOND,
+    bench,
+    held,
+    put,
+)
 
 SMALL = {"service_cidr": "10.43.0.0/27"}  # 30 addresses, one of them for DNS
-
-
-def bench(**changes):
-    return Bench(conf=config(**changes))
 
 
 def addresses(b):
@@ -203,8 +207,6 @@ def test_admission_refuses_a_node_port_that_is_taken_or_out_of_range():
 
 # --- external addresses -------------------------------------------------------------------------
 
-POOL = {"lb_pool": ("192.0.2.200-192.0.2.201",)}
-
 
 def outside(b, name="web"):
     return [i.ip for i in b.service(name).status.load_balancer.ingress]
@@ -369,30 +371,7 @@ def test_stating_an_external_address_takes_it_from_nobody():
 
 # --- shared addresses ---------------------------------------------------------------------------
 
-FIRST, SECOND = "192.0.2.200", "192.0.2.201"
-KEY, ASKS = "metallb.universe.tf/allow-shared-ip", "metallb.io/loadBalancerIPs"
 LOCAL = {"externalTrafficPolicy": "Local"}
-
-
-def put(b, name, *, port=53, protocol="TCP", namespace="default", notes=None, **spec):
-    """Apply a LoadBalancer through admission."""
-    key = ObjectKey("Service", namespace, name)
-    ports = [{"port": port, "protocol": protocol}]
-    doc = {
-        "apiVersion": "v1",
-        "kind": "Service",
-        "metadata": {"name": name, "namespace": namespace, "annotations": notes or {}},
-        "spec": {"type": "LoadBalancer", "selector": {"app": name}, "ports": ports, **spec},
-    }
-    request = Request(doc, b.store.get(key), b.snapshot, b.config, apply=True)
-    b.commit(Apply(key, chain.run(request, chain.STEPS).doc))
-    return key
-
-
-def held(b, key):
-    b.advance(5)
-    b.settle()
-    return [i.ip for i in b.snapshot.find(key).status.load_balancer.ingress]
 
 
 @pytest.mark.parametrize(

@@ -13,7 +13,7 @@ from edgek.controllers.nodes import voter_warning
 from edgek.controllers.nodes.voter_warning import STAYED_S, advice
 from tests.support.controllerkit import Bench
 from tests.support.memberkit import member, node
-from tests.unit.controllers.partition.test_controllers_moving import DB, POLICY, Votes
+from tests.unit.controllers.partition.fenced_cluster import DB, POLICY, Votes
 
 
 def members(*names, witness=()):

@@ -3,7 +3,7 @@
 from edgek.api.kinds.deployment import Deployment
 from edgek.projects.recovery import replacement
 from tests.support.storagekit import manifest, pod_spec
-from tests.unit.controllers.storage.test_switch import commit, current, places, running, switch_to
+from tests.support.switching import commit, current, places, running, switch_to
 
 
 def test_only_the_named_volumes_are_handed_over_and_their_pods_follow():

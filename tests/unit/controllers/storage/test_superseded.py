@@ -18,14 +18,7 @@ from edgek.controllers.storage.losses import Gap
 from edgek.status.behaviours import registry
 from edgek.storage.obstacles import why_stopped
 from tests.support.storagekit import claim, claim_yaml, report, state, submit, volume, volumes
-from tests.unit.controllers.storage.test_switch import (
-    commit,
-    current,
-    dispose,
-    places,
-    running,
-    switch_to,
-)
+from tests.support.switching import commit, current, dispose, places, running, switch_to
 
 pytestmark = pytest.mark.slow
 

@@ -4,76 +4,25 @@ import pytest
 
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
-from edgek.cluster.cache import claims
 from edgek.controllers.runtime.writes import create, edit, with_annotations
-from edgek.controllers.storage import superseded, switch
+from edgek.controllers.storage import switch
 from edgek.errors import Conflict
 from edgek.storage.obstacles import find, why_stopped
 from tests.support.storagekit import (
     claim,
     claim_yaml,
-    manifest,
     pod,
-    pod_spec,
-    pod_yaml,
     refusal,
     state,
     three_nodes,
     volumes,
     workload_yaml,
 )
+from tests.support.switching import WORKLOADS, commit, current, dispose, places, running, switch_to
 
 pytestmark = pytest.mark.slow
 
-TEMPLATE = {"metadata": {"labels": {"app": "a"}}, "spec": pod_spec("data")}
-ONCE = {"spec": pod_spec("data", restartPolicy="Never")}
-WORKLOADS = {
-    "deployment": workload_yaml(),
-    "statefulset": manifest(
-        "StatefulSet", "db", "apps/v1",
-        spec={"selector": {"matchLabels": {"app": "a"}}, "template": TEMPLATE},
-    ),
-    "job": manifest("Job", "work", "batch/v1", spec={"backoffLimit": 0, "template": ONCE}),
-    "pod": pod_yaml(),
-    "pod that never restarts": pod_yaml(restartPolicy="Never"),
-}  # fmt: skip
 every_workload = pytest.mark.parametrize("workload", WORKLOADS)
-
-
-def running(workload="deployment"):
-    bench = three_nodes(n2=500)
-    bench.apply(claim_yaml(), WORKLOADS[workload])
-    bench.run_all()
-    assert places(bench) == ["n2"]
-    return bench
-
-
-def places(bench):
-    return [each.spec.node_name for each in bench.live()]
-
-
-def current(bench):
-    return claims.volume_of(claim(bench), bench.snapshot)
-
-
-def commit(bench, writes):
-    bench.commit(*writes)
-    bench.settle()
-    dispose(bench)
-
-
-def dispose(bench):
-    """Play the nodes that have superseded volumes."""
-    bench.advance(5)
-    for volume in volumes(bench):
-        if writes := superseded.dispose(volume, bench.snapshot, bench.now):
-            return commit(bench, writes)
-    return None
-
-
-def switch_to(bench, node, *, keep=False, **how):
-    new = switch.successor(current(bench), node, bench.snapshot, **how)
-    commit(bench, switch.switch([new], bench.snapshot, keep=keep))
 
 
 @every_workload

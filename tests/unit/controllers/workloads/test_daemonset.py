@@ -11,77 +11,15 @@ from edgek.api.kinds.controllerrevision import REVISION_HASH, ControllerRevision
 from edgek.api.kinds.daemonset import DaemonSet
 from edgek.api.patch.merge import strategic_merge
 from edgek.api.pod import Pod
-from edgek.cluster.cache.node_liveness import Away, Back, NodeLiveness
+from edgek.cluster.cache.node_liveness import Away, Back
 from edgek.cluster.store.api import Create, PutStatus, Replace
 from edgek.controllers.workloads import daemonset, history
-from edgek.controllers.workloads.daemon_nodes import node_of
 from edgek.errors import Invalid
-from edgek.status.behaviours.registry import explain, settled, simulate_scheduling
-from tests.support.controllerkit import Bench
+from edgek.status.behaviours.registry import explain, simulate_scheduling
 from tests.support.memberkit import member, node
+from tests.unit.controllers.workloads.rolling import SURGE, Cluster, manifest
 
-SURGE = "updateStrategy: {rollingUpdate: {maxSurge: 1, maxUnavailable: 0}}"
 ALL_NEW = {"n1": ["2"], "n2": ["2"], "n3": ["2"]}
-
-
-def manifest(version=1, spec="", pod="", meta=""):
-    return f"""
-apiVersion: apps/v1
-kind: DaemonSet
-metadata: {{name: agent, namespace: default, {meta}}}
-spec:
-  {spec}
-  selector: {{matchLabels: {{app: agent}}}}
-  template:
-    metadata: {{labels: {{app: agent}}}}
-    spec:
-      {pod}
-      containers: [{{name: c, image: "img:{version}"}}]
-"""
-
-
-class Cluster(Bench):
-    def __init__(self, **parts):
-        super().__init__()
-        self.commit(member("n1"), *(w for n in ("n2", "n3") for w in (member(n), node(n))))
-        self.apply(manifest(**parts))
-        self.run_all()
-
-    @property
-    def ds(self):
-        return self.snapshot.get(DaemonSet, "default", "agent")
-
-    def versions(self):
-        """node -> the image tags of its pods that are not being deleted."""
-        self.settle()
-        found = {}
-        for pod in self.live():
-            found.setdefault(node_of(pod), []).append(pod.spec.containers[0].image[4:])
-        return {name: sorted(tags) for name, tags in found.items()}
-
-    def on(self, name, version=None):
-        pods = (p for p in self.live() if node_of(p) == name)
-        (pod,) = (p for p in pods if version is None or p.spec.containers[0].image[4:] == version)
-        return pod
-
-    def change_node(self, name, labels=None, **spec):
-        def change(doc):
-            doc.setdefault("spec", {}).update(spec)
-            doc["metadata"].setdefault("labels", {}).update(labels or {})
-
-        self.edit(Node, name, change, namespace="")
-
-    def state(self):
-        self.settle()
-        answer = settled(self.ds, self.snapshot, self.now)
-        return f"{answer.state}: {answer.reason}"
-
-    def presence(self, **how):
-        self.cache.present(NodeLiveness(**how))
-
-    def revisions(self):
-        found = history.in_order(self.snapshot.list(ControllerRevision))
-        return {r.revision: history.template_of(r).spec.containers[0].image[4:] for r in found}
 
 
 def test_every_node_gets_one_pod_including_one_that_joins():

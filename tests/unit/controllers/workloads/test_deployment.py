@@ -16,6 +16,7 @@ from edgek.controllers.workloads.deployment import (
     REVISION_HISTORY,
 )
 from tests.support.controllerkit import Bench, deployment_yaml
+from tests.unit.controllers.workloads.rolling import rolling
 
 pytestmark = pytest.mark.slow
 
@@ -31,13 +32,6 @@ def bench():
 def reason(bench, type_="Progressing", name="web"):
     condition = get_condition(bench.deployment(name).status.conditions, type_)
     return (condition.status, condition.reason) if condition else None
-
-
-def rolling(surge, away, more=""):
-    return (
-        f"  strategy: {{type: RollingUpdate, rollingUpdate: "
-        f"{{maxSurge: {surge}, maxUnavailable: {away}}}}}\n{more}"
-    )
 
 
 def test_the_first_set_is_made_with_hash_owner_and_revision(bench):

@@ -3,10 +3,10 @@
 import pytest
 
 from edgek.api.kinds import pod_state as podstate
+from tests.support import statefulsets as sets
 from tests.support.controllerkit import Bench, deployment_yaml
-from tests.unit.controllers.workloads import test_daemonset as daemons
-from tests.unit.controllers.workloads import test_statefulset as sets
-from tests.unit.controllers.workloads.test_deployment import rolling
+from tests.unit.controllers.workloads import rolling as daemons
+from tests.unit.controllers.workloads.rolling import rolling
 
 PATIENT = "minReadySeconds: 300"
 

@@ -1,27 +1,17 @@
 """A Compose service that publishes ports returns to its host, whose address the clients know."""
 
 import pytest
-import yaml
 
 from edgek.api import volume
 from edgek.api.apps import ReplicaSet
 from edgek.controllers.workloads.surplus import RETURN_S, awaited
 from edgek.util.classes import evolve
+from tests.support.compose import PORTS, service
 from tests.support.historykit import HistoryBench
+from tests.support.spreading import reboot, running
 from tests.support.storagekit import manifest
-from tests.unit.controllers.workloads.test_spread import reboot, running
-from tests.unit.projects.compose.test_translate import web
 
 pytestmark = pytest.mark.slow
-
-PORTS = "ports: ['8080:80']"
-
-
-def service(keys):
-    """Return the Deployment of a service that was applied on n1."""
-    doc = web(f"restart: always, {keys}", node="n1").docs["Deployment/web"]
-    doc["metadata"]["namespace"] = "default"
-    return yaml.safe_dump(doc)
 
 
 def is_awaited_with(**spec):

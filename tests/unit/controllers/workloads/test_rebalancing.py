@@ -7,8 +7,6 @@ from unittest.mock import Mock
 import pytest
 import yaml
 
-from edgek.api import levels
-from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.pod import Pod
 from edgek.controllers.scheduling.scores import ZONE
@@ -18,44 +16,29 @@ from edgek.controllers.workloads.rebalancing import STUCK_S
 from edgek.status.behaviours.registry import explain
 from edgek.status.explain.loops import of_workload
 from tests.support.memberkit import member, node
-from tests.support.storagekit import manifest, workload_yaml
-from tests.unit.controllers.workloads.test_spread import (
+from tests.support.spreading import (
     FENCE,
     HOST,
     QUOTA,
     RULE,
     SCRATCH,
     WEB,
+    app,
     budget,
     crowded,
+    finish,
     label,
     newcomers,
     places,
+    policy,
+    prefers,
     running,
+    set_level,
     web,
 )
+from tests.support.storagekit import manifest
 
 pytestmark = pytest.mark.slow
-
-
-def policy(name="spread", selector=None, **spec):
-    spec = {"targets": {"selector": selector or {}}, "rebalance": True, **spec}
-    return manifest("WorkloadPolicy", name, "edgek.dev/v1", spec=spec)
-
-
-def app(name, replicas=1, **spec):
-    return workload_yaml(name, claims=(), replicas=replicas, **spec)
-
-
-def prefers(host):
-    term = {"matchExpressions": [{"key": HOST, "operator": "In", "values": [host]}]}
-    wish = {"preferredDuringSchedulingIgnoredDuringExecution": [{"weight": 9, "preference": term}]}
-    return {"affinity": {"nodeAffinity": wish}}
-
-
-def set_level(cluster, name, level=levels.LEVEL):
-    marks = {levels.ANNOTATION: str(level)}
-    cluster.edit(Member, name, lambda d: d["metadata"].update(annotations=marks), "")
 
 
 def set_spec(cluster, name, **spec):
@@ -67,19 +50,6 @@ def on_n1(*manifests):
     for name in ("n1", "n2", "n3"):
         set_level(cluster, name)
     return cluster
-
-
-def finish(cluster):
-    """Let every move happen. Return their targets."""
-    targets = []
-    cluster.advance(60)
-    while new := newcomers(cluster):
-        assert len(new) == 1
-        targets.append(new[0].spec.node_name)
-        assert len(targets) < 50
-        cluster.run_pod(new[0])
-        cluster.advance(60)
-    return targets
 
 
 def why(cluster):

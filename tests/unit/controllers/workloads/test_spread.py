@@ -4,13 +4,9 @@ import pytest
 import yaml
 
 from edgek.api.core import Node
-from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.statefulset import StatefulSet
 from edgek.api.pod import Pod
 from edgek.api.policies import PodDisruptionBudget
-from edgek.api.workload import MOVED_FROM
-from edgek.cluster.cache.node_liveness import BACK_S
-from edgek.controllers.policies import LOST_AFTER_S
 from edgek.controllers.workloads.moves import STABLE_S
 from edgek.controllers.workloads.placement_rules import broken_rule
 from edgek.controllers.workloads.surplus import RETURN_S
@@ -18,77 +14,30 @@ from tests.support.clusterkit import Cluster
 from tests.support.controllerkit import Bench
 from tests.support.historykit import HistoryBench
 from tests.support.memberkit import member, node
-from tests.support.storagekit import claim_yaml, manifest, three_nodes, workload_yaml
+from tests.support.spreading import (
+    FENCE,
+    QUOTA,
+    RULE,
+    SCRATCH,
+    WEB,
+    budget,
+    crowded,
+    label,
+    newcomers,
+    places,
+    reboot,
+    running,
+    web,
+)
+from tests.support.storagekit import claim_yaml, manifest, workload_yaml
 
 pytestmark = pytest.mark.slow
 
-HOST = "kubernetes.io/hostname"
-WEB = {"matchLabels": {"app": "web"}}
-RULE = {"maxSkew": 1, "topologyKey": HOST, "whenUnsatisfiable": "DoNotSchedule"}
 SPREAD = {"topologySpreadConstraints": [{**RULE, "labelSelector": WEB}]}
-WITNESS = {"targets": {"selector": WEB}, "onPartition": "witness"}
-FENCE = manifest("WorkloadPolicy", "f", "edgek.dev/v1", spec=WITNESS)
-
-
-def web(replicas=3, claims=(), **spec):
-    return workload_yaml(claims=claims, replicas=replicas, **spec)
-
-
-def budget(least):
-    spec = {"selector": {}, "minAvailable": least}
-    return manifest("PodDisruptionBudget", "b", "policy/v1", spec=spec)
-
-
-def places(cluster):
-    return sorted(p.spec.node_name for p in cluster.live() if podstate.is_active(p))
-
-
-def newcomers(cluster):
-    moved = (p for p in cluster.live() if MOVED_FROM in p.metadata.annotations)
-    return [p for p in moved if not podstate.is_ready(p)]
 
 
 def breach(cluster, workload=None):
     return broken_rule(workload or cluster.deployment(), cluster.snapshot, cluster.now)
-
-
-def label(cluster, name, **labels):
-    labels = {HOST: name, **labels}
-    cluster.edit(Node, name, lambda d: d["metadata"].update(labels=labels), "")
-
-
-def reboot(cluster, *names):
-    """The nodes are replaced and return. The result is their pods, which are starting again."""
-    lost = cluster.on(*names)
-    cluster.away(*names)
-    cluster.advance(LOST_AFTER_S)
-    cluster.serve()
-    cluster.advance(60)
-    cluster.back(*names)
-    for pod in lost:
-        cluster.run_pod(pod, ready=False)
-    cluster.advance(BACK_S)
-    cluster.everybody()
-    cluster.advance(BACK_S)
-    return lost
-
-
-def running(*manifests):
-    cluster = three_nodes()
-    cluster.apply(*manifests)
-    cluster.run_all()
-    return cluster
-
-
-def crowded(*manifests):
-    """The pods were created while only n1 was there. The other nodes have just returned."""
-    cluster = three_nodes()
-    cluster.away("n2", "n3")
-    cluster.apply(*manifests)
-    cluster.serve()
-    cluster.back("n2", "n3")
-    cluster.everybody()
-    return cluster
 
 
 def test_a_replacement_goes_when_the_returned_pod_is_ready_and_no_sooner():
@@ -174,10 +123,6 @@ def test_a_node_that_joins_gets_its_share_once_it_takes_pods():
     cluster.run_all()
     assert places(cluster).count("n4") == 1
     assert len(cluster.live()) == 6
-
-
-QUOTA = manifest("ResourceQuota", "q", spec={"hard": {"pods": "3"}})
-SCRATCH = [{"name": "v", "emptyDir": {}}]
 
 
 @pytest.mark.parametrize(

@@ -14,81 +14,34 @@ from edgek.api.policies import PodDisruptionBudget
 from edgek.cluster.store.api import PutStatus
 from edgek.controllers.workloads.statefulset import BROKEN_AFTER_S
 from edgek.errors import Invalid
-from edgek.status.behaviours.registry import explain, settled, simulate_scheduling
+from edgek.status.behaviours.registry import explain, simulate_scheduling
 from tests.support.controllerkit import Bench, service_yaml
 from tests.support.historykit import HistoryBench
+from tests.support.statefulsets import (
+    CLAIM,
+    PARALLEL,
+    claimed,
+    claims,
+    document,
+    manifest,
+    pod,
+    policy,
+    running,
+    state,
+    steps,
+    sts,
+)
 from tests.support.storagekit import report, storage
 
 pytestmark = pytest.mark.slow
-
-CLAIM = {
-    "metadata": {"name": "data"},
-    "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Mi"}}},
-}
-PARALLEL = {"podManagementPolicy": "Parallel"}
-
-
-def document(image="img:1", name="db", **spec):
-    template = {
-        "metadata": {"labels": {"app": "db"}},
-        "spec": {"containers": [{"name": "c", "image": image}]},
-    }
-    base = {"replicas": 3, "serviceName": "db", "selector": {"matchLabels": {"app": "db"}}}
-    return {
-        "apiVersion": "apps/v1",
-        "kind": "StatefulSet",
-        "metadata": {"name": name, "namespace": "default"},
-        "spec": {**base, "template": template, **spec},
-    }
-
-
-def manifest(image="img:1", **spec):
-    return yaml.safe_dump(document(image, **spec))
-
-
-def policy(**spec):
-    head = {"apiVersion": "edgek.dev/v1", "kind": "WorkloadPolicy"}
-    meta = {"name": "db", "namespace": "default"}
-    return {**head, "metadata": meta, "spec": {"targets": {"selector": {}}, **spec}}
 
 
 def rolling(**values):
     return {"updateStrategy": {"rollingUpdate": values}}
 
 
-def running(**spec):
-    bench = Bench()
-    report(bench, storage=[storage()])
-    bench.apply(manifest(**spec))
-    bench.run_all()
-    bench.log.clear()
-    return bench
-
-
-def steps(bench):
-    """Return the creations (+) and deletions (-) of pods since the last call, by ordinal."""
-    bench.settle()
-    words = [line.split() for line in bench.log if line.startswith("statefulset:")]
-    bench.log.clear()
-    signs = {"create": "+", "delete": "-"}
-    found = (w for w in words if w[1] in signs and w[2] == "Pod")
-    return " ".join(signs[w[1]] + w[3].rpartition("-")[2] for w in found)
-
-
-def sts(bench):
-    return bench.snapshot.get(StatefulSet, "default", "db")
-
-
-def pod(bench, ordinal):
-    return bench.snapshot.get(Pod, "default", f"db-{ordinal}")
-
-
 def images(bench):
     return [p.spec.containers[0].image[-1] for p in sorted(bench.pods(), key=lambda p: p.key)]
-
-
-def state(bench):
-    return settled(sts(bench), bench.snapshot, bench.now)
 
 
 def why(bench):
@@ -437,21 +390,6 @@ def test_a_broken_template_does_not_spread_to_pods_that_become_unready(spec):
 
 
 # --- claims ----------------------------------------------------------------------------------
-
-
-def claimed(deleted="Retain", scaled="Retain", replicas=2):
-    retention = {"whenDeleted": deleted, "whenScaled": scaled}
-    return {
-        "replicas": replicas,
-        "volumeClaimTemplates": [CLAIM],
-        "persistentVolumeClaimRetentionPolicy": retention,
-        **PARALLEL,
-    }
-
-
-def claims(bench):
-    found = bench.snapshot.list(PersistentVolumeClaim)
-    return {c.metadata.name: c.metadata.uid for c in found if not c.metadata.deletion_timestamp}
 
 
 def test_a_pod_keeps_its_claim_through_deletions_and_updates():

@@ -1,8 +1,8 @@
 """A container's counters under cAdvisor's names, from the kernel's files."""
 
 from edgek.host.facts.counters import of_container, of_network
-from tests.unit.host.facts.test_usage import group as group
-from tests.unit.host.facts.test_usage import write
+from tests.unit.host.files import group as group
+from tests.unit.host.files import write
 
 NET_DEV = """\
 Inter-|   Receive                                                |  Transmit

@@ -3,28 +3,15 @@
 from __future__ import annotations
 
 import sys
-from pathlib import Path
 
 import pytest
 
 from edgek.host.facts.usage import Sample, Use, between, read_container, read_host
+from tests.unit.host.files import group, write
+
+__all__ = ["group"]
 
 MIB = 1 << 20
-
-
-def write(root: Path, **files: str) -> None:
-    for name, text in files.items():
-        path = root / name.replace("__", "/")
-        path.parent.mkdir(parents=True, exist_ok=True)
-        path.write_text(text)
-
-
-@pytest.fixture
-def group(tmp_path: Path) -> Path:
-    write(tmp_path, proc__7__cgroup="3:memory:/x\n0::/user/libpod-1\n")
-    place = tmp_path / "sys/fs/cgroup/user/libpod-1"
-    write(place, **{"cgroup.procs": "7\n", "cpu.stat": "usage_usec 2500000\nuser_usec 1\n"})
-    return place
 
 
 def test_a_container_by_its_cgroup(tmp_path, group):

@@ -6,27 +6,7 @@ import pytest
 
 from edgek.host.install.grants import folder_files, idmap
 from edgek.host.install.grants.folder_files import ACCESS, ANYONE, DEFAULT, GROUP, MASK, USER
-from edgek.host.mounts.folders import Folder
-
-LOGIN, AGENT = 1000, 999
-needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="files of several owners need root")
-
-
-def make(path, owner, mode):
-    path.mkdir() if mode & 0o100 and not mode & 0o6000 else path.touch()
-    os.chown(path, owner, owner)
-    path.chmod(mode)
-    return path
-
-
-def run(change, top):
-    with idmap.opened(top) as fd:
-        change(fd, Folder(top, LOGIN, (LOGIN,), (LOGIN, 0), "/"), AGENT)
-
-
-def users(path, name=ACCESS):
-    acl = folder_files._read(str(path), name)
-    return {id: rights for (tag, id), rights in acl.items() if tag == USER}
+from tests.unit.host.files import AGENT, LOGIN, make, needs_root, run, users
 
 
 @needs_root

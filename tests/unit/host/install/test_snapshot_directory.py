@@ -8,7 +8,7 @@ from edgek.host.install.grants import folder_files
 from edgek.host.install.grants.snapshot_directory import Ids, prepare
 from edgek.host.install.system import InstallError
 from edgek.host.mounts.folders import SNAPSHOTS
-from tests.unit.host.install.test_folder_files import make, needs_root, run, users
+from tests.unit.host.files import make, needs_root, run, users
 
 pytestmark = needs_root
 OLD = Ids(999, 100000, 65536)

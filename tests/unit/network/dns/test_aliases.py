@@ -3,7 +3,7 @@
 from edgek.api.core import Service, ServiceSpec
 from edgek.api.meta import ObjectMeta
 from edgek.network.dns.task import _renew
-from tests.unit.network.dns.test_answers import ask, server, world
+from tests.unit.network.dns.zones import ask, server, world
 
 
 class Names:

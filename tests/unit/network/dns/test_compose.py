@@ -12,7 +12,7 @@ from edgek.api.pod import PodDNSConfig, PodDNSConfigOption
 from edgek.api.podspec.options import COMPOSE_SERVICE
 from edgek.network.dns.answers import Answers, Ask
 from edgek.network.dns.zone import Zone
-from tests.unit.network.dns.test_answers import DOMAIN, ask, meta, pod, server, service, world
+from tests.unit.network.dns.zones import DOMAIN, ask, meta, pod, server, service, world
 
 NDOTS = PodDNSConfig(options=(PodDNSConfigOption(name="ndots", value="1"),))
 

@@ -4,40 +4,22 @@ import pytest
 import yaml
 
 from edgek.api.decoding.validation import warnings
-from edgek.api.ingress import Ingress
 from edgek.api.kinds.ingress_annotations import NOBODY, ignored_message, read
 from edgek.network.routes.merge import routes
 from edgek.network.routes.model import CLOSED, Refuse
-from edgek.status.behaviours.registry import settled
-from tests.support.controllerkit import Bench, deployment_yaml, service_yaml
-from tests.unit.controllers.networking.test_ingress import CLASS, by_place, ingress_yaml, state
+from tests.support.annotations import (
+    ALLOW,
+    NGINX,
+    ROOT,
+    annotated,
+    bench,
+    verdict,
+    with_annotations,
+)
+from tests.support.controllerkit import Bench, service_yaml
+from tests.support.ingresses import CLASS, by_place, state
 
-NGINX = "nginx.ingress.kubernetes.io/"
-ALLOW = f"{NGINX}whitelist-source-range"
-ROOT = "web.test/ Prefix web:80"
-
-
-def with_annotations(text: str, annotations: dict[str, str]) -> str:
-    doc = yaml.safe_load(text)
-    doc["metadata"]["annotations"] = annotations
-    return yaml.safe_dump(doc)
-
-
-def annotated(name: str, annotations: dict[str, str], *rules: str, more: str = "") -> str:
-    return with_annotations(ingress_yaml(name, *rules, more=more), annotations)
-
-
-@pytest.fixture
-def bench() -> Bench:
-    made = Bench()
-    made.apply(service_yaml("web"), deployment_yaml(replicas=0))
-    made.settle()
-    return made
-
-
-def verdict(bench: Bench, name: str = "site"):
-    bench.settle()
-    return settled(bench.snapshot.get(Ingress, "default", name), bench.snapshot, bench.now)
+__all__ = ["bench"]
 
 
 RESTRICTING = f"""

@@ -8,7 +8,6 @@ import pytest
 import yaml
 
 from edgek.api import levels
-from edgek.api.decoding.decode import admit
 from edgek.api.kinds.ingress_annotations import ENTRY_POINTS, MIDDLEWARES, TRAEFIK, read
 from edgek.api.kinds.middleware import KIND, Middleware
 from edgek.errors import Invalid
@@ -18,36 +17,24 @@ from edgek.network.routes.powers import APPROVED
 from edgek.status.behaviours.middleware import MIDDLEWARE
 from edgek.status.behaviours.registry import explain
 from edgek.status.printers.describe_pods import Page
+from tests.support.annotations import (
+    BASIC,
+    LAN,
+    NGINX,
+    ROOT,
+    admitted,
+    annotated,
+    bench,
+    nginx,
+    users,
+    using,
+    verdict,
+)
 from tests.support.controllerkit import service_yaml
-from tests.unit.controllers.networking.test_ingress import state
-from tests.unit.network.ingress.test_annotations import NGINX, ROOT, annotated, bench, verdict
+from tests.support.ingresses import state
 from tests.unit.status.behaviours.delivered.cases_middlewares import HTTPS, chain, middleware
 
 __all__ = ["bench"]
-BASIC = {"auth-type": "basic", "auth-secret": "users"}
-LAN = {"sourceRange": ["192.0.2.0/24"]}
-
-
-def nginx(given):
-    return {NGINX + name: value for name, value in given.items()}
-
-
-def admitted(text):
-    doc = yaml.safe_load(text)
-    doc["metadata"].setdefault("namespace", "default")
-    return admit(doc, create=True)
-
-
-def using(*names):
-    return {MIDDLEWARES: ", ".join(f"{name}@kubernetescrd" for name in names)}
-
-
-def users(namespace="default"):
-    """The password of ann is "password"."""
-    head = {"apiVersion": "v1", "kind": "Secret"}
-    data = {"auth": "ann:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g="}
-    meta = {"name": "users", "namespace": namespace}
-    return json.dumps({**head, "metadata": meta, "stringData": data})
 
 
 def route(bench, annotations, rule=ROOT, more=""):

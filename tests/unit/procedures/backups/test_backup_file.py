@@ -15,6 +15,7 @@ from edgek.client.failure import Failure
 from edgek.procedures.backups import age, archive, omissions, writing
 from edgek.storage.offsite import layout
 from edgek.util.atomic import draft
+from tests.support.files import tar
 
 needs_age = pytest.mark.skipif(not shutil.which("age"), reason="needs the program age")
 FIXTURES = Path(__file__).parents[4] / "fixtures" / "backup"
@@ -25,16 +26,6 @@ SAMPLE, PASSPHRASE = FIXTURES / "v1.age", b"correct horse battery staple"
 def verify(path, passphrase=PASSPHRASE):
     with open(path, "rb") as file:
         return archive.verify(file, passphrase, "FILE")
-
-
-def tar(*members):
-    out = io.BytesIO()
-    with tarfile.open(fileobj=out, mode="w") as made:
-        for name, kind, link in members:
-            info = tarfile.TarInfo(name)
-            info.type, info.linkname = kind, link
-            made.addfile(info)
-    return out.getvalue()
 
 
 def plain(volume, *, version=1, listed=True, finish=True):

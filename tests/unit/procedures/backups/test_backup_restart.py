@@ -12,7 +12,7 @@ from edgek.cli.backup import backup
 from edgek.cli.root import run
 from edgek.client.failure import Failure
 from edgek.procedures.backups import age, archive
-from tests.unit.procedures.backups.test_backup_file import tar
+from tests.support.files import tar
 
 
 class Agent:

@@ -6,7 +6,7 @@ import pytest
 from click.testing import CliRunner
 
 from edgek.cli.root import edgek
-from tests.unit.cli.test_tree import write
+from tests.support.files import write
 
 TEXT = """\
 services:

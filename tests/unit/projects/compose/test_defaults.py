@@ -8,7 +8,7 @@ from edgek.projects.compose.draft import Site
 from edgek.projects.compose.host import Host
 from edgek.projects.compose.reading.loading import load
 from edgek.projects.compose.translate import translate
-from tests.unit.projects.compose.test_translate import Files, web
+from tests.support.compose import Files, web
 
 KEYS = "hostname: Mail, domainname: example.org, dns_opt: [rotate], tmpfs: ['/a:ro'], configs: [c]"
 CONFIG = "configs: {c: {file: ./run.sh}}"

@@ -3,47 +3,18 @@
 import os
 
 import pytest
-import yaml
 from attrs import evolve
 
-from edgek.api import manifest
 from edgek.api.kinds.persistentvolume import ONLY
 from edgek.api.kinds.persistentvolumeclaim import FOLDER, FOLDER_NODE
 from edgek.api.podspec.options import COMPOSE_UNGRANTED
 from edgek.errors import Invalid
 from edgek.host.mounts.folders import command
 from edgek.procedures.manifests import survey
-from edgek.projects.compose.host import IMAGE_VOLUME, SOURCE, Held, Host, Mounted
+from edgek.projects.compose.host import IMAGE_VOLUME, Host, Mounted
 from edgek.sources import objects
 from edgek.sources.tree import Tree
-from tests.unit.projects.compose.test_translate import Result, claim
-
-
-class Applied(Result):
-    def __init__(self, root, host, node="pi", **services):
-        """Each service is its list of mounts, or all its keys."""
-        keys = {k: v if isinstance(v, dict) else {"volumes": v} for k, v in services.items()}
-        doc = {"name": "blog", "services": {k: {"image": "x", **v} for k, v in keys.items()}}
-        (root / "compose.yaml").write_text(yaml.safe_dump(doc))
-        self.warnings, ungranted = [], {}
-        options = objects.Options(host_paths=bool(node), node=node, survey=lambda _: host)
-        project = objects.load([str(root / "compose.yaml")], Tree(), options, "")
-        written = objects.translated(project, Tree(), self.warnings, options, ungranted)
-        self.ungranted = ungranted["blog"]
-        self.docs = {f"{w.value['kind']}/{w.value['metadata']['name']}": w.value for w in written}
-        manifest.load_written(written, "compose.yaml")
-
-    def marks(self, name):
-        return self.docs[f"PersistentVolumeClaim/{name}"]["metadata"]["annotations"]
-
-    def held(self, **moved):
-        """The host of a later apply. `moved` has another `node` or `path` for the data."""
-        found = {}
-        for name in self.named("PersistentVolumeClaim"):
-            marks = self.marks(name)
-            path = os.path.normpath(f"{marks[FOLDER]}/{marks.get(ONLY, '')}")
-            found[marks[SOURCE]] = Held(name, marks, path, "pi", path)._replace(**moved)
-        return Host(folders=found)
+from tests.support.compose import Applied, claim, granted
 
 
 @pytest.fixture
@@ -51,10 +22,6 @@ def root(tmp_path):
     (root := tmp_path / "blog").mkdir()
     (root / "nginx.conf").write_text("")
     return root
-
-
-def granted(root):
-    return Host(has_folder_claims=True, granted=(str(root),))
 
 
 def path(at):

@@ -3,7 +3,7 @@
 import pytest
 
 from edgek.errors import Invalid
-from tests.unit.projects.compose.test_without import read
+from tests.unit.projects.compose.loaded import read
 
 WATCHTOWER = "com.centurylinklabs.watchtower"
 ROLLBACK = {"probation": "1m", "data": "Restore"}

@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.unit.projects.compose.test_translate import web
-from tests.unit.projects.compose.test_without import read
+from tests.support.compose import web
+from tests.unit.projects.compose.loaded import read
 
 
 @pytest.mark.parametrize(

@@ -1,8 +1,5 @@
 """Compose files become one project in the long forms, or errors with their places."""
 
-import errno
-import posixpath
-
 import pytest
 import yaml
 from hypothesis import given, settings
@@ -11,42 +8,11 @@ from hypothesis import strategies as st
 from edgek.errors import Invalid
 from edgek.projects.compose import names
 from edgek.projects.compose.reading import keys
-from edgek.projects.compose.reading.loading import load
-
-
-class Files(dict):
-    def read(self, path):
-        if not path.startswith("shop/"):
-            raise OSError(errno.EACCES, "it is outside the tree")
-        data = self.get(path.removeprefix("shop/"))
-        return data.encode() if isinstance(data, str) else data
-
-    def names(self, path):
-        inside = [n for n in self if posixpath.dirname(f"shop/{n}") == path]
-        return [posixpath.basename(name) for name in inside] or None
-
-    def executable(self, path):
-        return False
-
-
-def project(text, files=(), variables=(), **options):
-    tree = Files({"compose.yaml": text, **dict(files)})
-    return load([f"shop/{name}" for name in names.files_in(tree)], tree, dict(variables), **options)
-
-
-def web(line):
-    """A project whose service has this as its fourth line."""
-    return f"services:\n  web:\n    image: nginx\n    {line}\n"
+from tests.unit.projects.compose.loaded import TEXTS, VALUES, errors, project, web
 
 
 def service(line, *args, **options):
     return project(web(line), *args, **options).doc["services"]["web"]
-
-
-def errors(*args, **options):
-    with pytest.raises(Invalid) as raised:
-        project(*args, **options)
-    return "\n".join(map(str, raised.value.errors))
 
 
 def test_compose_files_are_recognized():
@@ -350,18 +316,7 @@ def test_a_small_file_cannot_expand_without_limit():
     assert "expected a variable" in errors(web("user: " + "${A:-" * 500 + "}" * 500))
 
 
-def pieces(*parts):
-    return st.lists(st.sampled_from(parts), max_size=10).map("".join)
-
-
-TEXTS = pieces(*"${}:-+?/.~=,[]'\"\\ \n#01aA\0é", "${A", "80", "65536", "ro", "udp", "service:web")
 SERVICE_KEYS = sorted(keys.PROJECT["services"]["*"])
-INNER_KEYS = ["target", "source", "type", "path", "web", "default", "test", "soft", "published"]
-VALUES = st.recursive(
-    TEXTS | st.sampled_from([None, True, -1, 80, 1e30, "bind", "/d", "web"]),
-    lambda inner: st.lists(inner, max_size=3) | st.dictionaries(st.sampled_from(INNER_KEYS), inner),
-    max_leaves=6,
-)
 
 
 @pytest.mark.slow

@@ -9,8 +9,8 @@ from edgek.errors import Invalid
 from edgek.projects.compose.names import Purpose
 from edgek.projects.compose.reading import model
 from edgek.sources import process
-from tests.unit.cli.test_tree import write
-from tests.unit.projects.compose.test_loading import VALUES, errors, project, web
+from tests.support.files import write
+from tests.unit.projects.compose.loaded import VALUES, errors, project, web
 
 DATABASE = """\
 name: other

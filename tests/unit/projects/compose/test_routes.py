@@ -10,21 +10,9 @@ from edgek.api.kinds.ingress_annotations import MIDDLEWARES, NGINX, TRAEFIK
 from edgek.api.kinds.traefik_rules import Match, parse
 from edgek.errors import Invalid
 from edgek.projects.compose.host import Host
-from tests.unit.projects.compose.test_translate import Result, claim, web
+from tests.support.compose import ANN, LOGIN, Result, claim, labelled, web
 
-ANN = "ann:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g="  # The password is "password".
 RULE = "routers.a.rule=Host(`a.test`)"
-LOGIN = f"middlewares.auth.basicauth.users={ANN}"
-
-
-def labelled(*labels, rest=""):
-    """The service `web`, with its first label on line 6."""
-    whole = (
-        text if text.lower().startswith("traefik.") else f"traefik.http.{text}" for text in labels
-    )
-    lines = "".join(f"      - {json.dumps(text)}\n" for text in whole)
-    head = "services:\n  web:\n    image: nginx\n    expose: [81, 80, 53/udp]\n    labels:\n"
-    return Result(head + lines + rest)
 
 
 def notes(result, name):

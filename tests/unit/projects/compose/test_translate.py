@@ -1,78 +1,18 @@
 """Compose files go through the loader and the translation, and every result must be valid."""
 
 import base64
-import posixpath
 import random
-import textwrap
 
 import pytest
 
-from edgek.api import manifest
 from edgek.api.podspec import hooks
 from edgek.errors import Invalid
 from edgek.host.mounts.expansion import expand
 from edgek.projects.compose.containers import literal
-from edgek.projects.compose.draft import PROJECT, SERVICE, Site, dns_name
+from edgek.projects.compose.draft import PROJECT, SERVICE, dns_name
 from edgek.projects.compose.host import Host
-from edgek.projects.compose.reading.loading import load
-from edgek.projects.compose.translate import CONFIG_HASH, translate
-
-
-class Files(dict):
-    def read(self, path):
-        if path.startswith(".."):
-            raise OSError(13, "it is outside the tree")
-        return self.get(path)
-
-    def names(self, path):
-        prefix = posixpath.join(path, "")
-        below = {name[len(prefix) :].split("/")[0] for name in self if name.startswith(prefix)}
-        return sorted(below) or None
-
-    def executable(self, path):
-        return path.endswith(".sh")
-
-
-class Result:
-    def __init__(self, text, files=(), host_dir="/srv/app", node="pi", host=None):
-        tree = Files({"app/compose.yaml": textwrap.dedent(text).encode()})
-        tree.update({f"app/{name}": data for name, data in dict(files).items()})
-        self.warnings = []
-        project = load(["app/compose.yaml"], tree, {}, default_name="My_App")
-        written = translate(project, Site(tree, host_dir, node, host or Host()), self.warnings)
-        self.docs = {f"{w.value['kind']}/{w.value['metadata']['name']}": w.value for w in written}
-        manifest.load_written(written, "app/compose.yaml")
-
-    def spec(self, name):
-        return self.docs[name]["spec"]
-
-    def pod(self, name="web"):
-        return self.spec(f"Deployment/{name}")["template"]["spec"]
-
-    def notes(self, name="web"):
-        return self.spec(f"Deployment/{name}")["template"]["metadata"].get("annotations", {})
-
-    def container(self, name="web"):
-        return self.pod(name)["containers"][0]
-
-    def mounts(self, name="web"):
-        sources = {
-            v["name"]: {k: v[k] for k in v if k != "name"} for v in self.pod(name)["volumes"]
-        }
-        mounts = self.container(name)["volumeMounts"]
-        return {m["mountPath"]: (sources[m["name"]], m.get("subPath")) for m in mounts}
-
-    def named(self, kind):
-        return [name.partition("/")[2] for name in self.docs if name.startswith(f"{kind}/")]
-
-
-def web(keys, rest="", **site):
-    """The service `web`, whose `keys` stand on line 3."""
-    return Result(f"services:\n  web: {{image: nginx,\n    {keys}}}\n{rest}", **site)
-
-
-def claim(name):
-    return {"persistentVolumeClaim": {"claimName": name}}
+from edgek.projects.compose.translate import CONFIG_HASH
+from tests.support.compose import Result, claim, web
 
 
 def test_a_plain_service_may_run_anywhere_and_is_open_only_to_its_network():

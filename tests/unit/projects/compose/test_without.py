@@ -3,23 +3,7 @@
 import pytest
 
 from edgek.errors import Invalid
-from edgek.sources import objects
-from edgek.sources.tree import Tree
-
-PROJECT = """
-services:
-  web: {image: nginx, depends_on: {tool: {condition: service_healthy}, db: {}}, links: [tool]}
-  db: {image: postgres}
-  tool: {image: "%s", volumes: ["/var/run/docker.sock:/var/run/docker.sock", "own:/data"]}
-volumes: {own: {}}
-"""
-
-
-def read(folder, text=PROJECT % "containrrr/watchtower", warnings=None, **options):
-    (folder / "compose.yaml").write_text(text)
-    warnings = [] if warnings is None else warnings
-    found = objects.read(str(folder), Tree(), warnings, objects.Options(name="app", **options))
-    return {f"{it.value['kind']}/{it.value['metadata']['name']}": it.value for it in found}
+from tests.unit.projects.compose.loaded import PROJECT, read
 
 
 @pytest.mark.parametrize("by_override", [False, True])

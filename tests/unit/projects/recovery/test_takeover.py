@@ -23,6 +23,7 @@ from edgek.projects.recovery import takeover
 from edgek.status.behaviours.registry import settled, summary
 from edgek.status.explain.failovers import of_claim
 from edgek.status.reports import failover_reports as reports
+from tests.support.replicated_claims import copied, current, replica, replica_yaml, running
 from tests.support.storagekit import (
     claim,
     claim_yaml,
@@ -32,13 +33,6 @@ from tests.support.storagekit import (
     three_nodes,
     volume,
     workload_yaml,
-)
-from tests.unit.controllers.storage.test_replicas import (
-    copied,
-    current,
-    replica,
-    replica_yaml,
-    running,
 )
 
 FIXTURE = Path(__file__).parents[4] / "fixtures/failover/member-annotations.json"

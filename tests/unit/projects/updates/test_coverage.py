@@ -13,12 +13,12 @@ from edgek.projects.updates.attempts import contents, coverage
 from edgek.status.explain import next_point
 from edgek.storage.operations.point_size import Candidate, choices
 from edgek.storage.worker.folders import sub_folders
+from tests.support.compose import Applied, granted
 from tests.support.rollbackkit import rollback_policy
 from tests.support.storagekit import claim_yaml
-from tests.unit.projects.compose.test_folders import Applied, granted
-from tests.unit.projects.updates.test_partial_points import answers
+from tests.support.verdicts import running, verdict
+from tests.unit.projects.updates.versions import answers
 from tests.unit.status.behaviours.delivered.cases_protection import app, schedule
-from tests.unit.status.behaviours.test_protection import running, verdict
 
 POSTGRES = {"image": "postgres:17", "volumes": ["./tables:/var/lib/postgresql/data"]}
 

@@ -6,11 +6,9 @@ from attrs import evolve
 from edgek.api.apps import ReplicaSet
 from edgek.api.codec import unstructure
 from edgek.api.kinds.persistentvolume import PersistentVolume
-from edgek.api.revisions import RESTORE_DATA, RESTORE_IMAGES
-from edgek.api.stored.group_record import UNDO
+from edgek.api.revisions import RESTORE_IMAGES
 from edgek.api.stored.update_record import update_of
 from edgek.cluster.cache import update_marks
-from edgek.cluster.store.api import Replace
 from edgek.controllers.access.authorizer import Rights
 from edgek.controllers.access.principal import Principal
 from edgek.controllers.admission import chain
@@ -19,7 +17,7 @@ from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.errors import Forbidden
 from tests.support.groupkit import Project, database, group_policy, member
 from tests.support.rollbackkit import PROBATION_S
-from tests.unit.projects.updates.test_groups import OLD, on_probation, take, taken, web
+from tests.unit.projects.updates.grouped import OLD, on_probation, take, taken, undo, web
 
 pytestmark = pytest.mark.slow
 
@@ -30,15 +28,6 @@ def passed(*more):
     bench.work(3600)
     assert bench.state().phase == "Passed"
     return bench
-
-
-def undo(bench, name="web", *, rights=None, change=lambda new: new):
-    old = bench.deployment(name)
-    new = change(with_annotations(old, {RESTORE_DATA: str(update_of(old).number)}))
-    request = Request(unstructure(new), unstructure(old), bench.snapshot, rights=rights)
-    bench.commit(Replace(old.key, chain.run(request, [chain.undo_with_data]).doc, base=request.old))
-    bench.work()
-    return bench.deployment(name).metadata.annotations[UNDO].partition(" ")[2]
 
 
 @pytest.mark.parametrize("name", ["web", "db", "tools"])

@@ -12,46 +12,21 @@ from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.pod_state import COMPLETED
 from edgek.api.meta import Condition
 from edgek.api.policies import WorkloadPolicy
-from edgek.api.stored import digests
 from edgek.api.stored.update_record import PREFIX, RETRY, merged, update_of
-from edgek.controllers.runtime.writes import edit, put_status
+from edgek.controllers.runtime.writes import put_status
 from edgek.controllers.storage.move_checks import why_immovable
 from edgek.projects.updates.triggers import start_update
-from tests.support.controllerkit import NODE
 from tests.support.groupkit import Project, database, group_policy, member
 from tests.support.rollbackkit import DEADLINE_S, PROBATION_S
+from tests.unit.projects.updates.grouped import OLD, on_probation, take, taken, web
 
 pytestmark = pytest.mark.slow
-
-OLD = {"web:1", "db:1"}
-
-
-def web(number, **more):
-    return member("web", number, **{"needs": "db=healthy", **more})
-
-
-def on_probation(*more, **how):
-    bench = Project(*database(), web(1, **how))
-    bench.apply(web(2, **how), *more)
-    bench.work()
-    assert bench.state().phase == "Probation"
-    return bench
 
 
 def fail(bench, name="web"):
     bench.advance(10)
     bench.crash(name)
     bench.work()
-
-
-def take(bench, name, digit):
-    old = bench.deployment(name)
-    bench.commit(*edit(old, digests.taken(old, {f"{name}:1": "sha256:" + digit * 64}, NODE)))
-    bench.work()
-
-
-def taken(bench, name):
-    return bench.pod_of(name).metadata.annotations.get(digests.STAMP, " ")[-1]
 
 
 def test_the_members_stop_for_one_snapshot_and_pass_together():

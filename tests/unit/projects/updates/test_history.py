@@ -3,119 +3,38 @@
 import json
 from base64 import b64decode
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
-import yaml
 
-from edgek.api.apps import Deployment
 from edgek.api.codec import unstructure
 from edgek.api.core import Secret
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.meta import ObjectKey
-from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.api.stored import digests
 from edgek.api.stored.project_record import ADOPTION
 from edgek.api.stored.restarts import CONFIG_HASH
-from edgek.api.stored.update_record import RETRY, RETRY_UNDONE, ROLLED_BACK, update_of
+from edgek.api.stored.update_record import update_of
 from edgek.cluster.store.api import Apply, Create
 from edgek.controllers.runtime.writes import edit
 from edgek.projects.updates import history
 from edgek.projects.updates.leaders import group_pods
 from edgek.projects.updates.records import saved_config, versions
-from edgek.projects.updates.triggers import on_apply, pins
+from edgek.projects.updates.triggers import on_apply
 from tests.support.controllerkit import NODE
-from tests.support.groupkit import Project, database, group_policy, member
+from tests.support.groupkit import database, group_policy
 from tests.support.storagekit import manifest
+from tests.unit.projects.updates.versions import (
+    CONFIG,
+    LABELS,
+    MOVED,
+    NEW,
+    OLD,
+    Site,
+    as_writes,
+    service,
+)
 
 pytestmark = pytest.mark.slow
-
-LABELS = {COMPOSE_PROJECT: "default"}
-CONFIG = SimpleNamespace(node_name=NODE, joined=False)
-OLD = {"web:1", "db:1"}
-NEW = {"web:2", "db:1"}
-MOVED = "sha256:" + "b" * 64
-
-
-def service(name, number=1, value="a", **how):
-    """Return a Secret and a Deployment, as a Compose file gives them."""
-    doc = yaml.safe_load(member(name, number, **how))
-    doc["metadata"] |= {"labels": LABELS, "namespace": "default"}
-    template = doc["spec"]["template"]
-    template["metadata"].setdefault("annotations", {})[CONFIG_HASH] = value
-    template["spec"]["containers"][0]["envFrom"] = [{"secretRef": {"name": name}}]
-    secret = manifest("Secret", name, meta={"labels": LABELS}, stringData={"a": value})
-    return f"{secret}\n---\n{yaml.safe_dump(doc)}"
-
-
-def as_writes(*texts):
-    docs = (doc for text in texts for doc in yaml.safe_load_all(text))
-    return [Apply(ObjectKey(d["kind"], "default", d["metadata"]["name"]), d) for d in docs]
-
-
-class Site(Project):
-    """A project that runs as a release left it, until `up` gives it a history."""
-
-    def __init__(self, *services, ruled=False):
-        self.started = []
-        policy = group_policy(ruled=ruled, images={"follow": "Pin"})
-        super().__init__(*(services or (service("db"), service("web"))), policy=policy)
-
-    def run_pod(self, pod, **how):
-        """Start the pod, and record its digest as its node would."""
-        super().run_pod(pod, **how)
-        image = pod.spec.containers[0].image
-        self.started.append(image)
-        digest = "sha256:" + image.encode().hex()
-        old = self.deployment(pod.metadata.labels["app"])
-        new = pins.with_pod_digests(
-            old, pod, {image: (f"id-{image}", [digest])}, self.snapshot, NODE, "amd64"
-        )
-        self.commit(*edit(old, new))
-
-    def up(self, *texts):
-        self.started.clear()
-        writes = as_writes(*texts)
-        self.warnings = "\n".join(on_apply.warnings(writes, self.snapshot, self.now))
-        self.commit(*on_apply.writes(writes, self.snapshot, CONFIG, by_hand=True))
-        self.apply(*texts)
-        self.work()
-        self.work()
-
-    def down(self):
-        for name in ("web", "db"):
-            self.delete(Deployment, name)
-            self.settle()
-        self.work()
-        assert not self.running()
-
-    def fail(self):
-        self.advance(10)
-        self.crash("web")
-        self.work()
-
-    def restart(self):
-        def stamp(doc):
-            doc["spec"]["template"]["metadata"]["annotations"][digests.RESTARTED] = str(self.now)
-
-        self.edit(Deployment, "web", stamp)
-        self.work()
-
-    def retry(self):
-        update = update_of(self.deployment("web"))
-        asked = {RETRY: str(update.number) if update.state == ROLLED_BACK else RETRY_UNDONE}
-        self.edit(Deployment, "web", lambda doc: doc["metadata"]["annotations"].update(asked))
-        self.work()
-
-    def value(self, name="web"):
-        """Return the value of the variable that the service's pod has."""
-        saved = saved_config.for_pod(self.pod_of(name), self.deployment(name), self.snapshot)
-        stored = self.snapshot.get(Secret, "default", name)
-        return b64decode(saved.get(stored.key, stored).data["a"]).decode()
-
-    def digest(self):
-        record = digests.record_of(self.deployment("web"))
-        return digests.run_by(self.pod_of("web"), record)["web:1"][0]
 
 
 def undone(**how):

@@ -16,7 +16,7 @@ from edgek.status.reports import newer_images
 from tests.support.controllerkit import NODE
 from tests.support.groupkit import Project, database, member
 from tests.support.rollbackkit import PROBATION_S
-from tests.unit.projects.updates.test_group_undo import undo
+from tests.unit.projects.updates.grouped import undo
 
 pytestmark = pytest.mark.slow
 

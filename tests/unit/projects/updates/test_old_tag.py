@@ -19,9 +19,8 @@ from edgek.status.reports import project_reports, starts
 from edgek.util.classes import evolve
 from tests.support.controllerkit import NODE
 from tests.support.historykit import HistoryBench
-from tests.unit.projects.updates.test_history import MOVED, NEW, OLD, service
-from tests.unit.projects.updates.test_partial_points import Host, db
-from tests.unit.projects.updates.test_project_leader import WithPoints
+from tests.unit.projects.updates.grouped import WithPoints
+from tests.unit.projects.updates.versions import MOVED, NEW, OLD, Host, db, service
 
 pytestmark = pytest.mark.slow
 

@@ -10,7 +10,7 @@ from edgek.projects.updates import history
 from edgek.projects.updates.records import pulled
 from edgek.projects.updates.triggers import on_up
 from tests.support.controllerkit import NODE
-from tests.unit.projects.updates.test_history import MOVED, Site, service
+from tests.unit.projects.updates.versions import MOVED, Site, service
 
 pytestmark = pytest.mark.slow
 LATER = "sha256:" + "c" * 64

@@ -14,8 +14,8 @@ from edgek.status.behaviours.registry import settled
 from tests.support.controllerkit import Bench
 from tests.support.groupkit import database
 from tests.support.storagekit import claim_yaml
-from tests.unit.projects.updates.test_history import CONFIG, LABELS, OLD, Site, as_writes, service
-from tests.unit.projects.updates.test_project_leader import WithPoints
+from tests.unit.projects.updates.grouped import WithPoints
+from tests.unit.projects.updates.versions import CONFIG, LABELS, OLD, Site, as_writes, service
 
 pytestmark = pytest.mark.slow
 

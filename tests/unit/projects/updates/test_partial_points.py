@@ -1,70 +1,27 @@
 """Updates for which no whole restore point can be taken, with the real controllers."""
 
 import pytest
-from attrs import evolve
 
 from edgek.api.apps import Deployment
-from edgek.api.kinds.restorepoint import RestorePoint
 from edgek.api.stored import digests
 from edgek.api.stored.restarts import CONFIG_HASH
 from edgek.controllers.runtime.writes import edit
-from edgek.projects.updates.attempts import coverage, groups, partial_points
+from edgek.projects.updates.attempts import coverage
 from edgek.projects.updates.points import retention
-from edgek.storage.attempts import group_work as storage
 from tests.support.controllerkit import NODE
-from tests.support.groupkit import database
-from tests.support.storagekit import manifest
-from tests.unit.projects.updates.test_history import MOVED, NEW, OLD, Site, service
+from tests.unit.projects.updates.versions import (
+    DOCUMENTS,
+    MOVED,
+    NEW,
+    OLD,
+    Host,
+    Site,
+    answers,
+    db,
+    service,
+)
 
 pytestmark = pytest.mark.slow
-
-DOCUMENTS = {"hostPath": {"path": "/home/pi/Documents"}}
-
-
-def db(number=1, value="a"):
-    return service("db", number, value, volume={"persistentVolumeClaim": {"claimName": "tables"}})
-
-
-def answers(**points):
-    spec = {"targets": {"selector": {}}, "restorePoints": points}
-    return manifest("WorkloadPolicy", "restore-points", "edgek.dev/v1", spec=spec)
-
-
-class Host(Site):
-    """A project with a history. Its node's snapshots fail with the marks in `failure`."""
-
-    failure = None
-
-    def __init__(self, *, ruled=False, **web):
-        self.web = web
-        super().__init__(database()[0], db(), service("web", **web), ruled=ruled)
-        self.up(db())
-
-    def edit_tag(self):
-        self.up(service("web", 2, **self.web))
-
-    def lacked(self):
-        return [point.spec.lacks for point in self.snapshot.list(RestorePoint)]
-
-    def cautions(self):
-        verdicts = (self.verdict(self.deployment(name)) for name in ("db", "web"))
-        return [str(it) for verdict in verdicts for it in verdict.warnings if "no copy" in str(it)]
-
-    def _turn(self):
-        step = storage.step_of("default", "project", NODE, self.snapshot)
-        if not (step and self.failure) or partial_points.left_out(step.attempt, self.snapshot):
-            return super()._turn()
-        if step.group.phase == "Fetching":
-            return False
-        for old in step.volumes.values():
-            marks = evolve(
-                groups.marks_of(old, step.group),
-                problem=f"{step.group.snapshot} Stopping: the disk is full",
-                scope=partial_points.coverage_id("default", self.snapshot),
-                **self.failure,
-            )
-            self.commit(*edit(old, groups.with_marks(old, step.group, marks)))
-        return True
 
 
 def test_an_edit_goes_ahead_with_a_warning_and_is_not_rewound():

@@ -23,7 +23,7 @@ from tests.support.controllerkit import NODE
 from tests.support.groupkit import member
 from tests.support.rollbackkit import PROBATION_S
 from tests.support.storagekit import manifest
-from tests.unit.projects.updates.test_project_leader import WithHistory
+from tests.unit.projects.updates.grouped import WithHistory
 
 pytestmark = pytest.mark.slow
 

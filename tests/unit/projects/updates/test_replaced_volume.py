@@ -6,8 +6,7 @@ from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.controllers.settled import UNSETTLED
 from tests.support.groupkit import database
 from tests.support.rollbackkit import PROBATION_S
-from tests.unit.projects.updates.test_history import NEW, Site, service
-from tests.unit.projects.updates.test_partial_points import db
+from tests.unit.projects.updates.versions import NEW, Site, db, service
 
 pytestmark = pytest.mark.slow
 

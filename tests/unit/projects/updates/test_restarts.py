@@ -1,7 +1,6 @@
 """Workloads restart once for a changed ConfigMap or Secret, and only if that is asked for."""
 
 import pytest
-import yaml
 
 from edgek.api import levels, revisions
 from edgek.api.apps import Deployment, ReplicaSet
@@ -16,42 +15,14 @@ from edgek.cluster.store.api import PutStatus
 from edgek.projects.updates.restarts import QUIET_S, WAIT_MAX_S
 from edgek.status.behaviours.registry import explain, settled
 from edgek.status.explain.loops import of_workload
-from tests.support.controllerkit import Bench, deployment_yaml
+from tests.support.controllerkit import Bench
 from tests.support.memberkit import member
+from tests.support.restarts import policy, rest, secret, settings, web
 from tests.support.rollbackkit import Rollouts
-from tests.support.storagekit import manifest
 
 pytestmark = pytest.mark.slow
 
 R = "reloader.stakater.com/"
-
-
-def settings(value="1", name="settings", **annotations):
-    return manifest("ConfigMap", name, meta={"annotations": annotations}, data={"a": value})
-
-
-def secret(value="1", **annotations):
-    return manifest("Secret", "tls", meta={"annotations": annotations}, stringData={"a": value})
-
-
-def policy(**spec):
-    spec = {"targets": {"selector": {}}, "restartOnChange": True, **spec}
-    return manifest("WorkloadPolicy", "all", "edgek.dev/v1", spec=spec)
-
-
-def web(kind="Deployment", image="img:1", optional=False, **annotations):
-    doc = yaml.safe_load(deployment_yaml(replicas=None if kind == "DaemonSet" else 2, image=image))
-    doc["kind"], doc["metadata"]["annotations"] = kind, annotations
-    pod = doc["spec"]["template"]["spec"]
-    pod["containers"][0]["envFrom"] = [{"configMapRef": {"name": "settings", "optional": optional}}]
-    pod["volumes"] = [{"name": "tls", "secret": {"secretName": "tls"}}]
-    return yaml.safe_dump(doc)
-
-
-def rest(bench):
-    bench.run_all()
-    bench.advance(QUIET_S + 1)
-    bench.run_all()
 
 
 def started(*manifests):

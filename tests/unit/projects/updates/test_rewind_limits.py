@@ -1,15 +1,11 @@
 """What rewinds a Compose project by itself, and what a person decides."""
 
 import pytest
-import yaml
 from attrs import evolve
 
 from edgek.api import levels
 from edgek.api.codec import unstructure
 from edgek.api.kinds.restorepoint import RestorePoint
-from edgek.api.machinery import times
-from edgek.api.meta import set_condition
-from edgek.api.podspec.options import COMPOSE_SERVICE
 from edgek.api.stored import digests
 from edgek.api.stored.decisions import ACCEPT, ACCEPTED, EXTEND
 from edgek.api.stored.update_record import update_of
@@ -19,67 +15,27 @@ from edgek.controllers.access.authorizer import Rights
 from edgek.controllers.access.principal import Principal
 from edgek.controllers.admission import chain
 from edgek.controllers.admission.request import Request
-from edgek.controllers.runtime.writes import delete, edit, put_status, with_annotations
+from edgek.controllers.runtime.writes import delete, edit, with_annotations
 from edgek.errors import Forbidden
-from edgek.projects.updates import port_check
 from edgek.projects.updates.attempts import project_attempts
 from tests.support.controllerkit import NODE, controllers, facts
 from tests.support.groupkit import database
 from tests.support.rollbackkit import DEADLINE_S, PROBATION_S, Rollouts
 from tests.support.storagekit import manifest
-from tests.unit.projects.updates.test_history import MOVED, Site, service
-from tests.unit.projects.updates.test_partial_points import DOCUMENTS, db
+from tests.unit.projects.updates.versions import (
+    CLOSED,
+    DOCUMENTS,
+    MOVED,
+    Site,
+    Updated,
+    db,
+    service,
+    web,
+)
 
 pytestmark = pytest.mark.slow
 
 RESTORE = "edgek project restore default --before-update"
-CLOSED = "nothing listens on port 80"
-
-
-def web(number, value="a"):
-    secret, doc = yaml.safe_load_all(service("web", number, value))
-    doc["spec"]["template"]["metadata"]["labels"][COMPOSE_SERVICE] = "web"
-    return yaml.safe_dump_all([secret, doc])
-
-
-class Updated(Site):
-    """A project in which web:2 is on probation, and does not listen where web:1 did."""
-
-    def __init__(self, *, ruled=False, before=lambda site: None):
-        super().__init__(database()[0], db(), web(1), ruled=ruled)
-        self.up(db())
-        self.commit(*port_check.record(self.deployment("web"), {80}, self.snapshot))
-        before(self)
-        self.up(web(2))
-        self.report(CLOSED)
-        assert self.is_open()
-
-    def report(self, fault):
-        pod = self.pod_of("web")
-        at = times.from_epoch(self.now)
-        conditions = set_condition(pod.status.conditions, port_check.condition(fault), at)
-        self.commit(*put_status(pod, evolve(pod.status, conditions=conditions)))
-        self.settle()
-
-    def end_run(self, name, **how):
-        """The member's container ends once in this way, and runs again."""
-        self.start_again(self.pod_of(name), 1)
-        pod = self.pod_of(name)
-        (status,) = pod.status.container_statuses
-        last = evolve(status.last_state, terminated=evolve(status.last_state.terminated, **how))
-        statuses = (evolve(status, last_state=last),)
-        self.commit(*put_status(pod, evolve(pod.status, container_statuses=statuses)))
-
-    def is_rewinding(self):
-        return bool(project_attempts.under_way("default", self.snapshot))
-
-    def is_open(self):
-        return self.state().phase == "Probation" and not self.is_rewinding()
-
-    def keep_crashing(self):
-        self.advance(10)
-        self.start_again(self.pod_of("web"), 5, waiting="CrashLoopBackOff")
-        self.advance(2)
 
 
 def decide(bench, name, annotation, value="{}", rights=None):

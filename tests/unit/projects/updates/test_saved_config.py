@@ -26,8 +26,8 @@ from edgek.projects.updates.records.saved_config import PREFIX, for_pod
 from edgek.status.behaviours.registry import explain
 from edgek.storage.backup import admit, plan
 from tests.support.controllerkit import Bench
+from tests.support.restarts import policy, rest, secret, settings, web
 from tests.support.storagekit import manifest
-from tests.unit.projects.updates.test_restarts import policy, rest, secret, settings, web
 
 pytestmark = pytest.mark.slow
 

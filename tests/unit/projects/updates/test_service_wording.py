@@ -9,8 +9,7 @@ from edgek.projects import wording
 from edgek.projects.compose.host import SOURCE
 from tests.support.groupkit import database
 from tests.support.storagekit import manifest
-from tests.unit.projects.updates.test_history import LABELS, Site, service
-from tests.unit.projects.updates.test_rewind_limits import Updated
+from tests.unit.projects.updates.versions import LABELS, Site, Updated, service
 
 pytestmark = pytest.mark.slow
 

@@ -2,17 +2,14 @@
 
 from __future__ import annotations
 
-import re
-
 from attrs import evolve
 
 from edgek.api.pod import ContainerStatus
 from edgek.host.facts.usage import Sample
 from edgek.server.native.prometheus import Family, agent, containers, process, render
 from tests.support.podman_rig import make_pod
+from tests.support.prometheus import check
 
-LABEL = r'[a-z_]+="(?:[^"\\\n]|\\["\\n])*"'
-SAMPLE = re.compile(rf"([a-z_]+)(?:\{{{LABEL}(?:,{LABEL})*\}})? -?[0-9.e+-]+")
 STATUS = {
     "version": "1",
     "health": {"store": {"ok": True}, "runtime": {"ok": False}},
@@ -21,23 +18,6 @@ STATUS = {
     "dns": {"queries": 9, "dropped": 0},
     "controllers": {"gc": {"reconciles": 2, "writes": 1, "errors": 0}},
 }
-
-
-def check(text: str) -> None:
-    """Each family once, announced before its samples, counters and only they ending in _total."""
-    announced: list[str] = []
-    for line in text.splitlines():
-        if line.startswith("# HELP "):
-            announced.append(line.split()[2])
-        elif line.startswith("# TYPE "):
-            _, _, name, kind = line.split()
-            assert name == announced[-1]
-            assert (kind == "counter") == name.endswith("_total")
-        else:
-            found = SAMPLE.fullmatch(line)
-            assert found is not None, line
-            assert found[1] == announced[-1]
-    assert len(announced) == len(set(announced))
 
 
 def test_the_agents_figures():

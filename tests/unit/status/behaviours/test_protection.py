@@ -22,23 +22,13 @@ from edgek.status.behaviours import registry
 from edgek.status.settledness.reads import Reads
 from tests.support import storagekit as kit
 from tests.support.offsitekit import writer
+from tests.support.verdicts import running, verdict
 from tests.unit.status.behaviours.delivered.case import applied
 from tests.unit.status.behaviours.delivered.cases_protection import app, replica, schedule, waiver
 
 pytestmark = pytest.mark.slow
 SAVED = {"labels": {"save": "yes"}}
 SELECTOR = {"matchLabels": SAVED["labels"]}
-
-
-def running(*manifests):
-    cluster = kit.three_nodes()
-    applied(*manifests)(cluster)
-    return cluster
-
-
-def verdict(cluster, name="web"):
-    found = cluster.snapshot.get(Deployment, "default", name)
-    return registry.settled(found, cluster.snapshot, cluster.now)
 
 
 def causes(cluster, kind):

@@ -20,12 +20,11 @@ from edgek.controllers.settled import (
 )
 from edgek.status.behaviours import registry
 from edgek.status.explain.causes import summary_of
-from tests.shell.server.test_roles import doc
 from tests.support.controllerkit import deployment_yaml, service_yaml
 from tests.support.historykit import HistoryBench
-from tests.unit.status.explain.test_settled import INGRESS, container
-from tests.unit.status.settledness.test_autoscalers import AUTOSCALER
-from tests.unit.status.settledness.test_oscillations import ALICE, scale
+from tests.support.rolekit import doc
+from tests.support.verdicts import INGRESS, container
+from tests.unit.status.settledness.loops import ALICE, AUTOSCALER, scale
 
 NODE = ObjectKey("Node", "", "n1")
 WEB, SERVICE, ROUTE, CLAIM = (

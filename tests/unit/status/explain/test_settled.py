@@ -4,18 +4,9 @@ import attrs
 import pytest
 
 from edgek.api.apps import Deployment, ReplicaSet
-from edgek.api.codec import unstructure_part
 from edgek.api.core import ConfigMap, Namespace, Node, Service
-from edgek.api.machinery import times
 from edgek.api.meta import Condition
-from edgek.api.pod import (
-    ContainerState,
-    ContainerStateRunning,
-    ContainerStateTerminated,
-    ContainerStateWaiting,
-    ContainerStatus,
-    Pod,
-)
+from edgek.api.pod import ContainerState, ContainerStateRunning
 from edgek.cluster.store.api import PutStatus
 from edgek.controllers.settled import PATIENCE_S, SETTLED, SETTLING, UNSETTLED, named
 from edgek.controllers.workloads.replicaset import slot_of
@@ -25,13 +16,7 @@ from edgek.status.behaviours.registry import explain, settled, summary
 from edgek.status.explain import remedies
 from edgek.status.explain.why import PODS_SHOWN_MAX
 from tests.support.controllerkit import Bench, config, deployment_yaml, service_yaml
-
-INGRESS = """
-apiVersion: networking.k8s.io/v1
-kind: Ingress
-metadata: {name: web}
-spec: {defaultBackend: {service: {name: web, port: {number: 80}}}}
-"""
+from tests.support.verdicts import container
 
 
 @pytest.fixture
@@ -48,38 +33,6 @@ def state(bench, obj):
 
 def why(bench, obj):
     return "\n".join(explain(obj, bench.snapshot, bench.now))
-
-
-def container(
-    bench, pod, *, waiting=None, message=None, restarts=0, code=None, ready=False, up_s=None,
-    said=None, ran=True, reason="Error",
-):  # fmt: skip
-    """Put the pod's container into a state."""
-    at = times.from_epoch(bench.now)
-    ended = None
-    if code is not None:
-        ended = ContainerStateTerminated(
-            exit_code=code, reason=reason, finished_at=at, message=said,
-            started_at=at if ran else None,
-        )  # fmt: skip
-    running = None
-    if up_s is not None:
-        running = ContainerStateRunning(started_at=times.from_epoch(bench.now - up_s))
-    status = ContainerStatus(
-        name="c",
-        ready=ready,
-        restart_count=restarts,
-        state=ContainerState(
-            waiting=ContainerStateWaiting(reason=waiting, message=message) if waiting else None,
-            running=running,
-        ),
-        last_state=ContainerState(terminated=ended),
-    )
-    pod = bench.snapshot.get(Pod, "default", pod.metadata.name)
-    changed = attrs.evolve(pod.status, container_statuses=(status,), phase="Running")
-    bench.commit(PutStatus(pod.key, unstructure_part(changed)))
-    bench.settle()
-    return bench.snapshot.get(Pod, "default", pod.metadata.name)
 
 
 def test_everything_settled_is_said_in_one_line(bench):

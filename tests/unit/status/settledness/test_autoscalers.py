@@ -11,17 +11,7 @@ from edgek.agent.autoscaling.policy import policy_of
 from edgek.api.kinds.autoscaler import Autoscaler
 from tests.support.controllerkit import deployment_yaml
 from tests.support.historykit import HistoryBench
-from tests.unit.status.settledness.test_oscillations import ALICE, scale, types
-
-AUTOSCALER = """
-apiVersion: edgek.dev/v1
-kind: Autoscaler
-metadata: {name: web}
-spec:
-  target: {kind: Deployment, name: web}
-  maxReplicas: 20
-  sensors: [{openConnections: {service: web, perReplica: 10}}]
-"""
+from tests.unit.status.settledness.loops import ALICE, AUTOSCALER, scale, types
 
 
 @pytest.fixture

@@ -18,10 +18,9 @@ from edgek.status.settledness.nodes import JOIN_S
 from tests.support.controllerkit import deployment_yaml, service_yaml
 from tests.support.historykit import HistoryBench, written_by
 from tests.support.memberkit import member
+from tests.unit.status.settledness.loops import ALICE, BOB, scale, types
 
 pytestmark = pytest.mark.slow
-
-ALICE, BOB = "client/alice with edgek scale", "client/bob with kubectl apply"
 
 
 @pytest.fixture
@@ -40,14 +39,6 @@ def flap(bench, cycles, half_s=4):
     bench.settle()
 
 
-def scale(bench, steps, pause_s=3):
-    for writer, replicas in steps:
-        bench.advance(pause_s)
-        with written_by(writer):
-            bench.scale("web", replicas)
-        bench.run_all()
-
-
 def annotate(bench, cls, name, annotations, namespace="default"):
     bench.edit(
         cls,
@@ -56,10 +47,6 @@ def annotate(bench, cls, name, annotations, namespace="default"):
         namespace,
     )
     bench.settle()
-
-
-def types(bench):
-    return [(key.kind, finding.type) for key, finding in bench.findings()]
 
 
 def test_flapping_readiness_is_unsettled_in_its_good_moments_until_it_is_quiet(bench):

@@ -5,16 +5,9 @@ import ctypes
 import json
 
 import pytest
-from click.testing import CliRunner
 
-from edgek.cli.objects.create import create
 from edgek.network.routes.logins import password_file
-from tests.unit.network.routes.test_logins import APR1, FILE, USERS
-
-
-def run(*argv, stdin=""):
-    words = ["secret", "login", "family", "--dry-run", "-o", "json", *argv]
-    return CliRunner().invoke(create, words, input=stdin)
+from tests.support.logins import APR1, FILE, USERS, run
 
 
 def users(*argv, stdin=""):

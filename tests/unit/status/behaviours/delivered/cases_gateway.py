@@ -14,7 +14,7 @@ from tests.support.gatewaykit import (
     route,
     tls_policy,
 )
-from tests.unit.controllers.networking.test_ingress import ingress_yaml
+from tests.support.ingresses import ingress_yaml
 from tests.unit.status.behaviours.delivered.case import WARNING, Case, applied
 from tests.unit.status.behaviours.delivered.cases_routes import (
     DAY,

@@ -11,6 +11,7 @@ from edgek.api.meta import Condition
 from edgek.api.pod import LIMITS_ENFORCED
 from edgek.host.facts import disk
 from edgek.host.facts.health import HIDES_LAN, MEMORY, NETWORK, RUNTIME
+from tests.support.replicated_claims import copied, replica_yaml
 from tests.support.storagekit import (
     GI,
     claim,
@@ -23,7 +24,6 @@ from tests.support.storagekit import (
     volume_yaml,
     workload_yaml,
 )
-from tests.unit.controllers.storage.test_replicas import copied, replica_yaml
 from tests.unit.status.behaviours.delivered.case import WARNING, Case, applied, later, steps
 from tests.unit.status.behaviours.delivered.cases_workloads import (
     SERIAL,

@@ -1,7 +1,6 @@
 """A policy's `rebalance`."""
 
-from tests.unit.controllers.workloads.test_rebalancing import finish, policy, prefers, set_level
-from tests.unit.controllers.workloads.test_spread import SCRATCH, label, web
+from tests.support.spreading import SCRATCH, finish, label, policy, prefers, set_level, web
 from tests.unit.status.behaviours.delivered.case import Case, applied, steps
 
 

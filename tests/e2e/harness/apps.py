@@ -1,0 +1,36 @@
+"""Finds the sample applications, and asks them on a real host."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+
+from tests.e2e.conftest import ROOT, Node
+from tests.support.polling import pause
+
+APPS = ROOT / "fixtures" / "apps"
+
+
+@contextmanager
+def running(node: Node, name: str) -> Iterator[None]:
+    file = str(APPS / f"{name}.yaml")
+    node.edgek("apply", "-f", file)
+    try:
+        node.settled()
+        yield
+    finally:
+        node.edgek("delete", "-f", file, "--timeout=60s")
+
+
+def fetch(node: Node, service: str, path: str = "/", *more: str) -> str:
+    name, _, namespace = service.partition(".")
+    url = f"http://{name}.{namespace or 'default'}.svc.cluster.local{path}"
+    return node.run("curl", "-sSf", "-m5", url, *more).stdout
+
+
+def until(told: Callable[[], object], wanted: object, timeout_s: float = 60) -> None:
+    deadline = time.monotonic() + timeout_s
+    while (found := told()) != wanted:
+        assert time.monotonic() < deadline, f"{found!r}, not {wanted!r}"
+        pause(deadline - timeout_s)

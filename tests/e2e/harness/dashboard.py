@@ -1,0 +1,51 @@
+"""Visits the dashboard of a real host in Chromium, and notes the page's errors."""
+
+from __future__ import annotations
+
+import re
+from urllib.parse import urlsplit
+
+from playwright.sync_api import Browser, BrowserContext, Locator, Page, expect
+
+PATIENCE_MS = 60_000
+MARKUP = "<img src=x onerror=alert(1)><b>bold"
+expect.set_options(timeout=PATIENCE_MS)
+
+
+class Observer:
+    """Opens browser profiles, and records their requests and what must never happen in them."""
+
+    def __init__(self, browser: Browser) -> None:
+        self.browser = browser
+        self.requests: list[str] = []
+        self.problems: list[str] = []
+
+    def profile(self, link: str, **options) -> BrowserContext:
+        def on_request(url: str) -> None:
+            self.requests.append(url)
+            if urlsplit(url).netloc != urlsplit(link).netloc:
+                self.problems.append(f"request to another origin: {url}")
+
+        def on_console(message) -> None:
+            # Chromium also logs the API's refusals, and failed connections to a node that is away.
+            # Violations of the content security policy have other texts.
+            refusal = re.match("Failed to load resource|WebSocket connection to", message.text)
+            is_file = "/ui/" in message.location["url"] and "status of 404" in message.text
+            if message.type == "error" and (is_file or not refusal):
+                self.problems.append(f"console: {message.text} {message.location['url']}")
+
+        context = self.browser.new_context(**options)
+        context.set_default_timeout(PATIENCE_MS)
+        context.on("request", lambda request: on_request(request.url))
+        context.on("page", lambda page: page.on("websocket", lambda ws: on_request(ws.url)))
+        context.on("console", on_console)
+        context.on("weberror", lambda error: self.problems.append(f"exception: {error.error}"))
+        return context
+
+
+def visit(page: Page, route: str) -> None:
+    page.goto(f"{page.url.partition('#')[0]}#/{route}")
+
+
+def region(page: Page, name: str) -> Locator:
+    return page.get_by_role("region", name=name)

@@ -1,0 +1,63 @@
+"""A fenced pod on real hosts, and the check that it never runs twice."""
+
+from __future__ import annotations
+
+import subprocess
+import time
+from collections.abc import Callable
+
+from tests.e2e.conftest import Node
+
+TOKEN = "/run/edgek/fencing-token"
+POLICY = """
+apiVersion: edgek.dev/v1
+kind: WorkloadPolicy
+metadata: {name: once}
+spec:
+  targets: {kind: Pod, selector: {matchLabels: {app: once}}}
+  onPartition: witness
+  lostAfter: 10m
+"""  # nobody but a person moves it here; test_witness.py has how it moves by itself
+POD = """
+apiVersion: v1
+kind: Pod
+metadata: {name: once, labels: {app: once}}
+spec:
+  terminationGracePeriodSeconds: 1
+  containers:
+  - name: main
+    image: localhost/edgek-hello:1
+    imagePullPolicy: Never
+    command: [sleep, "86399"]
+"""
+PROCESS = "sleep 86399"  # nothing else on this machine is called so
+
+
+def until(condition: Callable[[], object], what: str, timeout_s: float = 60) -> None:
+    deadline = time.monotonic() + timeout_s
+    while not condition():
+        assert time.monotonic() < deadline, f"not in {timeout_s} s: {what}"
+        time.sleep(0.1)
+
+
+def once(node: Node) -> dict:
+    items = node.json("get", "pods", "-l", "app=once")["items"]
+    return items[0] if items else {}
+
+
+def running(node: Node) -> bool:
+    return any("running" in c["state"] for c in _containers(node))
+
+
+def _containers(node: Node) -> list[dict]:
+    return once(node).get("status", {}).get("containerStatuses", [])
+
+
+def token(node: Node) -> int:
+    return int(node.edgek("exec", "once", "--", "cat", TOKEN))
+
+
+def alive() -> int:
+    """How many of it run on all hosts together, as the kernel says."""
+    told = subprocess.run(["pgrep", "-x", "-f", PROCESS], capture_output=True, text=True)
+    return len(told.stdout.split())
