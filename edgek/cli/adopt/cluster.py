@@ -11,7 +11,6 @@ from edgek.api.stored import project_record
 from edgek.api.stored.project_record import ProjectRecord
 from edgek.cli.adopt import messages
 from edgek.cli.host.image import PATH as IMAGES
-from edgek.cli.objects.apply_request import PATH as APPLY
 from edgek.client import kinds
 from edgek.client.console import Console
 from edgek.client.failure import Failure
@@ -20,6 +19,7 @@ from edgek.client.http import Client
 from edgek.client.watching import Deadline
 from edgek.procedures.docker.record import ADOPTING, TOKEN, Record
 from edgek.procedures.manifests import survey
+from edgek.procedures.manifests.apply_request import PATH as APPLY
 from edgek.procedures.manifests.compose import local_node
 from edgek.projects.compose.host import Host
 from edgek.projects.membership import compose_project

@@ -46,8 +46,8 @@ def apply(
     All files are checked first. If there are errors, each is shown with its file and line, and
     nothing is applied. Otherwise all objects are stored in one step.
     """
-    from edgek.cli.objects import apply_request
     from edgek.client.http import Client
+    from edgek.procedures.manifests import apply_request
     from edgek.procedures.manifests.prerequisites import lack_lines
 
     client = Client()

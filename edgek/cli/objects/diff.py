@@ -39,8 +39,8 @@ def diff(reader: Reader, namespace: str) -> None:
 
     Exit code 0: nothing would change; 1: something would; 2: an error.
     """
-    from edgek.cli.objects import apply_request
     from edgek.client.http import Client
+    from edgek.procedures.manifests import apply_request
 
     with errors_apart():
         response = apply_request.ask(Client(), reader, namespace, dryRun=True)

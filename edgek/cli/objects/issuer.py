@@ -12,13 +12,13 @@ import click
 from edgek.api.document import Doc
 from edgek.api.kinds.issuer import CLUSTER_NAMESPACE, DEFAULT
 from edgek.cli import options
-from edgek.cli.objects.apply_request import PATH
 from edgek.cli.objects.create import new_object
 from edgek.cli.objects.data.key_values import content, gather
 from edgek.cli.output import formats as output
 from edgek.client import kinds, watching
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.procedures.manifests.apply_request import PATH
 
 SERVERS = {
     "letsencrypt": "https://acme-v02.api.letsencrypt.org/directory",

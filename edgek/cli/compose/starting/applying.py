@@ -16,13 +16,13 @@ from edgek.cli.compose.context import Context
 from edgek.cli.compose.images import build, pull
 from edgek.cli.compose.starting import grants, selection
 from edgek.cli.compose.starting.selection import containers_of, key_of
-from edgek.cli.objects import apply_request, renames
+from edgek.cli.objects import renames
 from edgek.cli.objects.rollout import RESTARTED
 from edgek.client import kinds
 from edgek.client.failure import Failure
 from edgek.client.http import warn
 from edgek.procedures import point_question
-from edgek.procedures.manifests import one_project, projects, pruning
+from edgek.procedures.manifests import apply_request, one_project, projects, pruning
 from edgek.procedures.manifests.loaded import Loaded
 from edgek.procedures.manifests.prerequisites import lack_lines
 from edgek.projects import stopping

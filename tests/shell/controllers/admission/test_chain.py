@@ -13,7 +13,6 @@ from edgek.api.codec import structure_lenient
 from edgek.api.decoding import decode
 from edgek.api.meta import ObjectKey
 from edgek.api.registry import KINDS
-from edgek.cli.objects import apply_request
 from edgek.client.http import Client
 from edgek.cluster.security import pending
 from edgek.cluster.store.api import Create, Delete
@@ -21,6 +20,7 @@ from edgek.controllers.admission import chain
 from edgek.controllers.admission.podsecurity import ENFORCE
 from edgek.controllers.workloads import replicaset
 from edgek.errors import Forbidden, Invalid
+from edgek.procedures.manifests import apply_request
 from edgek.sources.filedrop import core
 from edgek.sources.filedrop.commits import Committer
 from tests.support.readers import reader_of
