@@ -16,10 +16,13 @@ from edgek.client.failure import printable
 
 
 class Terminal:
-    """With `is_document`, standard output is left to a JSON or YAML document."""
+    """With `is_document`, standard output is left to a JSON or YAML document.
 
-    def __init__(self, *, is_document: bool = False) -> None:
+    Questions go to standard error, except in the few commands that pass `asks_on_stdout`."""
+
+    def __init__(self, *, is_document: bool = False, asks_on_stdout: bool = False) -> None:
         self._is_document = is_document
+        self._asks_on_stderr = not asks_on_stdout
         self._live = Live()
 
     @property
@@ -49,7 +52,17 @@ class Terminal:
 
     def confirm(self, question: str, *, default: bool = False) -> bool:
         self._live.clear()
-        return click.confirm(printable(question), default=default, err=True)
+        return click.confirm(printable(question), default=default, err=self._asks_on_stderr)
+
+    def confirm_or_abort(self, question: str) -> None:
+        """Ask a question, and end the command as Ctrl-C does unless the answer is yes."""
+        if not self.confirm(question):
+            raise click.Abort
+
+    def confirm_as_docker(self, question: str) -> bool:
+        """Ask once. The answer may be piped in, and none means no."""
+        click.echo(f"{question} [y/N] ", nl=False, err=True)
+        return bool(sys.stdin) and sys.stdin.readline().strip().lower() in ("y", "yes")
 
     def prompt(
         self,
@@ -58,6 +71,7 @@ class Terminal:
         default: str | None = None,
         choices: Sequence[str] = (),
         hidden: bool = False,
+        twice: bool = False,
     ) -> str:
         self._live.clear()
         answer = click.prompt(
@@ -66,6 +80,7 @@ class Terminal:
             type=click.Choice(choices, case_sensitive=False) if choices else None,
             hide_input=hidden,
             show_default=bool(default),
-            err=True,
+            confirmation_prompt=twice,
+            err=self._asks_on_stderr,
         )
         return str(answer)

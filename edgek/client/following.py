@@ -16,18 +16,22 @@ POLL_S = 0.3
 
 
 def poll(
-    read: Callable[[], T], deadline: Deadline | None = None, *, every_s: float = 0
+    read: Callable[[], T],
+    deadline: Deadline | None = None,
+    *,
+    every_s: float = 0,
+    first: T | None = None,
 ) -> Iterator[T]:
     """Yield what `read` returns: at once, then again and again, and last at the deadline.
 
-    `read` must be safe to repeat. Raises its Failure, unless the agent is only restarting.
+    `read` must be safe to repeat. Raises its Failure, unless the agent is only restarting. A
+    command that has not reached the agent yet reads the `first` state itself, so that it fails at
+    once if there is none.
     """
-    while True:
-        yield across_restart(read, deadline)
-        left_s = deadline.left_s if deadline else math.inf
-        if not left_s:
-            return
+    yield across_restart(read, deadline) if first is None else first
+    while left_s := deadline.left_s if deadline else math.inf:
         time.sleep(min(every_s or POLL_S, left_s))
+        yield across_restart(read, deadline)
 
 
 def follow(

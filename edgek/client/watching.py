@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import time
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import TypeVar
 
 from edgek.api.document import Doc
@@ -81,12 +82,28 @@ def until(
     return True
 
 
-def _events(client: Client, path: str) -> Iterator[Doc]:
-    """Yield the events of a watch until it ends or is cut. Raises Failure.
+def states(client: Client, path: str, deadline: Deadline) -> Iterator[Doc]:
+    """Yield the documents of a stream that begins with the present state. When it ends before the
+    deadline, open it again. Raises Failure as `until` does."""
+    answer = client.stream(path)
+    while True:
+        with _ending_at_a_cut():
+            yield from map(json.loads, answer.lines())
+        if not deadline.left_s:
+            return
+        answer = across_restart(lambda: client.stream(path), deadline)
 
-    The agent cuts it when it stops, and when the watch times out in the middle of an event."""
-    try:
+
+def _events(client: Client, path: str) -> Iterator[Doc]:
+    with _ending_at_a_cut():
         yield from map(json.loads, client.stream(path).lines())
+
+
+@contextmanager
+def _ending_at_a_cut() -> Iterator[None]:
+    """The agent cuts a stream when it stops, and when a watch times out in mid-event."""
+    try:
+        yield
     except Failure as failure:
         if failure.reason not in _AWAY:
             raise

@@ -13,6 +13,7 @@ import click
 
 from edgek.cli import options
 from edgek.cli.cluster import stranded
+from edgek.cli.console import Terminal
 from edgek.cli.output import formats as output
 from edgek.cli.output import reports as cluster
 from edgek.cli.output.live import Live
@@ -90,8 +91,8 @@ def _warn_of_restore_points(client: Client) -> None:
             f"Warning: the present data of {projects} is imported, but no restore point is. To "
             "keep the points, let the other hosts join this one instead.\n"
         )
-        if options.on_terminal(sys.stdin):
-            click.confirm("Go on?", abort=True, err=True)
+        if (terminal := Terminal()).can_ask:
+            terminal.confirm_or_abort("Go on?")
 
 
 def _wait(

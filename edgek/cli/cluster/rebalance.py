@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-import time
 from urllib.parse import urlencode
 
 import click
 
+from edgek.api.document import Doc
 from edgek.cli import options
 from edgek.cli.output import formats as output
 from edgek.client.failure import Failure
+from edgek.client.following import poll
 from edgek.client.http import Client
 from edgek.client.watching import Deadline, timed_out
 
@@ -28,8 +29,11 @@ def rebalance(namespace: str, dry_run: bool, timeout_s: float) -> None:
     """
     client, deadline, said, moved = Client(), Deadline(timeout_s), "", False
     query = urlencode({"namespace": namespace} | ({"dryRun": "All"} if dry_run else {}))
-    while True:
-        answer = client.request("POST", f"{PATH}?{query}").json()
+
+    def advance() -> Doc:
+        return client.request("POST", f"{PATH}?{query}").json()
+
+    for answer in poll(advance, deadline, every_s=POLL_S, first=advance()):
         moved |= bool(answer["moves"])
         output.write(
             "".join(f"{'would move' if dry_run else 'moving'} {m}\n" for m in answer["moves"])
@@ -39,9 +43,8 @@ def rebalance(namespace: str, dry_run: bool, timeout_s: float) -> None:
         said = answer["waiting"]
         if dry_run or not (said or answer["moves"]):
             break
-        if not deadline.left_s:
-            raise timed_out("the pods to move; a move that has begun goes on")
-        time.sleep(POLL_S)
+    else:
+        raise timed_out("the pods to move; a move that has begun goes on")
     output.write("".join(f"skipped {line}\n" for line in answer["staying"]))
     if answer["unfinished"] and not dry_run:
         pod = "pod/{name} -n {namespace}".format(**answer["unfinished"][0])

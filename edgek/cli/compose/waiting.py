@@ -43,9 +43,8 @@ def _watch(context: Context) -> Generator[list[Report], None, None]:
     """Yield the agent's reports after each change, and about twice a second without one."""
     path = f"/apis/edgek.dev/v1/projects/{context.namespace}/starts"
     with closing(Client()) as client:
-        while True:
-            for line in client.stream(path).lines():
-                yield [Report.from_doc(item) for item in json.loads(line)["items"]]
+        for state in watching.states(client, path, watching.Deadline(0)):
+            yield [Report.from_doc(item) for item in state["items"]]
 
 
 def change_pod(context: Context, pod: str, method: str, patch: Doc | None = None) -> None:
@@ -92,7 +91,6 @@ class StartWait:
         next_look = watching.Deadline(1)
         with closing(_watch(self._context)) as stream:
             while not self.step(next(stream)):
-                self._context.client.close()  # The agent would drop it during a long wait.
                 if not self._deadline.left_s:
                     raise self._timed_out()
                 if not next_look.left_s:

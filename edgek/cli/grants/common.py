@@ -2,14 +2,59 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import os
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import click
 
 from edgek.api.grant import Grant
+from edgek.cli.console import Terminal
+from edgek.cli.grants import lock
 from edgek.host.install.grants import ledger
 from edgek.procedures.hosts.install_errors import as_failure as as_failure
+
+Confirm = Callable[[str], bool]
+
+
+class _Unanswered(Exception):
+    """Its argument is a question that the person has not been asked yet."""
+
+
+@contextmanager
+def locked() -> Iterator[None]:
+    """Wait for other commands that change grants, and keep them out. It also is a decorator."""
+    with ExitStack() as stack:
+        if os.geteuid() == 0:
+            with as_failure():
+                stack.enter_context(lock.held())
+        yield
+
+
+def locked_between_questions(change: Callable[[Confirm], None]) -> None:
+    """Run `change` under the lock. It must ask all its questions before it changes anything.
+
+    Each new question ends it, and is asked without the lock. Then it starts again from the grants
+    as they are by now. So an answer counts only if the same question comes up again."""
+    answers: dict[str, bool] = {}
+    used: list[str] = []
+
+    def confirm(question: str) -> bool:
+        if question not in answers:
+            raise _Unanswered(question)
+        used.append(question)
+        return answers[question]
+
+    while True:
+        used.clear()
+        try:
+            with locked():
+                return change(confirm)
+        except _Unanswered as unanswered:
+            question = str(unanswered)
+        answers = {each: answers[each] for each in used}
+        answers[question] = Terminal().confirm(question)
 
 
 def give(grant: Grant, secrets: Mapping[Path, str] = {}) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import shlex
 import sys
+from functools import partial
 from pathlib import Path
 
 import click
@@ -66,6 +67,17 @@ def folder(
     """
     if keep_owners and (user or uids):
         raise click.UsageError("--keep-owners serves every user, so leave out --user and --uid.")
+    common.locked_between_questions(partial(_grant, path, keep_owners, user, uids, trust_edgek))
+
+
+def _grant(
+    path: Path,
+    keep_owners: bool,
+    user: str,
+    uids: tuple[int, ...],
+    trust_edgek: bool,
+    confirm: common.Confirm,
+) -> None:
     with common.as_failure(), exclusive():
         granted = [entry.grant for entry in ledger.recorded() if not entry.pending]
         real = Path(os.path.realpath(path))
@@ -81,11 +93,12 @@ def folder(
         if real.is_file() and not Folders(granted).holding(real):
             grants.refuse_home(path)
             again = command(path, uids[-1] if uids else None, keep_owners=keep_owners)
-            _ask(f"{real} is a file.", f"Grant all of {path}?", f"to grant its folder: {again}")
+            remedy = f"to grant its folder: {again}"
+            _ask(confirm, f"{real} is a file.", f"Grant all of {path}?", remedy)
         elif wanted.path in real.parents and inside:
             held = f"{real} is in {wanted.path}, whose containers act as a login."
-            _ask(held, "Keep the owners in all of it instead?", f"run: {wanted.command()}")
-        wanted = _guarded(_trusting(wanted) if trust_edgek else wanted, granted)
+            _ask(confirm, held, "Keep the owners in all of it instead?", f"run: {wanted.command()}")
+        wanted = _guarded(_trusting(wanted) if trust_edgek else wanted, granted, confirm)
         _install_bindfs(wanted)
         if Folders(granted).holding(wanted.path) and not wanted.path.exists():
             grants.share_files(wanted, create=True)  # It was removed after its grant.
@@ -107,7 +120,7 @@ def folder(
             grants.share_files(wanted)
 
 
-def _guarded(wanted: Folder, granted: list[Grant]) -> Folder:
+def _guarded(wanted: Folder, granted: list[Grant], confirm: common.Confirm) -> Folder:
     """Return the grant once its setuid files are out of edgek's reach, or that risk is accepted."""
     try:
         grants.TYPE.check(wanted.grant(), granted)
@@ -122,10 +135,10 @@ def _guarded(wanted: Folder, granted: list[Grant]) -> Folder:
                 f"{risk}\nTo prevent that, {above} can be closed to all but its owner and group. "
                 f"Pods then need a grant for anything in it.\nClose it (chmod o=)?"
             )
-            if sys.stdin.isatty() and click.confirm(offer, err=True):
+            if sys.stdin.isatty() and confirm(offer):
                 grants.close(wanted, above)
                 return wanted
-        _ask("" if above and sys.stdin.isatty() else risk, "Accept the risk?", remedy)
+        _ask(confirm, "" if above and sys.stdin.isatty() else risk, "Accept the risk?", remedy)
         return _trusting(wanted)
     return wanted
 
@@ -143,8 +156,8 @@ def _install_bindfs(wanted: Folder) -> None:
         manager.install([bindfs.PACKAGE], click.echo)
 
 
-def _ask(fact: str, question: str, remedy: str) -> None:
+def _ask(confirm: common.Confirm, fact: str, question: str, remedy: str) -> None:
     if not sys.stdin.isatty():
         raise Failure(f"{fact} Nothing was changed.", remedy)
-    if not click.confirm(f"{fact}\n{question}".lstrip(), err=True):
+    if not confirm(f"{fact}\n{question}".lstrip()):
         raise Failure("Nothing was changed.")

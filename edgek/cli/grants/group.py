@@ -19,7 +19,6 @@ from edgek.cli.grants import (
     folder,
     home,
     lan,
-    lock,
     monitoring,
     share,
     ufw,
@@ -99,19 +98,12 @@ def _of_settings() -> list[Grant]:
 
 def _locking(command: click.Command) -> click.Command:
     """Return a copy of a command that holds the lock once its arguments are parsed."""
-
-    def run(**_: object) -> None:
-        context = click.get_current_context()
-        if os.geteuid() == 0:
-            with common.as_failure():
-                context.with_resource(lock.held())
-        command.invoke(context)
-
     locking = copy.copy(command)
-    locking.callback = run
+    locking.callback = command.callback and common.locked()(command.callback)
     return locking
 
 
+# `folder` and `share` ask questions, so they take the lock themselves.
 _CHANGING_COMMANDS = (
     revoke,
     access.host_network,
@@ -119,10 +111,8 @@ _CHANGING_COMMANDS = (
     monitoring.host_pid,
     monitoring.host_mounts,
     monitoring.logs,
-    share.share,
     device.device,
     lan.lan,
-    folder.folder,
     disk.forget_disk,
     docker.docker,
     ufw.ufw,
@@ -130,7 +120,7 @@ _CHANGING_COMMANDS = (
 
 
 @click.group(
-    commands=[list_, home.home, *map(_locking, _CHANGING_COMMANDS)],
+    commands=[list_, home.home, folder.folder, share.share, *map(_locking, _CHANGING_COMMANDS)],
     epilog=options.examples("""
 edgek host list                      list this host's grants
 sudo edgek host privileged           let containers be privileged

@@ -41,7 +41,7 @@ def _wait(fd: int) -> None:
         if time.monotonic() > deadline:
             raise Failure(
                 "nothing was changed, because another `edgek host` command is still running",
-                "it may be waiting for an answer in another terminal; try again when it has ended",
+                "try again when it has ended",
             )
         time.sleep(POLL_S)
 

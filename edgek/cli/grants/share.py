@@ -6,8 +6,10 @@ import sys
 
 import click
 
+from edgek.api.grant import Grant
 from edgek.api.share import TYPE, point
 from edgek.cli import options
+from edgek.cli.console import Terminal
 from edgek.cli.grants import common
 from edgek.host.install.grants import ledger
 from edgek.host.install.grants import share as shares
@@ -31,16 +33,27 @@ def share(source: str, name: str, user: str, option: tuple[str, ...], no_check: 
 
     An export is written SERVER:/PATH, and a share //SERVER/SHARE.
     """
-    with common.as_failure():
-        grant, login = shares.grant_of(source, name, option, user), {}
+    with common.locked(), common.as_failure():
+        grant = shares.grant_of(source, name, option, user)
         with exclusive():
-            shares.check(grant, [entry.grant for entry in ledger.recorded()])
-            if user and sys.stdin.isatty():
-                login = shares.secrets(grant, click.prompt("Password", hide_input=True))
-            elif user:
-                login = shares.secrets(grant, sys.stdin.readline().rstrip("\r\n"))
+            _check(grant)  # A refusal comes before the question.
+    with common.as_failure():
+        login = shares.secrets(grant, _password()) if user else {}
+    with common.locked():
+        with common.as_failure(), exclusive():
+            _check(grant)
             if not no_check:
                 shares.try_out(grant, login)
-    common.give(grant, login)
-    shares.mount_again(grant)
+        common.give(grant, login)
+        shares.mount_again(grant)
     click.echo(f"Pods find it at the hostPath {point(grant.name)}.")
+
+
+def _check(grant: Grant) -> None:
+    shares.check(grant, [entry.grant for entry in ledger.recorded()])
+
+
+def _password() -> str:
+    if sys.stdin.isatty():
+        return Terminal(asks_on_stdout=True).prompt("Password", hidden=True)
+    return sys.stdin.readline().rstrip("\r\n")

@@ -10,6 +10,7 @@ import click
 
 from edgek.api.document import Doc
 from edgek.cli import options
+from edgek.cli.console import Terminal
 from edgek.client.failure import Failure, one_line
 from edgek.client.http import Client
 
@@ -84,7 +85,7 @@ def _wants_remote_link() -> bool:
         click.echo("For a link that opens on a laptop or a phone, add --remote.", err=True)
         return False
     question = "This host has no screen. Open its TLS port, with a link for a laptop or a phone?"
-    return click.confirm(question, default=True, err=True)
+    return Terminal().confirm(question, default=True)
 
 
 def _print_remote_link(client: Client) -> None:

@@ -14,6 +14,7 @@ import click
 from edgek import __version__
 from edgek.api import released_texts
 from edgek.cli import options
+from edgek.cli.console import Terminal
 from edgek.client.failure import Failure
 from edgek.host.facts.findings import ERROR
 from edgek.host.install import host, manager, packages, record, sample, storage_driver
@@ -136,7 +137,7 @@ def uninstall(purge: bool, yes: bool) -> None:
 
         if claims := stranded.of_this_host():
             warning += f" This host has the data of the claims {', '.join(claims)}."
-        if not click.confirm(f"{warning} Go on?"):
+        if not _confirm(f"{warning} Go on?"):
             raise Failure("Nothing was removed.")
     linked = STATE.resolve() if STATE.is_symlink() else None
     with as_failure():
@@ -178,16 +179,21 @@ def _offer_packages(extra: tuple[packages.Package, ...], agreed: bool) -> None:
     absent, needed = manager.offered(extra), packages.missing(extra)
     if not absent and not manager.was_interrupted():
         return
-    with exclusive():
+    with exclusive():  # It refuses all but root. The question must not keep other commands out.
         names = ", ".join(package.apt for package in absent) or "those of an interrupted run"
         _step(f"System packages are missing: {names}")
-        if agreed or click.confirm("Install them? Their services stay off.", default=True):
+    if agreed or _confirm("Install them? Their services stay off.", default=True):
+        with exclusive():
             try:
                 manager.install(absent, _step)
             except InstallError as error:
                 if needed:
                     raise
                 _step(f"{error}\nedgek runs without them, so the installation goes on.")
+
+
+def _confirm(question: str, *, default: bool = False) -> bool:
+    return Terminal(asks_on_stdout=True).confirm(question, default=default)
 
 
 def _join(token: str) -> None:
@@ -211,7 +217,7 @@ def _join(token: str) -> None:
 def _offer_grant(name: str, reason: str) -> None:
     """Offer the grant that lets pods through a firewall, or print its command."""
     _step(reason)
-    if sys.stdin.isatty() and click.confirm("Let that traffic through?", default=True):
+    if sys.stdin.isatty() and _confirm("Let that traffic through?", default=True):
         _edgek("host", name)
     else:
         _step(f"To let it through, run: sudo edgek host {name}")

@@ -6,18 +6,18 @@ With `level=true` the agent first processes the pending changes of the manifests
 
 from __future__ import annotations
 
-import json
 import sys
 import threading
 import time
 from collections.abc import Callable
+from contextlib import closing
 
 from edgek.cli import options
 from edgek.cli.output.causes import Entry, cause_lines, named
 from edgek.cli.output.live import Live, ago
 from edgek.client.failure import Failure
 from edgek.client.http import Client
-from edgek.client.watching import Deadline
+from edgek.client.watching import Deadline, states
 
 PATH = "/apis/edgek.dev/v1/status?watch=true&level=true"
 UNSETTLED_EXIT = 3
@@ -42,31 +42,33 @@ def wait_settled(
     also does so as soon as one of `keys` is rolled back or has failed for good."""
     live, shows = Live(), options.on_terminal(sys.stderr)
     causes: list[Entry] = []
-    state, expired = "", threading.Event()
-    timer = _Timer(client, timeout_s, expired)
+    state, deadline = "", Deadline(timeout_s)
+    timer = threading.Timer(deadline.left_s, client.abort)  # The stream may be silent for long.
+    timer.daemon = True
+    timer.start()
     grace = Deadline(RETRY_S)
     began = time.monotonic()
     printed = set[str]()
     try:
-        for number, line in enumerate(client.stream(PATH).lines()):
+        for number, status in enumerate(states(client, PATH, deadline)):
             if not number:
                 level()
-            status = json.loads(line)
             state, causes = _verdict(status, keys)
             if keys and fail_if_final and _final_failures(status, keys):
                 _raise_final_failure(keys, grace)
             if state == "Settled":
                 return cause_lines([cause for cause in causes if cause["state"] == "Warning"])
-            if fail_fast and state == "Unsettled":
+            if (fail_fast and state == "Unsettled") or not deadline.left_s:
                 break
             if shows:
                 live.show(cause_lines(causes))
             elif keys and time.monotonic() - began >= QUIET_S:
                 _print_new_problems(causes, printed)
-    except (Failure, OSError, ValueError) as error:
-        if not expired.is_set():
-            if isinstance(error, Failure):
-                raise
+    except Failure as failure:
+        if deadline.left_s or failure.reason != "Disconnected":
+            raise
+    except (OSError, ValueError) as error:
+        if deadline.left_s:
             raise Failure(f"follow status: {error}") from error
     finally:
         timer.cancel()
@@ -99,9 +101,8 @@ def _final_failures(status: Entry, keys: set[Key]) -> list[Entry]:
 def _raise_final_failure(keys: set[Key], grace: Deadline) -> None:
     """Raise Failure if a final failure remains once the apply has had time to retry it."""
     time.sleep(grace.left_s)
-    client = Client()
-    status = client.get(PATH.partition("?")[0])
-    client.close()
+    with closing(Client()) as client:
+        status = client.get(PATH.partition("?")[0])
     for entry in _final_failures(status, keys):
         if entry.get("rolledBack"):
             raise Failure(f"{named(entry)}: {entry['reason']}", entry.get("remedy", ""))
@@ -123,23 +124,3 @@ def _verdict(status: Entry, keys: set[Key] | None) -> tuple[str, list[Entry]]:
         causes = [*waiting, *causes]
     whole = status["unsettledCount"] <= len(status["unsettled"])  # The list may be cut.
     return waiting[0]["state"] if waiting else "Settled" if whole else "Settling", causes
-
-
-class _Timer:
-    """Ends the stream of a client when the time is up. `timeout_s` 0: never."""
-
-    def __init__(self, client: Client, timeout_s: float, expired: threading.Event) -> None:
-        self._timer: threading.Timer | None = None
-        if timeout_s:
-            self._timer = threading.Timer(timeout_s, self._end, (client, expired))
-            self._timer.daemon = True
-            self._timer.start()
-
-    def cancel(self) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
-
-    @staticmethod
-    def _end(client: Client, expired: threading.Event) -> None:
-        expired.set()
-        client.abort()

@@ -10,8 +10,9 @@ from edgek.api.document import Doc
 from edgek.cli.output.live import Live
 from edgek.client import kinds, pods
 from edgek.client.failure import Failure
+from edgek.client.following import poll
 from edgek.client.http import Client, warn
-from edgek.client.watching import Deadline, timed_out, until
+from edgek.client.watching import Deadline, across_restart, timed_out, until
 from edgek.projects.membership import service_of
 from edgek.projects.stopping import has_ended
 
@@ -31,13 +32,22 @@ def wait_for_pods(
     """Wait until all pods that `fetch` returns have ended.
 
     Raises Failure at the deadline, or with `fail_fast` once only unreachable hosts have any."""
+
+    def look() -> tuple[list[Doc], list[str]]:
+        """Return the pods that are left once one does not end soon, and the unreachable hosts."""
+        while left := [pod for pod in fetch() if not has_ended(pod)]:
+            name, soon = left[0]["metadata"]["name"], Deadline(RECHECK_S)
+            if not until(client, kinds.find("pods"), namespace, name, has_ended, soon):
+                return left, unreachable_hosts(client, namespace)
+        return [], []
+
     silent_until = time.monotonic() + SILENCE_S
-    while left := [pod for pod in fetch() if not has_ended(pod)]:
+    while True:
+        left, away = across_restart(look, deadline)
+        if not left:
+            return
         name = left[0]["metadata"]["name"]
-        if until(client, kinds.find("pods"), namespace, name, has_ended, Deadline(RECHECK_S)):
-            continue
         title = service_of(left[0]) or f"pod/{name}"
-        away = unreachable_hosts(client, namespace)
         are_all_away = all(pod["spec"].get("nodeName") in away for pod in left)
         if are_all_away and (fail_fast or not deadline.left_s):
             node = left[0]["spec"]["nodeName"]
@@ -71,18 +81,16 @@ def wait_for_data(client: Client, namespace: str, deadline: Deadline) -> None:
     Raises Failure at the deadline, or if that needs a person."""
     live = Live()
     try:
-        while True:
-            activity = _activity(client, namespace)
-            awaited = activity.get("awaited")
-            if not awaited:
+        for activity in poll(lambda: _activity(client, namespace), deadline, every_s=RECHECK_S):
+            if not (awaited := activity.get("awaited")):
                 return
-            if activity["remedy"] or not deadline.left_s:
-                message = f"the data of {namespace} is still being replaced: {awaited}"
-                raise Failure(message, activity["remedy"] or "repeat the command to wait longer")
+            if activity["remedy"]:
+                break
             live.show([f"{namespace}: {awaited}"])
-            time.sleep(RECHECK_S)
     finally:
         live.clear()
+    message = f"the data of {namespace} is still being replaced: {awaited}"
+    raise Failure(message, activity["remedy"] or "repeat the command to wait longer")
 
 
 def unreachable_hosts(client: Client, namespace: str) -> list[str]:

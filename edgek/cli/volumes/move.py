@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import json
 import sys
-import time
 from collections.abc import Sequence
+from functools import partial
 from typing import Any
 from urllib.parse import urlencode
 
@@ -16,11 +15,11 @@ from edgek.cli.output import formats as output
 from edgek.cli.output.live import Live
 from edgek.cli.volumes import places
 from edgek.client.failure import Failure, escaped
+from edgek.client.following import poll
 from edgek.client.http import Client
 from edgek.client.watching import Deadline
 
 State = dict[str, Any]
-POLL_S = 0.25
 
 bandwidth_option = click.option(
     "--bandwidth", metavar="RATE", default="", help="Copy at most so many bytes a second, as 10Mi."
@@ -94,7 +93,7 @@ def ask(
 ) -> State:
     query = {"namespace": namespace, "claim": ",".join(claims), **more}
     text = urlencode({name: value for name, value in query.items() if value}, errors="replace")
-    state: State = json.loads(client.request(method, f"{places.BASE}/{path}?{text}").body())
+    state: State = client.request(method, f"{places.BASE}/{path}?{text}").json()
     return state
 
 
@@ -123,14 +122,13 @@ def _follow(client: Client, namespace: str, state: State, deadline: Deadline) ->
         f"`edgek volume move --cancel {namespace}/{claims[0]}`"
     )
     try:
-        while state["progress"]:
-            live.show([f"{', '.join(claims)}: {state['progress']}"])
-            if deadline.left_s <= 0:
-                raise Failure("timed out waiting for the move", hint, reason="Timeout")
-            time.sleep(POLL_S)
-            state = ask(client, "GET", namespace, claims)
+        read = partial(ask, client, "GET", namespace, claims)
+        for now in poll(read, deadline, first=state):
+            if not now["progress"]:
+                live.clear()
+                return now
+            live.show([f"{', '.join(claims)}: {now['progress']}"])
     except KeyboardInterrupt:
         sys.stderr.write(f"\n{hint}\n")
         raise
-    live.clear()
-    return state
+    raise Failure("timed out waiting for the move", hint, reason="Timeout")

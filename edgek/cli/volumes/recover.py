@@ -9,6 +9,7 @@ from typing import Any
 import click
 
 from edgek.cli import options
+from edgek.cli.console import Terminal
 from edgek.cli.output import formats as output
 from edgek.cli.output import reports as cluster
 from edgek.cli.output.bar import progress_bar
@@ -60,7 +61,8 @@ def recover(claim: str, source: str, node: str, force: bool, namespace: str, for
     for problem in listing.get("unread", ()):
         sys.stderr.write(f"Warning: {escaped(problem)}\n")
     warn_of_silent(listing)
-    asks = form == "text" and options.on_terminal(sys.stdin) and options.on_terminal()
+    terminal = Terminal(asks_on_stdout=True)
+    asks = form == "text" and terminal.can_ask and options.on_terminal()
     if not source and form != "text":
         cluster.show(listing, form)
         return
@@ -72,11 +74,10 @@ def recover(claim: str, source: str, node: str, force: bool, namespace: str, for
     if chosen.get("failedUpdate"):
         sys.stderr.write(f"Warning: {chosen['id']} {FAILED}.\n")
         if asks:
-            click.confirm("Go on?", abort=True)
+            terminal.confirm_or_abort("Go on?")
     if listing["risk"] and chosen.get("losesSince", True) and asks and not force:
-        force = click.confirm(
-            f"Warning: {listing['risk']}.\nIs that host switched off?", abort=True
-        )
+        terminal.confirm_or_abort(f"Warning: {listing['risk']}.\nIs that host switched off?")
+        force = True
     query = {"from": chosen["id"], "node": node or chosen["node"], "force": str(force).lower()}
     with progress_bar() as bar:
         *_, done = snapshots.records("POST", snapshots.url("recover", place, **query), bar.show)
@@ -120,7 +121,7 @@ def _offer(listing: Item, place: Place, asks: bool) -> str:
         return ""
     if asks:
         question = "Go on from which copy? (a name under COPY, or Enter for none)"
-        return str(click.prompt(question, "", show_default=False)).strip()
+        return Terminal(asks_on_stdout=True).prompt(question, default="").strip()
     force = f" --force\nThat needs --force because {listing['risk']}." if listing["risk"] else ""
     output.write(f"To go on from one, run:\n  edgek volume recover {name} --from COPY{force}\n")
     return ""

@@ -10,6 +10,7 @@ from urllib.parse import urlencode
 import click
 
 from edgek.cli import options
+from edgek.cli.console import Terminal
 from edgek.cli.output import formats as output
 from edgek.cli.output import reports as cluster
 from edgek.cli.output.live import ago
@@ -155,12 +156,13 @@ def purge(entry: str, node: str, yes: bool) -> None:
     if not yes:
         whose = f" of the claim {claim}" if chosen["claim"] else ""
         question = f"Remove {name} {where}, {_described(chosen)}{whose} ({size}), for good?"
-        if not sys.stdin.isatty():
+        terminal = Terminal()
+        if not terminal.can_ask:
             raise Failure(
                 "nothing was removed",
                 f"to go on without asking, run `edgek volume purge {shlex.quote(name)} --yes`",
             )
-        if not click.confirm(question, err=True):
+        if not terminal.confirm(question):
             raise Failure("nothing was removed")
     query = {"node": chosen["node"], "entry": chosen["name"], "directory": chosen["directory"]}
     client.request(

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import sys
-import time
 from collections.abc import Sequence
 
 import click
@@ -18,6 +17,7 @@ from edgek.cli.inspect.top import ROOT, quantity
 from edgek.cli.output.formats import table
 from edgek.cli.terminal import Verbatim
 from edgek.client.failure import Failure
+from edgek.client.following import poll
 from edgek.client.http import warn
 
 PAUSE_S = 1.0  # between two measurements, each of which takes another second
@@ -81,9 +81,12 @@ def stats(
     form: str,
 ) -> None:
     """Show the CPU and memory use of services, until you press Ctrl-C."""
-    while True:
+
+    def read() -> tuple[list[Container], Doc]:
         containers = [it for service in services.chosen(context, names) for it in service.shown]
-        answer = context.client.get(f"{ROOT}/namespaces/{context.namespace}/pods")
+        return containers, context.client.get(f"{ROOT}/namespaces/{context.namespace}/pods")
+
+    for containers, answer in poll(read, every_s=PAUSE_S, first=read()):
         rows = [
             _stats_row(container, _usage_of(container, answer["items"]), whole=no_trunc)
             for container in containers
@@ -96,7 +99,6 @@ def stats(
             warn(f"node {node['node']} is missing: {node['message']}")
         if no_stream:
             return
-        time.sleep(PAUSE_S)
 
 
 def _usage_of(container: Container, metrics: Sequence[Doc]) -> Doc:

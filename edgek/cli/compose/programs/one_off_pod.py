@@ -16,7 +16,7 @@ from edgek.cli.compose import progress
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.waiting import CONFIRM_S, MERGE, SLOW_S
 from edgek.cli.containers.exec import Printer, Program, open_in, pump, raw_terminal, resizes
-from edgek.client import kinds, watching
+from edgek.client import cluster, kinds, watching
 from edgek.client.failure import Failure, printable
 from edgek.client.http import Client
 from edgek.client.websocket import WebSocket
@@ -106,13 +106,14 @@ def _await_creation(context: Context, name: str) -> None:
             print_once(f"Waiting: {cause}" if cause else "Creating")
         return False
 
-    client = context.client
-    pods = kinds.find("pods")
+    def verdict_while_waiting() -> Doc | None:
+        client, pods, moment = context.client, kinds.find("pods"), watching.Deadline(0.9)
+        if watching.until(client, pods, context.namespace, name, awaits_client, moment):
+            return None
+        return Doc(cluster.get(client, f"why/pods/{context.namespace}/{name}")["settled"])
+
     began = last_fine = time.monotonic()
-    while not watching.until(
-        client, pods, context.namespace, name, awaits_client, watching.Deadline(0.9)
-    ):
-        verdict = client.get(f"/apis/edgek.dev/v1/why/pods/{context.namespace}/{name}")["settled"]
+    while verdict := watching.across_restart(verdict_while_waiting):
         now = time.monotonic()
         if not verdict.get("remedy"):
             last_fine = now

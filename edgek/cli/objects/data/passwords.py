@@ -6,8 +6,7 @@ import ctypes
 import secrets
 import sys
 
-import click
-
+from edgek.cli.console import Terminal
 from edgek.client.failure import Failure
 from edgek.client.reading import content, standard_input
 from edgek.network.routes.logins import password_file
@@ -42,10 +41,7 @@ def _parsed(data: bytes, title: str) -> dict[str, str]:
 
 def _passwords(names: tuple[str, ...], piped: bool) -> list[str]:
     if not names or sys.stdin.isatty():
-        return [
-            click.prompt(f"Password of {name}", hide_input=True, confirmation_prompt=True, err=True)
-            for name in names
-        ]
+        return [Terminal().prompt(f"Password of {name}", hidden=True, twice=True) for name in names]
     try:
         lines = standard_input().rstrip(b"\r\n").splitlines() if piped else []
         found = [line.decode("utf-8-sig") for line in lines]

@@ -6,8 +6,7 @@ import base64
 import json
 import sys
 
-import click
-
+from edgek.cli.console import Terminal
 from edgek.client.failure import Failure
 from edgek.client.reading import content, standard_input
 
@@ -24,7 +23,7 @@ def from_options(
     if piped and password is not None:
         raise Failure("give either --docker-password or --docker-password-stdin, not both")
     if password is None and sys.stdin.isatty():
-        password = click.prompt(f"Password of {username}", hide_input=True, err=True)
+        password = Terminal().prompt(f"Password of {username}", hidden=True)
     elif piped:
         try:
             password = standard_input().decode("utf-8-sig").rstrip("\r\n")

@@ -15,7 +15,7 @@ PROBLEM = WEB | {"state": "Unsettled", "reason": "it does not work", "remedy": "
 def test_a_long_wait_names_each_problem_once(monkeypatch, capsys, quiet_s, times):
     failing = {"unsettled": [PROBLEM | {"sinceSeconds": 30}], "unsettledCount": 1}
     lines = map(json.dumps, (failing, failing, {"unsettled": [], "unsettledCount": 0}))
-    client = SimpleNamespace(stream=lambda _: SimpleNamespace(lines=lambda: lines))
+    client = SimpleNamespace(stream=lambda _: SimpleNamespace(lines=lambda: lines), abort=None)
     monkeypatch.setattr(settling, "QUIET_S", quiet_s)
 
     assert settling.wait_settled(client, 0, {tuple(WEB.values())}) == []

@@ -9,12 +9,14 @@ import tempfile
 from pathlib import Path
 from types import SimpleNamespace
 
+import click
 import pytest
 from attrs import evolve
 from click.testing import CliRunner
 
 from edgek.agent.doctor import checks, facts
 from edgek.cli.grants import folder as cli
+from edgek.cli.grants import group, lock
 from edgek.config import Config
 from edgek.host.install.grants import folder, folder_files, idmap, ledger
 from edgek.host.install.system import InstallError
@@ -41,6 +43,7 @@ def top(tmp_path, monkeypatch):
         idmap: {"private_clone": lambda *_: contextlib.nullcontext()},
         ledger: {"FILE": tmp_path / "grants", "TYPES": [kind], "exclusive": contextlib.nullcontext},
         cli: {"exclusive": contextlib.nullcontext},
+        lock: {"FILE": tmp_path / "lock", "WAIT_S": 0},
     }.items():  # fmt: skip
         for name, value in values.items():
             monkeypatch.setattr(module, name, value)
@@ -56,7 +59,7 @@ def give(monkeypatch):
         """Return what the command says. With `typed` it has a terminal."""
         terminal = SimpleNamespace(stdin=SimpleNamespace(isatty=lambda: bool(typed)))
         monkeypatch.setattr(cli, "sys", terminal)
-        done = CliRunner().invoke(cli.folder, list(map(str, words)), input=typed)
+        done = CliRunner().invoke(group.host, ["folder", *map(str, words)], input=typed)
         return done.output + str(done.exception or "")
 
     return give
@@ -130,6 +133,37 @@ def test_a_logins_grant_further_up_changes_its_kind_only_with_consent(top, give)
     assert not granted()[0].keeps_owners
     give(stacks / "a", KEEP, TRUST, typed="y\n")
     assert [(each.path, each.keeps_owners) for each in granted()] == [(stacks, True)]
+
+
+def test_an_open_question_lets_other_commands_run_and_their_grants_count(top, give, monkeypatch):
+    (file := make(top / "app") / "app.conf").touch()
+    inner = make(file.parent / "inner")
+
+    def grant_meanwhile_and_agree(*_, **__):
+        assert give(inner, KEEP, TRUST, typed="\n").startswith("Granted")
+        return True
+
+    monkeypatch.setattr(click, "confirm", grant_meanwhile_and_agree)
+    assert f"replaces the earlier grant of {inner}" in give(file, KEEP, TRUST, typed="y\n")
+    assert [each.path for each in granted()] == [file.parent]
+
+
+def test_an_answer_does_not_count_for_what_has_changed_meanwhile(top, give, monkeypatch):
+    inner = make(make(top / "stacks") / "inner")
+    give(inner, TRUST)
+    questions = []
+
+    def widen_meanwhile_and_agree_once(question, **_):
+        questions.append(question)
+        if len(questions) == 1:
+            give(inner.parent, TRUST, typed="\n")
+        return len(questions) == 1
+
+    monkeypatch.setattr(click, "confirm", widen_meanwhile_and_agree_once)
+    assert "Nothing was changed" in give(inner / "a", KEEP, TRUST, typed="y\n")
+    assert f"is in {inner}," in questions[0]
+    assert f"is in {inner.parent}," in questions[1]
+    assert [(each.path, each.keeps_owners) for each in granted()] == [(inner.parent, False)]
 
 
 def test_the_path_of_a_file_grants_its_folder_only_with_consent(top, give):

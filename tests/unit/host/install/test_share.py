@@ -2,11 +2,19 @@
 
 import os
 import shlex
+from types import SimpleNamespace
+from unittest.mock import Mock
 
+import click
 import pytest
+from click.testing import CliRunner
 
 from edgek.api import share as api
-from edgek.host.install.grants import share
+from edgek.cli.grants import group, lock
+from edgek.cli.grants import share as command
+from edgek.client.failure import Failure
+from edgek.host.install import system
+from edgek.host.install.grants import ledger, share
 from edgek.host.install.system import InstallError
 
 
@@ -91,3 +99,30 @@ def test_root_follows_no_link(directory, tmp_path):
     os.symlink(tmp_path, directory)
     with pytest.raises(InstallError, match="only its owner"):
         share.apply(share.grant_of("nas:/a", "", (), ""), Written())
+
+
+def test_the_password_is_asked_for_without_the_locks_and_the_name_is_checked_again(
+    tmp_path, monkeypatch
+):
+    recorded = []
+
+    def take_the_name_meanwhile(*_, **__):
+        with lock.held(), system.exclusive():
+            recorded.append(SimpleNamespace(grant=share.grant_of("//other/a", "a", (), "")))
+        return "hunter2"
+
+    for module, values in {
+        lock: {"FILE": tmp_path / "grants.lock", "WAIT_S": 0},
+        system: {"_LOCK": tmp_path / "install.lock"},
+        os: {"geteuid": lambda: 0, "umask": lambda _: 0, "environ": dict(os.environ)},
+        ledger: {"recorded": lambda: recorded, "give": Mock(side_effect=AssertionError)},
+        share: {"has_systemd": lambda: True, "_check_place": lambda: None},
+        share.packages: {"locate": lambda _: "/sbin/mount.cifs"},
+        command: {"sys": SimpleNamespace(stdin=SimpleNamespace(isatty=lambda: True))},
+        click: {"prompt": take_the_name_meanwhile},
+    }.items():
+        for name, value in values.items():
+            monkeypatch.setattr(module, name, value)
+    words = ["share", "//nas/a", "--name=a", "--user=anna", "--no-check"]
+    with pytest.raises(Failure, match="The share a is //other/a"):
+        CliRunner().invoke(group.host, words, catch_exceptions=False)
