@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from urllib.parse import urlencode
 
 import click
@@ -50,9 +49,8 @@ def set_cordoned(client: Client, name: str, cordoned: bool, *, dry_run: bool = F
     if was is cordoned:
         output.write(f"node/{name} already {word}\n")
         return
-    body = json.dumps({"spec": {"unschedulable": True if cordoned else None}}).encode()
     at = f"{path}?dryRun=All" if dry_run else path
-    client.request("PATCH", at, body, kind="application/merge-patch+json")
+    client.patch(at, {"spec": {"unschedulable": True if cordoned else None}})
     output.write(f"node/{name} {word}{' (dry run)' if dry_run else ''}\n")
 
 

@@ -8,7 +8,8 @@ import click
 
 from edgek.cli import options
 from edgek.cli.output import formats as output
-from edgek.cli.output import reports as cluster
+from edgek.cli.output import reports
+from edgek.client import cluster
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 
@@ -30,7 +31,7 @@ edgek discover -o json
     help="The UDP port to query: the other hosts' gossip_port + 1.",
 )
 @options.timeout_option("1s")
-@cluster.form_option
+@reports.form_option
 def discover(port: int, timeout_s: float, form: str) -> None:
     """Find edgek hosts on the local network. This needs no agent on this host.
 
@@ -55,7 +56,7 @@ def discover(port: int, timeout_s: float, form: str) -> None:
         if (near.name, near.cluster) != (ours.get("node"), ours.get("cluster"))
     ]
     if form != "text":
-        cluster.show({"nearby": rows, "verified": False}, form)
+        reports.show({"nearby": rows, "verified": False}, form)
         return
     output.write(_text(rows, port))
 

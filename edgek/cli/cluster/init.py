@@ -6,7 +6,8 @@ import click
 
 from edgek.cli import options
 from edgek.cli.output import formats as output
-from edgek.cli.output import reports as cluster
+from edgek.cli.output import reports
+from edgek.client import cluster
 from edgek.client.http import Client
 
 
@@ -16,7 +17,7 @@ edgek init
 edgek init -o json
 """)
 )
-@cluster.form_option
+@reports.form_option
 def init(form: str) -> None:
     """Show the cluster that this host belongs to.
 
@@ -25,7 +26,7 @@ def init(form: str) -> None:
     """
     info = cluster.get(Client(), "cluster")
     if form != "text":
-        cluster.show(info, form)
+        reports.show(info, form)
         return
     output.write(
         f"cluster      {info['cluster']}\n"

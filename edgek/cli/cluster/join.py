@@ -15,8 +15,8 @@ from edgek.cli import options
 from edgek.cli.cluster import stranded
 from edgek.cli.console import Terminal
 from edgek.cli.output import formats as output
-from edgek.cli.output import reports as cluster
 from edgek.cli.output.live import Live
+from edgek.client import cluster
 from edgek.client.failure import UNREACHABLE, Failure
 from edgek.client.http import Client
 from edgek.client.watching import Deadline

@@ -6,7 +6,8 @@ import click
 
 from edgek.cli import options
 from edgek.cli.output import formats as output
-from edgek.cli.output import reports as cluster
+from edgek.cli.output import reports
+from edgek.client import cluster
 from edgek.client.http import Client
 
 
@@ -21,19 +22,19 @@ def keys() -> None:
 
 
 @keys.command("list")
-@cluster.form_option
+@reports.form_option
 def list_(form: str) -> None:
     """List the digests of this node's keys."""
     ring = cluster.get(Client(), "keys")
     if form != "text":
-        cluster.show(ring, form)
+        reports.show(ring, form)
         return
     rows = [("KEY", "USE"), *((key["id"], key["use"]) for key in ring["keys"])]
     output.write(f"ring version {ring['version']}\n" + output.table(rows))
 
 
 @keys.command(short_help="Replace the key on every live member.")
-@cluster.form_option
+@reports.form_option
 def rotate(form: str) -> None:
     """Replace the key on every live member, without a restart or an interruption.
 
@@ -42,7 +43,7 @@ def rotate(form: str) -> None:
     """
     ring = cluster.post(Client(), "keys/rotate", {})
     if form != "text":
-        cluster.show(ring, form)
+        reports.show(ring, form)
         return
     where = f" on {len(ring['members']) + 1} members"
     output.write(f"gossip key replaced{where}: ring version {ring['version']}\n")

@@ -8,9 +8,9 @@ import click
 
 from edgek.cli import options
 from edgek.cli.output import formats as output
-from edgek.cli.output import reports as cluster
+from edgek.cli.output import reports
 from edgek.cli.output.live import ago
-from edgek.client import kinds
+from edgek.client import cluster, kinds
 from edgek.client.http import Client
 
 
@@ -22,7 +22,7 @@ edgek members -w          keep printing changes
 edgek members -o json
 """)
 )
-@lambda command: cluster.form_option(command, "wide")
+@lambda command: reports.form_option(command, "wide")
 @click.option("-w", "--watch", is_flag=True, help="Print the list again when it changes.")
 def members(form: str, watch: bool) -> None:
     """List the hosts of the cluster and their state, as this host sees them.
@@ -60,7 +60,7 @@ def _states(response: dict[str, Any]) -> list[tuple[str, ...]]:
 
 def _show(response: dict[str, Any], form: str) -> None:
     if form in ("json", "yaml"):
-        cluster.show(response, form)
+        reports.show(response, form)
         return
     head = ("NAME", "STATE", "ADDRESS", "SINCE")
     more = ("INCARNATION", "RTT", "VERSION", "NODE ID", "ADMITTED BY", "LEVEL")

@@ -8,8 +8,9 @@ import click
 
 from edgek.cli import options
 from edgek.cli.output import formats as output
-from edgek.cli.output import reports as cluster
+from edgek.cli.output import reports
 from edgek.cli.output.live import ago
+from edgek.client import cluster
 from edgek.client.failure import one_line
 from edgek.client.http import Client
 
@@ -37,7 +38,7 @@ def token() -> None:
     default="24h",
     show_default=True,
     metavar="TIME",
-    callback=cluster.duration,
+    callback=reports.duration,
     help="How long the token is valid: 90s, 1h, 7d.",
 )
 @click.option(
@@ -47,12 +48,12 @@ def token() -> None:
     type=click.IntRange(1, 1000),
     help="How many hosts may join with it.",
 )
-@cluster.form_option
+@reports.form_option
 def create(ttl_s: int, uses: int, form: str) -> None:
     """Create a token and print it. It cannot be shown again."""
     response = cluster.post(Client(), "tokens", {"ttlSeconds": ttl_s, "uses": uses})
     if form != "text":
-        cluster.show(response, form)
+        reports.show(response, form)
         return
     output.write(response["token"] + "\n")
     if options.on_terminal():
@@ -67,12 +68,12 @@ def create(ttl_s: int, uses: int, form: str) -> None:
 
 
 @token.command("list")
-@cluster.form_option
+@reports.form_option
 def list_(form: str) -> None:
     """List this node's tokens, without their secrets."""
     response = cluster.get(Client(), "tokens")
     if form != "text":
-        cluster.show(response, form)
+        reports.show(response, form)
         return
     rows = [("ID", "STATE", "USED", "EXPIRES", "USED BY")]
     for row in response["tokens"]:

@@ -15,7 +15,8 @@ import click
 
 from edgek.cli import options
 from edgek.cli.output import formats as output
-from edgek.cli.output import reports as cluster
+from edgek.cli.output import reports
+from edgek.client import cluster
 from edgek.client.http import Client
 
 
@@ -133,12 +134,12 @@ def _encoded(data: bytes) -> str:
 
 
 @user.command("list")
-@cluster.form_option
+@reports.form_option
 def list_(form: str) -> None:
     """List the users and the roles that are bound to their names."""
     response = cluster.get(Client(), "credentials")
     if form != "text":
-        cluster.show(response, form)
+        reports.show(response, form)
         return
     rows = [("NAME", "ROLES", "GROUPS", "EXPIRES")]
     for row in response["users"]:

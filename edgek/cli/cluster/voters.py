@@ -8,7 +8,8 @@ import click
 
 from edgek.cli import options
 from edgek.cli.output import formats as output
-from edgek.cli.output import reports as cluster
+from edgek.cli.output import reports
+from edgek.client import cluster
 from edgek.client.http import Client
 
 
@@ -35,7 +36,7 @@ def voters(context: click.Context) -> None:
 
 
 @voters.command("list")
-@cluster.form_option
+@reports.form_option
 def list_(form: str) -> None:
     """List the voters as this node knows them."""
     _show(cluster.get(Client(), "voters"), form)
@@ -47,11 +48,11 @@ def list_(form: str) -> None:
     "--lease",
     "lease_s",
     default="0s",
-    callback=cluster.duration,
+    callback=reports.duration,
     help="The lease duration, 2s to 5m. A shorter lease fails over sooner, but also stops pods "
     "during shorter network outages.  [default: unchanged]",
 )
-@cluster.form_option
+@reports.form_option
 def set_(names: tuple[str, ...], lease_s: int, form: str) -> None:
     """Replace the list of voters.
 
@@ -66,7 +67,7 @@ def set_(names: tuple[str, ...], lease_s: int, form: str) -> None:
 
 def _show(state: dict[str, Any], form: str) -> None:
     if form != "text":
-        cluster.show(state, form)
+        reports.show(state, form)
     elif not state["epoch"]:
         output.write("no voter list yet: the first fenced pod or edgek voters set creates it\n")
     else:

@@ -14,8 +14,9 @@ from pathlib import Path
 from typing import NamedTuple
 
 from edgek.api.document import Doc
+from edgek.cli.output.formats import warn
 from edgek.client.failure import Failure
-from edgek.client.http import Client, warn
+from edgek.client.http import Client
 from edgek.procedures.manifests import locating
 from edgek.projects.compose.names import dns_name, project_name
 from edgek.projects.membership import compose_project

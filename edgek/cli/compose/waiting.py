@@ -15,9 +15,10 @@ from edgek.api.document import Doc
 from edgek.cli.compose import progress, services
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.inspect import logs
+from edgek.cli.output.formats import warn
 from edgek.client import kinds, watching
 from edgek.client.failure import Failure, printable
-from edgek.client.http import Client, warn
+from edgek.client.http import MERGE_PATCH, Client
 from edgek.client.targets import Target
 from edgek.projects.compose.names import dns_name
 from edgek.projects.start_report import Report, Stage, Start
@@ -26,7 +27,6 @@ from edgek.projects.stopping import DEPENDS_ON
 if TYPE_CHECKING:
     from edgek.cli.objects.probation_wait import ProbationWait
 
-MERGE = "application/merge-patch+json"
 CONFIRM_S = 2.0  # A failure that the agent retries counts once it has lasted this long.
 STEADY_S = 0.5  # Without a health check, even a program that exits at once is healthy at first.
 ROUNDING_S = 1.0  # Stored times have whole seconds.
@@ -52,7 +52,7 @@ def change_pod(context: Context, pod: str, method: str, patch: Doc | None = None
     path = kinds.find("pods").path(context.namespace, pod)
     body = json.dumps(patch).encode() if patch else None
     try:
-        context.client.request(method, path, body, kind=MERGE)
+        context.client.request(method, path, body, kind=MERGE_PATCH)
     except Failure as failure:
         if failure.reason != "NotFound":
             raise

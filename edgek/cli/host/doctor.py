@@ -19,7 +19,8 @@ import click
 from edgek.api.document import Doc
 from edgek.cli import options
 from edgek.cli.output import formats as output
-from edgek.cli.output import reports as cluster
+from edgek.cli.output import reports
+from edgek.client import cluster
 from edgek.client.failure import Failure, printable
 from edgek.client.http import Client
 from edgek.host.facts.findings import CHECKS, ERROR, WARNING, Finding
@@ -49,7 +50,7 @@ edgek doctor -o json
     type=click.Path(path_type=Path, dir_okay=False, readable=False),
     help="The agent's settings  [default: /etc/edgek/agent.toml, if it exists]",
 )
-@cluster.form_option
+@reports.form_option
 def doctor(file: Path | None, form: str) -> None:
     """Check this host, and print the command that fixes each problem.
 
@@ -70,7 +71,7 @@ def doctor(file: Path | None, form: str) -> None:
         lines += _lines(findings, unchecked, passed)
         output.write(printable("\n".join(lines) + "\n"))
     else:
-        cluster.show(document, form)
+        reports.show(document, form)
     sys.exit(1 if findings else 0)
 
 

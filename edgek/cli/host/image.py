@@ -13,8 +13,9 @@ import click
 
 from edgek.cli import options
 from edgek.cli.output import formats as output
-from edgek.cli.output import reports as cluster
+from edgek.cli.output import reports
 from edgek.cli.output.bar import progress_bar
+from edgek.client import cluster
 from edgek.client.console import Bar
 from edgek.client.failure import Failure, printable
 from edgek.client.http import Client
@@ -47,7 +48,7 @@ def image() -> None:
 @image.command("import")
 @click.argument("file", metavar="FILE|-")
 @click.option("--name", default="", metavar="NAME", help="Use this name, not the archive's own.")
-@cluster.form_option
+@reports.form_option
 def import_(file: str, name: str, form: str) -> None:
     """Import a docker or OCI archive.
 
@@ -94,7 +95,7 @@ def convert() -> None:
 @click.option(
     "--from", "tool", type=click.Choice(TOOLS), help="Default: the first that has the image."
 )
-@cluster.form_option
+@reports.form_option
 def push(name: str, tool: str | None, form: str) -> None:
     """Copy an image from your own Podman or Docker to edgek."""
     if not any(mark in name.rpartition("/")[2] for mark in ":@") and not _is_id(name):
@@ -124,12 +125,12 @@ def push_from(tool: str, name: str) -> dict[str, Any]:
 
 
 @image.command()
-@cluster.form_option
+@reports.form_option
 def ls(form: str) -> None:
     """List the images, imported and pulled, and the hosts that have each."""
     response = Client().get(PATH)
     if form != "text":
-        cluster.show(response, form)
+        reports.show(response, form)
         return
     rows: list[tuple[str, ...]] = [("NAME", "ID", "SIZE", "IMPORTED", "PODS", "ARCH", "NODES")]
     for item in response["items"]:
@@ -207,7 +208,7 @@ def _import(
 def _show(response: dict[str, Any], form: str) -> None:
     """Print the images of an import."""
     if form != "text":
-        cluster.show(response, form)
+        reports.show(response, form)
         return
     several = len({item["architecture"] for item in response["items"]}) > 1
     for item in response["items"]:

@@ -137,5 +137,5 @@ def _restore(
         raise Failure(f"{target} {mine[0]['register']} has {len(lost)} lost values, not {number}")
     body = {**{k: mine[0][k] for k in ("kind", "namespace", "name", "register")}}
     body["id"] = lost[number - 1]["id"]
-    client.request("POST", PATH, json.dumps(body).encode())
+    client.post(PATH, body)
     output.write(f"{target} {mine[0]['register']} restored\n")

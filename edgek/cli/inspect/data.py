@@ -12,8 +12,8 @@ import click
 from edgek.api.document import Doc
 from edgek.cli import options
 from edgek.cli.output import formats as output
-from edgek.cli.output import reports as cluster
-from edgek.client import kinds, left_out
+from edgek.cli.output import reports
+from edgek.client import cluster, kinds, left_out
 from edgek.client.failure import Failure, printable
 from edgek.client.http import Client
 from edgek.procedures import point_question
@@ -46,7 +46,7 @@ edgek data -n blog --leave-out ./data/library
 @click.option("--include", metavar="PLACE", multiple=True, help="Withdraw a --leave-out.")
 @options.namespace_option
 @options.all_namespaces_option
-@cluster.form_option
+@reports.form_option
 def data(
     waived: tuple[str, ...],
     leave_out: tuple[str, ...],
@@ -81,7 +81,7 @@ def data(
         left_out.withdraw(Client(), namespace, names)
         output.write(printable(f"restore points no longer leave out {', '.join(names)}\n"))
     elif form != "text":
-        cluster.show(report, form)
+        reports.show(report, form)
     elif table:
         below = "".join(f"\n{note}" for note in notes) + "\n" * bool(notes)
         output.write(printable(output.table(table) + below))

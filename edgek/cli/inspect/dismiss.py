@@ -96,7 +96,7 @@ def lost_spans(claim: dict[str, Any]) -> list[str]:
 
 def _patch(client: Client, path: str, **metadata: str) -> None:
     patch = {"metadata": {**metadata, "annotations": {DISMISSED: datetime.now(UTC).isoformat()}}}
-    client.request("PATCH", path, json.dumps(patch).encode(), kind="application/merge-patch+json")
+    client.patch(path, patch)
 
 
 def _oscillating(client: Client) -> list[Chosen]:

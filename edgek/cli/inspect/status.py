@@ -10,7 +10,7 @@ import click
 
 from edgek.cli import options
 from edgek.cli.output import formats as output
-from edgek.cli.output import reports as cluster
+from edgek.cli.output import reports
 from edgek.cli.output.status_page import lines
 from edgek.client.failure import printable
 from edgek.client.http import Client
@@ -28,7 +28,7 @@ edgek status -o json
 )
 @click.option("--all", "every", is_flag=True, help="Also list each object that is not Settled.")
 @click.option("-w", "--watch", is_flag=True, help="Keep printing changes.")
-@cluster.form_option
+@reports.form_option
 def status(every: bool, watch: bool, form: str) -> None:
     """Show the cluster's state, each cause with its remedy, and the agent's health."""
     client = Client()
@@ -41,7 +41,7 @@ def status(every: bool, watch: bool, form: str) -> None:
         width = shutil.get_terminal_size().columns if options.on_terminal(sys.stdout) else None
         output.write(printable("\n".join(lines(report, every=every, width=width)) + "\n"))
     else:
-        cluster.show(report, form)
+        reports.show(report, form)
 
 
 def _watch(client: Client, path: str, form: str, every: bool) -> None:

@@ -12,7 +12,7 @@ from edgek.cli import complete, options
 from edgek.cli.output import formats as output
 from edgek.client import kinds
 from edgek.client.failure import Failure
-from edgek.client.http import Client, warn
+from edgek.client.http import Client
 
 ROOT = "/apis/metrics.k8s.io/v1beta1"
 SUMMED = "edgek.dev/memory"  # Marks memory that was summed from processes.
@@ -145,9 +145,9 @@ def quantity(text: str) -> float:
 def _footnotes(answer: dict[str, Any], items: list[dict[str, Any]]) -> None:
     sys.stdout.flush()
     for node in answer.get("silent", ()):
-        warn(f"node {node['node']} is missing: {node['message']}")
+        output.warn(f"node {node['node']} is missing: {node['message']}")
     if any(SUMMED in item["metadata"].get("annotations", {}) for item in items):
-        warn(
+        output.warn(
             "memory is the sum over processes and excludes cached files, because a host "
             "has no cgroup memory controller"
         )

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from typing import Any
 from urllib.parse import quote
 
@@ -62,7 +61,7 @@ def autoscale(
     }
     name = name or target.name
     path = f"/apis/autoscaling/v2/namespaces/{quote(namespace, safe='')}/horizontalpodautoscalers"
-    client.request("POST", path, json.dumps({"metadata": {"name": name}, "spec": spec}).encode())
+    client.post(path, {"metadata": {"name": name}, "spec": spec})
     output.write(f"horizontalpodautoscaler.autoscaling/{name} autoscaled\n")
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import base64
-import json
 import re
 from typing import Any
 
@@ -407,7 +406,7 @@ def make(
         where = doc["metadata"].get("namespace") or namespace
         if not dry_run or printer is None:
             path = kind.path(where) + ("?dryRun=All" if dry_run else "")
-            doc = client.request("POST", path, json.dumps(doc).encode()).json()
+            doc = client.post(path, doc)
         elif kind.namespaced and where != "default":  # The manifest must keep its namespace.
             doc = {**doc, "metadata": {**doc["metadata"], "namespace": where}}
         made.append(doc)

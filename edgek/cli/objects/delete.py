@@ -6,6 +6,7 @@ import json
 import sys
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
 import click
@@ -16,9 +17,9 @@ from edgek.cli.objects import ending
 from edgek.cli.output import formats as output
 from edgek.client import kinds, pods
 from edgek.client.failure import Failure
-from edgek.client.http import Client, warn
+from edgek.client.http import Client
 from edgek.client.targets import Target
-from edgek.client.watching import Deadline, timed_out, until
+from edgek.client.watching import Deadline, across_restart, timed_out, until
 from edgek.procedures.manifests.reader import Reader
 from edgek.procedures.manifests.selection import Chosen, chosen
 from edgek.projects.membership import SERVICE, USED_BY_PODS, compose_project
@@ -143,7 +144,8 @@ def _in_deletion_order(
         except Failure as failure:
             if failure.reason != ending.HOST_AWAY:
                 raise
-            warn(failure.message)  # Scripts delete a lost host's project to apply it elsewhere.
+            # Scripts delete a lost host's project to apply it elsewhere.
+            output.warn(failure.message)
     yield from last
     for name in names:
         ending.wait_for_data(client, name, deadline)
@@ -169,7 +171,7 @@ def warn_of_pull(client: Client, doc: Doc) -> None:
     for each in doc["spec"]["template"]["spec"]["containers"]:
         pulls = each.get("imagePullPolicy") == "Always" and "@" not in each["image"]
         if pulls and compose_project(doc) and not client.exists(history):
-            warn(
+            output.warn(
                 f"{target}: the next apply pulls {each['image']}, and starts even a newer or "
                 "failed image on the data, with no rollback; to avoid that, first remove "
                 f"`pull_policy: always`, and later update with `edgek update -n {namespace}`"
@@ -193,7 +195,8 @@ def _wait_gone(client: Client, going: list[tuple[Target, str, str]], timeout_s: 
 
         if target.kind.plural in _PROTECTED:
             soon = Deadline(min(_SILENT_S, timeout_s or _SILENT_S))
-            if until(client, target.kind, namespace, target.name, gone, soon):
+            wait = partial(until, client, target.kind, namespace, target.name, gone, soon)
+            if across_restart(wait, deadline):
                 continue
             _say_why(client, target, namespace)
         if not until(client, target.kind, namespace, target.name, gone, deadline):

@@ -7,8 +7,9 @@ from collections.abc import Sequence
 from urllib.parse import urlencode
 
 from edgek.cli.output import formats
+from edgek.cli.output.formats import warn
 from edgek.client.failure import Failure
-from edgek.client.http import Client, warn
+from edgek.client.http import Client
 
 _HEAD = ("NODE", "PATH", "CLASSES", "VENDOR", "PRODUCT", "SERIAL", "GRANT", "USB", "LINKS")
 

@@ -7,11 +7,12 @@ import time
 from collections.abc import Callable
 
 from edgek.api.document import Doc
+from edgek.cli.output.formats import warn
 from edgek.cli.output.live import Live
 from edgek.client import kinds, pods
 from edgek.client.failure import Failure
 from edgek.client.following import poll
-from edgek.client.http import Client, warn
+from edgek.client.http import Client
 from edgek.client.watching import Deadline, across_restart, timed_out, until
 from edgek.projects.membership import service_of
 from edgek.projects.stopping import has_ended

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from typing import Any
 
 import click
@@ -92,7 +91,7 @@ def expose(
         made.append(_ingress(service, port, host, tls or bool(issuer), issuer, login))
         if not how["dry_run"]:  # A refused Ingress must not leave its Service behind.
             path = kinds.find("Ingress").path(how["namespace"])
-            Client().request("POST", f"{path}?dryRun=All", json.dumps(made[-1]).encode())
+            Client().post(f"{path}?dryRun=All", made[-1])
     make(made, done="exposed", **how)
     if login and not (tls or issuer):
         click.echo("Warning: without --tls, passwords cross the network in the clear", err=True)

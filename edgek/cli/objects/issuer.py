@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import base64
-import json
 import re
 from typing import Any
 
@@ -161,7 +160,7 @@ def _apply(client: Client, name: str, docs: list[Doc]) -> None:
             raise Failure(message, "choose another name for the issuer")
     if client.exists(kinds.find("Namespace").path("", CLUSTER_NAMESPACE)):
         docs = docs[1:]
-    for done in client.request("POST", PATH, json.dumps({"items": docs}).encode()).json()["items"]:
+    for done in client.post(PATH, {"items": docs})["items"]:
         output.write(f"{kinds.find(done['kind']).resource}/{done['name']} {done['outcome']}\n")
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from typing import Any
 
 from edgek.api import codec
@@ -84,7 +83,7 @@ def _ask(client: Client, target: Target, workload: Workload) -> str:
 def _annotate(client: Client, target: Target, namespace: str, value: str) -> None:
     patch = {"metadata": {"annotations": {RETRY: value}}}
     path = target.kind.path(namespace, target.name)
-    client.request("PATCH", path, json.dumps(patch).encode(), kind="application/merge-patch+json")
+    client.patch(path, patch)
 
 
 def _names_undone_image(client: Client, workload: Workload) -> bool:

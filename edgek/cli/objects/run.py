@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import sys
 from typing import Any
 
@@ -67,7 +66,7 @@ def run(
         return
     client, where = Client(), how["namespace"]
     path = kinds.find("pods").path(where)
-    client.request("POST", path, json.dumps(pod).encode())
+    client.post(path, pod)
     try:
         code = _follow(client, where, name, tty=tty, ends=restart != "Always")
     finally:

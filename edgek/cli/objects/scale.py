@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from typing import Any
 
 import click
@@ -71,8 +70,7 @@ def scale(
         change: dict[str, Any] = {"spec": {"replicas": replicas}}
         if current_replicas is not None:
             change["metadata"] = _at(client, target, path, current_replicas)
-        body = json.dumps(change).encode()
-        client.request("PATCH", path, body, kind="application/merge-patch+json")
+        client.patch(path, change)
         output.write(f"{target} scaled\n")
 
 

@@ -221,8 +221,7 @@ def _send(client: Client, step: stopping.Step, query: str = "") -> None:
     target = _target(step.workload)
     if step.patch:
         path = target.kind.path(target.namespace, target.name) + query
-        body = json.dumps(step.patch).encode()
-        client.request("PATCH", path, body, kind="application/merge-patch+json")
+        client.patch(path, step.patch)
     for name in step.pods_to_delete:
         client.request("DELETE", kinds.find("pods").path(target.namespace, name) + query)
 

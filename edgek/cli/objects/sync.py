@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import sys
 from datetime import UTC, datetime
 from functools import cache
@@ -34,8 +33,7 @@ def sync(name: str, wait: bool, timeout_s: float) -> None:
     if client.get(path)["spec"].get("suspend"):
         hint = f"""resume it: edgek patch {title} -p '{{"spec": {{"suspend": false}}}}'"""
         raise Failure(f"{title} is suspended", hint)
-    patch = json.dumps({"metadata": {"annotations": {SYNC: request}}}).encode()
-    client.request("PATCH", path, patch, kind="application/merge-patch+json")
+    client.patch(path, {"metadata": {"annotations": {SYNC: request}}})
     warn_once = cache(lambda text: sys.stderr.write(f"Warning: {text}\n"))
 
     def is_answered(doc: Doc | None) -> bool:

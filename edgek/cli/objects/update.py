@@ -13,8 +13,8 @@ from edgek.cli import complete, options
 from edgek.cli.objects.probation_wait import ProbationWait
 from edgek.cli.objects.rollout import undo_open
 from edgek.cli.output import formats as output
-from edgek.cli.output import reports as cluster
-from edgek.client import targets
+from edgek.cli.output import reports
+from edgek.client import cluster, targets
 from edgek.client.failure import Failure, printable
 from edgek.client.http import Client
 from edgek.client.watching import Deadline, timed_out
@@ -38,7 +38,7 @@ edgek update --all                  update every project, one at a time
 @click.option("--dry-run", is_flag=True, help="Only say what would be updated.")
 @options.namespace_option
 @options.timeout_option("30m")
-@cluster.form_option
+@reports.form_option
 def update(
     args: tuple[str, ...],
     everything: bool,
@@ -86,7 +86,7 @@ def update(
             wait = ProbationWait(client, where, deadline, undo_open)
             faults += _take(lambda verb, at=where: ask(verb, at), say, deadline, wait)
     if form != "text":
-        cluster.show({"items": ask() if due and not dry_run else items}, form)
+        reports.show({"items": ask() if due and not dry_run else items}, form)
     if faults:
         raise Failure("; ".join(faults))
 

@@ -5,7 +5,6 @@ Each merge patch names the resourceVersion that it was made for, and is recomput
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable, Sequence
 
 from edgek.api.document import Doc
@@ -28,12 +27,8 @@ def update(
         if not (patch := patch_of(doc)):
             break
         meta = {**patch.get("metadata", {}), "resourceVersion": doc["metadata"]["resourceVersion"]}
-        body = json.dumps({**patch, "metadata": meta}).encode()
         try:
-            answer = client.request(
-                "PATCH", path + query, body, kind="application/merge-patch+json"
-            )
-            return answer.json(), patch
+            return client.patch(path + query, {**patch, "metadata": meta}), patch
         except Failure as failure:
             if failure.reason != "Conflict" or attempt == ATTEMPTS_MAX - 1:
                 raise

@@ -16,7 +16,7 @@ from click.shell_completion import CompletionItem
 from edgek.cli import options
 from edgek.cli.containers.choosing import default_of_several
 from edgek.cli.output import formats as output
-from edgek.cli.output import reports as cluster
+from edgek.cli.output import reports
 from edgek.cli.output.bar import progress_bar
 from edgek.cli.volumes import places, status
 from edgek.cli.volumes.places import Place, session
@@ -89,7 +89,7 @@ edgek volume ls pod/web:/tmp    list a directory in the container of the pod web
 @user_option
 @options.namespace_option
 @options.all_namespaces_option
-@cluster.form_option
+@reports.form_option
 def ls(target: str, container: str, user: str, namespace: str, everywhere: bool, form: str) -> None:
     """List files, with their owners as containers see them."""
     if not target:
@@ -131,7 +131,7 @@ def cat(target: str, container: str, user: str, namespace: str) -> None:
 @container_option
 @user_option
 @options.namespace_option
-@cluster.form_option
+@reports.form_option
 def du(target: str, container: str, user: str, namespace: str, form: str) -> None:
     """Measure the disk space of a directory and its entries."""
     with _place(target, namespace, container, user) as place:
@@ -269,7 +269,7 @@ def _show(entries: list[Record], form: str) -> None:
         entries = [
             {k: escaped(v) if isinstance(v, str) else v for k, v in e.items()} for e in entries
         ]
-    cluster.show({"items": entries}, form)
+    reports.show({"items": entries}, form)
 
 
 def _local_time(seconds: int) -> str:

@@ -11,7 +11,7 @@ import click
 from edgek.cli import options
 from edgek.cli.console import Terminal
 from edgek.cli.output import formats as output
-from edgek.cli.output import reports as cluster
+from edgek.cli.output import reports
 from edgek.cli.output.bar import progress_bar
 from edgek.cli.volumes import snapshots
 from edgek.cli.volumes.places import Place, warn_of_silent
@@ -47,7 +47,7 @@ edgek volume recover data --from empty             start again without data
 @click.option("--node", metavar="NODE", default="", help="The copy's node, or the new volume's.")
 @click.option("--force", is_flag=True, help="Go on although the old host may still be running.")
 @options.namespace_option
-@cluster.form_option
+@reports.form_option
 def recover(claim: str, source: str, node: str, force: bool, namespace: str, form: str) -> None:
     """List a claim's copies, and go on from one of them.
 
@@ -64,7 +64,7 @@ def recover(claim: str, source: str, node: str, force: bool, namespace: str, for
     terminal = Terminal(asks_on_stdout=True)
     asks = form == "text" and terminal.can_ask and options.on_terminal()
     if not source and form != "text":
-        cluster.show(listing, form)
+        reports.show(listing, form)
         return
     if not source:
         source = _offer(listing, place, asks)
@@ -221,7 +221,7 @@ def _report(done: Item, place: Place, form: str) -> None:
             f"{copy['node']}, the others may run the pods on the old volume.\n"
         )
     if form != "text":
-        cluster.show(done, form)
+        reports.show(done, form)
     elif not done["changed"]:
         output.write(f"{claim} unchanged: {copy['id']} is its volume already\n")
     else:

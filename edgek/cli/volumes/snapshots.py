@@ -12,7 +12,7 @@ import click
 
 from edgek.cli import options
 from edgek.cli.output import formats as output
-from edgek.cli.output import reports as cluster
+from edgek.cli.output import reports
 from edgek.cli.output.bar import progress_bar
 from edgek.cli.volumes import places
 from edgek.cli.volumes.places import Place
@@ -53,7 +53,7 @@ edgek volume snapshot data before-upgrade
 @click.argument("name", default="")
 @freeze_option
 @options.namespace_option
-@cluster.form_option
+@reports.form_option
 def snapshot(claim: str, name: str, freeze: int, namespace: str, form: str) -> None:
     """Keep a claim's present data on its node.
 
@@ -63,7 +63,7 @@ def snapshot(claim: str, name: str, freeze: int, namespace: str, form: str) -> N
     place = parse_claim(claim, namespace)
     done = _run("POST", "snapshot", place, snapshot=name, freeze=freeze)
     if form != "text":
-        cluster.show(done, form)
+        reports.show(done, form)
         return
     output.write(
         f"snapshot {done['name']} of persistentvolumeclaim/{place.name} taken on node "
@@ -75,14 +75,14 @@ def snapshot(claim: str, name: str, freeze: int, namespace: str, form: str) -> N
 @click.argument("claim", default="", shell_complete=places.claims)
 @options.namespace_option
 @options.all_namespaces_option
-@cluster.form_option
+@reports.form_option
 def snapshots(claim: str, namespace: str, everywhere: bool, form: str) -> None:
     """List the snapshots of a claim or a namespace."""
     everything = Place("claim", "" if everywhere else namespace, "", "")
     listing = _listing(parse_claim(claim, namespace) if claim else everything)
     places.warn_of_silent(listing)
     if form != "text":
-        cluster.show(listing, form)
+        reports.show(listing, form)
         return
     rows = [("CLAIM", "SNAPSHOT", "NODE", "TAKEN", "SIZE", "ATOMIC")]
     for item in listing["items"]:

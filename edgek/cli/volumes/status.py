@@ -9,7 +9,7 @@ import click
 from edgek.api.volume_features import FIELDS, as_word, in_words
 from edgek.cli import options
 from edgek.cli.output import formats as output
-from edgek.cli.output import reports as cluster
+from edgek.cli.output import reports
 from edgek.cli.volumes import places
 from edgek.cli.volumes.places import size
 from edgek.client.http import Client
@@ -26,7 +26,7 @@ edgek volume status data -o json
 @click.argument("claim", default="", metavar="[CLAIM]", shell_complete=places.claims)
 @options.namespace_option
 @options.all_namespaces_option
-@cluster.form_option
+@reports.form_option
 def status(claim: str, namespace: str, everywhere: bool, form: str) -> None:
     """Show each volume's node, use, features and replica."""
     show(claim, namespace, everywhere, form)
@@ -41,7 +41,7 @@ def show(claim: str, namespace: str, everywhere: bool, form: str) -> None:
         query = {"namespace": place.namespace, place.kind: place.name}
     report = Client().get(f"{places.BASE}/status?{urlencode(query, errors='replace')}")
     if form != "text":
-        cluster.show(report, form)
+        reports.show(report, form)
     elif claim:
         output.write("\n".join(_details(item) for item in report["items"]))
     else:

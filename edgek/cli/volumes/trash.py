@@ -12,7 +12,7 @@ import click
 from edgek.cli import options
 from edgek.cli.console import Terminal
 from edgek.cli.output import formats as output
-from edgek.cli.output import reports as cluster
+from edgek.cli.output import reports
 from edgek.cli.output.live import ago
 from edgek.cli.volumes import places, snapshots
 from edgek.client.failure import Failure, escaped
@@ -25,7 +25,7 @@ _node_option = click.option("--node", metavar="NAME", default="", help="Only ent
 
 
 @click.command()
-@cluster.form_option
+@reports.form_option
 def trash(form: str) -> None:
     """List all nodes' trash and orphaned volumes.
 
@@ -35,7 +35,7 @@ def trash(form: str) -> None:
     """
     listing = _listing(Client())
     if form != "text":
-        cluster.show(listing, form)
+        reports.show(listing, form)
         return
     rows: list[tuple[str, ...]] = [
         ("CLAIM", "NODE", "SIZE", "KIND", "EPOCH", "DATA", "REMOVED", "ENTRY")

@@ -155,7 +155,6 @@ def build_services(
         return
     tool = _builder()
     context.client.request("POST", f"{pulling.PATH}/history?namespace={context.namespace}")
-    context.client.close()  # The agent would drop it during a long build.
     for name in names:
         progress.report(context, name, "Building")
         _run_builder(tool, project, name, sources[name], settings)

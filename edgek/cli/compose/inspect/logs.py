@@ -24,9 +24,10 @@ from edgek.cli import options
 from edgek.cli.compose import services
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.services import Container, Service
+from edgek.cli.output.formats import warn
 from edgek.client import durations
 from edgek.client.failure import Failure
-from edgek.client.http import Client, warn
+from edgek.client.http import Client
 from edgek.projects.compose.names import dns_name
 
 TICK_S = 0.2  # how often a follower asks whether it is done

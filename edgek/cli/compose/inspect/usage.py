@@ -14,11 +14,10 @@ from edgek.cli.compose.context import Context
 from edgek.cli.compose.inspect import describing, tables
 from edgek.cli.compose.services import Container
 from edgek.cli.inspect.top import ROOT, quantity
-from edgek.cli.output.formats import table
+from edgek.cli.output.formats import table, warn
 from edgek.cli.terminal import Verbatim
 from edgek.client.failure import Failure
 from edgek.client.following import poll
-from edgek.client.http import warn
 
 PAUSE_S = 1.0  # between two measurements, each of which takes another second
 _UNKNOWN = "--"

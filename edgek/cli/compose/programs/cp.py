@@ -23,11 +23,11 @@ from edgek.cli.containers import container_path
 from edgek.cli.containers.container_path import ContainerPath
 from edgek.cli.containers.older_cp import NO_TAR
 from edgek.cli.containers.tar_records import FromTar, ToTar, relay
+from edgek.cli.output.formats import warn
 from edgek.cli.volumes import files as volume_files
 from edgek.cli.volumes.files import own_name
 from edgek.cli.volumes.places import Place
 from edgek.client.failure import Failure
-from edgek.client.http import warn
 from edgek.storage.file_access import Record
 
 STREAM = "-"  # in place of the local path: a tar archive on standard input or output

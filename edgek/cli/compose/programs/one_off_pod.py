@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import signal
 import time
 from collections.abc import Iterator
@@ -14,7 +13,7 @@ from edgek.api.document import Doc
 from edgek.api.kinds.pod_state import AWAITS_CLIENT, AWAITS_POINT
 from edgek.cli.compose import progress
 from edgek.cli.compose.context import Context
-from edgek.cli.compose.waiting import CONFIRM_S, MERGE, SLOW_S
+from edgek.cli.compose.waiting import CONFIRM_S, SLOW_S
 from edgek.cli.containers.exec import Printer, Program, open_in, pump, raw_terminal, resizes
 from edgek.client import cluster, kinds, watching
 from edgek.client.failure import Failure, printable
@@ -67,12 +66,11 @@ def _create(context: Context, objects: OneOff, undo: ExitStack) -> None:
         raise Failure(f'the container name "{name}" is already in use', hint)
     for doc in (*objects.owned, objects.pod):
         collection = kinds.find(doc["kind"]).path(context.namespace)
-        created = client.request("POST", collection, json.dumps(doc).encode()).json()
+        created = client.post(collection, doc)
         undo.callback(_try_request, "DELETE", _path(context, doc))
     owner = {"apiVersion": "v1", "kind": "Pod", "name": name, "uid": created["metadata"]["uid"]}
-    patch = json.dumps({"metadata": {"ownerReferences": [owner]}}).encode()
     for doc in objects.owned:
-        client.request("PATCH", _path(context, doc), patch, kind=MERGE)
+        client.patch(_path(context, doc), {"metadata": {"ownerReferences": [owner]}})
 
 
 def _try_request(method: str, path: str) -> None:

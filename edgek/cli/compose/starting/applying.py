@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import sys
 from collections.abc import Collection, Mapping, Sequence
 from datetime import UTC, datetime
@@ -18,9 +17,9 @@ from edgek.cli.compose.starting import grants, selection
 from edgek.cli.compose.starting.selection import containers_of, key_of
 from edgek.cli.objects import renames
 from edgek.cli.objects.rollout import RESTARTED
+from edgek.cli.output.formats import warn
 from edgek.client import kinds
 from edgek.client.failure import Failure
-from edgek.client.http import warn
 from edgek.procedures import point_question
 from edgek.procedures.manifests import apply_request, one_project, projects, pruning
 from edgek.procedures.manifests.loaded import Loaded
@@ -147,7 +146,6 @@ class ServiceApply:
         context.reader.unneeded_images.update(unneeded)
         translate = partial(one_project.stated, self._choice, self.project, dry_run=context.dry_run)
         stated = translate()
-        context.client.close()  # The agent drops a connection that is idle during a long pull.
         docs = [it.doc for it in self._choose(stated)]
         return translate() if grants.offer(context, docs, agreed=flags.agreed) else stated
 
@@ -312,9 +310,7 @@ class ServiceApply:
         if replicas != workload["spec"].get("replicas", 0):
             patch = stopping.scaling_patch(workload, replicas, note=None)
             path = kinds.find(workload["kind"]).path(self._context.namespace, key_of(workload)[1])
-            self._context.client.request(
-                "PATCH", path, json.dumps(patch).encode(), kind=waiting.MERGE
-            )
+            self._context.client.patch(path, patch)
 
     def _report(self, changed: Collection[str]) -> list[str]:
         """Print what has become of each service, and return those that just keep running."""

@@ -69,7 +69,7 @@ def wait(context: Context, names: tuple[str, ...], down_project: bool) -> None:
         code = end.result()
         click.echo(f'container "{ends[end].name}" exited with status code {code}')
     if down_project:
-        from edgek.cli.compose.stopping.down import down
+        from edgek.cli.compose.stopping.down import take_down
 
-        click.get_current_context().invoke(down, remove_orphans=True)
+        take_down(context, remove_orphans=True)
     raise click.exceptions.Exit(code)

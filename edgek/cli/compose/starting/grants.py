@@ -7,7 +7,6 @@ import shlex
 import shutil
 import subprocess
 import sys
-import time
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -15,8 +14,11 @@ from typing import TYPE_CHECKING
 import click
 
 from edgek.cli.compose import origin
+from edgek.cli.console import Terminal
 from edgek.client import kinds
-from edgek.client.failure import Failure, printable
+from edgek.client.failure import Failure
+from edgek.client.following import poll
+from edgek.client.watching import Deadline
 
 if TYPE_CHECKING:
     from edgek.api.document import Doc
@@ -72,12 +74,13 @@ def offer(context: Context, docs: Sequence[Doc], *, agreed: bool, required: bool
 
 def _say(line: str) -> None:
     """Print one line, also if a path in it has a line break."""
-    click.echo(printable(line.replace("\n", r"\n")), err=True)
+    Terminal().note(line.replace("\n", r"\n"))
 
 
 def _confirm(question: str) -> bool:
     """Ask a question, and return False if there is no terminal."""
-    return sys.stdin.isatty() and click.confirm(printable(question), default=True, err=True)
+    terminal = Terminal()
+    return terminal.can_ask and terminal.confirm(question, default=True)
 
 
 def _is_new(context: Context) -> bool:
@@ -109,12 +112,8 @@ def _give(context: Context, commands: Iterable[str], node: str) -> None:
         except subprocess.CalledProcessError:
             hint = f"follow that advice for `{command}` and try again; {_WITHOUT}"
             raise Failure("the project was not applied, because a grant failed", hint) from None
-    context.client.close()  # The agent may have dropped the connection while a person was asked.
-    deadline = time.monotonic() + GRANT_S
-    while not _are_published(context, node):
-        if time.monotonic() > deadline:
-            raise Failure("the agent has not taken up the grants", "see `sudo edgek doctor`")
-        time.sleep(POLL_S)
+    if not any(poll(lambda: _are_published(context, node), Deadline(GRANT_S), every_s=POLL_S)):
+        raise Failure("the agent has not taken up the grants", "see `sudo edgek doctor`")
 
 
 def _are_published(context: Context, node: str) -> bool:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
@@ -15,11 +14,12 @@ from edgek.cli.compose import flags, progress, services
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.services import Service
 from edgek.cli.compose.stopping import lifecycle, volumes
+from edgek.cli.console import Terminal
 from edgek.cli.objects import ending
 from edgek.cli.objects.delete import delete_all, warn_of_pull
+from edgek.cli.output.formats import warn
 from edgek.client import kinds, pods
 from edgek.client.failure import Failure
-from edgek.client.http import warn
 from edgek.client.watching import Deadline
 from edgek.procedures.manifests import one_project, projects
 from edgek.projects.compose.names import dns_name
@@ -62,6 +62,25 @@ def down(
 
     A named service goes with those that depend on it. Data and restore points stay.
     """
+    take_down(
+        context,
+        names,
+        with_volumes=with_volumes,
+        remove_orphans=remove_orphans,
+        rmi=rmi,
+        timeout=timeout,
+    )
+
+
+def take_down(
+    context: Context,
+    names: Sequence[str] = (),
+    *,
+    with_volumes: bool = False,
+    remove_orphans: bool = False,
+    rmi: str | None = None,
+    timeout: int | None = None,
+) -> None:
     present = services.listed(context)
     project = _load(context, names)
     going = _chosen(context, names, present, project)
@@ -75,7 +94,7 @@ def down(
     claims = volumes.unused(claims, staying)
     delete_all(context.client, claims, dry_run=True)
     if claims and not context.dry_run and not _has_own_files(context, project, present):
-        _confirm_volumes(context, claims)
+        _confirm_volumes(claims)
     _remove(context, going, staying, timeout, with_one_offs=True)
     volumes.trash(context, claims)
     if rmi:
@@ -110,7 +129,7 @@ def rm(context: Context, names: Sequence[str], force: bool, stop: bool, with_vol
         lifecycle.stop_services(context, going)
     listed = [service.name for service in going]
     click.echo(f"Going to remove {', '.join(listed)}")
-    if not (force or context.dry_run or _is_confirmed(context)):
+    if not (force or context.dry_run or Terminal().confirm_as_docker("Are you sure?")):
         return
     staying = [service for service in services.listed(context) if service.name not in listed]
     claims = volumes.anonymous(context, _load(context, listed), going) if with_volumes else []
@@ -118,20 +137,13 @@ def rm(context: Context, names: Sequence[str], force: bool, stop: bool, with_vol
     volumes.trash(context, volumes.unused(claims, staying))
 
 
-def _confirm_volumes(context: Context, claims: Sequence[Doc]) -> None:
+def _confirm_volumes(claims: Sequence[Doc]) -> None:
     """Ask before removing volumes that an unread file may call external. Raises Failure."""
     names = ", ".join(claim["metadata"]["name"] for claim in claims)
     warn(f"without the Compose file, -v removes these volumes even if they are external: {names}")
-    if not _is_confirmed(context):
+    if not Terminal().confirm_as_docker("Are you sure?"):
         hint = "leave out -v, name a readable file with -f, or put `echo y |` before the command"
         raise Failure("nothing was removed", hint)
-
-
-def _is_confirmed(context: Context) -> bool:
-    """Ask whether to go on. As in Docker, the answer may be piped in, and none means no."""
-    context.client.close()  # The agent would drop it while a person thinks.
-    click.echo("Are you sure? [y/N] ", nl=False, err=True)
-    return bool(sys.stdin) and sys.stdin.readline().strip().lower() in ("y", "yes")
 
 
 def _is_only_named(context: Context) -> bool:

@@ -13,9 +13,9 @@ from edgek.cli.compose import flags, progress, services
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.services import Container, Service
 from edgek.cli.objects import ending, stopping
+from edgek.cli.output.formats import warn
 from edgek.client import kinds
 from edgek.client.failure import INTERRUPTED, Failure
-from edgek.client.http import warn
 from edgek.client.watching import Deadline, timed_out, until
 from edgek.projects.stopping import has_ended, in_stop_order, is_stopped
 from edgek.util.signal_names import signal_number

@@ -13,8 +13,8 @@ from edgek.cli.compose import progress
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.services import Service
 from edgek.cli.objects.delete import delete_all
+from edgek.cli.output.formats import warn
 from edgek.client import kinds
-from edgek.client.http import warn
 from edgek.client.watching import Deadline, timed_out, until
 from edgek.projects.compose.names import dns_name
 
