@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import math
 
 from edgek.api.document import Doc
@@ -38,9 +37,7 @@ def _open_number(target: Target, doc: Doc) -> int:
 def _ask(client: Client, target: Target, doc: Doc, annotation: str, value: str) -> None:
     """Send the request. An older agent would only store it, which a dry run shows."""
     path = target.kind.path(doc["metadata"]["namespace"], target.name)
-    patch = json.dumps({"metadata": {"annotations": {annotation: value}}}).encode()
-    kind = "application/merge-patch+json"
-    tried = client.request("PATCH", f"{path}?dryRun=All", patch, kind=kind).json()
-    if annotation in tried["metadata"]["annotations"]:
+    patch = {"metadata": {"annotations": {annotation: value}}}
+    if annotation in client.patch(f"{path}?dryRun=All", patch)["metadata"]["annotations"]:
         raise Failure("this agent cannot accept or extend an update", "upgrade edgek on every host")
-    client.request("PATCH", path, patch, kind=kind)
+    client.patch(path, patch)
