@@ -1,1 +1,1 @@
-"""The snapshots before a workload's updates, and their restore when an update is rolled back."""
+"""This node's part of an update, a snapshot or a restore: it saves and restores the claims."""

@@ -1,1 +1,1 @@
-"""Copies of persistent volumes, on this node or another one."""
+"""The agent's side of copies: snapshots, transfers to other nodes, freezes, and restores."""

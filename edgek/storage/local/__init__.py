@@ -1,0 +1,1 @@
+"""Finds, checks and prepares this node's volume directories, and watches their disks."""

@@ -1,1 +1,1 @@
-"""This node's persistent volumes: mounting them, reporting them, moves, and the trash."""
+"""This node's volumes as a whole: their monitor, their moves, and the room for restore points."""

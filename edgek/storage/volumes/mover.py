@@ -49,10 +49,13 @@ _PHASES = {"Copying": "copying", "Finishing": "copying the rest", "Verifying": "
 
 @define
 class _Attempt:
+    move: Move
+    volumes: Sequence[PersistentVolume]
     scope: trio.CancelScope
     text: str = "starting"
     done_bytes: int = 0
     total_bytes: int = 0  # 0 while there is no progress to show
+    copied_until: int | None = None  # the second in which the pods of a folder had stopped
 
 
 class Mover:
@@ -163,12 +166,13 @@ class Mover:
 
     async def _attempt(self, move: Move) -> None:
         """Try the move once, reporting progress. After a failure, let the pods run and pause."""
-        attempt = self._attempts[move] = _Attempt(trio.CancelScope())
+        volumes = steps.members(move, self._context.snapshot)
+        attempt = self._attempts[move] = _Attempt(move, volumes, trio.CancelScope())
         try:
             with attempt.scope:
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(self._report_progress, move, attempt)
-                    problem = await self._copy_and_switch(move, attempt)
+                    problem = await self._copy_and_switch(attempt)
                     nursery.cancel_scope.cancel()
                 if problem:
                     await self._release(move.volumes)
@@ -181,84 +185,88 @@ class Mover:
         if left:
             await self._report([volume.key.name for volume in left], None, None)
 
-    async def _copy_and_switch(self, move: Move, attempt: _Attempt) -> str:
+    async def _copy_and_switch(self, attempt: _Attempt) -> str:
         """Copy the volumes and switch their claims. Return what went wrong, or ""."""
-        context = self._context
-        volumes = steps.members(move, context.snapshot)
-        copied_until: int | None = None
-
-        def checked(step: Callable[..., Sequence[Write]]) -> Sequence[Write]:
-            """Return the writes of a step, after checking that the move can still succeed."""
-            self._check(move)
-            return step(move, context.snapshot)
-
-        async def stop() -> None:
-            """Put the volumes on hold, and wait until their pods have stopped."""
-            nonlocal copied_until
-            attempt.text = "stopping its pods"
-            attempt.done_bytes = attempt.total_bytes = 0
-            await self._commit(partial(checked, steps.hold))
-            for volume in volumes:
-                await self._volumes.wait_stopped(volume)
-            if any(volume.is_folder() for volume in volumes):
-                copied_until = await end_of_second()
-
-        async def send(volume: PersistentVolume, pause: Pause | None) -> None:
-            """Copy one volume to the target. With `pause`, the copy is final and verified."""
-
-            def progress(now: Progress) -> None:
-                """Keep the copy's progress for the next report."""
-                if pause is None:  # Its last pass is not the move's last one.
-                    now = evolve(now, phase="Copying")
-                attempt.text = _progress_text(now, volume if len(volumes) > 1 else None)
-                attempt.done_bytes = now.done_bytes
-                attempt.total_bytes = now.total_bytes
-
-            await self._volumes.copies.send(
-                volume,
-                move.node,
-                move.copy_name(volume),
-                pause=pause,
-                verify=pause is not None,
-                bytes_per_s=move.bytes_per_s,
-                progress=progress,
-                folder=move.directory(volume),
-            )
-
-        @asynccontextmanager
-        async def paused(index: int) -> AsyncIterator[None]:
-            """Serve as the previous volume's pause: send the volume at `index`, or after the last
-            one stop the pods. Every volume is thus compared before the pods stop."""
-            if index < len(volumes):
-                await send(volumes[index], partial(paused, index + 1))
-            else:
-                await stop()
-            yield  # The hold lasts until the switch.
-
+        move = attempt.move
+        volumes = attempt.volumes
         try:
             self._check(move)
-            for volume in volumes:
-                await self._volumes.ensure(volume)
-                await self._check_return(volume, move.node)
-                if move.directory(volume) and move.node != self._me:
-                    attempt.text = "copying its images"
-                await self._prepare_folder(move, volume, has_arrived=False)
-            for volume in volumes:
-                if len(volumes) > 1 or move.directory(volume):
-                    await send(volume, None)
-                if move.directory(volume):
-                    attempt.text = f"preparing {move.directory(volume)}"
-                    await self._prepare_folder(move, volume, has_arrived=True)
-            await send(volumes[0], partial(paused, 1))
+            await self._copy_ahead(attempt)
+            await self._send(attempt, volumes[0], partial(self._paused, attempt, 1))
             for volume in volumes:
                 await self._check_return(volume, move.node)  # It is final now.
-            if not all(map(steps.is_held, steps.members(move, context.snapshot))):
+            if not all(map(steps.is_held, steps.members(move, self._context.snapshot))):
                 return "the hold on its pods was removed"
-            await self._commit(partial(checked, partial(_finish, copied_until=copied_until)))
+            finish = partial(_finish, copied_until=attempt.copied_until)
+            await self._commit(partial(self._checked, move, finish))
         except (EdgekError, OSError) as error:
             return with_hint(error)
         self._failures.pop(move, None)
         return ""
+
+    async def _copy_ahead(self, attempt: _Attempt) -> None:
+        """Check the volumes, and send the first copies and prepare their folders while pods run."""
+        move = attempt.move
+        for volume in attempt.volumes:
+            await self._volumes.ensure(volume)
+            await self._check_return(volume, move.node)
+            if move.directory(volume) and move.node != self._me:
+                attempt.text = "copying its images"
+            await self._prepare_folder(move, volume, has_arrived=False)
+        for volume in attempt.volumes:
+            if len(attempt.volumes) > 1 or move.directory(volume):
+                await self._send(attempt, volume, None)
+            if move.directory(volume):
+                attempt.text = f"preparing {move.directory(volume)}"
+                await self._prepare_folder(move, volume, has_arrived=True)
+
+    async def _send(self, attempt: _Attempt, volume: PersistentVolume, pause: Pause | None) -> None:
+        """Copy one volume to the target. With `pause`, the copy is final and verified."""
+
+        def progress(now: Progress) -> None:
+            """Keep the copy's progress for the next report."""
+            if pause is None:  # Its last pass is not the move's last one.
+                now = evolve(now, phase="Copying")
+            attempt.text = _progress_text(now, volume if len(attempt.volumes) > 1 else None)
+            attempt.done_bytes = now.done_bytes
+            attempt.total_bytes = now.total_bytes
+
+        await self._volumes.copies.send(
+            volume,
+            attempt.move.node,
+            attempt.move.copy_name(volume),
+            pause=pause,
+            verify=pause is not None,
+            bytes_per_s=attempt.move.bytes_per_s,
+            progress=progress,
+            folder=attempt.move.directory(volume),
+        )
+
+    @asynccontextmanager
+    async def _paused(self, attempt: _Attempt, index: int) -> AsyncIterator[None]:
+        """Serve as the previous volume's pause: send the volume at `index`, or after the last one
+        stop the pods. Every volume is thus compared before the pods stop."""
+        if index < len(attempt.volumes):
+            pause = partial(self._paused, attempt, index + 1)
+            await self._send(attempt, attempt.volumes[index], pause)
+        else:
+            await self._stop_pods(attempt)
+        yield  # The hold lasts until the switch.
+
+    async def _stop_pods(self, attempt: _Attempt) -> None:
+        """Put the volumes on hold, and wait until their pods have stopped."""
+        attempt.text = "stopping its pods"
+        attempt.done_bytes = attempt.total_bytes = 0
+        await self._commit(partial(self._checked, attempt.move, steps.hold))
+        for volume in attempt.volumes:
+            await self._volumes.wait_stopped(volume)
+        if any(volume.is_folder() for volume in attempt.volumes):
+            attempt.copied_until = await end_of_second()
+
+    def _checked(self, move: Move, step: Callable[..., Sequence[Write]]) -> Sequence[Write]:
+        """Return the writes of a step, after checking that the move can still succeed."""
+        self._check(move)
+        return step(move, self._context.snapshot)
 
     def _check(self, move: Move) -> None:
         """Raise Unavailable unless the pods could be switched to the target now."""

@@ -48,7 +48,7 @@ def main() -> None:
         if do == "send":
             sender.send(wire, **job)
         elif do == "receive":
-            receiver.receive(wire, **job)
+            receiver.receive(wire, receiver.Job(**job))
         elif do == "activate":
             stored.activate(**job)
         elif do == "keep":

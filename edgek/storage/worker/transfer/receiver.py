@@ -11,7 +11,7 @@ import fcntl
 import os
 import time
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, NamedTuple
 
 from edgek.storage.layout import on_disk
 from edgek.storage.layout.on_disk import FREE_SPACE
@@ -28,67 +28,49 @@ PASSES_AHEAD_MAX = 3
 SHORT_PASS_S = 2.0  # After a pass that copied for no longer, the rest is left to the last one.
 
 
-def receive(
-    wire: Wire,
-    directory: str,
-    name: str,
-    record: Mapping[str, Any],
-    pauses: bool,
-    verify: bool,
-    source: str,
-    guarded: bool,
-    moved: str,
-    version: int,
-    basis: str = "",
-    is_inbox: bool = False,
-) -> None:
-    """Make or renew the copy `name` in a class directory from what the sender has.
+class Job(NamedTuple):
+    """The copy to make, as the agent describes it."""
 
-    `source` is the volume's path if it is on this node, and `moved` its annotation MOVED. If the
-    copy is `guarded`, it is a replica: it keeps a spare, and a previous generation that may be
-    better than the new one goes to the trash. `version` is that of the sender's stream. A new copy
-    shares its unchanged files with the copy `basis` in the same directory.
+    directory: str  # a class directory
+    name: str
+    record: Mapping[str, Any]
+    pauses: bool
+    verify: bool
+    source: str  # the volume's path, if it is on this node
+    # A replica keeps a spare, and trashes a previous generation that may be better than the new.
+    guarded: bool
+    moved: str  # the volume's annotation MOVED
+    version: int  # that of the sender's stream
+    basis: str = ""  # the copy in the same directory with which a new one shares unchanged files
+    is_inbox: bool = False
+
+
+def receive(wire: Wire, job: Job) -> None:
+    """Make or renew a copy from what the sender has.
 
     If the record names a point, the first message has that point's spec, and the copy is only
     staged. The generation that it replaces is then cleared away by the next pass.
     """
-    is_staged = "point" in record
+    is_staged = "point" in job.record
     spec = {"spec": wire.receive()["spec"]} if is_staged else {}
-    place, lock = stored.lock_with_descriptor(directory, name)
-    is_seeded = False
-    if basis and on_disk.read_copy(place) is None:
-        host.remove(f"{place}/{on_disk.COPY_RECORD}")  # It must not vouch for the seeded files.
-        is_seeded = sharing.seed(place, f"{directory}/{on_disk.COPIES}/{basis}")
-    # A rename cannot leave the mount that `confine` makes, which may also hide the directory.
-    unconfined = f"/proc/self/fd/{os.open(directory, os.O_PATH | os.O_DIRECTORY)}"
-    trees = {"copy": place}
-    if source:
-        trees["data"] = source
-    host.confine(**trees)
-    previous = _previous(place, record)
+    place, lock = stored.lock_with_descriptor(job.directory, job.name)
+    is_seeded = _seed(job, place)
+    unconfined = _confine(job, place)
+    previous = _previous(place, job.record)
     replaced = previous["generation"] if previous else 0
     is_resumed = stored.unstage(PLACE) == replaced + 1
-    if guarded and replaced:
+    if job.guarded and replaced:
         spare.renew_if_due(replaced)
-    build = Build(wire, replaced, verify, is_seeded or is_resumed)
-    fetcher = Patcher(wire, build, bool(source)) if version > 1 else Rsync(wire, build)
+    build = Build(wire, replaced, job.verify, is_seeded or is_resumed)
+    fetcher = Patcher(wire, build, bool(job.source)) if job.version > 1 else Rsync(wire, build)
     try:
-        taken_at = _copy(wire, build, fetcher, pauses)
-        if verify and build.unsure:
-            path = os.fsdecode(min(build.unsure).removeprefix(ROOT)) or "/"
-            hint = "stop whatever writes to the volume outside of its pods, and try again"
-            raise Failed(f"the copy of {path} differs from the volume", hint)
-        record = {**record, "taken_at": taken_at, "atomic": pauses and not build.unsure}
-        if guarded and previous is not None:
-            build.guard(previous, record, moved, is_inbox)
-        host.remove(BASIS.decode())  # An older sender's unfinished pass may have left it.
-        record = build.commit({**record, **spec})
-        record.pop("spec", None)
+        taken_at = _copy(wire, build, fetcher, job.pauses)
+        record = _commit(job, build, previous, taken_at, spec)
         if not is_staged:
-            on_disk.trash_replaced(unconfined, name)
-            if guarded and build.is_new:
+            on_disk.trash_replaced(unconfined, job.name)
+            if job.guarded and build.is_new:
                 spare.renew(replaced, build.generation)
-            stored.keep_only(PLACE, build.generation, *(spare.NAMES if guarded else ()))
+            stored.keep_only(PLACE, build.generation, *(spare.NAMES if job.guarded else ()))
         spare.prune(build.large)
     except (OSError, Failed) as error:
         if not _is_disk_full(error):
@@ -97,10 +79,46 @@ def receive(
             fetcher.abandon()
         kept = on_disk.read_copy(PLACE)
         stored.keep_only(PLACE, kept["generation"] if kept else 0)
-        raise Failed(f"the disk of {directory} is full", FREE_SPACE) from None
+        raise Failed(f"the disk of {job.directory} is full", FREE_SPACE) from None
     # The switch may come before this process has ended, and needs the lock to fill the trash.
     fcntl.flock(lock, fcntl.LOCK_UN)
     wire.send("done", copy=record)
+
+
+def _seed(job: Job, place: str) -> bool:
+    """Fill a new copy with hard links to the job's basis, and return whether that was done."""
+    if not job.basis or on_disk.read_copy(place) is not None:
+        return False
+    host.remove(f"{place}/{on_disk.COPY_RECORD}")  # It must not vouch for the seeded files.
+    return sharing.seed(place, f"{job.directory}/{on_disk.COPIES}/{job.basis}")
+
+
+def _confine(job: Job, place: str) -> str:
+    """Mount the copy and a local volume, and return a path to the unconfined class directory."""
+    # A rename cannot leave the mount that `confine` makes, which may also hide the directory.
+    unconfined = f"/proc/self/fd/{os.open(job.directory, os.O_PATH | os.O_DIRECTORY)}"
+    trees = {"copy": place}
+    if job.source:
+        trees["data"] = job.source
+    host.confine(**trees)
+    return unconfined
+
+
+def _commit(
+    job: Job, build: Build, previous: dict[str, Any] | None, taken_at: float, spec: dict[str, Any]
+) -> dict[str, Any]:
+    """Check the new generation and write its record. Return that without the point's spec."""
+    if job.verify and build.unsure:
+        path = os.fsdecode(min(build.unsure).removeprefix(ROOT)) or "/"
+        hint = "stop whatever writes to the volume outside of its pods, and try again"
+        raise Failed(f"the copy of {path} differs from the volume", hint)
+    record = {**job.record, "taken_at": taken_at, "atomic": job.pauses and not build.unsure}
+    if job.guarded and previous is not None:
+        build.guard(previous, record, job.moved, job.is_inbox)
+    host.remove(BASIS.decode())  # An older sender's unfinished pass may have left it.
+    record = build.commit({**record, **spec})
+    record.pop("spec", None)
+    return record
 
 
 def _previous(place: str, record: Mapping[str, Any]) -> dict[str, Any] | None:
