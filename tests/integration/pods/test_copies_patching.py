@@ -284,7 +284,12 @@ def test_the_workers_of_2026_12_1_take_turns_with_the_new_ones(replica, tmp_path
             return worker_command(do, **job)
         job = {key: job[key] for key in job.keys() - {"guarded", "moved", "version"}}
         *start, code, _, text = worker_command(do, **job)
-        return [*start, code.replace("storage.copies", "pods.copies"), str(tmp_path), text]
+        return [
+            *start,
+            code.replace("storage.worker.main", "pods.copies.worker"),
+            str(tmp_path),
+            text,
+        ]
 
     replica.command = command
     for number, older in enumerate(["receive", "send", "", "receive", "send", ""]):
