@@ -270,20 +270,7 @@ class _Agent:
         """Start the API server, then the peer listener, replication, leases and discovery."""
         config, trust, cache = self.config, self.trust, self.cache
         membership, health = self.membership, self.health
-        peers = Peers(
-            config,
-            trust,
-            store,
-            membership,
-            roster=MemberAdmission(config, self.me, cache, store, self.allocations),
-            address=lambda: self.address.address,
-            now=time.time,
-            interfaces=device_addresses,
-            on_chosen=self.address.check,
-            joined=self._wait_joined,
-            is_joining=cache.is_joining,
-        )
-        peers.dialer.listen_removed(membership.hear_removed)
+        peers = self._make_peers(store)
         self.cluster = cluster = Cluster(
             config, trust, peers, store, cache, membership, self.address, health, self.tasks
         )
@@ -305,29 +292,8 @@ class _Agent:
         self.report = Report(store, cache, health, config.witness, cluster=cluster, fencing=leases)
         if config.network and not config.witness:
             await correct_stale_statuses(cache.snapshot, store, config.node_name, plugged())
-        context = Context(
-            config,
-            store,
-            cache,
-            self.pod_io,
-            self.report.document,
-            self.report.level,
-            cluster=admin,
-            remote=peers.open_api,
-            replicas=lambda: self.report.pods.storage.replicas.built if self.report.pods else None,
-            port_obstacle=lambda pod: it.foresee(pod) if (it := self.report.dataplane) else "",
-            port=Port(trust, health, self._api_addresses),
-        )
-        if not config.witness:
-            context = evolve(
-                context,
-                images=self.images,
-                volumes=self._volumes,
-                autoscaling=self._loops,
-                tags=self.tags.get,
-            )
-        self.context = context
-        api = await infra.start(server.run, context)
+        self.context = self._make_context(store, admin)
+        api = await infra.start(server.run, self.context)
         handlers: dict[str, Handler] = {
             SYNC: cluster.serve_sync,
             FENCE: leases.serve,
@@ -347,6 +313,49 @@ class _Agent:
             from edgek.cluster.discovery import task as discovery  # It is off by default.
 
             await infra.start(discovery.run, config, trust.cluster_id)
+
+    def _make_peers(self, store: LmdbStore) -> Peers:
+        """Build what dials and accepts the other members."""
+        peers = Peers(
+            self.config,
+            self.trust,
+            store,
+            self.membership,
+            roster=MemberAdmission(self.config, self.me, self.cache, store, self.allocations),
+            address=lambda: self.address.address,
+            now=time.time,
+            interfaces=device_addresses,
+            on_chosen=self.address.check,
+            joined=self._wait_joined,
+            is_joining=self.cache.is_joining,
+        )
+        peers.dialer.listen_removed(self.membership.hear_removed)
+        return peers
+
+    def _make_context(self, store: LmdbStore, admin: ClusterAdmin) -> Context:
+        """Gather what the handlers of the API use."""
+        context = Context(
+            self.config,
+            store,
+            self.cache,
+            self.pod_io,
+            self.report.document,
+            self.report.level,
+            cluster=admin,
+            remote=self.peers.open_api,
+            replicas=lambda: self.report.pods.storage.replicas.built if self.report.pods else None,
+            port_obstacle=lambda pod: it.foresee(pod) if (it := self.report.dataplane) else "",
+            port=Port(self.trust, self.health, self._api_addresses),
+        )
+        if not self.config.witness:
+            context = evolve(
+                context,
+                images=self.images,
+                volumes=self._volumes,
+                autoscaling=self._loops,
+                tags=self.tags.get,
+            )
+        return context
 
     async def _wait_joined(self) -> None:
         await self.tasks.started.wait()

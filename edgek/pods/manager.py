@@ -153,7 +153,7 @@ async def run(
         runtime = runtime or await _start_podman(config, stack)
         events, users = Events(store, config.node_name), VolumeUsers()
         root = RootWork(helper, lambda: pause_pid(config)) if helper is not None else None
-        images = Images(runtime, config.image_pulls_max, Imported(config.state_dir))
+        images = _make_images(config, runtime)
         context = Context(
             config=config,
             store=store,
@@ -195,14 +195,30 @@ async def run(
             routing=routing,
             leases=leases,
         )
-        deps.images.rate_limits = RateLimits() if isinstance(runtime, Client) else None
         pods = Pods(deps, health_registry, storage, users)
-        stack.enter_context(deps.logs)
-        nursery = await stack.enter_async_context(trio.open_nursery())
-        manager = _PodManager(deps, pods, nursery, image_peers)
-        await manager.start_parts(left)
-        task_status.started(pods)
-        await manager.run()
+        await _manage(deps, pods, image_peers, left, task_status)
+
+
+def _make_images(config: Config, runtime: Runtime) -> Images:
+    images = Images(runtime, config.image_pulls_max, Imported(config.state_dir))
+    images.rate_limits = RateLimits() if isinstance(runtime, Client) else None
+    return images
+
+
+async def _manage(
+    deps: Dependencies,
+    pods: Pods,
+    image_peers: Peers | None,
+    left: Callable[[], Left] | None,
+    task_status: trio.TaskStatus[Pods],
+) -> None:
+    """Start the manager's parts, report `pods` as started, and run them until cancelled."""
+    with deps.logs:
+        async with trio.open_nursery() as nursery:
+            manager = _PodManager(deps, pods, nursery, image_peers)
+            await manager.start_parts(left)
+            task_status.started(pods)
+            await manager.run()
 
 
 async def _start_podman(config: Config, stack: AsyncExitStack) -> Runtime:

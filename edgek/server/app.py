@@ -157,6 +157,7 @@ def _of_resource(route: Route, request: Request) -> Verb:
 
 
 def _occasional(verb: str) -> Verb:
+    """Import the handler of a verb that is not among the common ones."""
     serve: Verb
     match verb:
         case "metrics":
@@ -199,6 +200,23 @@ def _occasional(verb: str) -> Verb:
             from edgek.server.native.loops import serve
         case "inspect":
             from edgek.server.native.inspection import serve
+        case "notify":
+            from edgek.server.native.notify import serve
+        case "volumes":
+            from edgek.server.volumes.serve import serve
+        case "backup":
+            from edgek.server.backup.serve import serve
+        case "processes":
+            from edgek.server.native.processes import serve
+        case _:
+            return _of_dashboard(verb)
+    return serve
+
+
+def _of_dashboard(verb: str) -> Verb:
+    """Import the handler of one of the dashboard's verbs, or else of a container's."""
+    serve: Verb
+    match verb:
         case "plan":
             from edgek.server.dashboard import action_plans
 
@@ -211,12 +229,6 @@ def _occasional(verb: str) -> Verb:
             from edgek.server.dashboard import edit
 
             return partial(edit.serve, handle)
-        case "notify":
-            from edgek.server.native.notify import serve
-        case "volumes":
-            from edgek.server.volumes.serve import serve
-        case "backup":
-            from edgek.server.backup.serve import serve
         case "ui":
             from edgek.server.dashboard.files import serve
         case "projects":
@@ -227,8 +239,15 @@ def _occasional(verb: str) -> Verb:
             from edgek.server.dashboard import watches
 
             return partial(watches.serve, dispatch)
-        case "processes":
-            from edgek.server.native.processes import serve
+        case _:
+            return _of_container(verb)
+    return serve
+
+
+def _of_container(verb: str) -> Verb:
+    """Import the handler of a verb that reaches into a running container."""
+    serve: Verb
+    match verb:
         case "files":
             from edgek.server.volumes.container_files import serve
         case "log":

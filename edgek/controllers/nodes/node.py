@@ -121,16 +121,10 @@ def make(
             return DONE
         own = own_blocks(snapshot, config, me, pending)
         parts = dict(health.parts)
-        plugged = devices()
-        have = attrs.evolve(
-            facts,
-            capacity={**facts.capacity, **plugged},
-            allocatable={**facts.allocatable, **plugged},
-        )
         result = reconcile_node(
             snapshot,
             config,
-            have,
+            _with_devices(facts, devices()),
             parts,
             (address(), ipv6()),
             now,
@@ -169,6 +163,15 @@ def make(
         wakes=wakes,
         local=True,
         reports_host=True,
+    )
+
+
+def _with_devices(facts: NodeFacts, plugged: Resources) -> NodeFacts:
+    """Add the attached devices of each class to a host's resources."""
+    return attrs.evolve(
+        facts,
+        capacity={**facts.capacity, **plugged},
+        allocatable={**facts.allocatable, **plugged},
     )
 
 
@@ -222,22 +225,13 @@ def reconcile_node(
         status = attrs.evolve(status, image_store=image_store)
     if storage is not None:
         status = attrs.evolve(status, storage=storage, volumes=volumes, share_problems=dict(shares))
-    problems = {
+    tasks = {
         MANIFESTS_APPLIED: manifests,
         API_PORT_OPEN: api_port,
         BACKED_UP: backup,
         IMAGES_IMPORTED: archives,
-        NAMES_RESOLVE: parts.get(DNS, PartHealth(ok=True)),
-        ROUTES_SERVED: parts.get(INGRESS),
-        BACKENDS_REACHED: parts.get(BACKENDS, PartHealth(ok=True)),
-        DISKS_HAVE_ROOM: parts.get(ROOM),
-        OLD_CONTAINERS_STOPPED: parts.get(DOCKER, PartHealth(ok=True)),
-        STORES_EQUAL: parts.get(COMPARISON, PartHealth(ok=True)),
     }
-    for type_, health in problems.items():
-        if health is not None:
-            shown = _with_problem(status.conditions, type_, health, now)
-            status = attrs.evolve(status, conditions=shown)
+    status = attrs.evolve(status, conditions=_with_problems(status.conditions, tasks, parts, now))
     if announced is not None:
         status = attrs.evolve(status, conditions=_with_announced(status.conditions, announced, now))
     block, full = _block(node, config, snapshot, own)
@@ -250,6 +244,28 @@ def reconcile_node(
         notices=full,
         requeue_after_s=BLOCK_RETRY_S if full else None,
     )
+
+
+def _with_problems(
+    conditions: tuple[Condition, ...],
+    tasks: Mapping[str, PartHealth | None],
+    parts: Mapping[str, PartHealth],
+    now: float,
+) -> tuple[Condition, ...]:
+    """Show the problems of the components, and of the `tasks`, which are by condition type."""
+    problems = {
+        **tasks,
+        NAMES_RESOLVE: parts.get(DNS, PartHealth(ok=True)),
+        ROUTES_SERVED: parts.get(INGRESS),
+        BACKENDS_REACHED: parts.get(BACKENDS, PartHealth(ok=True)),
+        DISKS_HAVE_ROOM: parts.get(ROOM),
+        OLD_CONTAINERS_STOPPED: parts.get(DOCKER, PartHealth(ok=True)),
+        STORES_EQUAL: parts.get(COMPARISON, PartHealth(ok=True)),
+    }
+    for type_, health in problems.items():
+        if health is not None:
+            conditions = _with_problem(conditions, type_, health, now)
+    return conditions
 
 
 def without_finalizer(node: Node, name: str) -> Node:

@@ -46,7 +46,10 @@ TABLE = "application/json;as=Table;v=v1;g=meta.k8s.io"
 
 
 def test_every_route_has_a_rule():
-    occasional = re.findall(r'case "(\w+)"', inspect.getsource(app._occasional))
+    source = "".join(
+        map(inspect.getsource, (app._occasional, app._of_dashboard, app._of_container))
+    )
+    occasional = re.findall(r'case "(\w+)"', source)
     assert "exec" in occasional
     verbs = {*app._COMMON, *occasional, *routes.NATIVE_VERBS, *routes.CLUSTER_VERBS, "page"}
     verbs.remove("native")
