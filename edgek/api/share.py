@@ -30,7 +30,7 @@ def point(name: str) -> str:
 
 def name_at(path: str) -> str:
     """Return the name of the share that a path of the host is on, or ""."""
-    return _normal(path).removeprefix(f"{DIRECTORY}/").partition("/")[0]
+    return normal_path(path).removeprefix(f"{DIRECTORY}/").partition("/")[0]
 
 
 def is_smb(source: str) -> bool:
@@ -67,7 +67,7 @@ def path_of(volume: Volume, grants: Iterable[Grant]) -> str:
     if volume.nfs is not None:
         return nfs_path(grants, volume.nfs.server, volume.nfs.path)
     path = volume.host_path.path if volume.host_path is not None else ""
-    return _normal(path) if any(g.name == name_at(path) for g in grants) else ""
+    return normal_path(path) if any(g.name == name_at(path) for g in grants) else ""
 
 
 def nfs_command(server: str, path: str, options: Iterable[str] = ()) -> str:
@@ -79,5 +79,5 @@ def named_command(name: str) -> str:
     return host_command(TYPE, "SOURCE", "--name", name)
 
 
-def _normal(path: str) -> str:
+def normal_path(path: str) -> str:
     return posixpath.normpath(f"/{path.lstrip('/')}")

@@ -71,7 +71,7 @@ class Sharing:
         self._store, self._cache, self._runtime = store, cache, runtime
         self._images, self._imported, self._collector = images, images.imported, collector
         self._health, self._peers = health, peers
-        self._changed, self._event = changed, event
+        self._changed = changed
         self.snapshot = cache.snapshot
         self.catalog = Catalog(
             store, cache, runtime, images.imported, images.lost, event, lambda: images.damaged

@@ -25,6 +25,7 @@ from edgek.network.nftables.nfnl import (
     attr,
     attrs,
     named,
+    text_attr,
 )
 
 FAMILIES = {INET: "inet", IPV4: "ip", IPV6: "ip6"}
@@ -78,22 +79,24 @@ class ForeignTable:
     def __init__(self, netfilter: Netfilter, family: int, name: str) -> None:
         self._netfilter = netfilter
         self._family = family
-        self._table = _name(1, name)
+        self._table = text_attr(1, name)
         self._rules: dict[str, list[list[tuple[str, _Attributes]]]] = {}
 
     def rules(self, chain: str) -> list[list[tuple[str, _Attributes]]]:
         if chain not in self._rules:
-            dump = self._netfilter.dump(NFT, GETRULE, self._table + _name(2, chain), self._family)
+            dump = self._netfilter.dump(
+                NFT, GETRULE, self._table + text_attr(2, chain), self._family
+            )
             self._rules[chain] = [_expressions(message.body) for message in dump]
         return self._rules[chain]
 
     def key_bytes(self, set_name: str) -> int:
-        message = self._netfilter.get(GETSET, self._table + _name(2, set_name), self._family)
+        message = self._netfilter.get(GETSET, self._table + text_attr(2, set_name), self._family)
         return _u32(dict(attrs(message.body))[5])
 
     def element(self, set_name: str, key: bytes) -> _Attributes | None:
         for wanted in (attr(1 | NESTED, attr(1, key)), _CATCH_ALL):
-            body = self._table + _name(2, set_name) + attr(3 | NESTED, attr(1 | NESTED, wanted))
+            body = self._table + text_attr(2, set_name) + attr(3 | NESTED, attr(1 | NESTED, wanted))
             try:
                 message = self._netfilter.get(GETSETELEM, body, self._family)
             except NetworkUnavailable:
@@ -113,10 +116,6 @@ def _expressions(rule: memoryview) -> list[tuple[str, _Attributes]]:
     empty = memoryview(b"")
     listed = (dict(attrs(item)) for _, item in attrs(dict(attrs(rule)).get(4, empty)))
     return [(named(parts[1]), dict(attrs(parts.get(2, empty)))) for parts in listed]
-
-
-def _name(type_: int, text: str) -> bytes:
-    return attr(type_, text.encode() + b"\0")
 
 
 def _u32(raw: memoryview) -> int:

@@ -16,7 +16,7 @@ from edgek.api.pod import Pod
 from edgek.api.registry import KINDS, Kind
 from edgek.cluster.cache.cache import Cache
 from edgek.cluster.cache.node_liveness import present_node, present_pod
-from edgek.cluster.store.api import Document, Revision, Store
+from edgek.cluster.store.api import Document, Revision, Store, Write
 from edgek.config import Config
 from edgek.controllers.admission.batch import Batch
 from edgek.errors import BadRequest, NotFound
@@ -205,4 +205,11 @@ def _with_aggregated_rules(context: Context, doc: Document) -> Document:
 async def caught_up(context: Context) -> None:
     """Waits briefly for the cache to reach the store, so that a client sees its own writes."""
     with trio.move_on_after(CATCH_UP_S):
+        await context.cache.wait_revision(context.store.revision())
+
+
+async def commit(context: Context, writes: Sequence[Write]) -> None:
+    """Commit the writes, and wait until the cache shows them."""
+    if writes:
+        await context.store.commit(writes)
         await context.cache.wait_revision(context.store.revision())

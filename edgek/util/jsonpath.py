@@ -39,11 +39,6 @@ class Template:
         return "".join(_rendered(self._parts, document))
 
 
-def find(path: str, document: Any) -> list[Any]:
-    """Every value the path leads to; [] when it leads nowhere. Raises PathError."""
-    return follow(parse(path), document)
-
-
 def parse(path: str) -> Path:
     """With or without braces and the leading dot. Raises PathError."""
     text = path.strip()

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 
 from edgek.api.kinds.pod import ContainerStatus, Pod
 from edgek.api.machinery import times
-from edgek.api.meta import Condition, get_condition
+from edgek.api.meta import Condition, Object, get_condition
 from edgek.api.podspec.options import COMPOSE_SERVICE, ONE_OFF, restart_rule
 
 FAILED, SUCCEEDED, PENDING, RUNNING = "Failed", "Succeeded", "Pending", "Running"
@@ -151,8 +151,9 @@ def ended_at(pod: Pod) -> float:
     return times.to_epoch(last) if last is not None else 0.0
 
 
-def created_at(pod: Pod) -> float:
-    at = pod.metadata.creation_timestamp
+def created_at(obj: Object) -> float:
+    """Return when a pod or another object was created, or 0 if it is not stored yet."""
+    at = obj.metadata.creation_timestamp
     return times.to_epoch(at) if at is not None else 0.0
 
 

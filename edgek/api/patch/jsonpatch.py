@@ -97,7 +97,7 @@ def _get(root: list[Any], path: list[str], index: int) -> Any:
         if isinstance(at, dict) and step in at:
             at = at[step]
         elif isinstance(at, list):
-            at = at[_position(at, step, len(at) - 1, path, index)]
+            at = at[_position(step, len(at) - 1, path, index)]
         else:
             raise _cannot(index, path, f"there is no {step[:60]!r}")
     return at
@@ -111,7 +111,7 @@ def _add(root: list[Any], path: list[str], value: Any, index: int) -> None:
     if isinstance(at, dict):
         at[last] = value
     elif isinstance(at, list):
-        at.insert(len(at) if last == "-" else _position(at, last, len(at), path, index), value)
+        at.insert(len(at) if last == "-" else _position(last, len(at), path, index), value)
     else:
         raise _cannot(index, path, "its parent is not a mapping or a list")
 
@@ -124,12 +124,12 @@ def _remove(root: list[Any], path: list[str], index: int) -> None:
     if isinstance(at, dict) and last in at:
         del at[last]
     elif isinstance(at, list):
-        del at[_position(at, last, len(at) - 1, path, index)]
+        del at[_position(last, len(at) - 1, path, index)]
     else:
         raise _cannot(index, path, f"there is no {last[:60]!r}")
 
 
-def _position(at: list[Any], step: str, most: int, path: list[str], index: int) -> int:
+def _position(step: str, most: int, path: list[str], index: int) -> int:
     number = step.isascii() and step.isdigit() and (step == "0" or step[0] != "0")
     if not number or len(step) > 9 or int(step) > most:
         raise _cannot(index, path, f"there is no entry {step[:60]!r}")

@@ -71,12 +71,12 @@ def is_busy(history: ProjectHistory) -> bool:
 def _read(text: str) -> PointRequest:
     """Decode a stored request, and ignore the fields of newer versions."""
     doc = {k: v for k, v in orjson.loads(text).items() if k in fields_dict(PointRequest)}
-    doc["next_images"] = tuple(map(_image, doc["next_images"]))
+    doc["next_images"] = tuple(map(decode_image, doc["next_images"]))
     return PointRequest(**doc)
 
 
-def _image(doc: dict[str, Any]) -> ImageVersion:
-    """Decode one of a request's images."""
+def decode_image(doc: dict[str, Any]) -> ImageVersion:
+    """Return the ImageVersion for a JSON object, ignoring unknown fields."""
     known = ((k, v) for k, v in doc.items() if k in fields_dict(ImageVersion))
     fields: dict[str, Any] = {k: tuple(v) if isinstance(v, list) else v for k, v in known}
     return ImageVersion(**fields)

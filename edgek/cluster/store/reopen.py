@@ -12,7 +12,6 @@ from __future__ import annotations
 
 from attrs import evolve
 
-from edgek.api.meta import ObjectKey
 from edgek.cluster.replication.foreign import Reopen
 from edgek.cluster.replication.hlc import ZERO
 from edgek.cluster.replication.log import GENESIS, Entry, Position, decode_entry
@@ -76,7 +75,7 @@ def _write_again(batch: Batch, cut: list[Entry], old: str, common: int) -> None:
         key = decode_key(key_bytes)
         live = batch.live(key, key_bytes)
         if live is not None:
-            _stamp_again(batch, key, key_bytes, live, old, 0 if new else common)
+            _stamp_again(batch, key_bytes, live, old, 0 if new else common)
     for key_bytes, uid in dict.fromkeys(repeated):
         log_whole(batch, key_bytes, uid)
 
@@ -89,9 +88,7 @@ def _repeat_tombstone(batch: Batch, key_bytes: bytes, dead: Tombstone) -> None:
     batch.put_tombstone(key_bytes, dead.uid, dead.n, encode(again))
 
 
-def _stamp_again(
-    batch: Batch, key: ObjectKey, key_bytes: bytes, live: Live, old: str, common: int
-) -> None:
+def _stamp_again(batch: Batch, key_bytes: bytes, live: Live, old: str, common: int) -> None:
     """Write the registers that the old epoch wrote after `common` as one write of the new epoch. If
     the old epoch created the object, all registers are included. Each keeps its HLC timestamp, so
     that later writes by other nodes still win."""

@@ -17,11 +17,6 @@ def is_inbox(claim: PersistentVolumeClaim | None) -> bool:
     return claim is not None and claim.metadata.annotations.get(INBOX) == "true"
 
 
-def is_emptied(claim: PersistentVolumeClaim) -> bool:
-    """Return whether the claim has such a note that nobody has dismissed."""
-    return any(loss.reason == losses.EMPTIED for loss in losses.of(claim))
-
-
 def report(
     claim: PersistentVolumeClaim,
     before: float,

@@ -6,7 +6,6 @@ facts from here. Paths are compared as they are written, so a symbolic link is n
 
 from __future__ import annotations
 
-import posixpath
 import re
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator
@@ -30,7 +29,7 @@ from edgek.api.kinds.replicaset import ReplicaSet
 from edgek.api.kinds.workloadpolicy import WorkloadPolicy
 from edgek.api.meta import Object, ObjectKey, StrMap
 from edgek.api.podspec.spec import PodSpec, PodTemplateSpec
-from edgek.api.share import nfs_path
+from edgek.api.share import nfs_path, normal_path
 from edgek.api.workload import WORKLOADS, Workload
 from edgek.cluster.cache import claims
 from edgek.cluster.cache.index import Index
@@ -84,7 +83,7 @@ class Place:
     def is_within(self, paths: Iterable[BackupPath]) -> bool:
         """Return whether it is at or below one of the paths. Any node can read a share."""
         near = (each.path for each in paths if each.node == self.node or self.kind == SHARE)
-        tops = (_clean(path).rstrip("/") for path in near if self.path)
+        tops = (normal_path(path).rstrip("/") for path in near if self.path)
         return any(f"{self.path}/".startswith(f"{top}/") for top in tops)
 
     def is_saved_by(self, schedule: BackupSchedule) -> bool:
@@ -156,7 +155,7 @@ def written_by(namespace: str, spec: PodSpec) -> list[Place]:
 
 def is_system(path: str) -> bool:
     """Return whether a host path is a device, a socket or the system's own, and so not data."""
-    return bool(_SYSTEM.fullmatch(_clean(path)))
+    return bool(_SYSTEM.fullmatch(normal_path(path)))
 
 
 def is_left(place: Place, spec: PodSpec) -> bool:
@@ -303,7 +302,7 @@ def _written(namespace: str, spec: PodSpec, node: str, grants: list[Grant]) -> I
             name, path = f"{nfs.server}:{nfs.path}", nfs_path(grants, nfs.server, nfs.path)
             yield Place(namespace=namespace, kind=SHARE, name=name, path=path)
         elif (host := volume.host_path) and host.type not in _NOT_FILES:
-            path = _clean(f"{host.path}/{mount.sub_path or ''}")
+            path = normal_path(f"{host.path}/{mount.sub_path or ''}")
             if not _SYSTEM.fullmatch(path):
                 yield Place(namespace=namespace, kind=FOLDER, name=path, node=node, path=path)
 
@@ -324,11 +323,7 @@ def _of_claim(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Place:
         place,
         kind=SHARE if volume.is_shared() else CLAIM if volume.is_provisioned() else STATIC,
         node=volume.node(),
-        path=_clean(path) if path else "",
+        path=normal_path(path) if path else "",
         size_bytes=report.used_bytes if report else None,
         stale=tuple(v for v in former if v.is_folder() and v.node() and is_home(v, claim)),
     )
-
-
-def _clean(path: str) -> str:
-    return posixpath.normpath(f"/{path.lstrip('/')}")

@@ -16,6 +16,7 @@ from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.persistentvolume import PersistentVolume, PersistentVolumeSpec
 from edgek.api.kinds.persistentvolumeclaim import BIND_COMPLETED, BOUND_CLASS, PersistentVolumeClaim
+from edgek.api.kinds.pod_state import created_at
 from edgek.api.kinds.storageclass import PROVISIONER
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.machinery import times
@@ -125,15 +126,13 @@ def _made(volume: PersistentVolume) -> float:
     """Return when the volume got its first data. After a restore in place, that is its time."""
     if rewinds.last_target(volume) or (volume.is_folder() and folders.is_moved(volume)):
         return _began(volume)
-    created = volume.metadata.creation_timestamp
-    return times.to_epoch(created) if created else 0
+    return created_at(volume)
 
 
 def _began(volume: PersistentVolume) -> float:
     """Return when the volume last became its claim's."""
     word = volume.metadata.annotations.get(pv.REPLACED, "").partition(" ")[0]
-    created = volume.metadata.creation_timestamp
-    return max(int(word) if word.isdecimal() else 0, times.to_epoch(created) if created else 0)
+    return max(int(word) if word.isdecimal() else 0, created_at(volume))
 
 
 def gap(claim: PersistentVolumeClaim, copy: KnownCopy, snapshot: Snapshot, now: float) -> Gap:

@@ -11,7 +11,7 @@ from attrs import evolve
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
-from edgek.api.machinery import times
+from edgek.api.kinds.pod_state import created_at
 from edgek.cluster.cache import claims
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Write
@@ -34,7 +34,7 @@ def dispose(volume: PersistentVolume, snapshot: Snapshot, now: float) -> tuple[W
         return ()
     confirmed = pv.FROM_COPY not in current.metadata.annotations
     if current.metadata.deletion_timestamp is None and volume.is_folder():  # It stays, as stale.
-        written_at = volume.time(pv.WRITTEN_AT) or _created(current)
+        written_at = volume.time(pv.WRITTEN_AT) or created_at(current)
         left = {pv.DISCARD: None, pv.WRITTEN_AT: str(int(written_at))}
         return edit(volume, with_annotations(volume, left), expected=True) if confirmed else ()
     if current.metadata.deletion_timestamp is None:
@@ -43,7 +43,7 @@ def dispose(volume: PersistentVolume, snapshot: Snapshot, now: float) -> tuple[W
         return (edit(volume, doomed) or (delete(volume, expected=True),)) if confirmed else ()
     if confirmed or pv.PLACING in volume.metadata.annotations:  # It is too late to go back.
         return edit(volume, with_annotations(volume, {pv.DISCARD: None}), expected=True)
-    since = min(promotion.complete_until(claim, _created(current), now), now - 1)
+    since = min(promotion.complete_until(claim, created_at(current), now), now - 1)
     gap = Gap(f"its move to node {current.node()} was undone", since, now)
     return switch.reinstate(volume, snapshot, gap)
 
@@ -67,7 +67,7 @@ def account(volume: PersistentVolume, written_at: float, snapshot: Snapshot) -> 
     writes = edit(volume, marked, expected=True)
     # One that no switch knew also has what its predecessor got after a rival had replaced that.
     rivals = (v for v in claims.every_volume_of(claim, snapshot) if v.epoch() >= volume.epoch())
-    known = volume.time(pv.ACCOUNTED_UNTIL) or min(map(_created, (volume, *rivals)))
+    known = volume.time(pv.ACCOUNTED_UNTIL) or min(map(created_at, (volume, *rivals)))
     return *writes, *_report(claim, volume, known, written_at)
 
 
@@ -94,7 +94,7 @@ def account_deleted(
         until, *names = later.metadata.annotations.get(pv.REPLACED, "").split(" ")
         if volume.metadata.name in names and until.isdecimal():
             told.append(int(until))
-    known = volume.time(pv.ACCOUNTED_UNTIL) or _created(volume) or _created(claim)
+    known = volume.time(pv.ACCOUNTED_UNTIL) or created_at(volume) or created_at(claim)
     return _report(claim, volume, max((known, *told)), written_at)
 
 
@@ -130,8 +130,3 @@ def _report(
     cause = f"node {volume.node()} wrote to a volume that another has replaced"
     loss = Loss(cause, known, int(written_at), volume.node(), volume.metadata.name)
     return losses.report(claim, loss)
-
-
-def _created(obj: PersistentVolume | PersistentVolumeClaim) -> float:
-    created = obj.metadata.creation_timestamp
-    return times.to_epoch(created) if created is not None else 0.0

@@ -194,18 +194,6 @@ def _live_pid(path: Path) -> int | None:
     return None if state == "Z" else pid
 
 
-def restart_agent(host: Host) -> None:
-    """Another agent over the same pods; returns when it is ready. Its supervisor must run."""
-    pid, supervisor = agent_pid(host), supervisor_pid(host)
-    assert supervisor is not None
-    (host.run_dir / "agent.ready").unlink(missing_ok=True)
-    os.kill(supervisor, signal.SIGUSR1)
-    deadline = time.monotonic() + READY_TIMEOUT_S
-    while agent_pid(host) in (pid, None) and time.monotonic() < deadline:
-        time.sleep(0.02)
-    wait_ready(host)
-
-
 def stop_agent(host: Host) -> None:
     """End supervisor and agent in good order; containers run on."""
     pid = supervisor_pid(host)

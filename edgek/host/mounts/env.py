@@ -84,14 +84,12 @@ def resolve_env(
     return env
 
 
-def resolve_field(
-    pod: Pod, path: str, *, pod_ips: tuple[str, ...] = (), host_ip: str = "", node_name: str = ""
-) -> str:
+def resolve_field(pod: Pod, path: str) -> str:
     """The value of one `fieldRef.fieldPath`; a label or annotation that is not there is "".
 
     Raises ConfigError for a path that edgek does not offer.
     """
-    return _field(pod, path, _fields(pod, pod_ips, host_ip, node_name))
+    return _field(pod, path, _fields(pod, (), "", ""))
 
 
 def decode_secret(secret: Secret, key: str) -> bytes:

@@ -15,7 +15,7 @@ from edgek.errors import BadRequest
 from edgek.util.classes import frozen
 
 A, NS, CNAME, SOA, PTR, HINFO, TXT, AAAA, SRV, OPT, ANY = 1, 2, 5, 6, 12, 13, 16, 28, 33, 41, 255
-IN, CHAOS = 1, 3
+IN = 1
 NOERROR, FORMERR, SERVFAIL, NXDOMAIN, NOTIMP, REFUSED = 0, 1, 2, 3, 4, 5
 BADVERS = 16  # extended: its upper bits travel in the OPT record
 

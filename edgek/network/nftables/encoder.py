@@ -20,6 +20,7 @@ from edgek.network.nftables.nfnl import (
     NEWTABLE,
     Batch,
     attr,
+    text_attr,
 )
 
 NEWSET = 9
@@ -58,7 +59,7 @@ def add_program(batch: Batch, program: Program) -> None:
 
 
 def add_table(batch: Batch, marker: str) -> None:
-    body = _name(1, TABLE) + attr(6, _comment(marker))
+    body = text_attr(1, TABLE) + attr(6, _comment(marker))
     batch.add(NEWTABLE, CREATE, body, "create table")
 
 
@@ -69,7 +70,7 @@ def add_chain(batch: Batch, chain: Chain) -> None:
 
 def drop_table(batch: Batch, family: int) -> None:
     """Deletes the table of that family with all in it. It must be there."""
-    batch.add(DELTABLE, 0, _name(1, TABLE), "delete table", family)
+    batch.add(DELTABLE, 0, text_attr(1, TABLE), "delete table", family)
 
 
 def comment_of(userdata: bytes) -> str:
@@ -86,16 +87,16 @@ def _comment(text: str) -> bytes:
 
 
 def _chain(batch: Batch, chain: Chain) -> None:
-    body = _name(1, TABLE) + _name(3, chain.name)
+    body = text_attr(1, TABLE) + text_attr(3, chain.name)
     if chain.hook:
         hook = _be32(1, HOOKS[chain.hook]) + _be32(2, chain.priority)
-        body += attr(4 | NESTED, hook) + _be32(5, ACCEPT) + _name(7, chain.kind)
+        body += attr(4 | NESTED, hook) + _be32(5, ACCEPT) + text_attr(7, chain.kind)
     batch.add(NEWCHAIN, CREATE, body, f"create chain {chain.name}")
 
 
 def _rules(batch: Batch, chain: Chain) -> None:
     for rule in chain.rules:
-        body = _name(1, TABLE) + _name(2, chain.name) + _rule(rule)
+        body = text_attr(1, TABLE) + text_attr(2, chain.name) + _rule(rule)
         batch.add(NEWRULE, CREATE | APPEND, body, f"add rule {rule.why!r} to {chain.name}")
 
 
@@ -105,7 +106,7 @@ def _rule(rule: Rule) -> bytes:
 
 
 def _map(batch: Batch, map_: Map, number: int) -> None:
-    body = _name(1, TABLE) + _name(2, map_.name)
+    body = text_attr(1, TABLE) + text_attr(2, map_.name)
     of_ranges = SET_OF_RANGES | SET_OF_FIELDS if map_.ranges else 0
     learned = SET_OF_TIMEOUTS | SET_LEARNS if map_.learned else 0
     body += _be32(3, (SET_IS_MAP if map_.data else 0) | of_ranges | learned)
@@ -142,7 +143,7 @@ def _joined(types: Iterable[int]) -> int:
 def _expression(step: Step) -> bytes:
     name, parts = _parts(step)
     body = b"".join(_be32(n, v) if isinstance(v, int) else attr(n, v) for n, v in parts.items())
-    return _name(1, name) + attr(2 | NESTED, body)
+    return text_attr(1, name) + attr(2 | NESTED, body)
 
 
 Attributes = Mapping[int, int | bytes]
@@ -213,9 +214,9 @@ def _parts(step: Step) -> tuple[str, Attributes]:
         case steps.Return():
             return _verdict(_be32(1, RETURN))
         case steps.Jump(chain):
-            return _verdict(_be32(1, JUMP) + _name(2, chain))
+            return _verdict(_be32(1, JUMP) + text_attr(2, chain))
         case steps.Goto(chain):
-            return _verdict(_be32(1, GOTO) + _name(2, chain))
+            return _verdict(_be32(1, GOTO) + text_attr(2, chain))
 
 
 def _family(ipv6: bool) -> int:
@@ -239,7 +240,3 @@ def _value(raw: bytes) -> bytes:
 
 def _be32(type_: int, value: int) -> bytes:
     return attr(type_, struct.pack(">i" if value < 0 else ">I", value))
-
-
-def _name(type_: int, text: str) -> bytes:
-    return attr(type_, text.encode() + b"\0")

@@ -272,6 +272,10 @@ def attr(type_: int, value: bytes) -> bytes:
     return _ATTR.pack(4 + len(value), type_) + value + b"\0" * (-len(value) % 4)
 
 
+def text_attr(type_: int, text: str) -> bytes:
+    return attr(type_, text.encode() + b"\0")
+
+
 def attrs(data: memoryview) -> Iterator[tuple[int, memoryview]]:
     """type (without the nested flag) and value of each attribute."""
     at = 0

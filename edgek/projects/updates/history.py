@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from functools import lru_cache
-from typing import Any
 
 import orjson
 
@@ -18,6 +17,7 @@ from edgek.api.pod import PodTemplateSpec
 from edgek.api.stored import digests
 from edgek.api.stored.digests import Digests
 from edgek.api.stored.group_record import PROBATION, Group
+from edgek.api.stored.point_requests import decode_image
 from edgek.api.stored.update_record import OFF, as_run, update_of
 from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot
@@ -25,7 +25,7 @@ from edgek.cluster.store.api import Write
 from edgek.controllers import policies
 from edgek.controllers.runtime.naming import short_hash
 from edgek.controllers.runtime.writes import edit, with_annotations
-from edgek.util.classes import asdict, fields_dict, frozen
+from edgek.util.classes import asdict, frozen
 
 # "POINT REASON", once no failure may rewind the project to that point.
 NO_REWIND = f"{records.PREFIX}no-rewind"
@@ -159,8 +159,8 @@ def overtaken(holder: Object) -> list[Overtaken]:
     return [
         Overtaken(
             service=doc["service"],
-            old=_image_from(doc["old"]),
-            new=_image_from(doc["new"]),
+            old=decode_image(doc["old"]),
+            new=decode_image(doc["new"]),
             point=doc["point"],
         )
         for doc in docs
@@ -247,11 +247,4 @@ def _encode(image: ImageVersion) -> str:
 @lru_cache(128)
 def _decode(text: str) -> ImageVersion:
     """Return the image in the value of an annotation."""
-    return _image_from(orjson.loads(text))
-
-
-def _image_from(doc: dict[str, Any]) -> ImageVersion:
-    """Return the ImageVersion for a JSON object, ignoring unknown fields."""
-    known = ((k, v) for k, v in doc.items() if k in fields_dict(ImageVersion))
-    fields: dict[str, Any] = {k: tuple(v) if isinstance(v, list) else v for k, v in known}
-    return ImageVersion(**fields)
+    return decode_image(orjson.loads(text))

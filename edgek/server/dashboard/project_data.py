@@ -12,6 +12,7 @@ from functools import partial
 from edgek.api.core import Node
 from edgek.api.document import Doc
 from edgek.api.kinds.backupschedule import BackupSchedule
+from edgek.api.kinds.pod_state import created_at
 from edgek.api.kinds.restorepoint import RestorePoint
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.machinery import times
@@ -134,7 +135,7 @@ def _backup(context: Context, places: Sequence[Place]) -> Doc:
     live = [place for place in saved if not any(map(place.is_copied_by, schedules))]
     if live:
         text += f" It reads {_names(live)} during writes, which is not safe for a database."
-    newer = [place for place in saved if 0 < last < _created_at(place)]
+    newer = [place for place in saved if place.claim and 0 < last < created_at(place.claim)]
     if newer:
         text += f" The next run is the first to save {_names(newer)}."
     verdicts = (settled(schedule, snapshot, context.now()) for schedule in schedules)
@@ -156,11 +157,6 @@ def _notes(places: Sequence[Place]) -> Iterator[str]:
 def _row(title: str, state: str, text: str, command: str = "") -> Doc:
     tone = _TONES.get(state, "warn")
     return {"title": title, "state": state, "tone": tone, "text": text, "command": command}
-
-
-def _created_at(place: Place) -> float:
-    created = place.claim.metadata.creation_timestamp if place.claim else None
-    return times.to_epoch(created) if created else 0.0
 
 
 def _names(places: Sequence[Place]) -> str:

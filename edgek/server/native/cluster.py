@@ -31,7 +31,7 @@ import trio
 from edgek.api.meta import ObjectKey
 from edgek.config import Config
 from edgek.errors import BadRequest, Conflict, NotFound, Unavailable, UnknownRoute
-from edgek.server.context import Cluster, Context, admission
+from edgek.server.context import Cluster, Context, admission, commit
 from edgek.server.http.messages import Answer, Reply, Request
 from edgek.server.rest.bodies import read_fields, read_flag, read_number, read_text
 from edgek.server.routes import MethodNotAllowed, Route
@@ -136,9 +136,7 @@ async def _successor(context: Context, method: str, old: str, request: Request) 
             writes += replacement.forget_left_volumes(old, snapshot)
         else:
             writes = list(replacement.hand_over_data(old, new, volumes, snapshots, snapshot))
-        if writes:
-            await context.store.commit(writes)
-            await context.cache.wait_revision(context.store.revision())
+        await commit(context, writes)
     return Reply.json(replacement.inventory(old, snapshot))
 
 

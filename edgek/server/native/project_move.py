@@ -10,7 +10,7 @@ DELETE [?dryRun=]                                cancels the move
 from __future__ import annotations
 
 import secrets
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from pathlib import Path
 
 from edgek.api.answers import moves as answers
@@ -21,7 +21,6 @@ from edgek.api.kinds.restorepoint import RestorePoint
 from edgek.api.podspec.devices import is_device
 from edgek.cluster.cache import claims
 from edgek.cluster.cache.snapshot import Snapshot
-from edgek.cluster.store.api import Write
 from edgek.controllers.claims import folders, replicas
 from edgek.controllers.claims.space import data_bytes, report_on
 from edgek.controllers.storage import losses, move, places
@@ -31,7 +30,7 @@ from edgek.network.bandwidth import bandwidth
 from edgek.projects.project import Project, every_project
 from edgek.projects.recovery import move_plan, new_home
 from edgek.projects.recovery.move_plan import Part, Plan
-from edgek.server.context import Context, caught_up, dry_run
+from edgek.server.context import Context, caught_up, commit, dry_run
 from edgek.server.http.messages import Answer, Reply, Request
 from edgek.server.retries import with_retries
 from edgek.server.routes import Route
@@ -81,7 +80,7 @@ async def _start(context: Context, plan: Plan, request: Request) -> answers.Move
     if not dry_run(request):
         asked = plan.as_move(secrets.token_hex(4), context.now(), limit)
         volumes = [part.volume for part in plan.moving()]
-        await _commit(context, move.request(asked, volumes) or plan.following(snapshot))
+        await commit(context, move.request(asked, volumes) or plan.following(snapshot))
     return answer
 
 
@@ -104,14 +103,8 @@ async def _cancel(context: Context, project: str, request: Request) -> answers.D
         late = "it is too late to cancel: the data is being put in place"
         raise Conflict(late if busy else f"no move of {project} is under way")
     if not dry_run(request):
-        await _commit(context, move.cancel(running, snapshot))
+        await commit(context, move.cancel(running, snapshot))
     return {"project": project, "node": running.node, "path": running.path}
-
-
-async def _commit(context: Context, writes: Sequence[Write]) -> None:
-    if writes:
-        await context.store.commit(writes)
-        await context.cache.wait_revision(context.store.revision())
 
 
 def _described(plan: Plan, snapshot: Snapshot) -> answers.MovePlan:

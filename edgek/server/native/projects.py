@@ -21,7 +21,6 @@ from __future__ import annotations
 
 import secrets
 import time
-from collections.abc import Sequence
 from functools import partial
 
 import orjson
@@ -37,7 +36,6 @@ from edgek.api.kinds.restorepoint import LEVEL, ProjectHistory, RestorePoint
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.stored import group_record
-from edgek.cluster.store.api import Write
 from edgek.controllers.access import project_rights
 from edgek.errors import AlreadyExists, Conflict, NotFound, Unavailable, UnknownRoute
 from edgek.projects.project import Project
@@ -47,7 +45,7 @@ from edgek.projects.updates import history
 from edgek.projects.updates.attempts import project_attempts
 from edgek.projects.updates.points import point_requests, restore_plan
 from edgek.projects.updates.records import versions
-from edgek.server.context import Context, caught_up, dry_run
+from edgek.server.context import Context, caught_up, commit, dry_run
 from edgek.server.http.messages import Answer, Reply, Request, Send, Stream
 from edgek.server.http.slow_answer import slow_answer
 from edgek.server.native.insight import DATA_KINDS
@@ -181,7 +179,7 @@ async def _snapshot(context: Context, project: Project, request: Request) -> ans
         return plan
     request_id = secrets.token_hex(6)
     own = await _history(context, project)
-    await _commit(context, point_requests.ask_snapshot(own, request_id, context.now()))
+    await commit(context, point_requests.ask_snapshot(own, request_id, context.now()))
     return {**plan, "request": request_id}
 
 
@@ -242,7 +240,7 @@ async def _restore_other(context: Context, project: Project, request: Request) -
     async def fetch_and_ask() -> answers.RewindPlan:
         await _history(context, project)
         await other_points.fetch(context, other, point)
-        await _commit(context, fetched_points.create_point(point, contents, snapshot))
+        await commit(context, fetched_points.create_point(point, contents, snapshot))
         asked = _request_under_way(
             context, project, point, restore_plan.of(point, snapshot), discards
         )
@@ -285,7 +283,7 @@ async def _ask_restore(
     own = await _history(context, project)
     name = point.key.name
     writes = point_requests.ask_restore(own, request_id, context.now(), name, discards=discards)
-    await _commit(context, writes)
+    await commit(context, writes)
     return request_id
 
 
@@ -299,7 +297,7 @@ async def _cancel(context: Context, project: Project, request: Request) -> answe
         raise Conflict("it is too late to cancel: the data is being replaced", hint=hint)
     if not dry_run(request):
         own = await _history(context, project)
-        await _commit(context, point_requests.cancel(own, under_way.id))
+        await commit(context, point_requests.cancel(own, under_way.id))
     return {"project": project.name, "request": under_way.id}
 
 
@@ -329,7 +327,7 @@ def _require_usable(context: Context, project: Project) -> None:
 async def begin_history(context: Context, project: str) -> None:
     """Create the project's history if there is none."""
     try:
-        await _commit(context, versions.create_history(project, context.cache.snapshot))
+        await commit(context, versions.create_history(project, context.cache.snapshot))
     except AlreadyExists:  # A controller or another request came first.
         await caught_up(context)
 
@@ -341,10 +339,3 @@ async def _history(context: Context, project: Project) -> ProjectHistory:
     if own is None:
         raise Conflict(f"the history of {project.name} has just changed", hint="try again")
     return own
-
-
-async def _commit(context: Context, writes: Sequence[Write]) -> None:
-    """Commit the writes, and wait until the cache shows them."""
-    if writes:
-        await context.store.commit(writes)
-        await context.cache.wait_revision(context.store.revision())

@@ -15,8 +15,9 @@ from edgek.api.advice import command
 from edgek.api.apps import Deployment, ReplicaSet
 from edgek.api.kinds.cronjob import CronJob
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.kinds.pod_state import created_at
 from edgek.api.machinery import times
-from edgek.api.meta import DISMISSED, Object
+from edgek.api.meta import DISMISSED
 from edgek.api.podspec.spec import PodSpec
 from edgek.api.workload import WORKLOADS
 from edgek.cluster.cache import claims
@@ -34,7 +35,10 @@ def cautions(old: PersistentVolumeClaim, snapshot: Snapshot) -> Iterator[Caution
     for new in {each.key: each for each in found}.values():
         if _is_same_place(old, new):
             continue
-        if _created(new) > _created(old) and _dismissed_at(old) < _created(new) - times.SKEW_S:
+        if (
+            created_at(new) > created_at(old)
+            and _dismissed_at(old) < created_at(new) - times.SKEW_S
+        ):
             source, target = ("/".join(each.key[1:]) for each in (old, new))
             done = command("dismiss", old.key)
             copy = f"edgek volume export {source} - | edgek volume import {target} - --replace"
@@ -112,11 +116,6 @@ def _mounts(spec: PodSpec) -> dict[tuple[str, str], str]:
         for mount in container.volume_mounts
         if (source := sources.get(mount.name))
     }
-
-
-def _created(obj: Object) -> float:
-    created = obj.metadata.creation_timestamp
-    return times.to_epoch(created) if created else 0.0
 
 
 def _dismissed_at(claim: PersistentVolumeClaim) -> float:

@@ -11,7 +11,7 @@ from edgek.api.meta import ObjectKey
 from edgek.api.stored.home import HOME
 from edgek.cli.backup.listing import _gaps, _row
 from edgek.cluster.store.api import Apply, Replace
-from edgek.controllers.storage import emptied, losses
+from edgek.controllers.storage import losses
 from edgek.errors import Invalid
 from edgek.status.behaviours.registry import explain
 from edgek.storage.backup import repository, schedules
@@ -284,7 +284,7 @@ async def test_an_emptied_claim_keeps_its_preceding_point_until_that_is_dismisse
     await trio.sleep(2 * DAY)
     claim = project.cache.snapshot.find(key)
     assert project.verdict().state == "Settled"
-    assert emptied.is_emptied(claim) is not is_inbox
+    assert any(loss.reason == losses.EMPTIED for loss in losses.of(claim)) is not is_inbox
     assert [loss.point for loss in losses.of(claim)] == ([] if is_inbox else [full.saved.id])
     assert "1970" not in "".join(map(losses.span, losses.of(claim)))
     assert (full in project.repository.points()) is not is_inbox

@@ -57,7 +57,7 @@ PODS = {"items": [
     ],
 )
 def test_paths(path, found):
-    assert jsonpath.find(path, DOC) == found
+    assert jsonpath.follow(jsonpath.parse(path), DOC) == found
 
 
 @pytest.mark.parametrize(

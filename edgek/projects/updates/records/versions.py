@@ -21,7 +21,6 @@ from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.api.pod import PodTemplateSpec
 from edgek.api.stored import digests, update_record
 from edgek.api.stored.digests import Digests
-from edgek.api.stored.project_record import ProjectRecord
 from edgek.api.stored.update_record import OFF, update_of, wanted
 from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot
@@ -127,11 +126,6 @@ def capture(namespace: str, point: str, snapshot: Snapshot) -> Captured:
         values = saved_config.values_of(key, version.template, snapshot)
         writes += saved_config.save_values(values, key, version.template, snapshot, room, point)
     return Captured((*versions.values(), *_job_versions(namespace, snapshot)), tuple(writes))
-
-
-def files_of(point: RestorePoint, snapshot: Snapshot) -> ProjectRecord | None:
-    """Return the project's own files of the point. Only an administrator may see them."""
-    return saved_files.read(point.key.namespace, point.key.name, snapshot)
 
 
 def put_back(point: RestorePoint, snapshot: Snapshot, me: str) -> PutBack:
