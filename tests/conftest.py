@@ -25,7 +25,7 @@ from trio.testing import MockClock
 # A failed assertion in a harness shows its values too. The simulations word their own failures.
 REWRITTEN = ("support", "unit", "shell", "integration", "reference", "e2e", "installed", "machine")
 pytest.register_assert_rewrite(*(f"tests.{folder}" for folder in REWRITTEN))
-pytest.register_assert_rewrite("tests.simulation.replication_clients")
+pytest.register_assert_rewrite("tests.simulation.replication.clients")
 
 from tests.support import isolation  # noqa: E402
 from tests.support.durations import Recorder, Remainder  # noqa: E402

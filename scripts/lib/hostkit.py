@@ -27,7 +27,7 @@ from edgek.host.install import sample, supervised
 from edgek.host.install.supervised import ENV_TOOL, agent_pid, ensure_user
 from edgek.host.install.system import USER, run
 from edgek.host.install.system import InstallError as HostError
-from tests.support import disks
+from tests.support.storage import disks
 
 ROOT = Path(__file__).resolve().parents[2]
 VENV = ROOT / ".venv"

@@ -28,7 +28,7 @@ from transferkit import Bench, Row, run, until
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
-from tests.support.copy_workers import Replica, mounted
+from tests.support.storage.copy_workers import Replica, mounted
 
 PAGES = 200_000_000 // 4096
 

@@ -17,7 +17,7 @@ from tests.site.gateway import ADDRESS, REGISTRY_PORT
 from tests.site.images import Image
 from tests.site.registry import Registry
 from tests.site.site import APPS, REGISTRY, Site
-from tests.support import archives
+from tests.support.pods import archives
 
 COMPOSE = "docker-compose=2.40.1"  # Debian 13's is too old for `post_start`.
 AT_ONCE = 4

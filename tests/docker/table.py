@@ -12,7 +12,7 @@ from pathlib import Path
 
 import yaml
 
-from tests.support import archives
+from tests.support.pods import archives
 
 FIXTURES = Path(__file__).resolve().parents[2] / "fixtures" / "docker"
 TABLE = yaml.safe_load((FIXTURES / "table.yaml").read_text())

@@ -20,7 +20,8 @@ from pathlib import Path
 
 from tests.installed import bare, cache
 from tests.installed.cache import RigError, sh
-from tests.support import disks, privileges
+from tests.support import privileges
+from tests.support.storage import disks
 
 RUNNING = cache.CACHE / "running"
 SUBNET = "192.0.2"

@@ -17,7 +17,7 @@ from edgek.host.install import sample
 from tests.installed import environments
 from tests.installed.host import Host
 from tests.site.nas import Nas, Switch, lacking, running
-from tests.support.offsitekit import ONLY_ONE, backup_schedule
+from tests.support.storage.offsitekit import ONLY_ONE, backup_schedule
 
 pytestmark = [
     pytest.mark.long,

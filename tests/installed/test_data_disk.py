@@ -15,7 +15,7 @@ from edgek.host.install import sample
 from edgek.host.install.grants import ledger
 from tests.installed import environments
 from tests.installed.host import Host, eventually
-from tests.support import disks
+from tests.support.storage import disks
 
 pytestmark = [
     pytest.mark.long,

@@ -9,8 +9,8 @@ import pytest
 
 from tests.installed import cache, environments
 from tests.installed.host import AS_EDGEK, eventually
-from tests.support import cdi
-from tests.support.netns import Namespace
+from tests.support.network.netns import Namespace
+from tests.support.pods import cdi
 
 pytestmark = pytest.mark.long
 

@@ -14,7 +14,7 @@ import pytest
 
 from tests.installed import environments
 from tests.installed.host import Host, eventually
-from tests.support.disks import Disk
+from tests.support.storage.disks import Disk
 
 pytestmark = pytest.mark.long
 

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.installed.host import Host, eventually
-from tests.support import disks
+from tests.support.storage import disks
 
 pytestmark = pytest.mark.long
 

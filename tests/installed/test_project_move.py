@@ -12,7 +12,7 @@ import pytest
 
 from tests.installed import environments
 from tests.installed.host import Host, eventually
-from tests.support import disks
+from tests.support.storage import disks
 
 pytestmark = [
     pytest.mark.long,

@@ -29,7 +29,7 @@ from tests.installed.tours import (
     Step,
     tours,
 )
-from tests.support.storagekit import claim_yaml, manifest, pod_spec
+from tests.support.objects.storagekit import claim_yaml, manifest, pod_spec
 
 KIT = "/home/pi/edgek-kit-offsite.txt"
 

@@ -18,7 +18,8 @@ from edgek.api.registry import KINDS
 from edgek.host.install import sample
 from tests.installed import environments
 from tests.installed.host import Host, eventually
-from tests.support import archives, release
+from tests.support import release
+from tests.support.pods import archives
 
 pytestmark = [
     pytest.mark.long,

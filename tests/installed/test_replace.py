@@ -21,7 +21,7 @@ from edgek.host.install import sample
 from tests.installed import rig
 from tests.installed.host import eventually
 from tests.soak.hosts.installed import InstalledHosts
-from tests.support import disks
+from tests.support.storage import disks
 
 pytestmark = [
     pytest.mark.long,

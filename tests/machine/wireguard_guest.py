@@ -18,8 +18,8 @@ from pathlib import Path
 
 from edgek.network.links.host import Links
 from edgek.network.links.wireguard_netlink import WireGuardNetlink
-from tests.support import wirecontract
-from tests.support.nethosts import (
+from tests.support.network import wirecontract
+from tests.support.network.nethosts import (
     NODE_PORT,
     VIP,
     Host,
@@ -30,7 +30,7 @@ from tests.support.nethosts import (
     routed,
     web,
 )
-from tests.support.netns import Echo, Namespace, Pod, ask, sh
+from tests.support.network.netns import Echo, Namespace, Pod, ask, sh
 
 PATIENCE_S = 60.0  # an answer that must come: emulated, and the first handshake may be repeated
 SILENCE_S = 8.0  # an answer that must not come: longer than a handshake's repetition (5 s)

@@ -17,9 +17,9 @@ import yaml
 from edgek.api.kinds.gateway import ReferenceGrant
 from edgek.api.kinds.httproute import HTTPRoute
 from edgek.errors import Invalid
-from tests.support.gatewaykit import certificate
-from tests.support.route_player import ask, on_loopback, play  # noqa: F401
-from tests.support.storagekit import three_nodes
+from tests.support.network.route_player import ask, on_loopback, play  # noqa: F401
+from tests.support.objects.gatewaykit import certificate
+from tests.support.objects.storagekit import three_nodes
 
 SUITE = Path(os.environ["GATEWAY_API"]) / "conformance"
 INFRA = "gateway-conformance-infra"

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from tests.installed import cache
 from tests.reference import exchanges
-from tests.support import kubernetes
+from tests.support.server import kubernetes
 
 RECORDING = "go/answers"
 

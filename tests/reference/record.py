@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from tests.reference.driver import SCENARIOS, Driver, recording
 from tests.reference.sides import Kubernetes
-from tests.support import kubernetes
+from tests.support.server import kubernetes
 
 
 def main(prefixes: list[str]) -> None:

@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 import trio
 
 from tests.reference import exchanges, scripts
-from tests.support import kubernetes
+from tests.support.server import kubernetes
 
 
 class Server:

@@ -10,7 +10,7 @@ from functools import partial
 from edgek.controllers.networking import service
 from edgek.controllers.runtime import task as runtime
 from tests.reference import exchanges, scripts
-from tests.support.serverkit import serving
+from tests.support.server.serverkit import serving
 
 CASES = [case for case in exchanges.OBJECTS if exchanges.recording(case).exists()]
 _BAD_INPUT = r"(\w+ invalid|list bad \w+|JSON patch failing|patch of no type|replace misnamed)"

@@ -20,8 +20,8 @@ from edgek.cluster.store.api import Create, PutStatus, Replace
 from edgek.controllers.admission import chain
 from edgek.controllers.admission.request import Request
 from edgek.server.rest.write import DeleteOptions
-from tests.support.controllerkit import NODE, Bench
-from tests.support.kubernetes import ControlPlane
+from tests.support.benches.controllerkit import NODE, Bench
+from tests.support.server.kubernetes import ControlPlane
 
 LABEL = (
     "scenario"  # Scenarios share one Kubernetes. This label tells their nodes and volumes apart.

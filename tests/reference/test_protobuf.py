@@ -6,8 +6,8 @@ import pytest
 
 from edgek.util.limits import VALUES_MAX
 from tests.reference import exchanges, recorded_api
-from tests.support import protobuf
-from tests.support.serverkit import serving
+from tests.support.server import protobuf
+from tests.support.server.serverkit import serving
 
 HEADERS = {"content-type": protobuf.MEDIA, "accept": f"{protobuf.MEDIA},application/json"}
 

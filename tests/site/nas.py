@@ -21,7 +21,7 @@ from typing import NamedTuple
 from tests.installed import rig
 from tests.installed.cache import sh
 from tests.installed.host import Host, eventually
-from tests.support import disks
+from tests.support.storage import disks
 
 USER, UID = "nas", 1900
 SSHD, SFTP_SERVER = "/usr/sbin/sshd", "/usr/lib/openssh/sftp-server"

@@ -1,7 +1,7 @@
 """Faults of edgek that are known. A seed names those that it meets, and goes on.
 
-Each has a narrow signature, and a replay that `tests/e2e/test_soak_faults.py` expects to fail. When
-one is mended, set its `is_mended`: then only 2026.12.3 is excused, and its replay must pass.
+Each has a narrow signature, and a replay that `tests/e2e/soak/test_soak_faults.py` expects to fail.
+When one is mended, set its `is_mended`: then only 2026.12.3 is excused, and its replay must pass.
 """
 
 from collections.abc import Callable

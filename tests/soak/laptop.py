@@ -10,8 +10,9 @@ from pathlib import Path
 from tests.soak.hosts.base import Hosts
 from tests.soak.ledger.images import Images, digest
 from tests.soak.observations import Start
-from tests.support import gitserver, isolation
-from tests.support.registry import MANIFEST
+from tests.support import isolation
+from tests.support.pods.registry import MANIFEST
+from tests.support.services import gitserver
 
 PORT = 5000
 

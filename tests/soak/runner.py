@@ -26,7 +26,8 @@ from tests.soak.ledger.images import GOOD, PROGRAMS
 from tests.soak.owner import Owner, RuleBrokenError
 from tests.soak.steps import STEPS, machines
 from tests.soak.terminal import Terminal
-from tests.support import disks, isolation, privileges, release
+from tests.support import isolation, privileges, release
+from tests.support.storage import disks
 
 
 @dataclass(frozen=True)

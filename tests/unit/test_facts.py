@@ -21,7 +21,7 @@ from edgek.network.external import Unannounced, unannounced_facts
 from edgek.server import statuses
 from edgek.status.explain import remedies
 from edgek.storage.offsite import layout
-from tests.support import apikit
+from tests.support.objects import apikit
 
 either_form = pytest.mark.parametrize("change", [{"message": "reworded"}, {"facts": {}}])
 

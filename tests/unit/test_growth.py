@@ -12,8 +12,8 @@ from edgek.controllers.runtime.writes import put_status
 from edgek.status.behaviours.registry import summary
 from edgek.status.settledness.reads import Reads, marks_of
 from edgek.util import timeslice
-from tests.support.certificatekit import acme, ingress
-from tests.support.controllerkit import Bench, deployment_yaml, service_yaml
+from tests.support.benches.controllerkit import Bench, deployment_yaml, service_yaml
+from tests.support.objects.certificatekit import acme, ingress
 
 GROWTH_MAX = 1.1  # of the work for one application, with four times as many
 

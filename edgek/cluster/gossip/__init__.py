@@ -18,8 +18,8 @@
     task.py         the trio task: `run`, `Gossip`
 
 All but the last two are pure: they take `now` and `rng` and return values, so a whole cluster can
-run in one process in virtual time (`tests/simulation/test_gossip.py`). Nothing is stored on disk. A
-restarted node learns its incarnation number from the other members.
+run in one process in virtual time (`tests/simulation/gossip/test_gossip.py`). Nothing is stored on
+disk. A restarted node learns its incarnation number from the other members.
 
 Sources: SWIM (Das, Gupta, Motivala 2002); Lifeguard (Dadgar, Phillips, Currey 2018).
 """

@@ -47,7 +47,7 @@ class PeerChange:
 
 
 class WireGuardKernel(Protocol):
-    """The kernel as `wireguard` needs it; `tests/support/wirefake.py` is another."""
+    """The kernel as `wireguard` needs it; `tests/support/network/wirefake.py` is another."""
 
     kind: str  # of the link
 

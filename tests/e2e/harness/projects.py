@@ -7,8 +7,8 @@ import subprocess
 from pathlib import Path
 
 from tests.e2e.conftest import Node
-from tests.support import archives
-from tests.support.podman_host import root_archive
+from tests.support.pods import archives
+from tests.support.pods.podman_host import root_archive
 
 # Each round adds an upload, and then its row. A start notes how many the data had of each.
 COMPOSE = """\

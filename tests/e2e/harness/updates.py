@@ -11,7 +11,7 @@ from pathlib import Path
 
 from tests.e2e.conftest import Node
 from tests.installed import cache
-from tests.support import archives
+from tests.support.pods import archives
 
 REGISTRY = "10.90.0.1:5000"  # on the first host
 START = """\

@@ -10,7 +10,7 @@ import trio
 from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import Create, Delete, PutStatus
 from edgek.errors import EdgekError
-from tests.support.command import COMMAND
+from tests.support.server.command import COMMAND
 
 
 def names(edgek, kind="ConfigMap", namespace="default"):

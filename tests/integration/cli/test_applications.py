@@ -14,9 +14,9 @@ from edgek.client.failure import Failure
 from edgek.procedures.manifests import applications
 from edgek.sources.applications import process
 from tests.integration.cli.helpers import names
-from tests.support.command import COMMAND, edgek  # noqa: F401
-from tests.support.kubectl import KUBECTL, Kubectl
 from tests.support.readers import reader_of
+from tests.support.server.command import COMMAND, edgek  # noqa: F401
+from tests.support.server.kubectl import KUBECTL, Kubectl
 
 HEAD = "from dataclasses import dataclass; from edgek.manifests import *\n"
 APP = """

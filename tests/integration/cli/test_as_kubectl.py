@@ -7,9 +7,9 @@ import yaml
 
 from edgek.api.decoding.decode import admit
 from tests.support.clients import needs_busybox
-from tests.support.command import Edgek
-from tests.support.kubectl import KUBECTL, Kubectl
-from tests.support.serverkit import BusyboxPodIO, serving
+from tests.support.server.command import Edgek
+from tests.support.server.kubectl import KUBECTL, Kubectl
+from tests.support.server.serverkit import BusyboxPodIO, serving
 
 pytestmark = pytest.mark.skipif(KUBECTL is None, reason="kubectl is not installed")
 STATUS = {

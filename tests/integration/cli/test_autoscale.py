@@ -3,8 +3,8 @@
 import json
 
 from tests.integration.cli.helpers import HPA, app
-from tests.support.command import Edgek
-from tests.support.serverkit import serving
+from tests.support.server.command import Edgek
+from tests.support.server.serverkit import serving
 
 
 async def test_autoscale_creates_a_horizontal_pod_autoscaler(tmp_path):

@@ -17,9 +17,9 @@ from edgek.controllers.claims import known_copies
 from edgek.storage.offsite import layout, sender
 from edgek.storage.offsite.sender import Access
 from edgek.storage.operations import backups
-from tests.integration.stored_repository import FIXTURE, PASSWORD, POINT, VOLUME
-from tests.support.command import Edgek
-from tests.support.serverkit import serving, start_here
+from tests.integration.storage.backup.stored_repository import FIXTURE, PASSWORD, POINT, VOLUME
+from tests.support.server.command import Edgek
+from tests.support.server.serverkit import serving, start_here
 
 pytestmark = pytest.mark.skipif(not shutil.which("restic"), reason="needs restic")
 UID = "4e16fd15-8d53-5800-b457-438cbebcfd94"  # of its claim

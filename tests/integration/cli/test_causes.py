@@ -9,10 +9,10 @@ from edgek.cluster.store.api import Create
 from edgek.controllers.settled import SETTLED, Caution, Settled
 from edgek.server.native.insight import UNSETTLED_MAX
 from edgek.status.behaviours import registry
-from tests.support.command import Edgek
-from tests.support.controllerkit import Bench, deployment_yaml, service_yaml
-from tests.support.serverkit import serving
-from tests.support.verdicts import container
+from tests.support.benches.controllerkit import Bench, deployment_yaml, service_yaml
+from tests.support.objects.verdicts import container
+from tests.support.server.command import Edgek
+from tests.support.server.serverkit import serving
 
 HINT = "import it with `edgek image import FILE`"
 REMEDY = f"remedy: {HINT}, or correct its name: edgek edit deployment/web"

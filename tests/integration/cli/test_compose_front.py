@@ -16,8 +16,8 @@ from edgek.client.failure import Failure
 from edgek.cluster.store.api import Delete
 from edgek.procedures.manifests import survey
 from tests.integration.cli.helpers import folder as folder
-from tests.support.command import Edgek
-from tests.support.serverkit import FakePodIO, serving
+from tests.support.server.command import Edgek
+from tests.support.server.serverkit import FakePodIO, serving
 
 BLOG = "services:\n  My_web: {image: web, volumes: ['./data:/data']}\n"
 

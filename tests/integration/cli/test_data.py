@@ -6,10 +6,10 @@ import shlex
 
 from edgek.cli.inspect import data
 from edgek.cli.objects import renames
-from tests.support.command import edgek  # noqa: F401
-from tests.support.offsitekit import writer
-from tests.support.storagekit import claim_yaml
-from tests.support.verdicts import running, verdict
+from tests.support.objects.storagekit import claim_yaml
+from tests.support.objects.verdicts import running, verdict
+from tests.support.server.command import edgek  # noqa: F401
+from tests.support.storage.offsitekit import writer
 from tests.unit.status.behaviours.delivered.cases_protection import app, replica, schedule
 
 

@@ -12,7 +12,7 @@ import trio
 
 from edgek.cli.containers.cp import parse
 from edgek.client import kinds
-from tests.support.serverkit import serving
+from tests.support.server.serverkit import serving
 
 FLOCKS = "/apis/example.test/v1/namespaces/default/flocks"
 PODS = "/api/v1/namespaces/default/pods"

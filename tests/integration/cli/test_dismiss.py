@@ -5,8 +5,8 @@ from edgek.cli.inspect import dismiss
 from edgek.client.kinds import named
 from edgek.client.targets import Target
 from edgek.controllers.storage import losses
-from tests.support.command import edgek  # noqa: F401
-from tests.support.storagekit import claim_yaml
+from tests.support.objects.storagekit import claim_yaml
+from tests.support.server.command import edgek  # noqa: F401
 
 LOSS = losses.Loss("a test", 60, 120)
 

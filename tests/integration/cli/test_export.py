@@ -9,12 +9,12 @@ from edgek.api.kinds.service import STATED_NODE_PORTS
 from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import Allocate
 from tests.integration.cli.helpers import create
-from tests.support.accesskit import serving_tls
-from tests.support.command import Edgek
-from tests.support.controllerkit import Bench
-from tests.support.exportkit import apply_apps, export_of, key_of, run_export
-from tests.support.quotakit import obj, path, pod, service
-from tests.support.serverkit import serving
+from tests.support.benches.controllerkit import Bench
+from tests.support.benches.exportkit import apply_apps, export_of, key_of, run_export
+from tests.support.objects.quotakit import obj, path, pod, service
+from tests.support.server.accesskit import serving_tls
+from tests.support.server.command import Edgek
+from tests.support.server.serverkit import serving
 
 
 async def test_the_applications_come_back_as_they_were_applied(tmp_path):

@@ -3,8 +3,8 @@
 import pytest
 
 from edgek.api.meta import ObjectKey
-from tests.support.command import Edgek
-from tests.support.serverkit import serving
+from tests.support.server.command import Edgek
+from tests.support.server.serverkit import serving
 
 NGINX = "nginx.ingress.kubernetes.io/"
 

@@ -6,11 +6,11 @@ import pytest
 import yaml
 
 from tests.integration.cli.helpers import create
-from tests.support.accesskit import serving_tls
-from tests.support.command import WEB, Edgek
-from tests.support.exportkit import run_export
-from tests.support.kubectl import KUBECTL, Kubectl
-from tests.support.serverkit import serving
+from tests.support.benches.exportkit import run_export
+from tests.support.server.accesskit import serving_tls
+from tests.support.server.command import WEB, Edgek
+from tests.support.server.kubectl import KUBECTL, Kubectl
+from tests.support.server.serverkit import serving
 
 pytestmark = pytest.mark.skipif(KUBECTL is None, reason="kubectl is not installed")
 MANIFEST = b"""

@@ -14,7 +14,7 @@ import yaml
 from edgek.api.meta import ObjectKey
 from edgek.cli.output import formats as output
 from edgek.cluster.store.api import Create, PutEvent
-from tests.support.command import COMMAND, MANIFEST, WEB, edgek  # noqa: F401
+from tests.support.server.command import COMMAND, MANIFEST, WEB, edgek  # noqa: F401
 
 CONTROLS = "\x1b\x07\r\x7f\x85\x9b\u202e\u2066\u2028"
 TEXT = f"before{CONTROLS}after"

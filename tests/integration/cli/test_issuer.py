@@ -4,8 +4,8 @@ import base64
 import json
 
 from edgek.api.kinds.issuer import DEFAULT
-from tests.support.command import Edgek
-from tests.support.serverkit import serving
+from tests.support.server.command import Edgek
+from tests.support.server.serverkit import serving
 
 CREATE = ("issuer", "create")
 PEM = "-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n"

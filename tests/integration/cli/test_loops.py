@@ -11,10 +11,10 @@ from edgek.cluster.cache.node_liveness import Away, NodeLiveness
 from edgek.controllers.runtime.events import event_document, put_event
 from edgek.status.explain.loops import Action, ControlLoop, of_autoscaler, of_workload
 from tests.integration.cli.helpers import HPA, POD, app
-from tests.support.command import Edgek
-from tests.support.controllerkit import Bench
-from tests.support.serverkit import serving
-from tests.support.webhook import Webhook, notifier, secret
+from tests.support.benches.controllerkit import Bench
+from tests.support.server.command import Edgek
+from tests.support.server.serverkit import serving
+from tests.support.services.webhook import Webhook, notifier, secret
 
 BATCH = f"""
 apiVersion: batch/v1

@@ -5,12 +5,12 @@ import shlex
 
 import pytest
 
-from tests.support.apikit import obj, pod
-from tests.support.command import edgek  # noqa: F401
-from tests.support.files import write
-from tests.support.gatewaykit import gateway, gateway_class
-from tests.support.memberkit import node
-from tests.support.prerequisites import balancer, claim, ingress
+from tests.support.objects.apikit import obj, pod
+from tests.support.objects.files import write
+from tests.support.objects.gatewaykit import gateway, gateway_class
+from tests.support.objects.memberkit import node
+from tests.support.objects.prerequisites import balancer, claim, ingress
+from tests.support.server.command import edgek  # noqa: F401
 
 
 async def test_the_printed_commands_leave_nothing_to_list(edgek, tmp_path):  # noqa: F811

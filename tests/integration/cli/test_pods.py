@@ -24,9 +24,9 @@ from edgek.errors import PeerUnavailable
 from edgek.storage.file_access import Refused
 from tests.integration.cli.helpers import forwarded
 from tests.support.clients import needs_busybox
-from tests.support.command import COMMAND, POD, Edgek
-from tests.support.memberkit import node
-from tests.support.serverkit import BusyboxPodIO, serving
+from tests.support.objects.memberkit import node
+from tests.support.server.command import COMMAND, POD, Edgek
+from tests.support.server.serverkit import BusyboxPodIO, serving
 
 SERVICE = """
 apiVersion: v1

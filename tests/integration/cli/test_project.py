@@ -15,9 +15,9 @@ from edgek.client.failure import Failure
 from edgek.procedures.docker.record import GOING_BACK, IN_DOCKER, Record
 from edgek.projects.updates.points import point_requests
 from edgek.server.context import caught_up
-from tests.support.command import Edgek
-from tests.support.rolekit import workload
-from tests.support.stored_points import RESTORE, commit, history_in, project
+from tests.support.server.command import Edgek
+from tests.support.server.rolekit import workload
+from tests.support.server.stored_points import RESTORE, commit, history_in, project
 
 pytestmark = pytest.mark.real_clock
 

@@ -10,7 +10,7 @@ from edgek.client import project_objects
 from edgek.client.http import Client
 from tests.integration.cli.writable_projects import app
 from tests.integration.cli.writable_projects import site as site
-from tests.support.command import edgek as edgek
+from tests.support.server.command import edgek as edgek
 
 KEY = project_record.key_of("site")
 

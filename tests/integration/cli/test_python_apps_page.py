@@ -5,7 +5,7 @@ import shlex
 from pathlib import Path
 
 from edgek.api.meta import ObjectKey
-from tests.support.command import edgek  # noqa: F401
+from tests.support.server.command import edgek  # noqa: F401
 
 PAGE = (Path(__file__).parents[3] / "edgek" / "docs" / "python-apps.md").read_text()
 FILE = r"(?:Save this as|This is) `([\w./]+)`.*?^```\w+\n(.*?)^```"

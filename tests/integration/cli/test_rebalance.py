@@ -9,10 +9,10 @@ from edgek.controllers.runtime import task as runtime
 from edgek.controllers.scheduler import controller as scheduler
 from edgek.controllers.workloads import deployment, moves, replicaset
 from tests.integration.cli.helpers import run_pods
-from tests.support.command import Edgek
-from tests.support.memberkit import member, node
-from tests.support.serverkit import serving
-from tests.support.spreading import SCRATCH, app, policy
+from tests.support.benches.spreading import SCRATCH, app, policy
+from tests.support.objects.memberkit import member, node
+from tests.support.server.command import Edgek
+from tests.support.server.serverkit import serving
 
 
 @pytest.fixture

@@ -19,10 +19,10 @@ from edgek.client.failure import Failure
 from edgek.cluster.security import api_certificates, authority
 from edgek.procedures.hosts import local_files
 from tests.integration.cli.helpers import create, forwarded
-from tests.support.accesskit import serving_tls
 from tests.support.clients import needs_busybox
-from tests.support.command import COMMAND, Edgek
-from tests.support.serverkit import BusyboxPodIO
+from tests.support.server.accesskit import serving_tls
+from tests.support.server.command import COMMAND, Edgek
+from tests.support.server.serverkit import BusyboxPodIO
 
 CONFIG = """
 current-context: a

@@ -18,10 +18,10 @@ from edgek.controllers.scheduler import controller as scheduler
 from edgek.controllers.workloads import daemonset, statefulset
 from edgek.projects.updates import history
 from tests.integration.cli.helpers import run_pods
-from tests.support.command import Edgek
-from tests.support.kubectl import KUBECTL, Kubectl
-from tests.support.memberkit import node
-from tests.support.serverkit import FakePodIO, serving
+from tests.support.objects.memberkit import node
+from tests.support.server.command import Edgek
+from tests.support.server.kubectl import KUBECTL, Kubectl
+from tests.support.server.serverkit import FakePodIO, serving
 
 KINDS = {"ds": "DaemonSet", "sts": "StatefulSet"}
 

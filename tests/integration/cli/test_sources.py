@@ -8,11 +8,11 @@ import yaml
 from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import Create, Delete
 from tests.integration.cli.helpers import config_map, folder, names
-from tests.support import prunekit
 from tests.support.clients import needs
 from tests.support.clients import on_path as on_path
-from tests.support.command import edgek as edgek
-from tests.support.memberkit import node
+from tests.support.objects import prunekit
+from tests.support.objects.memberkit import node
+from tests.support.server.command import edgek as edgek
 
 __all__ = ["folder"]
 

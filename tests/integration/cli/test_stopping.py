@@ -8,8 +8,8 @@ import trio
 from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import Create, Delete, PutStatus
 from tests.integration.cli.helpers import folder as folder
-from tests.support.command import Edgek
-from tests.support.serverkit import FakePodIO, serving
+from tests.support.server.command import Edgek
+from tests.support.server.serverkit import FakePodIO, serving
 
 BLOG = """
 services:

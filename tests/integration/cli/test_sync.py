@@ -13,10 +13,10 @@ from edgek.cluster.cache.node_liveness import Away, NodeLiveness
 from edgek.cluster.store.api import Apply, PutStatus
 from edgek.sources.gitsource.repository import Repositories
 from edgek.sources.gitsource.task import Sources
-from tests.support.command import Edgek
-from tests.support.gitkit import gitsource, maps
-from tests.support.gitserver import Repository
-from tests.support.serverkit import serving
+from tests.support.server.command import Edgek
+from tests.support.server.serverkit import serving
+from tests.support.services.gitkit import gitsource, maps
+from tests.support.services.gitserver import Repository
 
 FILE = "apps/web/a.yaml"
 

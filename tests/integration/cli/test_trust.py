@@ -8,8 +8,8 @@ import pytest
 from tests.integration.cli.helpers import config_map, names
 from tests.integration.cli.writable_projects import Site, app, site
 from tests.support.clients import needs, on_path  # noqa: F401
-from tests.support.command import edgek as edgek
-from tests.support.mounting import mounting_pod
+from tests.support.objects.mounting import mounting_pod
+from tests.support.server.command import edgek as edgek
 
 __all__ = ["site"]
 

@@ -15,8 +15,8 @@ from edgek.cluster.accounts import pull_secret_names
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.errors import EdgekError
 from tests.integration.cli.helpers import folder as folder
-from tests.support.command import Edgek
-from tests.support.serverkit import serving
+from tests.support.server.command import Edgek
+from tests.support.server.serverkit import serving
 
 pytestmark = pytest.mark.slow
 OLD, NEW = (f"sha256:{digit * 64}" for digit in "12")

@@ -21,9 +21,9 @@ from edgek.cluster.replication.foreign import Adopt
 from edgek.cluster.store.api import Apply, Create, Delete, PutEvent, PutStatus
 from edgek.sources.filedrop import task as filedrop
 from tests.fakes.store import MemoryStore
-from tests.support.command import COMMAND, MANIFEST, POD, WEB, Edgek, edgek
-from tests.support.memberkit import node
-from tests.support.serverkit import serving
+from tests.support.objects.memberkit import node
+from tests.support.server.command import COMMAND, MANIFEST, POD, WEB, Edgek, edgek
+from tests.support.server.serverkit import serving
 
 __all__ = ["edgek"]
 

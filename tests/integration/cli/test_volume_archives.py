@@ -10,12 +10,12 @@ import pytest
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.host.runtime.exec.nsexec import open_zygote
 from edgek.storage.operations import trash
-from tests.integration.pods.copying import Side
+from tests.integration.storage.copies.copying import Side
 from tests.support import privileges
-from tests.support.command import Edgek
-from tests.support.podman_rig import NODE
-from tests.support.serverkit import serving, start_here
-from tests.support.volume_rig import volume_rig
+from tests.support.pods.podman_rig import NODE
+from tests.support.pods.volume_rig import volume_rig
+from tests.support.server.command import Edgek
+from tests.support.server.serverkit import serving, start_here
 
 pytestmark = [
     pytest.mark.skipif(bool(privileges.lacking()), reason=privileges.lacking()),

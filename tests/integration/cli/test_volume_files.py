@@ -19,8 +19,8 @@ from edgek.errors import Conflict
 from edgek.storage.volumes.volumes import NodeVolumes
 from tests.integration.cli.helpers import put_claim
 from tests.support import privileges
-from tests.support.command import COMMAND, Edgek
-from tests.support.serverkit import FakePodIO, LocalSession, serving
+from tests.support.server.command import COMMAND, Edgek
+from tests.support.server.serverkit import FakePodIO, LocalSession, serving
 
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="it changes owners")
 

@@ -10,9 +10,9 @@ from edgek.cli.volumes import recover
 from edgek.server.streams import forward
 from edgek.server.volumes import serve as route
 from tests.integration.cli.helpers import put_claim
-from tests.support.command import Edgek
-from tests.support.memberkit import member
-from tests.support.serverkit import serving
+from tests.support.objects.memberkit import member
+from tests.support.server.command import Edgek
+from tests.support.server.serverkit import serving
 
 TIME = "2026-11-25T03:00:00Z"
 ITEMS = [

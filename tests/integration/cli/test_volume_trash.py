@@ -14,8 +14,8 @@ from edgek.cluster.store.api import Replace
 from edgek.storage.layout.records import Entry
 from edgek.storage.operations import trash
 from tests.integration.cli.helpers import put_claim
-from tests.support.command import Edgek
-from tests.support.serverkit import serving
+from tests.support.server.command import Edgek
+from tests.support.server.serverkit import serving
 
 DIRECTORY = Path("/volumes")
 

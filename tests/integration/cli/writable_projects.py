@@ -13,7 +13,7 @@ from edgek.client.http import Client
 from edgek.host.facts import grant_file
 from edgek.procedures.manifests import compose
 from tests.integration.cli.helpers import names
-from tests.support.files import write
+from tests.support.objects.files import write
 
 
 def app(text):

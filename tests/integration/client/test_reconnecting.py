@@ -15,8 +15,8 @@ from edgek.client import destination, following, kinds, kubeconfig, watching
 from edgek.client.failure import INTERRUPTED, Failure
 from edgek.client.http import Client
 from edgek.client.watching import Deadline
-from tests.support.accesskit import serving_tls
-from tests.support.serverkit import serving
+from tests.support.server.accesskit import serving_tls
+from tests.support.server.serverkit import serving
 
 MAPS = "/api/v1/namespaces/default/configmaps"
 

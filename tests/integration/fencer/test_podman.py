@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.podman_host import IMAGE, PodmanHost
+from tests.support.pods.podman_host import IMAGE, PodmanHost
 
 pytestmark = pytest.mark.podman
 

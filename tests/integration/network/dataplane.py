@@ -24,8 +24,8 @@ from edgek.host.runtime.exec.nsexec import open_zygote
 from edgek.network.ipv6_support import detect_ipv6
 from edgek.network.links.pods import PodNetwork
 from edgek.network.task import run_dataplane
-from tests.support.netns import Echo, ask, skip_unless_possible, topology
-from tests.support.netns import Pod as PodSpace
+from tests.support.network.netns import Echo, ask, skip_unless_possible, topology
+from tests.support.network.netns import Pod as PodSpace
 
 BLOCK = "10.42.0.0/24"
 CONFIG = Config(node_name="n1", dns_port=5533)

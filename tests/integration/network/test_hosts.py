@@ -19,8 +19,18 @@ from edgek.network.links.peers import VNI
 from edgek.network.route_plan import mac
 from tests.integration.network.dataplane import REFUSED, document
 from tests.integration.network.dataplane import ip as block
-from tests.support.nethosts import NODE_PORT, VIP, fits, introduce, lan, meet, member, routed, web
-from tests.support.netns import Echo, ask, skip_unless_possible
+from tests.support.network.nethosts import (
+    NODE_PORT,
+    VIP,
+    fits,
+    introduce,
+    lan,
+    meet,
+    member,
+    routed,
+    web,
+)
+from tests.support.network.netns import Echo, ask, skip_unless_possible
 
 pytestmark = pytest.mark.netns
 PREFIX = Config(node_name="n").ipv6_prefix

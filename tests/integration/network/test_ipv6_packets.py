@@ -44,8 +44,8 @@ from tests.integration.network.dataplane import (
     staged,
     udp_talk,
 )
-from tests.support.nethosts import VIP, fits, introduce, lan, routed, web
-from tests.support.netns import Echo, Namespace, ask, family_of, skip_unless_possible
+from tests.support.network.nethosts import VIP, fits, introduce, lan, routed, web
+from tests.support.network.netns import Echo, Namespace, ask, family_of, skip_unless_possible
 
 pytestmark = pytest.mark.netns
 OUTSIDE = "2001:db8::2"

@@ -55,8 +55,8 @@ from tests.integration.network.dataplane import (
     staged,
     udp_talk,
 )
-from tests.support.netns import Pod as PodSpace
-from tests.support.netns import ask
+from tests.support.network.netns import Pod as PodSpace
+from tests.support.network.netns import ask
 
 pytestmark = pytest.mark.netns
 
@@ -803,7 +803,7 @@ trio.run(main)
 async def test_cap_net_admin_alone_is_enough():
     import pwd
 
-    from tests.support.netns import python_in
+    from tests.support.network.netns import python_in
 
     async with staged(run=False) as s:
         user = pwd.getpwnam("nobody")

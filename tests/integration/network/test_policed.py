@@ -18,8 +18,8 @@ from tests.integration.network.dataplane import (
     slice_,
     staged,
 )
-from tests.support.nethosts import VIP, introduce, lan, web
-from tests.support.netns import Echo, ask, skip_unless_possible
+from tests.support.network.nethosts import VIP, introduce, lan, web
+from tests.support.network.netns import Echo, ask, skip_unless_possible
 
 pytestmark = pytest.mark.netns
 

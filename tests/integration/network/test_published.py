@@ -29,7 +29,7 @@ from tests.integration.network.dataplane import (
     staged,
     udp_talk,
 )
-from tests.support.netns import Echo, family_of
+from tests.support.network.netns import Echo, family_of
 
 pytestmark = pytest.mark.netns
 GATEWAY = "10.42.0.1"

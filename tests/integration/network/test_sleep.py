@@ -37,7 +37,7 @@ from tests.integration.network.dataplane import (
     slice_,
     staged,
 )
-from tests.support.netns import family_of
+from tests.support.network.netns import family_of
 
 pytestmark = pytest.mark.netns
 

@@ -15,11 +15,11 @@ from edgek.network.links.host import Links
 from edgek.network.links.peers import PeerLinks
 from edgek.network.links.wireguard import WG_DEVICE, WireGuardLink
 from edgek.network.links.wireguard_netlink import WireGuardNetlink
-from tests.support import wirecontract
-from tests.support.nethosts import introduce, lan, meet, member, routed
-from tests.support.netns import Namespace, ask, skip_unless_possible
-from tests.support.wirecontract import CONTRACT, MINE, PORT, A, B, link_of
-from tests.support.wirefake import FakeWire
+from tests.support.network import wirecontract
+from tests.support.network.nethosts import introduce, lan, meet, member, routed
+from tests.support.network.netns import Namespace, ask, skip_unless_possible
+from tests.support.network.wirecontract import CONTRACT, MINE, PORT, A, B, link_of
+from tests.support.network.wirefake import FakeWire
 
 pytestmark = pytest.mark.netns
 

@@ -14,8 +14,8 @@ from typing import Any
 
 import trio
 
-from tests.support.podman_agent import Agent
-from tests.support.podman_host import IMAGE, PodmanHost
+from tests.support.pods.podman_agent import Agent
+from tests.support.pods.podman_host import IMAGE, PodmanHost
 
 
 def shell(line: str, **more: Any) -> dict[str, Any]:

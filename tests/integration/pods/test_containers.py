@@ -16,9 +16,9 @@ from edgek.api.pod import DEVICES_ACCESSIBLE
 from edgek.api.podspec import options
 from edgek.api.podspec.sysctls import ALLOWED
 from tests.integration.pods.real_pods import end, said, shell, start, until_said
-from tests.support.podman_agent import Agent, running_agent
-from tests.support.podman_host import IMAGE, PodmanHost
-from tests.support.podman_rig import pod_document
+from tests.support.pods.podman_agent import Agent, running_agent
+from tests.support.pods.podman_host import IMAGE, PodmanHost
+from tests.support.pods.podman_rig import pod_document
 
 pytestmark = [pytest.mark.podman, pytest.mark.slow]
 

@@ -8,9 +8,9 @@ import pytest
 
 from edgek.api.kinds.pod import DEVICES_CURRENT
 from tests.integration.pods.real_pods import end, said, shell, start, until_said
-from tests.support.podman_agent import running_agent
-from tests.support.podman_host import PodmanHost
-from tests.support.podman_rig import pod_document
+from tests.support.pods.podman_agent import running_agent
+from tests.support.pods.podman_host import PodmanHost
+from tests.support.pods.podman_rig import pod_document
 
 pytestmark = [pytest.mark.podman, pytest.mark.slow]
 

@@ -8,10 +8,10 @@ import subprocess
 import pytest
 
 from tests.integration.pods.real_pods import end, said, shell, start, until_said
-from tests.support import cdi
-from tests.support.podman_agent import running_agent
-from tests.support.podman_host import PodmanHost
-from tests.support.podman_rig import pod_document
+from tests.support.pods import cdi
+from tests.support.pods.podman_agent import running_agent
+from tests.support.pods.podman_host import PodmanHost
+from tests.support.pods.podman_rig import pod_document
 
 pytestmark = [pytest.mark.podman, pytest.mark.slow]
 

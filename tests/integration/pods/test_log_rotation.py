@@ -9,9 +9,9 @@ import pytest
 import trio
 
 from edgek.pods.logs.reader import LogOptions, log_path, read_log
-from tests.support.podman_agent import running_agent
-from tests.support.podman_host import PodmanHost
-from tests.support.podman_rig import pod_document
+from tests.support.pods.podman_agent import running_agent
+from tests.support.pods.podman_host import PodmanHost
+from tests.support.pods.podman_rig import pod_document
 
 pytestmark = pytest.mark.podman
 LINES = 3000

@@ -15,10 +15,10 @@ import trio
 
 from edgek.api.grant import HOST_MOUNTS, HOST_PID, Grant
 from edgek.host.facts import grant_file
-from tests.support.podman_agent import Agent, running_agent
-from tests.support.podman_host import IMAGE, OTHER_IMAGE, PodmanHost, root_archive
-from tests.support.podman_rig import pod_document
-from tests.support.registry import Registry
+from tests.support.pods.podman_agent import Agent, running_agent
+from tests.support.pods.podman_host import IMAGE, OTHER_IMAGE, PodmanHost, root_archive
+from tests.support.pods.podman_rig import pod_document
+from tests.support.pods.registry import Registry
 
 pytestmark = [pytest.mark.podman, pytest.mark.slow]
 

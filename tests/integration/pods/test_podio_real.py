@@ -1,6 +1,6 @@
 """exec, probes, logs and clean-up in real rootless containers, as the agent's own user.
 
-Each scenario is a function of `tests/support/podio_child.py` that runs as the edgek user.
+Each scenario is a function of `tests/support/pods/podio_child.py` that runs as the edgek user.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.podman_host import IMAGE, OTHER_IMAGE, ROOT, PodmanHost
+from tests.support.pods.podman_host import IMAGE, OTHER_IMAGE, ROOT, PodmanHost
 
 pytestmark = [pytest.mark.podman, pytest.mark.slow]
 

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 import trio
 
-from tests.support.podman_agent import Agent, running_agent
-from tests.support.podman_host import IMAGE, OTHER_IMAGE, PodmanHost
-from tests.support.podman_rig import pod_document
+from tests.support.pods.podman_agent import Agent, running_agent
+from tests.support.pods.podman_host import IMAGE, OTHER_IMAGE, PodmanHost
+from tests.support.pods.podman_rig import pod_document
 
 pytestmark = [pytest.mark.podman, pytest.mark.slow]
 

@@ -15,7 +15,7 @@ from tests.installed import rig
 from tests.reference import exchanges, go_client
 from tests.reference.recorded_api import allocating, explanation
 from tests.support.clients import K9S, needs
-from tests.support.serverkit import BusyboxPodIO, serving
+from tests.support.server.serverkit import BusyboxPodIO, serving
 
 # edgek answers in JSON. Kubernetes' JSON has these fields too, but its protobuf does not.
 ONLY_JSON = re.compile(r"volumeClaimTemplates.0.(apiVersion|kind): None ->")

@@ -6,8 +6,8 @@ import trio
 
 from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import PutStatus
-from tests.support.kubectl import MANIFEST, kubectl, pytestmark
-from tests.support.memberkit import node
+from tests.support.objects.memberkit import node
+from tests.support.server.kubectl import MANIFEST, kubectl, pytestmark
 
 __all__ = ["kubectl", "pytestmark"]
 

@@ -3,8 +3,8 @@
 import json
 
 from edgek.api.meta import ObjectKey
-from tests.support.apply_sequences import HEADS, TCP, UDP, env, ports, web
-from tests.support.kubectl import kubectl, pytestmark  # noqa: F401
+from tests.support.server.apply_sequences import HEADS, TCP, UDP, env, ports, web
+from tests.support.server.kubectl import kubectl, pytestmark  # noqa: F401
 
 # ruff: noqa: F811
 WEB = ObjectKey("Deployment", "default", "web")

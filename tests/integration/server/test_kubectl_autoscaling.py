@@ -5,7 +5,7 @@ import re
 import orjson
 
 from edgek.api import manifest
-from tests.support.kubectl import kubectl, pytestmark  # noqa: F401
+from tests.support.server.kubectl import kubectl, pytestmark  # noqa: F401
 
 V1 = """
 apiVersion: autoscaling/v1

@@ -9,7 +9,7 @@ import trio
 import yaml
 
 from tests.support.clients import HELM, KUBECTL, needs
-from tests.support.serverkit import serving
+from tests.support.server.serverkit import serving
 
 pytestmark = needs("kubectl")
 

@@ -1,7 +1,7 @@
 """Real kubectl with both versions of Gateway API."""
 
-from tests.support.gatewaykit import HTTP, gateway, grant, route
-from tests.support.kubectl import kubectl, pytestmark  # noqa: F401
+from tests.support.objects.gatewaykit import HTTP, gateway, grant, route
+from tests.support.server.kubectl import kubectl, pytestmark  # noqa: F401
 
 
 async def test_apply_and_get(kubectl):  # noqa: F811

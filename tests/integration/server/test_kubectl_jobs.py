@@ -9,8 +9,8 @@ from edgek.cluster.store.api import Replace
 from edgek.config import Config
 from edgek.controllers.runtime.disruptions import DISRUPTED, TRACKING
 from tests.fakes.store import MemoryStore
-from tests.support.jobkit import job_doc
-from tests.support.kubectl import kubectl, pytestmark  # noqa: F401
+from tests.support.objects.jobkit import job_doc
+from tests.support.server.kubectl import kubectl, pytestmark  # noqa: F401
 
 # ruff: noqa: F811
 

@@ -4,8 +4,8 @@ import re
 
 from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import Allocate
-from tests.support.kubectl import kubectl, pytestmark  # noqa: F401
-from tests.support.storagekit import claim_yaml, class_yaml, volume_yaml
+from tests.support.objects.storagekit import claim_yaml, class_yaml, volume_yaml
+from tests.support.server.kubectl import kubectl, pytestmark  # noqa: F401
 
 
 async def test_storage_kinds(kubectl):  # noqa: F811

@@ -14,8 +14,8 @@ import trio
 from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import PutStatus
 from tests.support.clients import KUBECTLS, needs_busybox
-from tests.support.serverkit import BusyboxPodIO, serving
-from tests.support.two_nodes import POD, two
+from tests.support.server.serverkit import BusyboxPodIO, serving
+from tests.support.server.two_nodes import POD, two
 
 
 @asynccontextmanager

@@ -9,9 +9,10 @@ import trio
 from edgek.api.registry import KINDS
 from tests.e2e.harness.apps import until
 from tests.reference import exchanges
-from tests.support import kubernetes, quotakit, scraping
-from tests.support.controllerkit import Bench
-from tests.support.exportkit import apply_apps, export_of
+from tests.support.benches.controllerkit import Bench
+from tests.support.benches.exportkit import apply_apps, export_of
+from tests.support.objects import quotakit
+from tests.support.server import kubernetes, scraping
 
 pytestmark = pytest.mark.skipif(bool(kubernetes.why_not()), reason=kubernetes.why_not())
 OTHERS = """

@@ -10,7 +10,7 @@ import yaml
 from edgek.cli.root import run
 from edgek.sources import process
 from tests.support.clients import KUBECTL, needs, on_path  # noqa: F401
-from tests.support.files import config_map, rendered, write
+from tests.support.objects.files import config_map, rendered, write
 
 pytestmark = [needs("kubectl"), pytest.mark.usefixtures("on_path"), pytest.mark.real_clock]
 

@@ -12,8 +12,8 @@ from edgek.cluster.store.api import Apply
 from edgek.controllers.storage import losses
 from edgek.storage.backup import schedules
 from edgek.storage.offsite import layout
-from tests.support.offsitekit import ONLY_ONE, bound
-from tests.support.schedule_world import DAY, KEY, World
+from tests.support.storage.offsitekit import ONLY_ONE, bound
+from tests.support.storage.schedule_world import DAY, KEY, World
 
 HOUR = 3600
 PROJECTS = "abcde"

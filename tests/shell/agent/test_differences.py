@@ -27,7 +27,7 @@ from edgek.host.facts.health import NETWORK, RUNTIME, HealthRegistry
 from edgek.status.behaviours.node import NODE
 from tests.fakes.store import MemoryStore
 from tests.shell.cluster.replication.nodes import Views
-from tests.support.controllerkit import config, facts
+from tests.support.benches.controllerkit import config, facts
 
 SETTINGS = ObjectKey("ConfigMap", "default", "settings")
 NOW = 1_790_000_000.0

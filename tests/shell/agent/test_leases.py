@@ -23,7 +23,7 @@ from edgek.config import Config
 from edgek.errors import BadRequest, NotFound, PeerUnavailable, Unavailable
 from edgek.host.facts.health import HealthRegistry
 from edgek.pods.dependencies import LeaseRequest
-from tests.support.peerkit import Members
+from tests.support.cluster.peerkit import Members
 
 CLUSTER = "00000000-0000-4000-8000-00000000fe2c"
 IDS = {f"n{i}": f"{i:016x}" for i in range(1, 20)}

@@ -22,8 +22,8 @@ from edgek.status.behaviours.base import Host
 from edgek.status.settledness.monitor import Monitor
 from tests.fakes.podman import FakeRuntime
 from tests.fakes.store import MemoryStore
-from tests.support.controllerkit import START, facts
-from tests.support.podman_rig import IMAGE, NODE, Rig
+from tests.support.benches.controllerkit import START, facts
+from tests.support.pods.podman_rig import IMAGE, NODE, Rig
 
 pytestmark = pytest.mark.trio
 
@@ -72,7 +72,9 @@ def rig(tmp_path, monkeypatch, autojump_clock):
 
     monkeypatch.setattr(trio.to_thread, "run_sync", in_this_thread)
     monkeypatch.setattr(time, "time", wall)
-    monkeypatch.setattr("tests.support.podman_rig.MemoryStore", partial(MemoryStore, clock=wall))
+    monkeypatch.setattr(
+        "tests.support.pods.podman_rig.MemoryStore", partial(MemoryStore, clock=wall)
+    )
     monkeypatch.setattr(events, "EVENT_OBJECTS_MAX", KEPT)
     monkeypatch.setattr(loop, "WRITERS_MAX", KEPT)
     monkeypatch.setattr(loop, "REPEATS_MAX", KEPT)

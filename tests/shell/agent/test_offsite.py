@@ -15,8 +15,8 @@ from edgek.controllers.storage import losses
 from edgek.errors import Invalid
 from edgek.status.behaviours.registry import explain
 from edgek.storage.backup import repository, schedules
-from tests.support.offsitekit import ONLY_ONE, backup_schedule, bound, web, writer
-from tests.support.schedule_world import DAY, KEY, World
+from tests.support.storage.offsitekit import ONLY_ONE, backup_schedule, bound, web, writer
+from tests.support.storage.schedule_world import DAY, KEY, World
 
 
 @pytest.fixture

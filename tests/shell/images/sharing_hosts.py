@@ -24,8 +24,8 @@ from edgek.images.manager import Images, ImageUnavailable, Peers
 from edgek.images.sharing import Sharing
 from edgek.images.store import ImageStore
 from tests.fakes.podman import FakeRuntime
-from tests.support import archives
-from tests.support.podman_rig import Rig, pod_document
+from tests.support.pods import archives
+from tests.support.pods.podman_rig import Rig, pod_document
 
 APP, PULLED = "docker.io/library/app:1", "reg.example/web:1"
 MEMBER = {"nodeID": "id", "publicKey": "key"}

@@ -10,8 +10,9 @@ import pytest
 
 from edgek.images.folder import DONE
 from edgek.images.imported import Imported
-from tests.support import archives, privileges
-from tests.support.podman_rig import running_rig
+from tests.support import privileges
+from tests.support.pods import archives
+from tests.support.pods.podman_rig import running_rig
 
 
 def archive(name):

@@ -21,8 +21,8 @@ from edgek.host.runtime.model import Image
 from edgek.images import platforms
 from edgek.images.tags import mirrors, registry
 from tests.shell.images.sharing_hosts import MEMBER, rest, world  # noqa: F401
-from tests.support.podman_rig import pod_document
-from tests.support.tagkit import Hosts
+from tests.support.benches.tagkit import Hosts
+from tests.support.pods.podman_rig import pod_document
 
 WEB = "reg.test/web:latest"
 ROOM = {"cpu": "4", "memory": "8Gi", "pods": "100"}

@@ -12,8 +12,8 @@ from edgek.images.tags import mirrors, registry
 from edgek.images.tags.registry import Passing, Registries
 from edgek.util import http_client
 from edgek.util.http_client import Response
-from tests.support.tagkit import Hosts
-from tests.support.webhook import Webhook, private_authority
+from tests.support.benches.tagkit import Hosts
+from tests.support.services.webhook import Webhook, private_authority
 
 WEB = "reg.test/team/web:latest"
 ANN = Credentials("ann", "s3cret")

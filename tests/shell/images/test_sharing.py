@@ -18,7 +18,7 @@ from edgek.host.runtime.model import Image
 from edgek.images.access import FILE, Access
 from edgek.status.behaviours import registry as behaviours
 from tests.shell.images.sharing_hosts import APP, MEMBER, PULLED, rest, world
-from tests.support.podman_rig import pod_document
+from tests.support.pods.podman_rig import pod_document
 
 __all__ = ["world"]
 

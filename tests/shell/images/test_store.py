@@ -10,8 +10,8 @@ import trio
 from edgek.errors import BadRequest, RuntimeUnavailable, Unavailable
 from edgek.host.runtime.model import Image
 from edgek.images.imported import FILE, Imported
-from tests.support import archives
-from tests.support.podman_rig import Rig, pod_document, running_rig
+from tests.support.pods import archives
+from tests.support.pods.podman_rig import Rig, pod_document, running_rig
 
 ALWAYS_FULL = {"image_gc_high_percent": 0, "image_gc_low_percent": 0, "image_age_min_s": 0.0}
 

@@ -24,7 +24,7 @@ from edgek.status.behaviours import registry as behaviours
 from edgek.status.notifications.updates import news
 from edgek.util.http_client import Response
 from tests.fakes.store import MemoryStore
-from tests.support.tagkit import Hosts, deployment, policy
+from tests.support.benches.tagkit import Hosts, deployment, policy
 
 MIDNIGHT, HOUR = 20_000 * 86400, 3600
 DAY = 24 * HOUR

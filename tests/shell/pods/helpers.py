@@ -8,7 +8,7 @@ from pathlib import Path
 from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import Apply
 from edgek.host.runtime.model import Phase
-from tests.support.podman_rig import Rig
+from tests.support.pods.podman_rig import Rig
 
 
 def marked(doc, **marks):

@@ -10,7 +10,7 @@ from edgek.api.stored import update_record
 from edgek.cluster.store.api import Create
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.host.runtime.model import Image
-from tests.support.podman_rig import pod_document
+from tests.support.pods.podman_rig import pod_document
 
 NAME, DIGEST = "reg.example/app:latest", f"reg.example/app@sha256:{'d' * 64}"
 GOOD, BAD = Image("a" * 64), Image("b" * 64)

@@ -7,7 +7,7 @@ from edgek.cluster.replication.backlog import Behind
 from edgek.cluster.store.api import Delete
 from edgek.errors import Conflict
 from edgek.storage.operations.replicas import require_current
-from tests.support.podman_rig import Rig, key, pod_document, running_rig
+from tests.support.pods.podman_rig import Rig, key, pod_document, running_rig
 
 
 def running(rig: Rig) -> set[str]:

@@ -13,7 +13,7 @@ from edgek.pods.dependency_waits import RESUME_WAIT_S
 from edgek.storage.obstacles import Obstacle
 from edgek.storage.task import Storage
 from tests.shell.pods.helpers import WORDS, running
-from tests.support.podman_rig import Rig, pod_document, running_rig
+from tests.support.pods.podman_rig import Rig, pod_document, running_rig
 
 CHAIN = {"db": "", "app": "db", "web": "app"}
 GRACE_S = 40

@@ -10,7 +10,7 @@ from edgek.cluster.security.trust import FOLDER
 from edgek.cluster.store.api import Allocate, Create
 from edgek.util.files import dump, write_private
 from tests.fakes.store import MemoryStore
-from tests.support.podman_rig import NODE, Rig, pod_document
+from tests.support.pods.podman_rig import NODE, Rig, pod_document
 
 
 async def test_pods_of_a_cluster_that_was_left_end_those_of_a_stranger_stay(

@@ -9,7 +9,7 @@ import trio
 
 from edgek.cluster.store.api import Replace
 from edgek.host.runtime.model import Phase
-from tests.support.podman_rig import Rig, key, pod_document, running_rig
+from tests.support.pods.podman_rig import Rig, key, pod_document, running_rig
 
 
 def hooked(name: str = "web", **more):

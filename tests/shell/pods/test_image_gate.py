@@ -11,7 +11,7 @@ from edgek.images.gc_task import ImageCollector
 from edgek.projects.updates import history
 from edgek.projects.updates.records import versions
 from tests.shell.pods.images import GOOD, NAME, SPEC, removed
-from tests.support.podman_rig import pod_document, running_rig
+from tests.support.pods.podman_rig import pod_document, running_rig
 
 KEY = ObjectKey("ProjectHistory", "default", HISTORY)
 

@@ -6,7 +6,7 @@ import trio
 from edgek.api.meta import ObjectKey
 from edgek.api.podspec.options import COMPOSE_SERVICE, DEPENDS_ON, RESTART
 from edgek.cluster.store.api import Allocate
-from tests.support.podman_rig import NODE, pod_document, running_rig
+from tests.support.pods.podman_rig import NODE, pod_document, running_rig
 
 AS_DOCKER = {"options": [{"name": "ndots", "value": "1"}]}
 

@@ -19,7 +19,7 @@ from tests.shell.pods.images import (
     start,
     web,
 )
-from tests.support.podman_rig import running_rig
+from tests.support.pods.podman_rig import running_rig
 
 
 async def noted(rig, image):

@@ -4,7 +4,7 @@ import trio
 
 from edgek.errors import RuntimeFailed
 from edgek.host.runtime.model import Phase
-from tests.support.podman_rig import Rig, pod_document
+from tests.support.pods.podman_rig import Rig, pod_document
 
 MISSING = "runtime runc is missing: OCI runtime attempted to invoke a command that was not found"
 

@@ -25,7 +25,7 @@ from edgek.host.runtime.model import Image, Phase
 from edgek.pods.files import PodFiles, log_end
 from edgek.pods.plan import DRAIN_FAR_S, DRAIN_S, LINGER_FAR_S, LINGER_S
 from edgek.pods.worker import PodWorker
-from tests.support.podman_rig import NODE, Rig, key, pod_document, running_rig
+from tests.support.pods.podman_rig import NODE, Rig, key, pod_document, running_rig
 
 pytestmark = pytest.mark.slow
 

@@ -11,7 +11,7 @@ from edgek.host.runtime.model import Image
 from edgek.pods.worker import CLIENT_WAIT_S
 from edgek.status.behaviours.registry import settled
 from tests.shell.pods.helpers import marked, waits
-from tests.support.podman_rig import IMAGE, pod_document, running_rig
+from tests.support.pods.podman_rig import IMAGE, pod_document, running_rig
 
 
 async def test_a_first_start_waits_for_each_dependency(tmp_path, autojump_clock):

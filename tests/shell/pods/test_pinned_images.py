@@ -11,7 +11,7 @@ from edgek.host.runtime.image_names import BY_DIGEST
 from edgek.host.runtime.model import Image
 from edgek.images.architectures import OWN
 from tests.shell.pods.images import NAME, SPEC, create, image_of, removed, start, web
-from tests.support.podman_rig import pod_document, running_rig
+from tests.support.pods.podman_rig import pod_document, running_rig
 
 PIN = {"targets": {"selector": {}}, "images": {"follow": "Pin"}}
 

@@ -3,7 +3,7 @@
 from edgek.api.kinds.pod import PORTS_FREE
 from edgek.api.meta import ObjectKey, get_condition
 from tests.shell.pods.host.lan_waits import waits
-from tests.support.podman_rig import pod_document, running_rig
+from tests.support.pods.podman_rig import pod_document, running_rig
 
 
 async def test_containers_wait_for_a_port_and_start_when_it_is_free(tmp_path, autojump_clock):

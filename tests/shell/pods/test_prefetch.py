@@ -5,7 +5,7 @@ import trio
 from edgek.api.workload import FETCHED, NEXT_IMAGES
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.host.runtime.model import Image
-from tests.support.podman_rig import pod_document, running_rig
+from tests.support.pods.podman_rig import pod_document, running_rig
 
 NEW = "reg.example/app:2"
 

@@ -9,7 +9,7 @@ from edgek.cluster.store.api import Create, PutStatus
 from edgek.host.runtime.model import Image, Phase
 from edgek.status.behaviours.registry import settled
 from tests.shell.pods.helpers import marked, waits
-from tests.support.podman_rig import IMAGE, Rig, key, pod_document
+from tests.support.pods.podman_rig import IMAGE, Rig, key, pod_document
 
 
 class Service:

@@ -10,7 +10,7 @@ from edgek.controllers.runtime import writes
 from edgek.projects.updates.probation import template_id
 from tests.shell.pods.helpers import mounted, put, volume
 from tests.shell.pods.images import create, record, web
-from tests.support.podman_rig import pod_document, running_rig
+from tests.support.pods.podman_rig import pod_document, running_rig
 
 
 def variables(rig):

@@ -15,7 +15,7 @@ from edgek.cluster.store.api import Allocate, Create
 from edgek.pods import service_account
 from edgek.pods.service_account import MOUNT_PATH
 from tests.shell.pods.helpers import mounted, volume
-from tests.support.podman_rig import pod_document, running_rig
+from tests.support.pods.podman_rig import pod_document, running_rig
 
 
 def create(rig, kind, name, **fields):

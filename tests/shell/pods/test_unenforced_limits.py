@@ -5,7 +5,7 @@ import trio
 from edgek.api.meta import get_condition
 from edgek.api.pod import LIMITS_ENFORCED
 from edgek.status.behaviours.registry import explain
-from tests.support.podman_rig import Rig, pod_document
+from tests.support.pods.podman_rig import Rig, pod_document
 
 LIMITED = {"resources": {"limits": {"memory": "64Mi", "cpu": "1"}}}
 

@@ -22,7 +22,7 @@ from edgek.pods import actions
 from edgek.status.behaviours import registry as behaviours
 from tests.shell.pods.helpers import mounted, put, volume
 from tests.shell.pods.images import create
-from tests.support.podman_rig import Rig, key, make_pod, pod_document, running_rig
+from tests.support.pods.podman_rig import Rig, key, make_pod, pod_document, running_rig
 
 OWN = {"path": "labels", "fieldRef": {"fieldPath": "metadata.labels"}}
 

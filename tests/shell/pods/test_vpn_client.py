@@ -8,7 +8,7 @@ import trio
 from edgek.api.podspec.options import COMPOSE_SERVICE, DEPENDS_ON, RESTART
 from edgek.pods.options.vpn import TUNNEL_WAIT_S
 from edgek.status.reports import starts
-from tests.support.podman_rig import IMAGE, Rig, pod_document
+from tests.support.pods.podman_rig import IMAGE, Rig, pod_document
 
 
 def behind_vpn():

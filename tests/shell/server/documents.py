@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 
 from edgek.api.kinds.persistentvolumeclaim import FOLDER_CLASS
-from tests.support.rolekit import NATIVE, SIZE, doc
+from tests.support.server.rolekit import NATIVE, SIZE, doc
 
 MAPS = "/api/v1/namespaces/default/configmaps"
 

@@ -7,7 +7,7 @@ import trio
 from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import Create, Delete, PutStatus, Replace
 from tests.shell.server.documents import MAPS, config_map, deployment
-from tests.support.serverkit import serving
+from tests.support.server.serverkit import serving
 
 PODS = "/api/v1/namespaces/default/pods"
 APPLIES = {"content-type": "application/apply-patch+yaml"}

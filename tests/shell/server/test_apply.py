@@ -18,8 +18,18 @@ from edgek.cluster.store import plan
 from edgek.cluster.store.api import Replace, Scale
 from tests.fakes.store import MemoryStore
 from tests.support import release
-from tests.support.apply_sequences import HEADS, TCP, UDP, container, data, env, meta, ports, web
-from tests.support.serverkit import serving
+from tests.support.server.apply_sequences import (
+    HEADS,
+    TCP,
+    UDP,
+    container,
+    data,
+    env,
+    meta,
+    ports,
+    web,
+)
+from tests.support.server.serverkit import serving
 
 MAP, WEB = ObjectKey("ConfigMap", "default", "x"), ObjectKey("Deployment", "default", "x")
 KINDS = HEADS | {"secrets": ("/api/v1", {"apiVersion": "v1", "kind": "Secret"})}

@@ -1,4 +1,5 @@
-"""Server-side apply answers as a real kube-apiserver did (`tests.support.apply_sequences`)."""
+"""Server-side apply answers as a real kube-apiserver did
+(`tests.support.server.apply_sequences`)."""
 
 import json
 from typing import get_origin
@@ -8,8 +9,8 @@ import pytest
 from edgek.api.machinery import fields
 from edgek.api.patch import fieldsets
 from edgek.api.registry import KINDS
-from tests.support.apply_sequences import RECORDING, SEQUENCES, requests_of, summary
-from tests.support.serverkit import serving
+from tests.support.server.apply_sequences import RECORDING, SEQUENCES, requests_of, summary
+from tests.support.server.serverkit import serving
 
 RECORDED = json.loads(RECORDING.read_text())
 

@@ -15,8 +15,8 @@ from edgek.cluster.cache.node_liveness import Away, NodeLiveness
 from edgek.cluster.store.api import Delete
 from edgek.controllers.claims.replicas import copy_name
 from edgek.storage.backup import volumes
-from tests.support.replicated_claims import copied, current, replica, running
-from tests.support.serverkit import serving, start_here
+from tests.support.benches.replicated_claims import copied, current, replica, running
+from tests.support.server.serverkit import serving, start_here
 
 pytestmark = pytest.mark.real_clock
 BASE = "/apis/edgek.dev/v1"

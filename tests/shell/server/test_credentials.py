@@ -5,7 +5,7 @@ import pytest
 from edgek.api.meta import ObjectKey
 from edgek.api.stored import saved_config
 from edgek.cluster.store.api import Create
-from tests.support.rolekit import NATIVE, binding, cluster, doc, path, pod, rule, workload
+from tests.support.server.rolekit import NATIVE, binding, cluster, doc, path, pod, rule, workload
 
 ACME = {"server": "https://ca.invalid/", "privateKeySecretRef": {"name": "c"}}
 REF = {"secretRef": {"name": "c"}}

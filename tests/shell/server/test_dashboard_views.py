@@ -10,7 +10,7 @@ from edgek.server import app, autoscaling
 from edgek.server.http.messages import Query, Request
 from edgek.status.settledness.fields import record_scaling
 from tests.fakes.store import MemoryStore
-from tests.support.rolekit import NATIVE, autoscaler, cluster, doc
+from tests.support.server.rolekit import NATIVE, autoscaler, cluster, doc
 
 HPA = "HorizontalPodAutoscaler"
 

@@ -14,8 +14,8 @@ from edgek.cluster.store.api import Create
 from edgek.errors import Unavailable
 from edgek.server.native import data
 from edgek.storage.offsite.layout import Saved
-from tests.support.offsitekit import backup_schedule, static_claim, writer
-from tests.support.serverkit import serving
+from tests.support.server.serverkit import serving
+from tests.support.storage.offsitekit import backup_schedule, static_claim, writer
 
 pytestmark = pytest.mark.slow
 NOW, HOUR = 1_800_000_000, 3600

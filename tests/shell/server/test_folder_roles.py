@@ -7,7 +7,16 @@ from edgek.api.meta import ObjectKey
 from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.cluster.store.api import Apply
 from edgek.server.context import caught_up
-from tests.support.rolekit import HOST_PATH, SIZE, binding, cluster, doc, path, rule, workload
+from tests.support.server.rolekit import (
+    HOST_PATH,
+    SIZE,
+    binding,
+    cluster,
+    doc,
+    path,
+    rule,
+    workload,
+)
 
 MARKS = {"annotations": {FOLDER: "/srv/shop/data", FOLDER_NODE: "pi"}}
 CLAIM = doc("PersistentVolumeClaim", "folder-data", meta=MARKS, spec=SIZE)

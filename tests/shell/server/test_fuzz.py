@@ -16,7 +16,7 @@ from edgek.server.context import Context
 from edgek.server.http.messages import Query, Reply, Request
 from tests.conftest import EXAMPLES
 from tests.fakes.store import MemoryStore
-from tests.support.serverkit import FakePodIO
+from tests.support.server.serverkit import FakePodIO
 
 POD = {
     "apiVersion": "v1", "kind": "Pod", "metadata": {"name": "x", "namespace": "default"},

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.rolekit import binding, cluster, doc, path
+from tests.support.server.rolekit import binding, cluster, doc, path
 
 BACKEND = {"service": {"name": "web", "port": {"number": 80}}}
 HIDDEN = "another namespace's Ingress"

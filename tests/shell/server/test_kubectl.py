@@ -14,8 +14,8 @@ from edgek.errors import NotFound
 from edgek.server.rest import allocation_wait
 from edgek.server.rest.write import DELETE_ATTEMPTS_MAX
 from tests.shell.server.documents import MAPS, config_map, deployment
-from tests.support.memberkit import member
-from tests.support.serverkit import serving
+from tests.support.objects.memberkit import member
+from tests.support.server.serverkit import serving
 
 SERVICES = "/api/v1/namespaces/default/services"
 APPLY = {"content-type": "application/apply-patch+yaml"}

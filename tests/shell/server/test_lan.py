@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.rolekit import NATIVE, cluster, doc, path, pod, workload
+from tests.support.server.rolekit import NATIVE, cluster, doc, path, pod, workload
 
 FIXED = {"address": "192.0.2.53/24", "gateway": "192.0.2.1"}
 

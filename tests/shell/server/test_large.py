@@ -13,7 +13,7 @@ from edgek.api.files import documents
 from edgek.api.machinery.places import NODES_MAX
 from edgek.util.limits import VALUES_MAX
 from edgek.util.timeslice import BRIEF_VALUES_MAX
-from tests.support.serverkit import serving
+from tests.support.server.serverkit import serving
 
 MAPS = "/api/v1/namespaces/default/configmaps"
 APPLY = "/apis/edgek.dev/v1/apply"

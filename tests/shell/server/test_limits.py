@@ -14,7 +14,7 @@ from edgek.errors import BadRequest, Invalid
 from edgek.procedures.manifests import files as manifests
 from edgek.util import limits as extent
 from tests.support.readers import reader_of
-from tests.support.serverkit import serving
+from tests.support.server.serverkit import serving
 
 SETS = "/apis/apps/v1/namespaces/default/deployments"
 WEB = f"{SETS}/web"

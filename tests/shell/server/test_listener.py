@@ -11,7 +11,7 @@ from edgek.errors import Unavailable
 from edgek.server.http.connection import ConnectionLimits
 from edgek.server.http.messages import Peer, Reply
 from edgek.server.listener import Server, listening, peer_of
-from tests.support.serverkit import Client
+from tests.support.server.serverkit import Client
 
 GET = b"GET / HTTP/1.1\r\nhost: x\r\n\r\n"
 

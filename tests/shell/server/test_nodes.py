@@ -4,8 +4,8 @@ import trio
 
 from edgek.api.meta import ObjectKey
 from edgek.cluster.cache.node_liveness import Away, NodeLiveness
-from tests.support.memberkit import node
-from tests.support.serverkit import serving
+from tests.support.objects.memberkit import node
+from tests.support.server.serverkit import serving
 
 NODES = "/api/v1/nodes"
 TABLE = {"accept": "application/json;as=Table;v=v1;g=meta.k8s.io"}

@@ -6,8 +6,8 @@ from edgek.api.meta import ObjectKey
 from edgek.api.quantity import Quantity
 from edgek.cluster.store.api import PutStatus
 from tests.reference.exchanges import JSON_PATCH, collection, sample
-from tests.support.memberkit import node
-from tests.support.serverkit import serving
+from tests.support.objects.memberkit import node
+from tests.support.server.serverkit import serving
 
 KEY = ObjectKey("Deployment", "default", "sample")
 PATH = f"{collection('Deployment')}/sample"

@@ -18,7 +18,7 @@ from edgek.projects import spared_files
 from edgek.server.context import caught_up
 from edgek.storage.backup import admit, plan
 from tests.shell.server.documents import CLAIM
-from tests.support.rolekit import NATIVE, binding, cluster, doc, path, pod
+from tests.support.server.rolekit import NATIVE, binding, cluster, doc, path, pod
 
 SAMPLE = json.loads((Path(__file__).parents[3] / "fixtures/project-files/v1.json").read_text())
 RECORD = project_record.read(structure_lenient(SAMPLE))

@@ -6,10 +6,10 @@ import pytest
 import trio
 
 from edgek.api.meta import ObjectKey
-from tests.support import quotakit
-from tests.support.kubectl import Kubectl
-from tests.support.quotakit import claim, limits, path, pod, quota
-from tests.support.serverkit import serving
+from tests.support.objects import quotakit
+from tests.support.objects.quotakit import claim, limits, path, pod, quota
+from tests.support.server.kubectl import Kubectl
+from tests.support.server.serverkit import serving
 
 APPLY = "/apis/edgek.dev/v1/apply"
 

@@ -28,8 +28,8 @@ from edgek.server.streams import forward
 from edgek.storage.backup import admit, histories, plan
 from edgek.storage.backup.plan import key_of
 from tests.shell.server.documents import CLAIM as FOLDER_CLAIM
-from tests.support.rolekit import HOST_PATH, NATIVE, SIZE, cluster, doc, path, workload
-from tests.support.stored_points import (
+from tests.support.server.rolekit import HOST_PATH, NATIVE, SIZE, cluster, doc, path, workload
+from tests.support.server.stored_points import (
     HISTORY,
     RESTORE,
     SHOP,

@@ -13,7 +13,7 @@ from edgek.server.native import projects
 from edgek.server.volumes import point_files
 from edgek.server.volumes.other_points import require_administrator
 from edgek.util import progress
-from tests.support.rolekit import NATIVE, binding, cluster, path
+from tests.support.server.rolekit import NATIVE, binding, cluster, path
 
 SHOP = f"{NATIVE}/projects/shop"
 EDITOR, VIEWER = binding("ed", "edit"), binding("ed", "view")

@@ -13,7 +13,7 @@ from edgek.server.native import planning
 from edgek.server.streams import proxy
 from tests.shell.server.streams.scripted import Pod as ScriptedPod
 from tests.shell.server.streams.scripted import put_pod
-from tests.support.rolekit import (
+from tests.support.server.rolekit import (
     HOST_PATH,
     NATIVE,
     RBAC,

@@ -22,8 +22,7 @@ from edgek.server import app, audit, guard, permissions, routes
 from edgek.server.http.messages import Peer, Query, Request
 from edgek.server.rest.selection import continue_token
 from tests.fakes.store import MemoryStore
-from tests.support.offsitekit import writer
-from tests.support.rolekit import (
+from tests.support.server.rolekit import (
     HOST_PATH,
     NATIVE,
     RBAC,
@@ -37,7 +36,8 @@ from tests.support.rolekit import (
     static_volume,
     workload,
 )
-from tests.support.serverkit import websocket_headers
+from tests.support.server.serverkit import websocket_headers
+from tests.support.storage.offsitekit import writer
 
 TABLE = "application/json;as=Table;v=v1;g=meta.k8s.io"
 

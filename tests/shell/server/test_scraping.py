@@ -11,10 +11,10 @@ from edgek.cluster.store.api import Bind, Create, PutStatus
 from edgek.server import routes
 from edgek.server.context import caught_up
 from tests.reference import exchanges
-from tests.support.prometheus import check
-from tests.support.rolekit import SIZE, binding, cluster, doc, path, pod, rule
-from tests.support.scraping import RECORDING, THREE, api_path
-from tests.support.two_nodes import Way
+from tests.support.server.prometheus import check
+from tests.support.server.rolekit import SIZE, binding, cluster, doc, path, pod, rule
+from tests.support.server.scraping import RECORDING, THREE, api_path
+from tests.support.server.two_nodes import Way
 
 PROXY = "/api/v1/nodes/{}/proxy/metrics"
 

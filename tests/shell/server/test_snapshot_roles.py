@@ -10,7 +10,7 @@ from edgek.errors import Forbidden
 from edgek.server.http.messages import Reply
 from edgek.server.volumes import sessions
 from edgek.storage.operations import new_claims
-from tests.support.rolekit import NATIVE, SIZE, cluster, doc, pod
+from tests.support.server.rolekit import NATIVE, SIZE, cluster, doc, pod
 
 ROUTES = (
     ("GET", "snapshots"), ("POST", "snapshot"), ("DELETE", "snapshot"), ("POST", "rollback"),

@@ -14,9 +14,9 @@ from edgek.cluster.security import api_certificates, authority, certificates
 from edgek.errors import PeerRefused, TooManyRequests
 from edgek.server import authentication, task, tls_listener
 from edgek.server.http.messages import Peer
-from tests.support.accesskit import CREDENTIALS, serving_tls
-from tests.support.peerkit import until
-from tests.support.serverkit import Client
+from tests.support.cluster.peerkit import until
+from tests.support.server.accesskit import CREDENTIALS, serving_tls
+from tests.support.server.serverkit import Client
 
 PODS = "/api/v1/namespaces/default/pods"
 USERS = "/apis/edgek.dev/v1/users"

@@ -11,7 +11,7 @@ from edgek.api.stored import digests, offers
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.errors import Unavailable
 from edgek.projects.updates.records import pulled
-from tests.support.rolekit import HOST_PATH, NATIVE, binding, cluster, doc, rule, workload
+from tests.support.server.rolekit import HOST_PATH, NATIVE, binding, cluster, doc, rule, workload
 
 pytestmark = pytest.mark.slow
 PATH, TAKE = f"{NATIVE}/updates", f"{NATIVE}/updates/take?namespace=shop"

@@ -4,8 +4,8 @@ from functools import partial
 
 import pytest
 
-from tests.support.rolekit import cluster, pod, workload
-from tests.support.serverkit import serving
+from tests.support.server.rolekit import cluster, pod, workload
+from tests.support.server.serverkit import serving
 
 
 async def test_an_ignored_annotation_is_answered_with_a_warning_header():

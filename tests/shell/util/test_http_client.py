@@ -5,7 +5,7 @@ import pytest
 import trio
 
 from edgek.util.http_client import HTTPError, fetch
-from tests.support.sensorkit import Site, sends, serve
+from tests.support.services.sensorkit import Site, sends, serve
 
 
 async def test_a_post_is_sent_once_and_a_redirect_is_only_returned(nursery):

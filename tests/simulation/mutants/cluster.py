@@ -37,7 +37,7 @@ from edgek.controllers.runtime.sharding import Ownership
 from edgek.controllers.runtime.writes import create
 from edgek.network import blocks
 from tests.fakes.store import MemoryStore
-from tests.simulation import cluster_agent
+from tests.simulation.cluster import agent
 from tests.simulation.mutants import groups, points, recovery, stateful, updates
 
 Change = tuple[Any, Any, Any]
@@ -228,7 +228,7 @@ MUTANTS: dict[str, tuple[Change, ...]] = {
         NO_PAUSE,
     ),
     "nobody is ever adrift": ((StallDetector, "look", lambda self, **seen: False),),
-    "nobody is ever away": ((cluster_agent.LivenessTracker, "look", _nobody_is_away),),
+    "nobody is ever away": ((agent.LivenessTracker, "look", _nobody_is_away),),
     **stateful.MUTANTS,
     **recovery.MUTANTS,
     **updates.MUTANTS,
@@ -263,12 +263,13 @@ def _put(place: Any, what: Any, new: Any) -> None:
 def hunt(name: str, seeds_max: int = SEEDS_MAX) -> tuple[int, str] | None:
     """(the first seed that catches it, by which invariant); None: it lives. The trials of each
     seed come before its storms, being cheaper."""
-    from tests.simulation import cluster_stateful_trials, cluster_trials
-    from tests.simulation.cluster_world import run
+    from tests.simulation.cluster import stateful_trials
+    from tests.simulation.cluster import trials as cluster_trials
+    from tests.simulation.cluster.world import run
     from tests.simulation.storage import trials as of_data
 
     is_stateful = name in stateful.MUTANTS or name in recovery.MUTANTS
-    trials = cluster_stateful_trials if is_stateful else cluster_trials
+    trials = stateful_trials if is_stateful else cluster_trials
     with planted(name):
         for seed in range(seeds_max):
             if bug := updates.BUGS.get(name) or groups.BUGS.get(name) or points.BUGS.get(name):

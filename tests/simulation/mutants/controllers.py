@@ -14,7 +14,7 @@ from edgek.controllers.runtime import loop
 from edgek.controllers.runtime.sharding import Ownership
 from edgek.controllers.scheduler import controller as scheduler
 from edgek.controllers.workloads import replicaset
-from tests.simulation import hosts
+from tests.simulation.controllers import hosts
 
 Change = tuple[Any, str, Any]
 

@@ -20,8 +20,7 @@ import attrs
 
 from edgek.cluster.fencing import claim, epochs, holder, proposer, times, voter, wire
 from edgek.cluster.fencing.record import Record
-from tests.simulation import fencing_bag as bag
-from tests.simulation import fencing_world as world
+from tests.simulation.fencing import bag, world
 
 SEEDS_MAX = 400  # most are caught by the first ten
 

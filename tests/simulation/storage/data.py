@@ -34,13 +34,13 @@ from edgek.controllers.claims import replicas
 from edgek.controllers.storage import losses
 from edgek.storage.copies.interface import SNAPSHOT_PREFIX
 from edgek.storage.layout.on_disk import REMOVING, TRASH
-from tests.simulation.host import Broken
+from tests.simulation.controllers.host import Broken
 from tests.simulation.storage import drive
 
 if TYPE_CHECKING:
-    from tests.simulation.cluster_agent import Agent, Machine
-    from tests.simulation.cluster_pods import Container
-    from tests.simulation.cluster_world import ClusterWorld
+    from tests.simulation.cluster.agent import Agent, Machine
+    from tests.simulation.cluster.pods import Container
+    from tests.simulation.cluster.world import ClusterWorld
 
 REQUEST = ContextVar("request", default="")  # "METHOD last-part-of-the-path" of a person's command
 REMOVALS = ("DELETE snapshot", "POST purge", "DELETE trash")

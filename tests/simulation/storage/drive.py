@@ -33,8 +33,8 @@ from edgek.util import timeslice
 from tests.simulation.storage.tasks import Patched
 
 if TYPE_CHECKING:
-    from tests.simulation.cluster_agent import Machine
-    from tests.simulation.cluster_world import ClusterWorld
+    from tests.simulation.cluster.agent import Machine
+    from tests.simulation.cluster.world import ClusterWorld
 
 ROOT = "/proc/self/cwd"
 STATE = f"{ROOT}/state"

@@ -25,12 +25,12 @@ from edgek.controllers.claims.folders import why_unfinished
 from edgek.controllers.settled import UNSETTLED
 from edgek.controllers.storage.losses import Loss
 from edgek.status.behaviours import registry as behaviours
-from tests.simulation.host import Broken
+from tests.simulation.controllers.host import Broken
 from tests.simulation.storage import drive, terminal
 
 if TYPE_CHECKING:
-    from tests.simulation.cluster_agent import Agent, Machine
-    from tests.simulation.cluster_world import ClusterWorld
+    from tests.simulation.cluster.agent import Agent, Machine
+    from tests.simulation.cluster.world import ClusterWorld
 
 COMMAND = re.compile(r"`((?:edgek|sudo) [^`]+)`|(?<!`)\b(edgek volume \w+ [\w/-]+)$")
 PROJECT_REMEDY = re.compile(r"`edgek (?:node failover|project dismiss) [^`]+`")

@@ -13,9 +13,9 @@ from edgek.api.kinds.persistentvolume import FROM_COPY, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import FOLDER_NODE, PersistentVolumeClaim
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.cluster.cache import claims
-from tests.simulation import cluster_manifests as manifests
-from tests.simulation.cluster_agent import Agent, Machine
-from tests.simulation.cluster_stateful_trials import SEEN_S, expect
+from tests.simulation.cluster import manifests
+from tests.simulation.cluster.agent import Agent, Machine
+from tests.simulation.cluster.stateful_trials import SEEN_S, expect
 from tests.simulation.storage import drive, terminal
 from tests.simulation.storage.restores import APP, Step, Trial
 from tests.simulation.storage.site import Site

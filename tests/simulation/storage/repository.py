@@ -15,12 +15,12 @@ import trio
 from edgek.host.runtime.exec.nsexec import STDERR, STDOUT
 from edgek.storage.offsite import layout, restic
 from edgek.storage.operations.snapshots import ARCHIVE
-from tests.simulation.host import Broken
+from tests.simulation.controllers.host import Broken
 from tests.simulation.storage.drive import WRITE_BYTES, Drive, fill, modified_at, read
 from tests.simulation.storage.workers import COPY_S
 
 if TYPE_CHECKING:
-    from tests.simulation.cluster_world import ClusterWorld
+    from tests.simulation.cluster.world import ClusterWorld
 
 
 class Repository:

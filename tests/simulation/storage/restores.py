@@ -12,12 +12,12 @@ from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.pod import Pod
 from edgek.cluster.cache import claims
 from edgek.controllers.storage import losses
-from tests.simulation import cluster_manifests as manifests
-from tests.simulation.cluster_agent import Agent, Machine
-from tests.simulation.cluster_people import SYNCS_S
-from tests.simulation.cluster_stateful_trials import SEEN_S, expect, isolate
-from tests.simulation.cluster_world import small_limits
-from tests.simulation.host import Broken
+from tests.simulation.cluster import manifests
+from tests.simulation.cluster.agent import Agent, Machine
+from tests.simulation.cluster.people import SYNCS_S
+from tests.simulation.cluster.stateful_trials import SEEN_S, expect, isolate
+from tests.simulation.cluster.world import small_limits
+from tests.simulation.controllers.host import Broken
 from tests.simulation.storage import drive, terminal
 from tests.simulation.storage.data import WRITING
 from tests.simulation.storage.site import SCHEDULE, Site

@@ -17,14 +17,14 @@ from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import Apply
 from edgek.server.backup.serve import Members
 from edgek.storage.backup import schedules
-from tests.simulation import cluster_manifests as manifests
-from tests.simulation.cluster_agent import Agent, Machine
-from tests.simulation.cluster_manifests import Doc
-from tests.simulation.cluster_operators import REPLICATED, Operators, _admit
-from tests.simulation.cluster_world import ClusterWorld
+from tests.simulation.cluster import manifests
+from tests.simulation.cluster.agent import Agent, Machine
+from tests.simulation.cluster.manifests import Doc
+from tests.simulation.cluster.operators import REPLICATED, Operators, _admit
+from tests.simulation.cluster.world import ClusterWorld
 from tests.simulation.storage import terminal
 from tests.simulation.storage.repository import Repository, Restic
-from tests.support.offsitekit import ONLY_ONE, backup_schedule
+from tests.support.storage.offsitekit import ONLY_ONE, backup_schedule
 
 SCHEDULE = ObjectKey("BackupSchedule", "", "nightly")
 CLUSTER = SimpleNamespace(

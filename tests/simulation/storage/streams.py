@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 import trio
 
 if TYPE_CHECKING:
-    from tests.simulation.cluster_agent import Agent
+    from tests.simulation.cluster.agent import Agent
 
 RETRY_S = 1.0  # while the way is cut
 KEEPALIVE_S = 40.0  # until TCP has found that the other end is gone

@@ -17,7 +17,7 @@ from trio._core import _run
 from trio._core._instrumentation import Instruments
 
 from edgek.errors import first_of
-from tests.simulation.host import Broken
+from tests.simulation.controllers.host import Broken
 
 Patch = tuple[Any, str, Any]  # a module or class, the name of an attribute, and its replacement
 ROUNDS_MAX = 20_000  # at one instant; more is a loop that never waits

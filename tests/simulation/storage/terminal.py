@@ -20,12 +20,12 @@ from edgek.client.failure import Failure
 from edgek.client.http import ANSWER_TIMEOUT_S, Client
 from edgek.errors import EdgekError
 from edgek.server.http.messages import Peer
-from tests.simulation.host import Broken
+from tests.simulation.controllers.host import Broken
 from tests.simulation.storage.streams import End
 from tests.simulation.storage.tasks import Patched
 
 if TYPE_CHECKING:
-    from tests.simulation.cluster_agent import Agent
+    from tests.simulation.cluster.agent import Agent
 
 
 @frozen

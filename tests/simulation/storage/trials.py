@@ -6,10 +6,10 @@ from edgek.api.kinds.persistentvolume import FROM_COPY, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.cluster.cache import claims
-from tests.simulation import cluster_manifests as manifests
-from tests.simulation.cluster_agent import Agent, Machine
-from tests.simulation.cluster_stateful_trials import SEEN_S, expect, fair, isolate
-from tests.simulation.cluster_world import ClusterWorld
+from tests.simulation.cluster import manifests
+from tests.simulation.cluster.agent import Agent, Machine
+from tests.simulation.cluster.stateful_trials import SEEN_S, expect, fair, isolate
+from tests.simulation.cluster.world import ClusterWorld
 from tests.simulation.storage import drive, terminal
 
 PASS_S = 70.0  # A replica has made another pass by then, and the disks were checked.

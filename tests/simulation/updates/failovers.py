@@ -29,13 +29,13 @@ from edgek.projects.updates.attempts import groups, project_attempts
 from edgek.projects.updates.records import versions
 from edgek.status.behaviours import registry as behaviours
 from edgek.status.explain.causes import summary_of
-from tests.simulation import cluster_manifests as manifests
-from tests.simulation.cluster_agent import Agent, Machine
-from tests.simulation.cluster_manifests import Doc
-from tests.simulation.cluster_pods import Container, Pods
-from tests.simulation.cluster_stateful_trials import SEEN_S, expect
-from tests.simulation.cluster_world import small_limits
-from tests.simulation.host import Broken
+from tests.simulation.cluster import manifests
+from tests.simulation.cluster.agent import Agent, Machine
+from tests.simulation.cluster.manifests import Doc
+from tests.simulation.cluster.pods import Container, Pods
+from tests.simulation.cluster.stateful_trials import SEEN_S, expect
+from tests.simulation.cluster.world import small_limits
+from tests.simulation.controllers.host import Broken
 from tests.simulation.storage import drive, terminal
 from tests.simulation.storage.data import Data, Mount
 from tests.simulation.storage.keepers import COMMAND, advice

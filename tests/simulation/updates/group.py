@@ -25,14 +25,14 @@ from edgek.controllers.runtime.writes import edit
 from edgek.controllers.workloads import next_images
 from edgek.pods.options import gate
 from edgek.status.behaviours import registry as behaviours
-from tests.simulation import cluster_manifests as manifests
-from tests.simulation.cluster_agent import Agent, Machine
-from tests.simulation.cluster_manifests import Doc
-from tests.simulation.cluster_operators import _admit
-from tests.simulation.cluster_pods import FETCH_S, STOP_S, Container
-from tests.simulation.cluster_stateful_trials import expect
-from tests.simulation.cluster_world import small_limits
-from tests.simulation.host import Broken
+from tests.simulation.cluster import manifests
+from tests.simulation.cluster.agent import Agent, Machine
+from tests.simulation.cluster.manifests import Doc
+from tests.simulation.cluster.operators import _admit
+from tests.simulation.cluster.pods import FETCH_S, STOP_S, Container
+from tests.simulation.cluster.stateful_trials import expect
+from tests.simulation.cluster.world import small_limits
+from tests.simulation.controllers.host import Broken
 from tests.simulation.storage import drive
 from tests.simulation.storage.data import Data, Mount
 from tests.simulation.updates import trials

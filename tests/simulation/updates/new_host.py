@@ -13,7 +13,7 @@ from edgek.host.install import project_home
 from edgek.procedures.homes import home
 from edgek.procedures.hosts import node_add
 from edgek.procedures.replace import new_host
-from tests.simulation.cluster_world import node_id
+from tests.simulation.cluster.world import node_id
 from tests.simulation.storage import drive, terminal
 from tests.simulation.storage.tasks import Patched
 from tests.simulation.updates.failovers import FailoverWorld

@@ -29,12 +29,12 @@ from edgek.projects.updates.leaders.group_leader import STARTING_S
 from edgek.projects.updates.points import point_requests
 from edgek.projects.updates.records import versions
 from edgek.util.classes import evolve
-from tests.simulation.cluster_agent import Agent, Machine
-from tests.simulation.cluster_manifests import Doc
-from tests.simulation.cluster_pods import Container
-from tests.simulation.cluster_stateful_trials import expect
-from tests.simulation.cluster_world import small_limits
-from tests.simulation.host import Broken
+from tests.simulation.cluster.agent import Agent, Machine
+from tests.simulation.cluster.manifests import Doc
+from tests.simulation.cluster.pods import Container
+from tests.simulation.cluster.stateful_trials import expect
+from tests.simulation.cluster.world import small_limits
+from tests.simulation.controllers.host import Broken
 from tests.simulation.storage import drive, terminal
 from tests.simulation.storage.data import Data, Mount
 from tests.simulation.storage.keepers import COMMAND

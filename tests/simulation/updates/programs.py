@@ -27,8 +27,8 @@ from edgek.api.stored import digests
 from edgek.cluster.store.api import Allocate, PutStatus
 from edgek.errors import EdgekError
 from edgek.status.settledness.recorder import Recorder
-from tests.simulation.cluster_agent import Agent, Alarm
-from tests.simulation.cluster_pods import MOUNT_RETRY_S, Container, Pods
+from tests.simulation.cluster.agent import Agent, Alarm
+from tests.simulation.cluster.pods import MOUNT_RETRY_S, Container, Pods
 
 if TYPE_CHECKING:
     from tests.simulation.storage.data import Mount

@@ -14,8 +14,8 @@ from edgek.cluster.cache import claims
 from edgek.procedures.replace.succession import Succession
 from edgek.projects.compose.host import SOURCE
 from edgek.projects.recovery import replacement
-from tests.simulation.cluster_stateful_trials import SEEN_S, expect
-from tests.simulation.host import Broken
+from tests.simulation.cluster.stateful_trials import SEEN_S, expect
+from tests.simulation.controllers.host import Broken
 from tests.simulation.storage import drive, terminal
 from tests.simulation.storage.data import Data
 from tests.simulation.storage.tasks import Patched

@@ -18,9 +18,9 @@ from edgek.storage.copies.node import NodeCopies
 from edgek.storage.layout import on_disk
 from edgek.storage.replicas.passes import Batch
 from edgek.storage.replicas.sender import Sender
-from tests.simulation import cluster_manifests as manifests
-from tests.simulation.cluster_agent import Machine
-from tests.simulation.cluster_stateful_trials import SEEN_S, expect
+from tests.simulation.cluster import manifests
+from tests.simulation.cluster.agent import Machine
+from tests.simulation.cluster.stateful_trials import SEEN_S, expect
 from tests.simulation.storage import drive, terminal
 from tests.simulation.storage.trials import PASS_S
 from tests.simulation.updates import trials

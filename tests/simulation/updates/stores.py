@@ -11,10 +11,10 @@ from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.client.failure import Failure
 from edgek.cluster.cache import claims
 from edgek.procedures.restore import bring_back
-from tests.simulation.cluster_agent import Machine
-from tests.simulation.cluster_stateful_trials import SEEN_S, expect
-from tests.simulation.cluster_world import small_limits
-from tests.simulation.host import Broken
+from tests.simulation.cluster.agent import Machine
+from tests.simulation.cluster.stateful_trials import SEEN_S, expect
+from tests.simulation.cluster.world import small_limits
+from tests.simulation.controllers.host import Broken
 from tests.simulation.storage import drive, terminal
 from tests.simulation.storage.keepers import COMMAND
 from tests.simulation.storage.site import WithBackups

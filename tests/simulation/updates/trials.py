@@ -15,12 +15,12 @@ from edgek.api.stored.restarts import restarts_of
 from edgek.cluster.cache.update_marks import revision_of
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.errors import EdgekError
-from tests.simulation.cluster_agent import Agent, Machine
-from tests.simulation.cluster_manifests import policy
-from tests.simulation.cluster_people import SYNCS_S, UPGRADES_S
-from tests.simulation.cluster_stateful_trials import expect, isolate
-from tests.simulation.cluster_world import small_limits
-from tests.simulation.host import Broken
+from tests.simulation.cluster.agent import Agent, Machine
+from tests.simulation.cluster.manifests import policy
+from tests.simulation.cluster.people import SYNCS_S, UPGRADES_S
+from tests.simulation.cluster.stateful_trials import expect, isolate
+from tests.simulation.cluster.world import small_limits
+from tests.simulation.controllers.host import Broken
 from tests.simulation.updates.programs import DEADLINE_S, PROBATION_S, PROGRAMS, image_of, is_broken
 from tests.simulation.updates.world import APP, FIRST, UpdateWorld
 

@@ -12,12 +12,12 @@ from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.cluster.store.api import Delete
 from edgek.projects.updates import history
 from edgek.projects.updates.points import point_requests
-from tests.simulation import cluster_manifests as manifests
-from tests.simulation.cluster_agent import Agent
-from tests.simulation.cluster_manifests import Doc
-from tests.simulation.cluster_stateful_trials import expect
-from tests.simulation.cluster_world import small_limits
-from tests.simulation.host import Broken
+from tests.simulation.cluster import manifests
+from tests.simulation.cluster.agent import Agent
+from tests.simulation.cluster.manifests import Doc
+from tests.simulation.cluster.stateful_trials import expect
+from tests.simulation.cluster.world import small_limits
+from tests.simulation.controllers.host import Broken
 from tests.simulation.updates import trials
 from tests.simulation.updates.group import DB, WORKER
 from tests.simulation.updates.points import ONE_HOST, PROJECT, SECOND, PointWorld

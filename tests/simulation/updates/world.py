@@ -37,14 +37,14 @@ from edgek.controllers.settled import UNSETTLED
 from edgek.host.mounts.env import decode_secret
 from edgek.projects.updates.records import saved_config
 from edgek.status.behaviours import registry as behaviours
-from tests.simulation import cluster_manifests as manifests
-from tests.simulation.cluster_agent import Agent, Machine
-from tests.simulation.cluster_ledger import Ledger
-from tests.simulation.cluster_manifests import Doc
-from tests.simulation.cluster_operators import _admit
-from tests.simulation.cluster_pods import Container
-from tests.simulation.cluster_world import ClusterWorld
-from tests.simulation.host import Broken
+from tests.simulation.cluster import manifests
+from tests.simulation.cluster.agent import Agent, Machine
+from tests.simulation.cluster.ledger import Ledger
+from tests.simulation.cluster.manifests import Doc
+from tests.simulation.cluster.operators import _admit
+from tests.simulation.cluster.pods import Container
+from tests.simulation.cluster.world import ClusterWorld
+from tests.simulation.controllers.host import Broken
 from tests.simulation.storage import drive
 from tests.simulation.storage.data import Data, Mount
 from tests.simulation.updates.programs import (

@@ -22,7 +22,7 @@ from typing import Self
 from tests.installed import cache
 from tests.soak.hosts import point_files
 from tests.soak.hosts.usage import Usage, measure
-from tests.support import disks
+from tests.support.storage import disks
 
 NODES = ("node1", "node2")
 FOLDERS = Path("/var/lib/edgek-soak")

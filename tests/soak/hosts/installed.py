@@ -14,7 +14,7 @@ from tests.installed import environments
 from tests.installed.host import Host
 from tests.installed.rig import SUBNET, Rig
 from tests.soak.hosts.base import DATA, NODES, REGISTRY_PORT, Hosts, HostsError, run
-from tests.support import disks
+from tests.support.storage import disks
 
 LAPTOP = 10
 BACKUPS = "/media/backups"

@@ -12,7 +12,7 @@ from edgek.host.install.system import USER
 from scripts.lib import hostkit
 from tests.installed import environments
 from tests.soak.hosts.base import DATA, NODES, REGISTRY_PORT, Hosts, run
-from tests.support import disks
+from tests.support.storage import disks
 
 SUBNET = "10.90.0"
 

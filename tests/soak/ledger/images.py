@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.support.registry import CONFIG, LAYER, MACHINES, MANIFEST
+from tests.support.pods.registry import CONFIG, LAYER, MACHINES, MANIFEST
 
 GOOD = "good"
 CRASHING = "crashing"  # damages every row and exits

@@ -19,7 +19,7 @@ from edgek.api.quantity import Quantity
 from edgek.api.registry import KINDS
 from edgek.api.volume import EmptyDirVolumeSource, Volume
 from edgek.errors import BadRequest, Invalid
-from tests.support.apikit import JSON, objects
+from tests.support.objects.apikit import JSON, objects
 
 SLOW_DATA = settings(suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large])
 

@@ -21,7 +21,7 @@ from edgek.api.files.documents import load_one
 from edgek.api.manifest import load
 from edgek.api.meta import ObjectKey
 from edgek.errors import BadRequest, FieldError, Invalid
-from tests.support.apikit import JSON
+from tests.support.objects.apikit import JSON
 
 FIXTURES = Path(__file__).parents[3] / "fixtures" / "manifests"
 BAD = sorted(p for p in (FIXTURES / "bad").iterdir() if p.suffix in (".yaml", ".json"))

@@ -5,7 +5,7 @@ from pathlib import Path
 from edgek.api.codec import structure_lenient
 from edgek.api.stored import digests, offers
 from edgek.controllers.runtime.writes import with_annotations
-from tests.support.tagkit import deployment
+from tests.support.benches.tagkit import deployment
 
 STORED = (Path(__file__).parents[3] / "fixtures/offers/level-4.json").read_text().strip()
 IMAGE = "reg.test/web"

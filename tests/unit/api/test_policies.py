@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from edgek.api.codec import structure
 from edgek.api.decoding.decode import admit
 from edgek.api.duration import Duration
-from tests.support.apikit import obj, one_refusal
+from tests.support.objects.apikit import obj, one_refusal
 
 ANY = {"selector": {}}
 

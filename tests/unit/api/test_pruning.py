@@ -11,7 +11,7 @@ from edgek.api.codec import structure_lenient
 from edgek.api.kinds import persistentvolume
 from edgek.api.podspec import options, references
 from edgek.api.stored import home, update_record
-from tests.support.prunekit import MARKED, deployment, pod, record, secret, template
+from tests.support.objects.prunekit import MARKED, deployment, pod, record, secret, template
 
 
 def doc(kind, name="x", namespace="default", meta=(), **spec):

@@ -18,7 +18,7 @@ from edgek.api.meta import PRIMITIVE, Condition, get_condition, set_condition
 from edgek.api.quantity import Quantity
 from edgek.api.registry import KINDS
 from edgek.api.schema.facts import types_in
-from tests.support.apikit import QUANTITIES
+from tests.support.objects.apikit import QUANTITIES
 
 CLASSES = {cls.__name__: cls for kind in KINDS.kinds for _, cls in types_in(kind.cls)}
 

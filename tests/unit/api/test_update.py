@@ -15,7 +15,7 @@ from edgek.api.decoding.defaults import default
 from edgek.api.decoding.validation import accepts_update, validate_update
 from edgek.api.registry import KINDS
 from edgek.errors import Invalid
-from tests.support.apikit import container, deployment, obj, pod, refused, service
+from tests.support.objects.apikit import container, deployment, obj, pod, refused, service
 
 
 def stored(doc: dict[str, Any]) -> dict[str, Any]:

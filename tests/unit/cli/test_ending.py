@@ -9,7 +9,7 @@ from edgek.client.watching import Deadline
 from edgek.cluster.cache.node_liveness import NodeLiveness
 from edgek.projects.project import Project
 from edgek.status.reports.project_reports import activity
-from tests.support.replicated_claims import running
+from tests.support.benches.replicated_claims import running
 
 POD = {"metadata": {"name": "db-1"}, "spec": {"nodeName": "attic"}}
 

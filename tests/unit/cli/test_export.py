@@ -5,7 +5,7 @@ import yaml
 
 from edgek.api.decoding.decode import admit
 from edgek.cli.export.convert import for_kubernetes
-from tests.support.controllerkit import deployment_yaml
+from tests.support.benches.controllerkit import deployment_yaml
 
 
 def stored(text):

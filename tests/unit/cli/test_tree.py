@@ -3,7 +3,7 @@
 import pytest
 
 from edgek.cli.root import run
-from tests.support.files import config_map, rendered, write
+from tests.support.objects.files import config_map, rendered, write
 
 
 def test_only_manifests_are_read_and_the_rest_is_named(tmp_path, capsys):

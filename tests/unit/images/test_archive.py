@@ -16,7 +16,7 @@ from edgek.errors import BadRequest
 from edgek.images import archive
 from edgek.images.architectures import OWN
 from edgek.images.archive import rewrite
-from tests.support.archives import buildx, docker, oci, tar
+from tests.support.pods.archives import buildx, docker, oci, tar
 
 LAYER = b"layer" * 1000
 TWO = tar({"manifest.json": b'[{"RepoTags": ["a:1"]}, {"RepoTags": ["b:1"]}]'})

@@ -16,7 +16,7 @@ from edgek.host.runtime.model import (
     PlanInputs,
     Sandbox,
 )
-from tests.support.podman_rig import IMAGE
+from tests.support.pods.podman_rig import IMAGE
 
 HERE = {IMAGE: Image("sha256:1")}
 READY = PlanInputs(now=100.0, address="10.42.0.2", prepared=True, images=HERE)

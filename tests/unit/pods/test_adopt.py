@@ -18,7 +18,7 @@ from edgek.host.runtime.model import ContainerKind, ObservedPod, Phase, Sandbox
 from edgek.host.runtime.podman import payload as words
 from edgek.pods.adopt import COUNT_MAX, address, adopt, by_uid, names, remembered
 from edgek.pods.plan import finished
-from tests.support.podman_rig import IMAGE, make_pod
+from tests.support.pods.podman_rig import IMAGE, make_pod
 
 WALL, MONO = 1_790_000_000.0, 5000.0
 

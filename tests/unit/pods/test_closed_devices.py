@@ -7,7 +7,7 @@ from edgek.api.pod import DEVICES_ACCESSIBLE
 from edgek.api.podspec.devices import ClosedDevices
 from edgek.host.runtime.model import ObservedPod
 from edgek.pods.status import StatusInputs, status
-from tests.support.podman_rig import make_pod
+from tests.support.pods.podman_rig import make_pod
 
 
 def test_each_container_is_remembered_until_it_is_created_again():

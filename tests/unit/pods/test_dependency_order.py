@@ -11,8 +11,8 @@ from edgek.cluster.cache.node_liveness import Away, NodeLiveness
 from edgek.cluster.store.api import Bind, Create, Delete, PutStatus
 from edgek.pods.options import gate, stop_order
 from edgek.pods.termination import GRACE_S_DEFAULT, STOP_MARGIN_S
-from tests.support.controllerkit import Bench
-from tests.support.podman_rig import pod_document
+from tests.support.benches.controllerkit import Bench
+from tests.support.pods.podman_rig import pod_document
 
 RUNNING = {"running": {"startedAt": "2026-01-01T00:00:00Z"}}
 TURN_S = GRACE_S_DEFAULT + STOP_MARGIN_S

@@ -47,7 +47,7 @@ from edgek.pods.plan import (
     plan,
     restart_delay_s,
 )
-from tests.support.podman_rig import IMAGE, make_pod, pod_document
+from tests.support.pods.podman_rig import IMAGE, make_pod, pod_document
 from tests.unit.pods.planning import HERE, READY, RUNNING, container, deleted, seen
 
 # --- starting ------------------------------------------------------------------------------

@@ -17,7 +17,7 @@ from edgek.host.runtime.model import (
     WaitingReason,
 )
 from edgek.pods.status import StatusInputs, end_reason, qos_class, signal_of, status
-from tests.support.podman_rig import IMAGE, make_pod
+from tests.support.pods.podman_rig import IMAGE, make_pod
 
 SANDBOX = Sandbox(id="pod", phase=Phase.RUNNING)
 NOW = 1_790_000_000.0

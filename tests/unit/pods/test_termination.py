@@ -17,7 +17,7 @@ from edgek.host.runtime.model import (
 )
 from edgek.pods.plan_builder import PlanBuilder
 from edgek.pods.termination import LAST_CHANCE_S, end
-from tests.support.podman_rig import make_pod
+from tests.support.pods.podman_rig import make_pod
 
 C = ObservedContainer(id="c0", name="main", kind=ContainerKind.APP, attempt=0, phase=Phase.RUNNING)
 PLAIN = make_pod()

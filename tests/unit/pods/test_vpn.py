@@ -20,7 +20,7 @@ from edgek.host.runtime.model import (
     Stopping,
 )
 from edgek.pods.plan import plan
-from tests.support.podman_rig import IMAGE, pod_document
+from tests.support.pods.podman_rig import IMAGE, pod_document
 from tests.unit.pods.planning import READY, RUNNING, container, deleted, seen
 
 NET_ADMIN = {"capabilities": {"add": ["NET_ADMIN"]}}

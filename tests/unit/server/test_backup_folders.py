@@ -18,7 +18,7 @@ from edgek.host.mounts.folders import Folders, remedy, to_grant
 from edgek.storage.backup import folders, released, volumes
 from edgek.storage.backup import plan as planning
 from edgek.storage.operations import backups
-from tests.support.offsitekit import static_claim, writer
+from tests.support.storage.offsitekit import static_claim, writer
 
 GRANT = "sudo edgek host folder {} --keep-owners"
 NOW = 1_800_000_000

@@ -20,9 +20,9 @@ from edgek.controllers.storage import losses
 from edgek.errors import Forbidden
 from edgek.storage.backup import admit
 from edgek.storage.backup import plan as planning
-from tests.support.controllerkit import Bench
-from tests.support.replicated_claims import replica, running
-from tests.support.storagekit import claim, manifest, pod_spec, pod_yaml, report, state
+from tests.support.benches.controllerkit import Bench
+from tests.support.benches.replicated_claims import replica, running
+from tests.support.objects.storagekit import claim, manifest, pod_spec, pod_yaml, report, state
 
 TEMPLATE = {"metadata": {"labels": {"a": "b"}}, "spec": pod_spec()}
 SET = {"selector": {"matchLabels": {"a": "b"}}, "template": TEMPLATE}

@@ -12,10 +12,10 @@ from edgek.controllers.scheduler.needs import lacking
 from edgek.procedures.manifests.prerequisites import lack_lines
 from edgek.server.native.prerequisites import Survey
 from edgek.status.behaviours.registry import simulate_scheduling
-from tests.support.apikit import container, deployment, obj, pod
-from tests.support.controllerkit import Bench
-from tests.support.memberkit import node
-from tests.support.prerequisites import balancer, claim, ingress, named
+from tests.support.benches.controllerkit import Bench
+from tests.support.objects.apikit import container, deployment, obj, pod
+from tests.support.objects.memberkit import node
+from tests.support.objects.prerequisites import balancer, claim, ingress, named
 
 PRIVILEGED = {"containers": [container(securityContext={"privileged": True})]}
 GRANT = "sudo edgek host privileged"

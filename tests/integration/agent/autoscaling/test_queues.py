@@ -20,7 +20,7 @@ from edgek.agent.autoscaling.sensors import nats, rabbitmq, redis
 from edgek.agent.autoscaling.sensors.interface import Reading
 from edgek.api.sensors import NATSQueue, RabbitMQQueue, RedisQueue
 from tests.support.isolation import free_port
-from tests.support.sensorkit import KEY, PASSWORD, Surroundings, deadline, failure, once
+from tests.support.services.sensorkit import KEY, PASSWORD, Surroundings, deadline, failure, once
 
 
 @pytest.fixture(autouse=True)

@@ -6,7 +6,7 @@ import contextlib
 
 import pytest
 
-from tests.support.netns import Echo, Namespace, python_in, skip_unless_possible
+from tests.support.network.netns import Echo, Namespace, python_in, skip_unless_possible
 
 pytestmark = pytest.mark.netns
 

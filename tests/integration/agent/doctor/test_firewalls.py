@@ -28,8 +28,8 @@ from tests.integration.network.dataplane import (
     slice_,
     staged,
 )
-from tests.support import firewalls
-from tests.support.netns import Echo, ask, skip_unless_possible, topology
+from tests.support.network import firewalls
+from tests.support.network.netns import Echo, ask, skip_unless_possible, topology
 
 pytestmark = [pytest.mark.long, pytest.mark.netns]
 

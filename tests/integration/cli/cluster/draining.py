@@ -13,9 +13,9 @@ from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import Create, Delete, PutStatus, Replace
 from edgek.controllers import disruption
 from edgek.controllers.runtime import task as runtime
-from tests.support.command import Edgek
-from tests.support.memberkit import node
-from tests.support.serverkit import FakePodIO, serving
+from tests.support.objects.memberkit import node
+from tests.support.server.command import Edgek
+from tests.support.server.serverkit import FakePodIO, serving
 
 PDB = """
 apiVersion: policy/v1

@@ -13,7 +13,7 @@ from edgek.api.meta import ObjectKey
 from edgek.cluster.cache.node_liveness import Away, NodeLiveness
 from edgek.cluster.store.api import Create, PutStatus, Replace
 from tests.integration.cli.cluster.draining import OWNER, PDB, budgeted, edgek, with_volume
-from tests.support.kubectl import KUBECTL, Kubectl
+from tests.support.server.kubectl import KUBECTL, Kubectl
 
 __all__ = ["edgek"]
 

@@ -12,7 +12,7 @@ from tests.integration.cli.cluster.draining import (
     edgek,  # noqa: F401 (a fixture)
     with_volume,
 )
-from tests.support.storagekit import claim_spec, pod_spec, storage
+from tests.support.objects.storagekit import claim_spec, pod_spec, storage
 
 
 @pytest.fixture

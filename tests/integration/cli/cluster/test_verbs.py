@@ -15,9 +15,9 @@ from edgek.api.meta import ObjectKey
 from edgek.cluster.replication.backlog import Behind
 from edgek.cluster.store.api import Bind, Create, PutEvent
 from edgek.server.http.messages import Peer as ApiPeer
-from tests.support.offsitekit import writer
-from tests.support.peerkit import make_host, running
-from tests.support.serverkit import Client, FakePodIO, serving
+from tests.support.cluster.peerkit import make_host, running
+from tests.support.server.serverkit import Client, FakePodIO, serving
+from tests.support.storage.offsitekit import writer
 
 COMMAND = [sys.executable, "-m", "edgek.cli.main"]
 BASE = "/apis/edgek.dev/v1"

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from tests.support import netns
+from tests.support.network import netns
 
 pytestmark = pytest.mark.netns
 ANSWER = """

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support import netns
+from tests.support.network import netns
 
 pytestmark = pytest.mark.netns
 

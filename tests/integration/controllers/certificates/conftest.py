@@ -11,7 +11,8 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from edgek.controllers.certificates.acme.model import Account, Dns01, Order
-from tests.support import acmekit, netns
+from tests.support.network import netns
+from tests.support.services import acmekit
 
 RECORDS = (
     "* A 127.0.0.1",

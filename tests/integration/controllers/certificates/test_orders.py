@@ -21,7 +21,7 @@ from edgek.controllers.certificates.acme.model import (
 )
 from edgek.controllers.certificates.acme.records import published
 from edgek.controllers.certificates.acme.server import Server
-from tests.support import acmekit
+from tests.support.services import acmekit
 
 from .conftest import account_at, order_of, pem_of, rfc2136, serving, txt
 

@@ -12,7 +12,7 @@ from edgek.cluster.security.trust import ADDRESS_FILE, FOLDER, choose_address, c
 from edgek.host.facts.address import device_addresses, node_address, node_address_ipv6, vpn_towards
 from edgek.host.facts.addresswatch import AddressWatch
 from edgek.util.files import write_private
-from tests.support.netns import Namespace, skip_unless_possible
+from tests.support.network.netns import Namespace, skip_unless_possible
 
 pytestmark = pytest.mark.netns
 

@@ -9,9 +9,9 @@ import pytest
 from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import Create, PutStatus
 from edgek.host.facts.usage import Measured, Use
-from tests.support.command import Edgek
-from tests.support.kubectl import KUBECTL, Kubectl
-from tests.support.serverkit import serving
+from tests.support.server.command import Edgek
+from tests.support.server.kubectl import KUBECTL, Kubectl
+from tests.support.server.serverkit import serving
 
 MIB = 1 << 20
 

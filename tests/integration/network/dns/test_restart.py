@@ -21,7 +21,7 @@ import pytest
 from edgek.host.facts.ipv6 import ipv6_missing
 from edgek.util.inotify import IN_MOVED_TO, parse
 from tests.support.isolation import free_port
-from tests.support.netns import family_of
+from tests.support.network.netns import family_of
 
 ROOT = Path(__file__).parents[4]
 NAME = "web.default.svc.cluster.local"

@@ -15,7 +15,7 @@ from edgek.api.kinds.endpointslice import (
     EndpointPort,
     EndpointSlice,
 )
-from tests.support.haproxy import ingress, meta, until
+from tests.support.network.haproxy import ingress, meta, until
 
 ONE, TWO, THREE = "127.81.3.1", "127.81.3.2", "127.81.3.3"
 

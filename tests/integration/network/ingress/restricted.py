@@ -13,8 +13,8 @@ from edgek.api.core import Service
 from edgek.network.ingress.default_certificate import default_certificate
 from edgek.network.ingress.haproxy import ListenConfig, render
 from edgek.network.routes.merge import routes
-from tests.support.annotations import annotated
-from tests.support.controllerkit import Bench, service_yaml
+from tests.support.benches.controllerkit import Bench, service_yaml
+from tests.support.objects.annotations import annotated
 
 FRIEND, STRANGER = "192.0.2.7", "198.51.100.7"
 

@@ -3,8 +3,8 @@
 from pathlib import Path
 
 from tests.integration.network.ingress.restricted import FRIEND, STRANGER, check, get
-from tests.support.annotations import ALLOW, NGINX, annotated
-from tests.support.route_player import pytestmark
+from tests.support.network.route_player import pytestmark
+from tests.support.objects.annotations import ALLOW, NGINX, annotated
 
 __all__ = ["pytestmark"]
 

@@ -7,10 +7,10 @@ from attrs import evolve
 
 from edgek.api.kinds.ingress_annotations import TRAEFIK
 from edgek.network.routes.merge import routes
-from tests.support.annotations import BASIC, annotated, nginx, users, using
-from tests.support.compose import LOGIN, labelled
-from tests.support.controllerkit import Bench, service_yaml
-from tests.support.route_player import FRIEND, app, ask, play, pytestmark
+from tests.support.benches.controllerkit import Bench, service_yaml
+from tests.support.network.route_player import FRIEND, app, ask, play, pytestmark
+from tests.support.objects.annotations import BASIC, annotated, nginx, users, using
+from tests.support.objects.compose import LOGIN, labelled
 from tests.unit.status.behaviours.delivered.cases_middlewares import (
     HTTPS,
     chain,

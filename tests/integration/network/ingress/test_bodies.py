@@ -7,7 +7,7 @@ import trio
 from attrs import evolve
 
 from tests.integration.network.ingress.failing_backends import ONE, annotated, listen, running
-from tests.support.haproxy import GATEWAY, ingress, pytestmark, read_head, service, world
+from tests.support.network.haproxy import GATEWAY, ingress, pytestmark, read_head, service, world
 
 __all__ = ["pytestmark", "world"]
 LIMIT = 100 << 10

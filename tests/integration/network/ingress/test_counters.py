@@ -8,7 +8,7 @@ import trio
 from edgek.api.codec import structure_lenient
 from edgek.api.meta import ObjectKey
 from edgek.network.ingress import counters
-from tests.support.haproxy import (  # noqa: F401  # noqa: F401
+from tests.support.network.haproxy import (  # noqa: F401  # noqa: F401
     DEADLINE_S,
     Client,
     answers,

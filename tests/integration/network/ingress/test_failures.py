@@ -25,7 +25,7 @@ from tests.integration.network.ingress.failing_backends import (
     listen,
     running,
 )
-from tests.support.haproxy import (
+from tests.support.network.haproxy import (
     Client,
     answers,
     get,
@@ -37,7 +37,7 @@ from tests.support.haproxy import (
     until,
     world,
 )
-from tests.support.ingresses import key_pair
+from tests.support.objects.ingresses import key_pair
 
 __all__ = ["pytestmark", "world"]
 

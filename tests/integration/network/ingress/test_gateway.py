@@ -2,11 +2,19 @@
 
 import base64
 
-from tests.support.controllerkit import service_yaml
-from tests.support.gatewaykit import HTTP, HTTPS, authority, certificate, gateway, route, tls_policy
-from tests.support.ingresses import key_pair
-from tests.support.route_player import SERVERS, ask, on_loopback, play, pytestmark  # noqa: F401
-from tests.support.storagekit import three_nodes
+from tests.support.benches.controllerkit import service_yaml
+from tests.support.network.route_player import SERVERS, ask, on_loopback, play, pytestmark  # noqa: F401
+from tests.support.objects.gatewaykit import (
+    HTTP,
+    HTTPS,
+    authority,
+    certificate,
+    gateway,
+    route,
+    tls_policy,
+)
+from tests.support.objects.ingresses import key_pair
+from tests.support.objects.storagekit import three_nodes
 
 APPS = [service_yaml(f"app{n}", ports="[{port: 8080}]") for n in (1, 2, 3)]
 MIDDLEWARE = "group: traefik.io, kind: Middleware"

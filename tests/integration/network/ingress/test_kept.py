@@ -30,7 +30,7 @@ from edgek.network.nftables.balancing import Hold
 from edgek.network.nftables.render import Place, ports_of
 from edgek.network.routes.model import Backend, BackendTls, Match, Route, Routes
 from tests.integration.network.ingress.failing_backends import endpoints, running
-from tests.support.haproxy import (  # noqa: F401
+from tests.support.network.haproxy import (  # noqa: F401
     Client,
     answers,
     ingress,

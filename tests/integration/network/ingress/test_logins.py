@@ -16,12 +16,12 @@ from edgek.network.ingress.haproxy import ListenConfig, render
 from edgek.network.routes import logins, powers
 from edgek.network.routes.model import Backend, BasicLogin, Match, Route, Routes
 from tests.integration.network.ingress import restricted
-from tests.support import route_player
-from tests.support.annotations import NGINX, annotated
-from tests.support.controllerkit import Bench, service_yaml
-from tests.support.ingresses import key_pair
-from tests.support.logins import HASHES
-from tests.support.logins import run as create_login
+from tests.support.benches.controllerkit import Bench, service_yaml
+from tests.support.network import route_player
+from tests.support.objects.annotations import NGINX, annotated
+from tests.support.objects.ingresses import key_pair
+from tests.support.objects.logins import HASHES
+from tests.support.objects.logins import run as create_login
 from tests.unit.status.behaviours.delivered.cases_middlewares import chain, middleware
 
 pytestmark = route_player.pytestmark

@@ -16,7 +16,7 @@ import trio
 from edgek.network.ingress import proxy, task
 from edgek.network.ingress.default_certificate import COMMON_NAME
 from edgek.network.ingress.haproxy import Files
-from tests.support.haproxy import (
+from tests.support.network.haproxy import (
     DEADLINE_S,
     GATEWAY,
     Client,
@@ -33,7 +33,7 @@ from tests.support.haproxy import (
     until_gone,
     world,
 )
-from tests.support.ingresses import key_pair
+from tests.support.objects.ingresses import key_pair
 
 __all__ = ["pytestmark", "world"]
 

@@ -30,15 +30,8 @@ from edgek.network.routes.model import (
     Routes,
 )
 from edgek.network.routes.patterns import refusal
-from tests.support.ingresses import key_pair
-from tests.support.route_player import (
-    FRIEND,
-    SERVERS,
-    app,
-    ask,
-    play,
-    pytestmark,  # noqa: F401
-)
+from tests.support.network.route_player import FRIEND, SERVERS, app, ask, play, pytestmark  # noqa: F401
+from tests.support.objects.ingresses import key_pair
 
 __all__ = ["play"]
 

@@ -18,8 +18,7 @@ from edgek.network.ingress.haproxy import Files, ListenConfig, render
 from edgek.network.ingress.refusals import Refusals
 from edgek.network.routes import certificates
 from edgek.network.routes.model import CLOSED, Backend, Certificate, Match, Route, Routes
-from tests.support import gatewaykit
-from tests.support.haproxy import (  # noqa: F401
+from tests.support.network.haproxy import (  # noqa: F401
     DEADLINE_S,
     GATEWAY,
     Client,
@@ -34,7 +33,8 @@ from tests.support.haproxy import (  # noqa: F401
     until_gone,
     world,
 )
-from tests.support.ingresses import key_pair
+from tests.support.objects import gatewaykit
+from tests.support.objects.ingresses import key_pair
 
 # ruff: noqa: F811
 ONE, TWO = "127.81.3.1", "127.81.3.2"

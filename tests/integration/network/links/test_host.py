@@ -20,7 +20,7 @@ from edgek.network.links.host import DUMP_TRIES, NODE_DEVICE, Links, host_end
 from edgek.network.links.peers import PeerLinks
 from edgek.network.links.pods import PodNetwork
 from edgek.network.route_plan import How, Plan, Route
-from tests.support.netns import Echo, Pod, ask, python_in, skip_unless_possible, topology
+from tests.support.network.netns import Echo, Pod, ask, python_in, skip_unless_possible, topology
 
 pytestmark = pytest.mark.netns
 BLOCK, SERVICES = "10.42.0.0/24", "10.43.0.0/16"
@@ -296,7 +296,7 @@ def test_an_unprivileged_user_with_one_capability_is_enough(net, pods):
 
 
 def sh_in(pod: Pod) -> str:
-    from tests.support.netns import sh
+    from tests.support.network.netns import sh
 
     return sh(f"nsenter -U -n --preserve-credentials -t {pod.pid} ip addr show eth0")
 

@@ -14,7 +14,7 @@ from edgek.host.runtime.exec.nsexec import open_zygote
 from edgek.network.links.host import Links
 from edgek.network.links.lan_device import Outcome, Wish
 from edgek.network.links.pods import PodNetwork
-from tests.support.netns import Namespace, Pod, skip_unless_possible
+from tests.support.network.netns import Namespace, Pod, skip_unless_possible
 
 pytestmark = pytest.mark.netns
 RANGES = ("10.42.0.0/16", "10.43.0.0/16")

@@ -26,7 +26,7 @@ from edgek.network.nftables.render import (
 )
 from edgek.network.nftables.rules import program
 from tests.fakes.nftables import FakeTable
-from tests.support.netns import Namespace, skip_unless_possible
+from tests.support.network.netns import Namespace, skip_unless_possible
 
 PODS, SERVICES_CIDR = "10.42.0.0/16", "10.43.0.0/16"
 PROGRAMS = {
@@ -222,7 +222,7 @@ def test_a_flushed_table_heals_at_the_next_change(table, plane):
     if isinstance(table, FakeTable):
         table.flush()
     else:
-        from tests.support.netns import sh
+        from tests.support.network.netns import sh
 
         sh("nft flush ruleset")
     plane.desired.put(owner(2), (port(2, 4),))

@@ -15,12 +15,12 @@ from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import PutStatus, Replace
 from edgek.controllers.storage.losses import Loss, marks
 from edgek.status.settledness.fields import record_scaling
-from tests.support import netns
 from tests.support.browser import CHROMIUM, chromium, login_link
-from tests.support.offsitekit import writer
-from tests.support.peerkit import until
-from tests.support.rolekit import SIZE, autoscaler, cluster, doc, path, pod, workload
-from tests.support.serverkit import FakePodIO
+from tests.support.cluster.peerkit import until
+from tests.support.network import netns
+from tests.support.server.rolekit import SIZE, autoscaler, cluster, doc, path, pod, workload
+from tests.support.server.serverkit import FakePodIO
+from tests.support.storage.offsitekit import writer
 
 pytestmark = [
     pytest.mark.netns,

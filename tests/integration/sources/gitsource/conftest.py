@@ -4,7 +4,7 @@ import pytest
 
 from edgek.api.kinds.gitsource import GitSourceSpec
 from edgek.sources.gitsource import git
-from tests.support.gitserver import Repository
+from tests.support.services.gitserver import Repository
 
 
 @pytest.fixture

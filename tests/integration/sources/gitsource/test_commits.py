@@ -12,8 +12,8 @@ from edgek.errors import Unavailable
 from edgek.host.install import packages
 from edgek.sources.gitsource import git, program
 from edgek.sources.gitsource.errors import Refused
-from tests.support import netns
-from tests.support.gitserver import run, ssh_key
+from tests.support.network import netns
+from tests.support.services.gitserver import run, ssh_key
 
 
 async def test_a_branch_a_tag_and_the_default_are_told_apart(repo, checkout):

@@ -9,8 +9,8 @@ from edgek.api.kinds.gitsource import SYNC
 from edgek.sources.gitsource.repository import Repositories
 from tests.support.clients import needs
 from tests.support.clients import on_path as on_path
-from tests.support.git_follower import SITE, World, key
-from tests.support.gitkit import gitsource, maps
+from tests.support.services.git_follower import SITE, World, key
+from tests.support.services.gitkit import gitsource, maps
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("on_path"), pytest.mark.real_clock]
 

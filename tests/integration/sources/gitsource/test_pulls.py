@@ -9,7 +9,7 @@ from edgek.sources.cluster import Cluster
 from edgek.sources.gitsource.repository import Repositories
 from tests.fakes.slow_images import SlowImages
 from tests.fakes.store import MemoryStore
-from tests.support.gitkit import gitsource, maps
+from tests.support.services.gitkit import gitsource, maps
 
 
 @pytest.mark.slow

@@ -13,9 +13,10 @@ import trio
 from edgek.api.kinds.gitsource import GitSourceSpec
 from edgek.sources.gitsource import git, program
 from edgek.sources.gitsource.errors import Refused, Unreachable
-from tests.support import gitserver, netns
-from tests.support.gitserver import PASSWORD, USER, Http, needs_sshd, serving
+from tests.support.network import netns
 from tests.support.polling import pause
+from tests.support.services import gitserver
+from tests.support.services.gitserver import PASSWORD, USER, Http, needs_sshd, serving
 
 pytestmark = pytest.mark.netns
 HOST = "127.0.0.1"

@@ -24,7 +24,7 @@ from edgek.controllers.runtime.writes import put_status
 from edgek.status.behaviours.registry import settled
 from edgek.status.printers.autoscalers import lines
 from tests.fakes.store import MemoryStore
-from tests.support.controllerkit import config
+from tests.support.benches.controllerkit import config
 
 pytestmark = pytest.mark.slow
 

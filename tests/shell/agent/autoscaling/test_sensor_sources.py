@@ -12,7 +12,7 @@ from edgek.agent.autoscaling.sensors.interface import Reading
 from edgek.api import sensors
 from edgek.api.duration import Duration
 from edgek.api.quantity import Quantity
-from tests.support.sensorkit import (
+from tests.support.services.sensorkit import (
     KEY,
     PASSWORD,
     Site,

@@ -31,7 +31,7 @@ from edgek.errors import (
 )
 from edgek.host.facts import ranges
 from edgek.util import files
-from tests.support.peerkit import BLOCKS, line, make_host, running, until
+from tests.support.cluster.peerkit import BLOCKS, line, make_host, running, until
 
 pytestmark = pytest.mark.slow
 

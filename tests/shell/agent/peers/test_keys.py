@@ -8,7 +8,7 @@ from edgek.cluster.membership import Peer, State, View
 from edgek.cluster.security import keyring
 from edgek.cluster.security.keyring import KeyRing
 from edgek.errors import Conflict, PeerUnavailable
-from tests.support.peerkit import line, make_host, running, until
+from tests.support.cluster.peerkit import line, make_host, running, until
 
 
 async def trio_of(tmp_path):

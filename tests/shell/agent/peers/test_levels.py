@@ -15,7 +15,7 @@ from edgek.cluster.store.api import Apply, Create, Delete, PutStatus
 from edgek.errors import Forbidden
 from edgek.host.facts.health import HealthRegistry
 from tests.fakes.store import MemoryStore
-from tests.support.peerkit import Members, line, make_host, running
+from tests.support.cluster.peerkit import Members, line, make_host, running
 
 POD = ObjectKey("Pod", "default", "tuned")
 SPEC = {

@@ -9,7 +9,7 @@ from edgek.cluster.security.joining import Seed, Welcome
 from edgek.errors import BadRequest, Invalid, PeerRefused, PeerUnavailable
 from edgek.util import files
 from tests.shell.agent.peers.tls_pair import SYNC, _ended, echo, pair, together
-from tests.support.peerkit import line, make_host, running, until
+from tests.support.cluster.peerkit import line, make_host, running, until
 
 
 async def test_the_total_of_unauthenticated_connections_is_limited(tmp_path, monkeypatch):

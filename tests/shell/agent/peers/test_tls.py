@@ -20,7 +20,7 @@ from edgek.server.http.messages import Reply
 from edgek.server.listener import Server
 from edgek.util import sockets
 from tests.shell.agent.peers.tls_pair import SYNC, _ended, echo, pair, together
-from tests.support.peerkit import line, make_host, running, until
+from tests.support.cluster.peerkit import line, make_host, running, until
 
 DAY_S = 86_400
 

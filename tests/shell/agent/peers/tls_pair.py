@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager
 
 import trio
 
-from tests.support.peerkit import line, make_host, running
+from tests.support.cluster.peerkit import line, make_host, running
 
 SYNC = "edgek-sync/1"
 

@@ -27,7 +27,7 @@ from edgek.cluster.store.layout import node_id
 from edgek.config import Config
 from edgek.errors import Diverged, StoreUnavailable
 from tests.shell.cluster.replication.nodes import WEB, Node
-from tests.support.replicas import dump
+from tests.support.cluster.replicas import dump
 
 pytestmark = pytest.mark.slow
 

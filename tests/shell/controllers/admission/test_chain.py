@@ -24,7 +24,7 @@ from edgek.procedures.manifests import apply_request
 from edgek.sources.filedrop import core
 from edgek.sources.filedrop.commits import Committer
 from tests.support.readers import reader_of
-from tests.support.serverkit import serving
+from tests.support.server.serverkit import serving
 
 POD_SPEC = {"containers": [{"name": "c", "image": "x"}]}
 PORTS = {"ports": [{"port": 80}]}

@@ -8,7 +8,7 @@ from edgek.api.kinds.certificate import CertificatePrivateKey, CertificateSpec, 
 from edgek.controllers.certificates import signing, task
 from edgek.controllers.certificates.acme.model import Account, AcmeFailed, Http01, Issued, Order
 from edgek.controllers.certificates.attempts import Failure
-from tests.support.fake_ca import FAST_KEY
+from tests.support.benches.fake_ca import FAST_KEY
 
 SPEC = CertificateSpec(common_name="A.test", dns_names=("b.test",), private_key=FAST_KEY)
 ORDER = Order(Account("https://ca.invalid", ""), "", {"a.test": Http01(), "b.test": Http01()})

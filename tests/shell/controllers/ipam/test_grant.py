@@ -16,7 +16,7 @@ from edgek.controllers.runtime import task as runtime
 from edgek.errors import AlreadyExists, StoreUnavailable, Unavailable
 from edgek.network.blocks import common, is_empty, returned, whole
 from tests.fakes.store import MemoryStore
-from tests.support.controllerkit import config
+from tests.support.benches.controllerkit import config
 
 CONFIG = config()
 ME = MemberSelf(name="n1", node_id="a" * 16, first=True)

@@ -20,7 +20,7 @@ from edgek.host.facts.health import HealthRegistry
 from edgek.status.behaviours import registry
 from edgek.status.behaviours.base import Host
 from tests.fakes.store import MemoryStore
-from tests.support.controllerkit import config, facts
+from tests.support.benches.controllerkit import config, facts
 
 SPEC = "{restartPolicy: Never, containers: [{name: c, image: app}]}"
 JOB = f"""

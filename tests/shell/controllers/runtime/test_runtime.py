@@ -21,7 +21,13 @@ from edgek.controllers.runtime.writes import create, edit
 from edgek.errors import Conflict, StoreUnavailable
 from edgek.host.facts.health import NETWORK, RUNTIME, HealthRegistry
 from tests.fakes.store import MemoryStore
-from tests.support.controllerkit import config, controllers, deployment_yaml, facts, service_yaml
+from tests.support.benches.controllerkit import (
+    config,
+    controllers,
+    deployment_yaml,
+    facts,
+    service_yaml,
+)
 
 
 def key(name):

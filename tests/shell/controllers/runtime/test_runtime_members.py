@@ -14,7 +14,7 @@ from edgek.controllers.runtime import task as runtime
 from edgek.controllers.runtime.types import DONE, Controller, Result
 from edgek.controllers.runtime.writes import create, edit
 from tests.fakes.store import MemoryStore
-from tests.support.memberkit import Fleet, member, node
+from tests.support.objects.memberkit import Fleet, member, node
 
 WALL = 1_800_000_000.0
 NAMES = [f"m{n}" for n in range(40)]

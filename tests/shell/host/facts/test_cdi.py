@@ -12,9 +12,9 @@ from edgek.errors import Unavailable
 from edgek.host.facts import devices as module
 from edgek.host.facts.devices import SHARES, Devices
 from edgek.host.runtime.model import Image
-from tests.support import cdi
-from tests.support.cdi import GPU
-from tests.support.podman_rig import IMAGE, pod_document, running_rig
+from tests.support.pods import cdi
+from tests.support.pods.cdi import GPU
+from tests.support.pods.podman_rig import IMAGE, pod_document, running_rig
 
 FIRST, SECOND = f"{GPU}=0", f"{GPU}=1"
 

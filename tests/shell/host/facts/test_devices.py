@@ -13,7 +13,7 @@ import trio
 
 from edgek.errors import Unavailable
 from edgek.host.facts.devices import Devices, parse
-from tests.support.podman_rig import Rig, pod_document, running_rig
+from tests.support.pods.podman_rig import Rig, pod_document, running_rig
 
 KIND = "edgek.test/port"
 NULL, ZERO = "/dev/null", "/dev/zero"

@@ -23,8 +23,8 @@ from edgek.host.install.grants.base import Files
 from edgek.host.install.system import InstallError
 from edgek.pods.host import devices as of_pods
 from tests.shell.server.rest.measured_nodes import two
-from tests.support import podman_rig
-from tests.support.podman_rig import pod_document, running_rig
+from tests.support.pods import podman_rig
+from tests.support.pods.podman_rig import pod_document, running_rig
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root to make devices")
 SERIAL = "edgek.dev/serial"

@@ -10,7 +10,7 @@ from edgek.host.facts import grant_file
 from edgek.host.facts.grant_file import Entry
 from edgek.host.facts.grants import Grants
 from edgek.pods import actions
-from tests.support.podman_rig import pod_document, running_rig
+from tests.support.pods.podman_rig import pod_document, running_rig
 
 LOGS, PRIVILEGED = Grant(type="logs"), Grant(type="privileged")
 

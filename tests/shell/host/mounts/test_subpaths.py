@@ -9,7 +9,7 @@ from edgek.errors import ConfigError, Unavailable
 from edgek.host.mounts.model import Mount, PathRefused, SubPath
 from edgek.host.mounts.rootwork import RootWork
 from edgek.host.mounts.subpaths import bind_sub_paths
-from tests.support.podman_rig import Done, FakeRoot
+from tests.support.pods.podman_rig import Done, FakeRoot
 
 CONFIG = Config(node_name="n", run_dir=Path("/run/test"))
 

@@ -14,7 +14,7 @@ from edgek.cluster.store.api import Create, Delete
 from edgek.host.mounts.prepare import TOKEN_FILE, run_pod_dir
 from edgek.host.runtime.model import Phase
 from tests.fakes.store import MemoryStore
-from tests.support.podman_rig import FakeLeases, Rig, key, pod_document, running_rig
+from tests.support.pods.podman_rig import FakeLeases, Rig, key, pod_document, running_rig
 
 ONCE = "Pod/default/once"
 POLICY = ObjectKey("WorkloadPolicy", "default", "once")

@@ -10,7 +10,7 @@ from edgek.agent import daemon
 from edgek.config import Config
 from edgek.util.systemd import Notifier
 from tests.shell.pods.helpers import WORDS, running
-from tests.support.podman_rig import Rig, pod_document, running_rig
+from tests.support.pods.podman_rig import Rig, pod_document, running_rig
 
 
 async def test_pods_end_in_order_and_stay_ended(tmp_path, autojump_clock):

@@ -11,7 +11,7 @@ from edgek.host.facts.health import MEMORY, PIDS, HealthRegistry
 from edgek.host.facts.pressure import RELIEF_S, Left
 from edgek.host.facts.usage import Sample
 from edgek.pods import usage as gauge
-from tests.support.podman_rig import Rig, pod_document
+from tests.support.pods.podman_rig import Rig, pod_document
 
 MIB = 1 << 20
 OWNER = {

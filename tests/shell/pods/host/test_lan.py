@@ -14,7 +14,7 @@ from edgek.host.facts import grant_file
 from edgek.host.runtime.model import Phase
 from edgek.network.links.lan_device import Outcome
 from tests.shell.pods.host.lan_waits import waits
-from tests.support.podman_rig import pod_document, running_rig
+from tests.support.pods.podman_rig import pod_document, running_rig
 
 POLICY = ObjectKey("WorkloadPolicy", "default", "web")
 LEASED = Outcome("192.0.2.53/24", renew_s=600)

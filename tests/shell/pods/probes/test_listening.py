@@ -9,8 +9,8 @@ from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import Apply
 from edgek.network.backends import Sockets, sockets_of
 from edgek.pods.probes import listening
-from tests.support.controllerkit import service_yaml
-from tests.support.podman_rig import Rig, pod_document
+from tests.support.benches.controllerkit import service_yaml
+from tests.support.pods.podman_rig import Rig, pod_document
 
 
 def listen(proc, pid, *addresses):

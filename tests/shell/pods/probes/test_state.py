@@ -10,7 +10,7 @@ from edgek.api.container import Container
 from edgek.api.pod import Pod
 from edgek.host.runtime.interface import Listed
 from edgek.host.runtime.model import Phase, ProbeFacts
-from tests.support.podman_rig import pod_document, running_rig
+from tests.support.pods.podman_rig import pod_document, running_rig
 
 PROBE = {"exec": {"command": ["false"]}}
 

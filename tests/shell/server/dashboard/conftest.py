@@ -2,7 +2,7 @@ import pytest
 
 from edgek.server import guard
 from edgek.server.dashboard import watches
-from tests.support.accesskit import serving_tls
+from tests.support.server.accesskit import serving_tls
 
 
 @pytest.fixture

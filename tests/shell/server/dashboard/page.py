@@ -4,7 +4,7 @@ import orjson
 import trio
 
 from edgek.server.http.websocket import WebSocket
-from tests.support.serverkit import websocket_headers
+from tests.support.server.serverkit import websocket_headers
 
 LINK, LOGIN, WATCH = (f"/apis/edgek.dev/v1/dashboard/{p}" for p in ("link", "login", "watch"))
 PODS = "/api/v1/namespaces/default/pods"

@@ -14,9 +14,9 @@ import trio
 
 from tests.shell.server.dashboard.page import LOGIN, PODS, WATCH, Page, bearer, upgrade
 from tests.shell.server.documents import EDGEK
-from tests.support.accesskit import CREDENTIALS
-from tests.support.peerkit import until
-from tests.support.serverkit import Client, serving
+from tests.support.cluster.peerkit import until
+from tests.support.server.accesskit import CREDENTIALS
+from tests.support.server.serverkit import Client, serving
 
 
 class Loopback:

@@ -6,7 +6,7 @@ import pytest
 
 from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import PutStatus
-from tests.support.rolekit import NATIVE, cluster, path, workload
+from tests.support.server.rolekit import NATIVE, cluster, path, workload
 
 WEB, EDIT = workload("Deployment", "web"), f"{NATIVE}/edit/deployments/shop/web"
 

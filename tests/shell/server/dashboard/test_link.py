@@ -14,8 +14,8 @@ import trio
 from edgek.server.dashboard import link_port, login
 from tests.shell.server.dashboard.page import LINK, LOGIN, PODS, bearer
 from tests.shell.server.documents import EDGEK
-from tests.support.accesskit import serving_tls
-from tests.support.peerkit import until
+from tests.support.cluster.peerkit import until
+from tests.support.server.accesskit import serving_tls
 
 pytestmark = pytest.mark.slow
 OPEN = f"{LINK}?open=true"

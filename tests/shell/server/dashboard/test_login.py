@@ -8,9 +8,9 @@ from edgek.controllers.access.principal import Principal
 from edgek.errors import Unauthorized
 from edgek.server.dashboard.sessions import CODE_S, PER_USER_MAX, Sessions
 from tests.shell.server.dashboard.page import LINK, LOGIN, PODS, WATCH, Page, bearer, upgrade
-from tests.support.accesskit import CREDENTIALS
-from tests.support.peerkit import until
-from tests.support.serverkit import websocket_headers
+from tests.support.cluster.peerkit import until
+from tests.support.server.accesskit import CREDENTIALS
+from tests.support.server.serverkit import websocket_headers
 
 
 @pytest.mark.slow

@@ -5,7 +5,7 @@ import pytest
 from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import PutStatus
 from tests.shell.server.documents import projects
-from tests.support.rolekit import SIZE, binding, cluster, doc, rule
+from tests.support.server.rolekit import SIZE, binding, cluster, doc, rule
 
 pytestmark = pytest.mark.slow
 CLAIM = "PersistentVolumeClaim"

@@ -9,7 +9,7 @@ from edgek.api.meta import ObjectKey
 from edgek.cluster.replication.foreign import Adopt
 from edgek.cluster.store.api import Apply, PutEvent
 from tests.fakes.store import MemoryStore
-from tests.support.serverkit import serving
+from tests.support.server.serverkit import serving
 
 APPLY = "/apis/edgek.dev/v1/apply"
 CONFLICTS = "/apis/edgek.dev/v1/conflicts"

@@ -5,8 +5,8 @@ import base64
 import yaml
 from cryptography import x509
 
-from tests.support.rolekit import NATIVE, binding, cluster, doc, path, pod, rule, workload
-from tests.support.webhook import certificate
+from tests.support.server.rolekit import NATIVE, binding, cluster, doc, path, pod, rule, workload
+from tests.support.services.webhook import certificate
 
 JSON_PATCH = {"content-type": "application/json-patch+json"}
 

@@ -7,8 +7,8 @@ from contextlib import asynccontextmanager
 from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import Create
 from edgek.host.facts.usage import Measured, Use
-from tests.support.serverkit import FakePodIO, serving
-from tests.support.two_nodes import Way
+from tests.support.server.serverkit import FakePodIO, serving
+from tests.support.server.two_nodes import Way
 
 MIB = 1 << 20
 

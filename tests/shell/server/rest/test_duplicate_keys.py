@@ -9,7 +9,7 @@ import pytest
 from edgek.api.manifest import load
 from edgek.errors import Invalid
 from edgek.sources.filedrop.reading import read
-from tests.support.serverkit import serving
+from tests.support.server.serverkit import serving
 
 URL = "/api/v1/namespaces/default/configmaps"
 YAML = b"apiVersion: v1\nkind: ConfigMap\nmetadata: {name: c}\ndata:\n  a: one\n  a: two\n"

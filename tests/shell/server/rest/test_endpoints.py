@@ -4,7 +4,7 @@ import pytest
 import trio
 
 from tests.shell.server.documents import CORE, SLICES, service, slice_
-from tests.support.serverkit import serving
+from tests.support.server.serverkit import serving
 
 MERGE = {"content-type": "application/merge-patch+json"}
 

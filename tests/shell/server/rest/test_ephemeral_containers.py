@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from edgek.api.meta import ObjectKey
-from tests.support.serverkit import serving
+from tests.support.server.serverkit import serving
 
 POD = "/api/v1/namespaces/default/pods/web"
 STRATEGIC = {"content-type": "application/strategic-merge-patch+json"}

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tests.shell.server.rest.measured_nodes import two
-from tests.support.serverkit import serving
+from tests.support.server.serverkit import serving
 
 ROOT = "/apis/metrics.k8s.io/v1beta1"
 

@@ -6,7 +6,7 @@ from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import Allocate, Create, PutStatus
 from edgek.controllers.admission.chain import controller_writes
 from tests.reference.exchanges import collection, sample
-from tests.support.serverkit import serving
+from tests.support.server.serverkit import serving
 
 MAPS, PODS = collection("ConfigMap"), collection("Pod")
 APPLY = {"content-type": "application/apply-patch+yaml"}

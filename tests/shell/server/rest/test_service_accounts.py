@@ -5,7 +5,7 @@ import pytest
 from edgek.api.meta import ObjectKey
 from edgek.cluster.security import nodekey
 from edgek.cluster.store.api import Create
-from tests.support.serverkit import serving
+from tests.support.server.serverkit import serving
 
 ACCOUNTS = "/api/v1/namespaces/default/serviceaccounts"
 SERVICES = "/api/v1/namespaces/default/services"

@@ -1,6 +1,6 @@
 """Where a write to `status` differs from Kubernetes'. tests/reference/fields.py has the rest."""
 
-from tests.support.rolekit import binding, cluster, doc, path, rule, workload
+from tests.support.server.rolekit import binding, cluster, doc, path, rule, workload
 
 MERGE = {"content-type": "application/merge-patch+json"}
 JOB = workload("Job") | {"metadata": {"name": "x", "namespace": "shop", "labels": {"a": "1"}}}

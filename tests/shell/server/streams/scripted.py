@@ -8,7 +8,7 @@ from wsproto.events import BytesMessage, CloseConnection, Pong
 
 from edgek.cluster.store.api import Allocate
 from edgek.server.streams.spdy import Encoder, Open, Parser
-from tests.support.serverkit import websocket_headers
+from tests.support.server.serverkit import websocket_headers
 
 POD = "/api/v1/namespaces/default/pods/web"
 

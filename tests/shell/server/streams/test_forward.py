@@ -10,8 +10,8 @@ from edgek.cluster.cache.node_liveness import Away, NodeLiveness
 from edgek.server.http import websocket
 from edgek.server.streams import forward
 from tests.shell.server.streams.scripted import Exec
-from tests.support.serverkit import FakeSession, websocket_headers
-from tests.support.two_nodes import POD, two
+from tests.support.server.serverkit import FakeSession, websocket_headers
+from tests.support.server.two_nodes import POD, two
 
 
 async def test_a_log_is_read_where_the_pod_runs():

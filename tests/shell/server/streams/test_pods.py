@@ -8,7 +8,7 @@ from wsproto.connection import Connection, ConnectionType
 from wsproto.events import BytesMessage, CloseConnection, Ping, TextMessage
 
 from tests.shell.server.streams.scripted import POD, Exec
-from tests.support.serverkit import FakePodIO, serving, websocket_headers
+from tests.support.server.serverkit import FakePodIO, serving, websocket_headers
 
 
 async def test_a_log_over_websocket_ends_with_a_status():

@@ -11,7 +11,7 @@ from edgek.server.streams import proxy
 from edgek.server.streams.proxy import Target
 from tests.shell.server.documents import CORE, SLICES, service, slice_
 from tests.shell.server.streams.scripted import Pod, put_pod
-from tests.support.serverkit import serving
+from tests.support.server.serverkit import serving
 
 WEB = f"{CORE}/pods/web:8080/proxy"
 

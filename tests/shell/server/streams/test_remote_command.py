@@ -14,7 +14,7 @@ from edgek.server.http.websocket import RawSocket
 from edgek.server.streams import remote_command, spdy
 from edgek.server.streams.spdy import Accept, Data, Open, Ping, Reset
 from tests.shell.server.streams.scripted import Client
-from tests.support.two_nodes import POD, two
+from tests.support.server.two_nodes import POD, two
 
 OFFER = {
     "connection": "Upgrade",

@@ -14,7 +14,7 @@ from edgek.server.http.websocket import RawSocket
 from edgek.server.streams import spdy, tunnel
 from edgek.server.streams.spdy import Accept, Data, Encoder, Open, Parser, Ping, Reset
 from tests.shell.server.streams.scripted import Client
-from tests.support.two_nodes import POD, two
+from tests.support.server.two_nodes import POD, two
 
 IDS = st.integers(1, 2**31 - 1)
 TEXT = st.text("abc:", max_size=9)

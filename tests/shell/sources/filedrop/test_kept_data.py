@@ -8,8 +8,8 @@ from edgek.cluster.cache.node_liveness import Away, Back, NodeLiveness
 from edgek.cluster.store.api import Allocate, Create, Delete, Replace
 from edgek.sources.filedrop import task
 from tests.shell.sources.filedrop.watched_folder import directory, manifest, quick, world  # noqa: F401
-from tests.support import storagekit
-from tests.support.prunekit import MARKED, SHOP, gateway, pod, secret, text
+from tests.support.objects import storagekit
+from tests.support.objects.prunekit import MARKED, SHOP, gateway, pod, secret, text
 
 pytestmark = pytest.mark.slow
 

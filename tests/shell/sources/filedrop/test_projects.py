@@ -14,9 +14,9 @@ from edgek.sources.filedrop.commits import Committer
 from tests.shell.sources.filedrop.busy_folder import DEADLINE_S, busy, says, world  # noqa: F401
 from tests.shell.sources.filedrop.watched_folder import directory, key, manifest, quick  # noqa: F401
 from tests.support.clients import needs, on_path  # noqa: F401
-from tests.support.files import write
-from tests.support.mounting import mounting_pod
-from tests.support.prunekit import pod
+from tests.support.objects.files import write
+from tests.support.objects.mounting import mounting_pod
+from tests.support.objects.prunekit import pod
 
 # ruff: noqa: F811
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("on_path"), pytest.mark.real_clock]

@@ -24,8 +24,8 @@ from tests.shell.sources.filedrop.watched_folder import (
     quick,
     world,
 )
-from tests.support.controllerkit import deployment_yaml
-from tests.support.jobkit import job_doc
+from tests.support.benches.controllerkit import deployment_yaml
+from tests.support.objects.jobkit import job_doc
 
 __all__ = ["directory", "quick", "world"]
 

@@ -9,9 +9,9 @@ from edgek.api.kinds.gitsource import SYNC
 from edgek.api.kinds.persistentvolumeclaim import SELECTED_NODE
 from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import Delete, PutStatus
-from tests.support.git_follower import POLL_S, SITE, World, following, key
-from tests.support.gitkit import gitsource, maps
-from tests.support.jobkit import job_doc
+from tests.support.objects.jobkit import job_doc
+from tests.support.services.git_follower import POLL_S, SITE, World, following, key
+from tests.support.services.gitkit import gitsource, maps
 
 FLUX, ARGO = "kustomize.toolkit.fluxcd.io/", "argocd.argoproj.io/"
 FORCE, JOB = {f"{FLUX}force": "enabled"}, ObjectKey("Job", "default", "work")

@@ -9,8 +9,8 @@ from edgek.cluster.store.api import Apply, Delete
 from edgek.projects.compose.host import Host
 from edgek.sources import objects
 from edgek.sources.tree import Tree
-from tests.support.git_follower import POLL_S, SITE, World
-from tests.support.gitkit import gitsource
+from tests.support.services.git_follower import POLL_S, SITE, World
+from tests.support.services.gitkit import gitsource
 
 
 def project(folder, service):

@@ -19,13 +19,13 @@ from edgek.sources.gitsource.errors import Refused, Unreachable
 from edgek.sources.gitsource.hiding import hidden
 from edgek.sources.process import Dialect
 from edgek.status.behaviours.registry import explain
-from tests.support.controllerkit import deployment_yaml, service_yaml
-from tests.support.gatewaykit import gateway_class
-from tests.support.git_follower import POLL_S, SITE, WEB, World, following, key
-from tests.support.gitkit import gitsource, maps
-from tests.support.jobkit import job_doc
-from tests.support.prunekit import MARKED, deployment, gateway, pod, record, secret
-from tests.support.prunekit import text as text_of
+from tests.support.benches.controllerkit import deployment_yaml, service_yaml
+from tests.support.objects.gatewaykit import gateway_class
+from tests.support.objects.jobkit import job_doc
+from tests.support.objects.prunekit import MARKED, deployment, gateway, pod, record, secret
+from tests.support.objects.prunekit import text as text_of
+from tests.support.services.git_follower import POLL_S, SITE, WEB, World, following, key
+from tests.support.services.gitkit import gitsource, maps
 
 SHOP = "---\n{apiVersion: v1, kind: Namespace, metadata: {name: shop}}\n"
 CLAIM = """---

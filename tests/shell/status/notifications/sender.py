@@ -13,8 +13,8 @@ from edgek.controllers.runtime import task as runtime
 from edgek.status.behaviours import registry as behaviours
 from edgek.status.notifications import decision, status, task
 from edgek.status.settledness import monitor
-from tests.support.serverkit import serving
-from tests.support.webhook import Webhook
+from tests.support.server.serverkit import serving
+from tests.support.services.webhook import Webhook
 
 STUCK = {
     "phase": "Pending",

@@ -17,8 +17,8 @@ from edgek.status.notifications import mail, sending
 from edgek.status.notifications.messages import Message
 from edgek.status.notifications.receiver import NotDelivered, Receiver
 from tests.shell.status.notifications.sender import _quick, agent, until  # noqa: F401
-from tests.support import webhook
-from tests.support.webhook import cause, key, private_authority, secret
+from tests.support.services import webhook
+from tests.support.services.webhook import cause, key, private_authority, secret
 
 PASSWORD = "s3cret with spaces"
 pytestmark = [

@@ -8,7 +8,7 @@ import pytest
 from edgek.status.notifications import sending, task
 from edgek.util import http_client
 from tests.shell.status.notifications.sender import _quick, agent, until
-from tests.support.webhook import (
+from tests.support.services.webhook import (
     PATH,
     Webhook,
     certificate,

@@ -13,8 +13,8 @@ from edgek.controllers.settled import PATIENCE_S, SETTLED, UNSETTLED, WARNING, C
 from edgek.status.behaviours import registry
 from edgek.status.settledness.monitor import Monitor
 from tests.fakes.store import MemoryStore
-from tests.support.controllerkit import Bench, deployment_yaml, service_yaml
-from tests.support.verdicts import INGRESS, container
+from tests.support.benches.controllerkit import Bench, deployment_yaml, service_yaml
+from tests.support.objects.verdicts import INGRESS, container
 
 START = 1_800_000_000.0
 SETTINGS = ObjectKey("ConfigMap", "default", "settings")

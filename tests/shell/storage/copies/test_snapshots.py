@@ -14,7 +14,7 @@ from edgek.storage.copies.freeze import freeze
 from edgek.storage.copies.interface import Copy
 from edgek.storage.volumes.volumes import NodeVolumes
 from tests.shell.storage.volumes.conftest import node  # noqa: F401
-from tests.support.podman_rig import NODE
+from tests.support.pods.podman_rig import NODE
 
 
 class FakeCopies:

@@ -44,8 +44,8 @@ from edgek.storage.copies.interface import Copy
 from edgek.storage.volumes.volumes import NodeVolumes
 from tests.shell.storage.volumes.conftest import node  # noqa: F401
 from tests.simulation.seeds import share
-from tests.support.podman_rig import IMAGE, NODE, pod_document
-from tests.support.rollbackkit import rollback_policy
+from tests.support.benches.rollbackkit import rollback_policy
+from tests.support.pods.podman_rig import IMAGE, NODE, pod_document
 
 pytestmark = pytest.mark.slow
 

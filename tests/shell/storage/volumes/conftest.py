@@ -1,7 +1,7 @@
 import pytest
 import trio
 
-from tests.support.volume_rig import volume_rig
+from tests.support.pods.volume_rig import volume_rig
 
 
 @pytest.fixture

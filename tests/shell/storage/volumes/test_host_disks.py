@@ -12,8 +12,8 @@ from edgek.host.mounts.folders import REFRESH, Folder
 from edgek.host.mounts.seen_disks import SeenDisks
 from edgek.storage.local import disks
 from edgek.storage.local.host_disks import HostDisks
-from tests.support.podman_rig import pod_document
-from tests.support.volume_rig import ROOT_MOUNT
+from tests.support.pods.podman_rig import pod_document
+from tests.support.pods.volume_rig import ROOT_MOUNT
 
 
 def create_pod(rig, path):

@@ -13,8 +13,8 @@ from edgek.api.kinds.persistentvolume import CREATED
 from edgek.errors import StoreUnavailable
 from edgek.host.runtime.model import Image
 from edgek.storage.layout import on_disk
-from tests.support.podman_rig import IMAGE, pod_document
-from tests.support.volume_rig import ROOT_MOUNT
+from tests.support.pods.podman_rig import IMAGE, pod_document
+from tests.support.pods.volume_rig import ROOT_MOUNT
 
 as_root = pytest.mark.skipif(os.geteuid() != 0, reason="changes the owners of files")
 

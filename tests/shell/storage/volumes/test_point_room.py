@@ -31,8 +31,8 @@ from edgek.storage.local import room
 from edgek.storage.local.disks import Disks
 from edgek.storage.volumes import monitor
 from edgek.util.classes import evolve
-from tests.support.podman_rig import NODE
-from tests.support.rollbackkit import rollback_policy
+from tests.support.benches.rollbackkit import rollback_policy
+from tests.support.pods.podman_rig import NODE
 
 UNIT = 64 << 10
 

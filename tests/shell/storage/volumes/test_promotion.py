@@ -22,20 +22,20 @@ from edgek.controllers.storage.stops import Stop
 from edgek.errors import Conflict, Unavailable
 from edgek.storage.copies.node import Located
 from edgek.storage.volumes import mover  # noqa: F401  (An import would let virtual time pass.)
-from tests.support.memberkit import member
-from tests.support.memberkit import node as other_node
-from tests.support.podman_rig import NODE, pod_document
-from tests.support.replica_tasks import (
+from tests.support.objects.memberkit import member
+from tests.support.objects.memberkit import node as other_node
+from tests.support.objects.storagekit import storage
+from tests.support.pods.podman_rig import NODE, pod_document
+from tests.support.storage.replica_tasks import (  # noqa: F401
     CLAIM,
     KEY,
-    copies,  # noqa: F401
+    copies,
     holding,
     in_use,
     runs,
     set_spec,
     status,
 )
-from tests.support.storagekit import storage
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("copies")]
 

@@ -28,9 +28,10 @@ from edgek.server.volumes import serve
 from edgek.storage.copies import snapshots  # noqa: F401  (An import would let virtual time pass.)
 from edgek.storage.operations import recover, trash
 from edgek.storage.volumes import mover  # noqa: F401
-from tests.support.memberkit import member
-from tests.support.podman_rig import NODE, pod_document
-from tests.support.replica_tasks import (  # noqa: F401
+from tests.support.objects.memberkit import member
+from tests.support.objects.storagekit import storage
+from tests.support.pods.podman_rig import NODE, pod_document
+from tests.support.storage.replica_tasks import (  # noqa: F401
     CLAIM,
     KEY,
     context,
@@ -40,7 +41,6 @@ from tests.support.replica_tasks import (  # noqa: F401
     runs,
     supersede,
 )
-from tests.support.storagekit import storage
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("copies")]
 

@@ -13,9 +13,9 @@ from edgek.controllers.claims import known_copies
 from edgek.status.behaviours import registry
 from edgek.storage.replicas import task  # noqa: F401  (An import would let virtual time pass.)
 from edgek.storage.replicas.sender import Costs
-from tests.support.podman_rig import NODE
-from tests.support.replica_tasks import CLAIM, KEY, copies, holding, replicated, status
-from tests.support.storagekit import storage
+from tests.support.objects.storagekit import storage
+from tests.support.pods.podman_rig import NODE
+from tests.support.storage.replica_tasks import CLAIM, KEY, copies, holding, replicated, status
 
 __all__ = ["copies"]
 

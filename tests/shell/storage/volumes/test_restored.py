@@ -6,7 +6,7 @@ from edgek.api.kinds.persistentvolume import ACCEPTED, CREATED, RESTORED_WITHOUT
 from edgek.api.kinds.pod import RESTORED_WITHOUT
 from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import Replace
-from tests.support.podman_rig import key, pod_document
+from tests.support.pods.podman_rig import key, pod_document
 
 VOLUME = ObjectKey("PersistentVolume", "", "pvc-data")
 

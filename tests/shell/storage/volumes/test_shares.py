@@ -6,7 +6,7 @@ from edgek.api import share
 from edgek.api.grant import Grant
 from edgek.host.facts.grants import Grants
 from edgek.storage.context import Context
-from tests.support.podman_rig import pod_document
+from tests.support.pods.podman_rig import pod_document
 
 pytestmark = pytest.mark.slow
 

@@ -11,7 +11,7 @@ from edgek.api.kinds.persistentvolumeclaim import LOSS_PREFIX, PersistentVolumeC
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import losses
 from edgek.storage.volumes import mover  # noqa: F401  (An import would let virtual time pass.)
-from tests.support.replica_tasks import filled, listed, supersede
+from tests.support.storage.replica_tasks import filled, listed, supersede
 
 
 @pytest.mark.parametrize("later_s", [-100, 100])

@@ -16,7 +16,7 @@ from edgek.controllers.admission.request import Request
 from edgek.errors import NotFound, Unavailable
 from edgek.storage.layout import on_disk
 from tests.fakes.store import MemoryStore
-from tests.support.replica_tasks import filled, listed
+from tests.support.storage.replica_tasks import filled, listed
 
 HOUR = 3600
 

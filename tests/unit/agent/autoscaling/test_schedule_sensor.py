@@ -2,7 +2,7 @@ from datetime import datetime
 
 from edgek.agent.autoscaling.sensors import schedule
 from edgek.api.sensors import ScheduleSensor
-from tests.support.sensorkit import Surroundings
+from tests.support.services.sensorkit import Surroundings
 
 
 async def readings(times, **fields):

@@ -5,7 +5,7 @@ import yaml
 
 from edgek.api.decoding.decode import admit
 from edgek.api.decoding.validation import warnings
-from tests.support.controllerkit import deployment_yaml
+from tests.support.benches.controllerkit import deployment_yaml
 
 
 def warned(*, replicas=1, extra="", claim="{claimName: data}"):

@@ -6,7 +6,7 @@ import pytest
 
 from edgek.api.decoding.decode import admit
 from edgek.errors import Invalid
-from tests.support.jobkit import cron_doc, job_doc
+from tests.support.objects.jobkit import cron_doc, job_doc
 
 INDEXED = {"completionMode": "Indexed", "completions": 3}
 

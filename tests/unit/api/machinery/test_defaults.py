@@ -13,7 +13,7 @@ from edgek.api.decoding.defaults import default
 from edgek.api.decoding.validation import validate
 from edgek.api.podspec.defaults import pull_policy
 from edgek.errors import Invalid
-from tests.support.apikit import container, deployment, obj, objects, pod, service
+from tests.support.objects.apikit import container, deployment, obj, objects, pod, service
 
 
 def test_what_is_filled_into_a_deployment():

@@ -9,7 +9,7 @@ from edgek.api.decoding.decode import admit
 from edgek.api.machinery.rules import MARKS_MAX
 from edgek.errors import Invalid
 from edgek.util.limits import DEPTH_MAX, VALUES_MAX, excess, is_over
-from tests.support.apikit import obj, one_refusal
+from tests.support.objects.apikit import obj, one_refusal
 
 TRICKY = st.text(st.sampled_from('a,"\\[]{}:'), max_size=6)
 DOCUMENTS = st.recursive(

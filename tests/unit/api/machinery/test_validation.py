@@ -9,7 +9,15 @@ import yaml
 
 from edgek.api.decoding.decode import admit, examine
 from edgek.errors import Invalid
-from tests.support.apikit import container, deployment, obj, one_refusal, pod, refused, service
+from tests.support.objects.apikit import (
+    container,
+    deployment,
+    obj,
+    one_refusal,
+    pod,
+    refused,
+    service,
+)
 
 C = "spec.containers[0]"
 

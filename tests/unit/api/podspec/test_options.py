@@ -9,7 +9,7 @@ from edgek.api.decoding.decode import admit
 from edgek.api.manifest import load
 from edgek.api.podspec import options
 from edgek.api.podspec.options import FORMS
-from tests.support.apikit import container, deployment, one_refusal, pod, service
+from tests.support.objects.apikit import container, deployment, one_refusal, pod, service
 
 
 def marked(doc, key, value):

@@ -6,8 +6,8 @@ import yaml
 from edgek.api import levels
 from edgek.api.meta import get_condition
 from edgek.cluster.cache.node_liveness import Away, NodeLiveness
-from tests.support.controllerkit import Bench
-from tests.support.memberkit import member, node
+from tests.support.benches.controllerkit import Bench
+from tests.support.objects.memberkit import member, node
 
 OWN = {
     "Deployment": "selector: {matchLabels: {app: a}}, replicas: 2",

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from edgek.api.decoding.decode import admit
-from tests.support.apikit import container, one_refusal, pod, refused
+from tests.support.objects.apikit import container, one_refusal, pod, refused
 
 C = "spec.containers[0]"
 

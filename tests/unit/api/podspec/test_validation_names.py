@@ -3,7 +3,7 @@
 import pytest
 
 from edgek.api.decoding.decode import admit
-from tests.support.apikit import container, one_refusal, pod
+from tests.support.objects.apikit import container, one_refusal, pod
 
 
 @pytest.mark.parametrize(

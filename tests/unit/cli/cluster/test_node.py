@@ -10,7 +10,7 @@ from edgek.cli.cluster import node
 from edgek.cli.output import reports
 from edgek.client.failure import Failure
 from edgek.controllers.storage import stranded
-from tests.support.replicated_claims import copied, running
+from tests.support.benches.replicated_claims import copied, running
 
 SNAPSHOT = {"namespace": "default", "claim": "data", "takenAt": "2026-01-01T00:00:00Z"}
 

@@ -11,7 +11,7 @@ from edgek.cli.host import witness
 from edgek.cluster.security import identity
 from edgek.config import Config
 from edgek.errors import EdgekError, TokenRefused
-from tests.support.peerkit import line, make_host, running
+from tests.support.cluster.peerkit import line, make_host, running
 
 BRIDGED = {"lo": (1, 1), "eth0": (2, 17), "sit0": (3, 0)}  # Each has its ifindex and iflink.
 OF_A_HOST = {"lo": (1, 1), "eth0": (2, 2), "veth1": (17, 2)}

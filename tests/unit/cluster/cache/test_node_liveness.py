@@ -22,7 +22,7 @@ from edgek.cluster.cache.node_liveness import (
     present_node,
 )
 from edgek.cluster.membership import Peer, State, View
-from tests.support.memberkit import Fleet
+from tests.support.objects.memberkit import Fleet
 
 WALL = 1_800_000_000.0
 

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from edgek.cluster.gossip import messages as m
 from edgek.cluster.membership import State
 from edgek.errors import BadRequest
-from tests.support.gossipkit import encode_packet
+from tests.support.cluster.gossipkit import encode_packet
 
 FIXTURE = Path(__file__).parents[4] / "fixtures" / "gossip" / "packet-v1.hex"
 

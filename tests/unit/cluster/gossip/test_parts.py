@@ -35,7 +35,7 @@ from edgek.cluster.gossip.swim import Swim
 from edgek.cluster.gossip.timers import Timers
 from edgek.cluster.membership import State
 from edgek.errors import Invalid
-from tests.support.gossipkit import encode_packet
+from tests.support.cluster.gossipkit import encode_packet
 
 A, B, C = (f"{n:016x}" for n in range(1, 4))
 PLACE = ("10.0.0.2", 7946)

@@ -10,7 +10,7 @@ from edgek.cluster.gossip.extension import AWAY_S_MAX, away_s, moved, with_away,
 from edgek.cluster.gossip.messages import EXTENSION_BYTES_MAX, Dead, Known, Packet, Suspect
 from edgek.cluster.gossip.settings import LAN
 from edgek.cluster.membership import State
-from tests.support.gossipkit import encode_packet
+from tests.support.cluster.gossipkit import encode_packet
 from tests.unit.cluster.gossip.claims import ME, A, B, C, alive, hear, roster
 
 GONE = with_away(alive(incarnation=3), 60)

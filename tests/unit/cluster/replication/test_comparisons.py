@@ -12,7 +12,7 @@ from edgek.cluster.replication.foreign import Absorb, Forget, SnapshotItem
 from edgek.cluster.replication.registers import Register, Tombstone, WriteStamp, encode
 from edgek.cluster.store import layout
 from edgek.cluster.store.api import Create, Delete, PutEvent, PutStatus, Replace, Scale
-from tests.simulation.replicas import World
+from tests.simulation.replication.replicas import World
 
 REPORTED_S = FIRST_S + RECHECK_S + 10
 STRAY = WriteStamp(1_790_000_000_000, 0, "f" * 16, 1, 1)  # a write that is in no log

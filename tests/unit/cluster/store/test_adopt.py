@@ -39,7 +39,7 @@ from edgek.cluster.store.core import COMPACT_EVERY
 from edgek.cluster.store.layout import encode_key
 from edgek.errors import Diverged
 from tests.fakes.store import MemoryStore
-from tests.support.replicas import dump
+from tests.support.cluster.replicas import dump
 
 NOW = 1_790_000_000.0
 WEB = ObjectKey("Deployment", "default", "web")

@@ -8,7 +8,7 @@ from edgek.cluster.store.authors import NAMES_MAX
 from edgek.server.http.messages import Peer, Request
 from edgek.server.writers import writer_of
 from tests.fakes.store import MemoryStore
-from tests.support.historykit import written_by
+from tests.support.benches.historykit import written_by
 
 KEY = ObjectKey("Deployment", "default", "web")
 

@@ -15,7 +15,7 @@ from edgek.cluster.store.core import COMPACT_EVERY
 from edgek.errors import AlreadyExists, NotFound
 from tests.fakes.store import MemoryStore
 from tests.simulation.seeds import seeds
-from tests.support.replicas import dump
+from tests.support.cluster.replicas import dump
 
 KEYS = [ObjectKey("Deployment", "default", name) for name in ("a", "a", "a", "b")]
 OWNER = {"kind": "Deployment", "name": "x", "uid": "u", "controller": True}

@@ -5,7 +5,7 @@ import pytest
 from edgek.api.core import Namespace
 from edgek.controllers.admission import chain
 from edgek.errors import Forbidden
-from tests.support.controllerkit import Bench
+from tests.support.benches.controllerkit import Bench
 
 WEB = """\
 apiVersion: apps/v1

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from edgek.controllers.admission.podsecurity import ENFORCE, VERSION, violations
-from tests.support.podman_rig import IMAGE, make_pod
+from tests.support.pods.podman_rig import IMAGE, make_pod
 
 GOOD = {
     "allowPrivilegeEscalation": False, "runAsNonRoot": True, "capabilities": {"drop": ["ALL"]},

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from edgek.api.kinds.certificate import Certificate
 from edgek.network.routes.merge import routes
-from tests.support.controllerkit import Bench, deployment_yaml, service_yaml
+from tests.support.benches.controllerkit import Bench, deployment_yaml, service_yaml
 
 
 def bench(*manifests):

@@ -9,8 +9,8 @@ from edgek.api.kinds.httproute import HTTPRoute
 from edgek.api.kinds.ingress import Ingress
 from edgek.controllers.certificates.attempts import Failure
 from edgek.status.behaviours.registry import explain, settled, summary
-from tests.support.certificatekit import DNS01, acme, certificate, ingress, manifest, secret
-from tests.support.controllerkit import Bench
+from tests.support.benches.controllerkit import Bench
+from tests.support.objects.certificatekit import DNS01, acme, certificate, ingress, manifest, secret
 from tests.unit.controllers.certificates.routes import bench, made, served
 
 

@@ -20,7 +20,9 @@ from edgek.network.routes.model import Challenge
 from edgek.status.behaviours.registry import behaviour_of, explain, settled
 from edgek.status.printers.describe_pods import Page
 from edgek.util.keypair import load_key_pair
-from tests.support.certificatekit import (
+from tests.support.benches.clusterkit import Cluster
+from tests.support.benches.controllerkit import Bench, controllers, facts
+from tests.support.objects.certificatekit import (
     DNS01,
     HTTP01,
     acme,
@@ -29,8 +31,6 @@ from tests.support.certificatekit import (
     manifest,
     secret,
 )
-from tests.support.clusterkit import Cluster
-from tests.support.controllerkit import Bench, controllers, facts
 
 pytestmark = pytest.mark.slow
 

@@ -34,7 +34,7 @@ from edgek.errors import AlreadyExists, Conflict, NotFound, Unavailable
 from edgek.host.facts.advertised_key import AdvertisedKey
 from edgek.network import blocks
 from edgek.network.blocks import common, contains, is_empty, returned, whole
-from tests.support.controllerkit import NODE, Bench, config, service_yaml
+from tests.support.benches.controllerkit import NODE, Bench, config, service_yaml
 
 pytestmark = pytest.mark.slow
 
@@ -60,7 +60,7 @@ class Cluster(Bench):
         super().boot()
 
     def _facts(self):
-        from tests.support.controllerkit import facts
+        from tests.support.benches.controllerkit import facts
 
         return facts()
 

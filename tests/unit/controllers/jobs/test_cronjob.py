@@ -6,8 +6,8 @@ from edgek.api.kinds.cronjob import CronJob
 from edgek.api.kinds.job import Job
 from edgek.cluster.store.api import PutStatus
 from edgek.status.behaviours import registry as behaviours
-from tests.support.controllerkit import START, Bench
-from tests.support.jobkit import HOUR, YEAR, active, cron, cron_doc, end, runs, start
+from tests.support.benches.controllerkit import START, Bench
+from tests.support.objects.jobkit import HOUR, YEAR, active, cron, cron_doc, end, runs, start
 
 
 def scheduled(**spec):

@@ -7,8 +7,8 @@ import pytest
 from edgek.api.core import Node
 from edgek.api.kinds.job import Job
 from edgek.api.pod import Pod
-from tests.support.controllerkit import Bench, facts
-from tests.support.jobkit import (
+from tests.support.benches.controllerkit import Bench, facts
+from tests.support.objects.jobkit import (
     COMPLETE,
     active,
     conditions,

@@ -6,7 +6,7 @@ from edgek.api.kinds.job import COMPLETION_INDEX, Job
 from edgek.api.pod import ContainerStatus, Pod
 from edgek.cluster.store.api import PutStatus
 from edgek.status.behaviours import registry as behaviours
-from tests.support.jobkit import (
+from tests.support.objects.jobkit import (
     COMPLETE,
     active,
     conditions,

@@ -19,9 +19,9 @@ from edgek.controllers.partition.lease_slots import FENCED, identity
 from edgek.controllers.runtime.writes import create
 from edgek.status.behaviours.registry import settled
 from edgek.status.printers.pod_summary import pod_status
-from tests.support.clusterkit import Cluster
-from tests.support.controllerkit import START
-from tests.support.jobkit import (
+from tests.support.benches.clusterkit import Cluster
+from tests.support.benches.controllerkit import START
+from tests.support.objects.jobkit import (
     COMPLETE,
     HOUR,
     active,

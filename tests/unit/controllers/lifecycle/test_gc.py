@@ -8,7 +8,7 @@ from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.cluster.store.api import Bind, Create, Delete
 from edgek.controllers.lifecycle.namespace import CONTENT_STAYS_S
-from tests.support.controllerkit import Bench, deployment_yaml, service_yaml
+from tests.support.benches.controllerkit import Bench, deployment_yaml, service_yaml
 
 pytestmark = pytest.mark.slow
 

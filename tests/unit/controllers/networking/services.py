@@ -6,7 +6,7 @@ from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import Apply
 from edgek.controllers.admission import chain
 from edgek.controllers.admission.request import Request
-from tests.support.controllerkit import Bench, config
+from tests.support.benches.controllerkit import Bench, config
 
 
 def bench(**changes):

@@ -7,7 +7,7 @@ from edgek.api.apps import EndpointSlice
 from edgek.api.core import Service
 from edgek.api.pod import Pod
 from edgek.controllers.networking.endpoints import ENDPOINTS_MAX
-from tests.support.controllerkit import Bench, deployment_yaml, service_yaml
+from tests.support.benches.controllerkit import Bench, deployment_yaml, service_yaml
 
 
 @pytest.fixture

@@ -7,8 +7,8 @@ import pytest
 from edgek.api.codec import unstructure
 from edgek.api.core import Service
 from edgek.api.machinery.dualstack import ipv6_of
-from tests.support.admissionkit import address_errors
-from tests.support.controllerkit import Bench, config, service_yaml
+from tests.support.benches.controllerkit import Bench, config, service_yaml
+from tests.support.objects.admissionkit import address_errors
 
 PREFIX = config().ipv6_prefix
 PREFER = "  ipFamilyPolicy: PreferDualStack\n"

@@ -18,8 +18,8 @@ from edgek.network.routes.certificates import pem_of
 from edgek.network.routes.model import CLOSED, Refuse
 from edgek.status.behaviours.registry import behaviour_of, explain, settled, summary
 from edgek.status.printers.describe import describe
-from tests.support.controllerkit import deployment_yaml, service_yaml
-from tests.support.gatewaykit import (
+from tests.support.benches.controllerkit import deployment_yaml, service_yaml
+from tests.support.objects.gatewaykit import (
     ALL,
     HTTP,
     HTTPS,
@@ -35,7 +35,7 @@ from tests.support.gatewaykit import (
     route,
     tls_policy,
 )
-from tests.support.storagekit import three_nodes
+from tests.support.objects.storagekit import three_nodes
 
 FINE = {"Accepted": "True", "ResolvedRefs": "True"}
 LOGIN = "filters: [{type: ExtensionRef, extensionRef: {group: a.b, kind: Login, name: x}}]"

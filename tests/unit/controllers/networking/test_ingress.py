@@ -15,8 +15,15 @@ from edgek.network.routes.ingress import is_ours, problems
 from edgek.network.routes.merge import routes
 from edgek.network.routes.model import Backend, Routes
 from edgek.status.behaviours.registry import settled
-from tests.support.controllerkit import Bench, service_yaml
-from tests.support.ingresses import CLASS, by_place, ingress_yaml, key_pair, secret_yaml, state
+from tests.support.benches.controllerkit import Bench, service_yaml
+from tests.support.objects.ingresses import (
+    CLASS,
+    by_place,
+    ingress_yaml,
+    key_pair,
+    secret_yaml,
+    state,
+)
 
 
 @pytest.fixture

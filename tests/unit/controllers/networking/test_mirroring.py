@@ -1,7 +1,7 @@
 """Stored Endpoints become EndpointSlices while their Service has no selector."""
 
 from edgek.api.kinds.endpoints import Endpoints
-from tests.support.controllerkit import Bench, service_yaml
+from tests.support.benches.controllerkit import Bench, service_yaml
 
 SERVICE = """\
 apiVersion: v1

@@ -11,8 +11,8 @@ from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import Allocate, Create
 from edgek.controllers.networking import service
 from edgek.status.behaviours.registry import settled
-from tests.support.admissionkit import address_errors
-from tests.support.controllerkit import config, service_yaml
+from tests.support.benches.controllerkit import config, service_yaml
+from tests.support.objects.admissionkit import address_errors
 from tests.unit.controllers.networking.services import (
     ASKS,
     FIRST,

@@ -13,8 +13,8 @@ from edgek.controllers.workloads.replicaset import FAILURE_BACKOFF_S
 from edgek.host.facts.health import DISK, STORE
 from edgek.status.behaviours import registry as behaviours
 from edgek.status.behaviours.node import node_state
-from tests.support.controllerkit import Bench, deployment_yaml
-from tests.support.memberkit import member, node
+from tests.support.benches.controllerkit import Bench, deployment_yaml
+from tests.support.objects.memberkit import member, node
 
 MESSAGE = "3 MiB of 100 MiB are free on the disk of /var/lib/edgek"
 BARE = """\

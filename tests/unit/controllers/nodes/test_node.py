@@ -20,7 +20,7 @@ from edgek.host.facts.health import (
     PartHealth,
 )
 from edgek.network.external import read_claims
-from tests.support.controllerkit import Bench, config, controllers, facts
+from tests.support.benches.controllerkit import Bench, config, controllers, facts
 
 
 @pytest.fixture

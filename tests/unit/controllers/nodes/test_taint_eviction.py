@@ -6,7 +6,7 @@ from edgek.api.core import Node
 from edgek.api.machinery import times
 from edgek.controllers.nodes.taint_eviction import EVICTIONS_MAX, SEEN_MAX, evict
 from edgek.host.facts.health import RUNTIME
-from tests.support.controllerkit import Bench, deployment_yaml
+from tests.support.benches.controllerkit import Bench, deployment_yaml
 
 
 def pods_with(toleration="", replicas=2):

@@ -5,8 +5,8 @@ from __future__ import annotations
 from edgek.api.pod import Pod
 from edgek.cluster.cache.node_liveness import Away, NodeLiveness
 from edgek.controllers.partition import failover
-from tests.support.controllerkit import Bench
-from tests.support.memberkit import member, node
+from tests.support.benches.controllerkit import Bench
+from tests.support.objects.memberkit import member, node
 
 OVER_S = 16.65  # a lease of 15 s and its drift
 POLICY = """\

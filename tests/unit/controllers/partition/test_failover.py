@@ -20,8 +20,8 @@ from edgek.controllers.policies import LOST_AFTER_S, is_lost, stop_in_s
 from edgek.controllers.runtime.creator_grace import CREATOR_GRACE_S, MADE_BY
 from edgek.controllers.workloads.replicaset import REPLACES, slot_of
 from edgek.status.behaviours import registry as behaviours
-from tests.support.clusterkit import Cluster
-from tests.support.controllerkit import deployment_yaml, service_yaml
+from tests.support.benches.clusterkit import Cluster
+from tests.support.benches.controllerkit import deployment_yaml, service_yaml
 
 pytestmark = pytest.mark.slow
 

@@ -4,8 +4,8 @@ from edgek.api.stored.home import HOME
 from edgek.controllers.partition.home import Gate
 from edgek.controllers.runtime.types import Result
 from edgek.controllers.runtime.writes import edit, with_annotations
-from tests.support.controllerkit import Bench
-from tests.support.storagekit import claim, claim_yaml
+from tests.support.benches.controllerkit import Bench
+from tests.support.objects.storagekit import claim, claim_yaml
 
 
 def test_a_takeover_commits_together_with_another_write_to_the_object():

@@ -15,8 +15,8 @@ from edgek.controllers.partition import lease_slots
 from edgek.controllers.partition.lease_slots import SLOT, identity
 from edgek.controllers.policies import LOST_AFTER_S
 from edgek.controllers.workloads.replicaset import REPLACES
-from tests.support.clusterkit import Cluster
-from tests.support.controllerkit import deployment_yaml
+from tests.support.benches.clusterkit import Cluster
+from tests.support.benches.controllerkit import deployment_yaml
 
 POLICY = """\
 apiVersion: edgek.dev/v1

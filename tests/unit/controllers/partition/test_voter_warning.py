@@ -11,8 +11,8 @@ from edgek.api.pod import Pod
 from edgek.cluster.cache.node_liveness import Away, NodeLiveness
 from edgek.controllers.nodes import voter_warning
 from edgek.controllers.nodes.voter_warning import STAYED_S, advice
-from tests.support.controllerkit import Bench
-from tests.support.memberkit import member, node
+from tests.support.benches.controllerkit import Bench
+from tests.support.objects.memberkit import member, node
 from tests.unit.controllers.partition.fenced_cluster import DB, POLICY, Votes
 
 

@@ -10,7 +10,7 @@ from edgek.cluster.store.api import Bind, Create
 from edgek.controllers.lifecycle import gc, namespace, podgc
 from edgek.controllers.runtime.naming import ALPHABET, NAME_CHARS_MAX, child_name, short_hash
 from edgek.controllers.workloads import deployment
-from tests.support.controllerkit import Bench, deployment_yaml
+from tests.support.benches.controllerkit import Bench, deployment_yaml
 
 
 def config_map(name, namespace="default", owner=None):

@@ -9,7 +9,7 @@ from edgek.api.pod import Pod
 from edgek.cluster.cache.node_liveness import START_GRACE_S
 from edgek.cluster.membership import Peer, State, View
 from edgek.controllers.runtime.sharding import CATCH_UP_S, Ownership, eligible_owners, root_of
-from tests.support.controllerkit import Bench, deployment_yaml
+from tests.support.benches.controllerkit import Bench, deployment_yaml
 
 UIDS = [f"uid-{n}" for n in range(60)]
 

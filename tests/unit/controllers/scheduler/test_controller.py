@@ -9,7 +9,7 @@ from edgek.api.pod import Pod
 from edgek.controllers.runtime.creator_grace import MADE_BY
 from edgek.controllers.scheduler.controller import BINDS_MAX
 from edgek.host.facts.health import RUNTIME
-from tests.support.controllerkit import Bench, deployment_yaml, facts
+from tests.support.benches.controllerkit import Bench, deployment_yaml, facts
 
 
 def hungry(cpu="3", replicas=1):

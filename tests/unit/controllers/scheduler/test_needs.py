@@ -22,9 +22,9 @@ from edgek.controllers.runtime.writes import create, put_status
 from edgek.status.behaviours import pod as behaviour
 from edgek.status.behaviours.registry import settled
 from edgek.status.explain import remedies
-from tests.support.apikit import pod as document
-from tests.support.controllerkit import Bench
-from tests.support.memberkit import node
+from tests.support.benches.controllerkit import Bench
+from tests.support.objects.apikit import pod as document
+from tests.support.objects.memberkit import node
 
 PRIVILEGED = {"securityContext": {"privileged": True}}
 

@@ -9,10 +9,10 @@ from edgek.api.pod import Pod
 from edgek.api.policies import PodDisruptionBudget
 from edgek.cluster.store.api import Apply
 from edgek.status.behaviours import registry as behaviours
-from tests.support.apikit import obj, one_refusal
-from tests.support.apikit import pod as document
-from tests.support.controllerkit import Bench, deployment_yaml, facts
-from tests.support.memberkit import node
+from tests.support.benches.controllerkit import Bench, deployment_yaml, facts
+from tests.support.objects.apikit import obj, one_refusal
+from tests.support.objects.apikit import pod as document
+from tests.support.objects.memberkit import node
 
 pytestmark = pytest.mark.slow
 

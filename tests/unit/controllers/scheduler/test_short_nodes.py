@@ -17,9 +17,9 @@ from edgek.controllers.scheduler.controller import _unschedulable
 from edgek.controllers.workloads.replicaset import slot_of
 from edgek.host.facts.health import DISK, MEMORY, PIDS
 from edgek.status.behaviours import registry as behaviours
-from tests.support.controllerkit import Bench, deployment_yaml
-from tests.support.memberkit import member, node
-from tests.support.storagekit import pod_yaml
+from tests.support.benches.controllerkit import Bench, deployment_yaml
+from tests.support.objects.memberkit import member, node
+from tests.support.objects.storagekit import pod_yaml
 
 HERE = {"matchFields": [{"key": "metadata.name", "operator": "In", "values": ["n1"]}]}
 PREFERRED = {

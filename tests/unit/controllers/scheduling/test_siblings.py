@@ -9,8 +9,8 @@ from edgek.api.core import Node
 from edgek.api.pod import Pod
 from edgek.controllers.scheduling.scores import Score
 from edgek.status.behaviours import registry as behaviours
-from tests.support.controllerkit import Bench, deployment_yaml
-from tests.support.memberkit import node
+from tests.support.benches.controllerkit import Bench, deployment_yaml
+from tests.support.objects.memberkit import node
 
 
 @pytest.fixture

@@ -16,10 +16,10 @@ from edgek.controllers.scheduler.placement import decide
 from edgek.controllers.scheduling.demand import room
 from edgek.controllers.scheduling.topology import AFFINITY, ANTI_AFFINITY, EXISTING, MISSING, SPREAD
 from edgek.status.behaviours import registry as behaviours
-from tests.support.apikit import one_refusal
-from tests.support.apikit import pod as document
-from tests.support.controllerkit import Bench, deployment_yaml
-from tests.support.memberkit import node as other_node
+from tests.support.benches.controllerkit import Bench, deployment_yaml
+from tests.support.objects.apikit import one_refusal
+from tests.support.objects.apikit import pod as document
+from tests.support.objects.memberkit import node as other_node
 
 REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
 PREFERRED = "preferredDuringSchedulingIgnoredDuringExecution"

@@ -19,8 +19,8 @@ from edgek.errors import EdgekError
 from edgek.procedures.replace.handover import name_for
 from edgek.status.behaviours import registry
 from edgek.status.printers.describe import describe
-from tests.support.controllerkit import Bench
-from tests.support.storagekit import (
+from tests.support.benches.controllerkit import Bench
+from tests.support.objects.storagekit import (
     GI,
     claim,
     claim_yaml,

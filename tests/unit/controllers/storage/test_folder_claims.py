@@ -9,7 +9,7 @@ from edgek.api.kinds.persistentvolumeclaim import FOLDER, FOLDER_NODE, Persisten
 from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import Create
 from edgek.status.behaviours import registry
-from tests.support.storagekit import (
+from tests.support.objects.storagekit import (
     claim,
     claim_yaml,
     pod,

@@ -17,7 +17,7 @@ from edgek.projects.project import Project
 from edgek.projects.updates.points import restore_plan
 from edgek.status.behaviours import registry
 from edgek.status.reports import project_reports
-from tests.support.storagekit import (
+from tests.support.objects.storagekit import (
     claim,
     claim_yaml,
     manifest,

@@ -17,7 +17,7 @@ from edgek.storage.copies.interface import Progress
 from edgek.storage.obstacles import find
 from edgek.storage.operations.status import report as volume_status
 from edgek.storage.volumes.mover import FAILURES_MAX, Mover
-from tests.support.storagekit import (
+from tests.support.objects.storagekit import (
     GI,
     claim,
     claim_yaml,

@@ -12,8 +12,8 @@ from edgek.api.kinds.pod import UNKEPT_PATHS, VOLUMES_KEPT, unkept_message, unke
 from edgek.cluster.cache.index import Index
 from edgek.controllers.storage import places
 from edgek.pods.options.container import image_volumes
-from tests.support import storagekit as kit
-from tests.support.offsitekit import backup_schedule, writer
+from tests.support.objects import storagekit as kit
+from tests.support.storage.offsitekit import backup_schedule, writer
 
 
 def listed(*docs):

@@ -17,8 +17,15 @@ from edgek.controllers.runtime.writes import create, edit, with_annotations, wit
 from edgek.controllers.storage import losses, promotion, recovery, stops, switch
 from edgek.controllers.storage.stops import Stop
 from edgek.errors import Conflict
-from tests.support.replicated_claims import LEASE_S, copied, current, promote, replica, running
-from tests.support.storagekit import claim, manifest, report, state, storage, volumes
+from tests.support.benches.replicated_claims import (
+    LEASE_S,
+    copied,
+    current,
+    promote,
+    replica,
+    running,
+)
+from tests.support.objects.storagekit import claim, manifest, report, state, storage, volumes
 
 AUTOMATIC = {"autoPromote": {"maxAge": "10m"}}
 LOST_AFTER = manifest(

@@ -16,8 +16,8 @@ from edgek.controllers.claims.space import room_bytes
 from edgek.controllers.scheduler.controller import reconcile_pod
 from edgek.controllers.storage import claim as claim_controller
 from edgek.status.behaviours import registry
-from tests.support.controllerkit import Bench
-from tests.support.storagekit import (
+from tests.support.benches.controllerkit import Bench
+from tests.support.objects.storagekit import (
     GI,
     claim,
     claim_spec,

@@ -4,7 +4,7 @@ from attrs import evolve
 
 from edgek.cluster.cache.node_liveness import NodeLiveness
 from edgek.storage.obstacles import Obstacle, find
-from tests.support.switching import running
+from tests.support.benches.switching import running
 
 
 def test_only_its_pods_with_data_stop():

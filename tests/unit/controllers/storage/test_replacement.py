@@ -2,8 +2,8 @@
 
 from edgek.api.kinds.deployment import Deployment
 from edgek.projects.recovery import replacement
-from tests.support.storagekit import manifest, pod_spec
-from tests.support.switching import commit, current, places, running, switch_to
+from tests.support.benches.switching import commit, current, places, running, switch_to
+from tests.support.objects.storagekit import manifest, pod_spec
 
 
 def test_only_the_named_volumes_are_handed_over_and_their_pods_follow():

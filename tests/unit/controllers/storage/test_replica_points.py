@@ -10,8 +10,8 @@ from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.controllers.claims import replicas
 from edgek.controllers.runtime.writes import edit, put_status, with_annotations
 from edgek.controllers.storage import replica_points
-from tests.support.replicated_claims import copied, replica, replica_yaml
-from tests.support.storagekit import claim_yaml, three_nodes, workload_yaml
+from tests.support.benches.replicated_claims import copied, replica, replica_yaml
+from tests.support.objects.storagekit import claim_yaml, three_nodes, workload_yaml
 
 pytestmark = pytest.mark.slow
 

@@ -22,7 +22,7 @@ from edgek.errors import Conflict, Invalid
 from edgek.status.behaviours import registry
 from edgek.storage.obstacles import why_stopped
 from tests.conftest import examples
-from tests.support.replicated_claims import (
+from tests.support.benches.replicated_claims import (
     LEASE_S,
     copied,
     current,
@@ -31,7 +31,8 @@ from tests.support.replicated_claims import (
     replica_yaml,
     running,
 )
-from tests.support.storagekit import (
+from tests.support.benches.switching import WORKLOADS
+from tests.support.objects.storagekit import (
     GI,
     claim,
     manifest,
@@ -43,7 +44,6 @@ from tests.support.storagekit import (
     volumes,
     why,
 )
-from tests.support.switching import WORKLOADS
 
 pytestmark = pytest.mark.slow
 

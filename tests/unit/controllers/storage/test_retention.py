@@ -8,8 +8,8 @@ from edgek.cluster.store.api import Delete
 from edgek.controllers.runtime.writes import delete
 from edgek.controllers.storage import losses
 from edgek.controllers.storage.retention import KEEP_S, is_due, why_kept
-from tests.support.replicated_claims import current, running
-from tests.support.storagekit import claim, report, three_nodes
+from tests.support.benches.replicated_claims import current, running
+from tests.support.objects.storagekit import claim, report, three_nodes
 
 
 @pytest.mark.parametrize(

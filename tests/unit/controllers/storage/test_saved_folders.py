@@ -8,7 +8,7 @@ from edgek.api.kinds.backupschedule import FOLDERS
 from edgek.api.kinds.persistentvolumeclaim import BACK_UP
 from edgek.cluster.cache.index import Index
 from edgek.controllers.storage import places
-from tests.support.offsitekit import backup_schedule, static_claim
+from tests.support.storage.offsitekit import backup_schedule, static_claim
 
 INCLUDE = "edgek annotate backupschedule/nightly edgek.dev/folders=true "
 ASK = "edgek annotate persistentvolumeclaim/data "

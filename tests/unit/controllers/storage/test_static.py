@@ -14,8 +14,8 @@ from edgek.cluster.replication.foreign import Adopt
 from edgek.controllers.storage import claim as claim_controller
 from edgek.errors import EdgekError, Invalid
 from tests.fakes.store import MemoryStore
-from tests.support.controllerkit import Bench
-from tests.support.storagekit import (
+from tests.support.benches.controllerkit import Bench
+from tests.support.objects.storagekit import (
     claim,
     claim_yaml,
     class_yaml,

@@ -17,8 +17,16 @@ from edgek.controllers.storage import losses, move, recovery, superseded, switch
 from edgek.controllers.storage.losses import Gap
 from edgek.status.behaviours import registry
 from edgek.storage.obstacles import why_stopped
-from tests.support.storagekit import claim, claim_yaml, report, state, submit, volume, volumes
-from tests.support.switching import commit, current, dispose, places, running, switch_to
+from tests.support.benches.switching import commit, current, dispose, places, running, switch_to
+from tests.support.objects.storagekit import (
+    claim,
+    claim_yaml,
+    report,
+    state,
+    submit,
+    volume,
+    volumes,
+)
 
 pytestmark = pytest.mark.slow
 

@@ -8,7 +8,16 @@ from edgek.controllers.runtime.writes import create, edit, with_annotations
 from edgek.controllers.storage import switch
 from edgek.errors import Conflict
 from edgek.storage.obstacles import find, why_stopped
-from tests.support.storagekit import (
+from tests.support.benches.switching import (
+    WORKLOADS,
+    commit,
+    current,
+    dispose,
+    places,
+    running,
+    switch_to,
+)
+from tests.support.objects.storagekit import (
     claim,
     claim_yaml,
     pod,
@@ -18,7 +27,6 @@ from tests.support.storagekit import (
     volumes,
     workload_yaml,
 )
-from tests.support.switching import WORKLOADS, commit, current, dispose, places, running, switch_to
 
 pytestmark = pytest.mark.slow
 

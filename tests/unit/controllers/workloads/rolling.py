@@ -9,8 +9,8 @@ from edgek.cluster.cache.node_liveness import NodeLiveness
 from edgek.controllers.workloads import history
 from edgek.controllers.workloads.daemon_nodes import node_of
 from edgek.status.behaviours.registry import settled
-from tests.support.controllerkit import Bench
-from tests.support.memberkit import member, node
+from tests.support.benches.controllerkit import Bench
+from tests.support.objects.memberkit import member, node
 
 
 def rolling(surge, away, more=""):

@@ -16,7 +16,7 @@ from edgek.cluster.store.api import Create, PutStatus, Replace
 from edgek.controllers.workloads import daemonset, history
 from edgek.errors import Invalid
 from edgek.status.behaviours.registry import explain, simulate_scheduling
-from tests.support.memberkit import member, node
+from tests.support.objects.memberkit import member, node
 from tests.unit.controllers.workloads.rolling import SURGE, Cluster, manifest
 
 ALL_NEW = {"n1": ["2"], "n2": ["2"], "n3": ["2"]}

@@ -15,7 +15,7 @@ from edgek.controllers.workloads.deployment import (
     REVISION,
     REVISION_HISTORY,
 )
-from tests.support.controllerkit import Bench, deployment_yaml
+from tests.support.benches.controllerkit import Bench, deployment_yaml
 from tests.unit.controllers.workloads.rolling import rolling
 
 pytestmark = pytest.mark.slow

@@ -9,7 +9,7 @@ from edgek.cluster.cache.node_liveness import Away, NodeLiveness
 from edgek.cluster.store.api import Delete
 from edgek.controllers.disruption import DISRUPTED_S, may_evict
 from edgek.controllers.runtime.writes import put_status
-from tests.support.controllerkit import Bench, deployment_yaml
+from tests.support.benches.controllerkit import Bench, deployment_yaml
 
 PDB = """\
 apiVersion: policy/v1

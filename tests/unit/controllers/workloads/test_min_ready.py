@@ -3,8 +3,8 @@
 import pytest
 
 from edgek.api.kinds import pod_state as podstate
-from tests.support import statefulsets as sets
-from tests.support.controllerkit import Bench, deployment_yaml
+from tests.support.benches import statefulsets as sets
+from tests.support.benches.controllerkit import Bench, deployment_yaml
 from tests.unit.controllers.workloads import rolling as daemons
 from tests.unit.controllers.workloads.rolling import rolling
 

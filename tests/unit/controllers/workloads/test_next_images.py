@@ -12,7 +12,7 @@ from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.workloads import next_images
 from edgek.host.facts.health import RUNTIME
 from edgek.status.behaviours.registry import settled
-from tests.support.controllerkit import NODE, Bench
+from tests.support.benches.controllerkit import NODE, Bench
 
 both = pytest.mark.parametrize("cls", [Deployment, StatefulSet])
 

@@ -6,10 +6,10 @@ from edgek.api import volume
 from edgek.api.apps import ReplicaSet
 from edgek.controllers.workloads.surplus import RETURN_S, awaited
 from edgek.util.classes import evolve
-from tests.support.compose import PORTS, service
-from tests.support.historykit import HistoryBench
-from tests.support.spreading import reboot, running
-from tests.support.storagekit import manifest
+from tests.support.benches.historykit import HistoryBench
+from tests.support.benches.spreading import reboot, running
+from tests.support.objects.compose import PORTS, service
+from tests.support.objects.storagekit import manifest
 
 pytestmark = pytest.mark.slow
 

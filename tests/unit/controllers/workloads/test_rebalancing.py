@@ -15,8 +15,7 @@ from edgek.controllers.workloads.moves import STABLE_S
 from edgek.controllers.workloads.rebalancing import STUCK_S
 from edgek.status.behaviours.registry import explain
 from edgek.status.explain.loops import of_workload
-from tests.support.memberkit import member, node
-from tests.support.spreading import (
+from tests.support.benches.spreading import (
     FENCE,
     HOST,
     QUOTA,
@@ -36,7 +35,8 @@ from tests.support.spreading import (
     set_level,
     web,
 )
-from tests.support.storagekit import manifest
+from tests.support.objects.memberkit import member, node
+from tests.support.objects.storagekit import manifest
 
 pytestmark = pytest.mark.slow
 

@@ -14,7 +14,7 @@ from edgek.controllers.lifecycle.namespace import CONTENT_STAYS_S
 from edgek.controllers.runtime.writes import BURST_REPLICAS
 from edgek.controllers.workloads.replicaset import ATTEMPT, FAILURES, SLOT, slot_of
 from edgek.controllers.workloads.surplus import ranked_for_deletion
-from tests.support.controllerkit import Bench, deployment_yaml
+from tests.support.benches.controllerkit import Bench, deployment_yaml
 
 
 def set_yaml(replicas=3, extra=""):

@@ -10,11 +10,10 @@ from edgek.api.policies import PodDisruptionBudget
 from edgek.controllers.workloads.moves import STABLE_S
 from edgek.controllers.workloads.placement_rules import broken_rule
 from edgek.controllers.workloads.surplus import RETURN_S
-from tests.support.clusterkit import Cluster
-from tests.support.controllerkit import Bench
-from tests.support.historykit import HistoryBench
-from tests.support.memberkit import member, node
-from tests.support.spreading import (
+from tests.support.benches.clusterkit import Cluster
+from tests.support.benches.controllerkit import Bench
+from tests.support.benches.historykit import HistoryBench
+from tests.support.benches.spreading import (
     FENCE,
     QUOTA,
     RULE,
@@ -29,7 +28,8 @@ from tests.support.spreading import (
     running,
     web,
 )
-from tests.support.storagekit import claim_yaml, manifest, workload_yaml
+from tests.support.objects.memberkit import member, node
+from tests.support.objects.storagekit import claim_yaml, manifest, workload_yaml
 
 pytestmark = pytest.mark.slow
 

@@ -15,9 +15,9 @@ from edgek.cluster.store.api import PutStatus
 from edgek.controllers.workloads.statefulset import BROKEN_AFTER_S
 from edgek.errors import Invalid
 from edgek.status.behaviours.registry import explain, simulate_scheduling
-from tests.support.controllerkit import Bench, service_yaml
-from tests.support.historykit import HistoryBench
-from tests.support.statefulsets import (
+from tests.support.benches.controllerkit import Bench, service_yaml
+from tests.support.benches.historykit import HistoryBench
+from tests.support.benches.statefulsets import (
     CLAIM,
     PARALLEL,
     claimed,
@@ -31,7 +31,7 @@ from tests.support.statefulsets import (
     steps,
     sts,
 )
-from tests.support.storagekit import report, storage
+from tests.support.objects.storagekit import report, storage
 
 pytestmark = pytest.mark.slow
 

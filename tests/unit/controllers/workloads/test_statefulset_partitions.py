@@ -13,8 +13,17 @@ from edgek.api.stored.home import HOME
 from edgek.cluster.cache.node_liveness import BACK_S, Back, NodeLiveness
 from edgek.cluster.store.api import Bind
 from edgek.controllers.partition.lease_slots import FENCED, identity
-from tests.support.statefulsets import claimed, claims, manifest, pod, policy, state, steps, sts
-from tests.support.storagekit import report, storage
+from tests.support.benches.statefulsets import (
+    claimed,
+    claims,
+    manifest,
+    pod,
+    policy,
+    state,
+    steps,
+    sts,
+)
+from tests.support.objects.storagekit import report, storage
 from tests.unit.controllers.partition.fenced_cluster import OVER_S, Cluster
 
 

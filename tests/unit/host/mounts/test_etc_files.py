@@ -15,7 +15,7 @@ from edgek.host.mounts.etc_files import (
     render_resolv,
     resolver,
 )
-from tests.support.podman_rig import make_pod
+from tests.support.pods.podman_rig import make_pod
 
 
 def test_parse_reads_what_the_resolver_reads():

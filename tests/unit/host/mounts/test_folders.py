@@ -12,7 +12,7 @@ from edgek.host.facts import grant_file
 from edgek.host.mounts import as_root, folders
 from edgek.host.mounts.folders import Folder, Folders
 from edgek.host.mounts.model import Mount, PathRefused, SubPath
-from tests.support.podman_rig import make_pod
+from tests.support.pods.podman_rig import make_pod
 
 
 @pytest.fixture

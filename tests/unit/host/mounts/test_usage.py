@@ -15,7 +15,7 @@ from edgek.host.mounts.usage import (
     limits_of,
     memory_size,
 )
-from tests.support.podman_rig import make_pod
+from tests.support.pods.podman_rig import make_pod
 
 MI = 1 << 20
 

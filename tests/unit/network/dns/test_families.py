@@ -10,7 +10,7 @@ from edgek.api.apps import EndpointSlice
 from edgek.api.machinery.dualstack import ipv6_of
 from edgek.network.dns.answers import Answers, Ask
 from edgek.network.dns.zone import Zone
-from tests.support.controllerkit import Bench, config, deployment_yaml, service_yaml
+from tests.support.benches.controllerkit import Bench, config, deployment_yaml, service_yaml
 
 PREFIX = config().ipv6_prefix
 WEB, DB = "web.default.svc.cluster.local", "db.default.svc.cluster.local"

@@ -9,8 +9,8 @@ from edgek.config import Config
 from edgek.controllers.runtime.writes import put_status
 from edgek.network.ingress.aliases import Aliases
 from edgek.network.routes.merge import routes
-from tests.support.controllerkit import Bench
-from tests.support.ingresses import ingress_yaml
+from tests.support.benches.controllerkit import Bench
+from tests.support.objects.ingresses import ingress_yaml
 
 MEMBER, NAS = "198.51.100.1", "198.51.100.2"
 

@@ -7,7 +7,8 @@ from edgek.api.decoding.validation import warnings
 from edgek.api.kinds.ingress_annotations import NOBODY, ignored_message, read
 from edgek.network.routes.merge import routes
 from edgek.network.routes.model import CLOSED, Refuse
-from tests.support.annotations import (
+from tests.support.benches.controllerkit import Bench, service_yaml
+from tests.support.objects.annotations import (
     ALLOW,
     NGINX,
     ROOT,
@@ -16,8 +17,7 @@ from tests.support.annotations import (
     verdict,
     with_annotations,
 )
-from tests.support.controllerkit import Bench, service_yaml
-from tests.support.ingresses import CLASS, by_place, state
+from tests.support.objects.ingresses import CLASS, by_place, state
 
 __all__ = ["bench"]
 

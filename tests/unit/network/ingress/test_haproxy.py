@@ -13,7 +13,7 @@ from edgek.errors import Invalid
 from edgek.network.ingress.haproxy import Files, ListenConfig, render
 from edgek.network.nftables.render import ingress_ports
 from edgek.network.routes.model import Backend, Certificate, Match, Route, Routes
-from tests.support.ingresses import ingress_yaml
+from tests.support.objects.ingresses import ingress_yaml
 
 TRANSCRIPT = Path(__file__).parents[2] / "transcripts" / "haproxy.txt"
 PLACE = ListenConfig("/run/edgek/ingress", "10.42.0.1", 5580, 5543)

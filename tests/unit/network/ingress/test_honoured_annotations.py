@@ -17,7 +17,8 @@ from edgek.network.routes.powers import APPROVED
 from edgek.status.behaviours.middleware import MIDDLEWARE
 from edgek.status.behaviours.registry import explain
 from edgek.status.printers.describe_pods import Page
-from tests.support.annotations import (
+from tests.support.benches.controllerkit import service_yaml
+from tests.support.objects.annotations import (
     BASIC,
     LAN,
     NGINX,
@@ -30,8 +31,7 @@ from tests.support.annotations import (
     using,
     verdict,
 )
-from tests.support.controllerkit import service_yaml
-from tests.support.ingresses import state
+from tests.support.objects.ingresses import state
 from tests.unit.status.behaviours.delivered.cases_middlewares import HTTPS, chain, middleware
 
 __all__ = ["bench"]

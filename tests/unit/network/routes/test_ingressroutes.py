@@ -13,9 +13,9 @@ from edgek.network.routes.model import CLOSED, BackendTls
 from edgek.network.routes.powers import APPROVED
 from edgek.network.routes.usage import routed_ports
 from edgek.status.behaviours.registry import settled
-from tests.support.annotations import LAN, admitted, annotated, with_annotations
-from tests.support.certificatekit import acme
-from tests.support.controllerkit import service_yaml
+from tests.support.benches.controllerkit import service_yaml
+from tests.support.objects.annotations import LAN, admitted, annotated, with_annotations
+from tests.support.objects.certificatekit import acme
 from tests.unit.controllers.certificates.routes import bench, made, served
 from tests.unit.status.behaviours.delivered.cases_middlewares import ingressroute, middleware, rule
 

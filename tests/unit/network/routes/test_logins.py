@@ -8,8 +8,8 @@ import pytest
 from edgek.api.core import Service
 from edgek.network.routes import logins
 from edgek.network.routes.model import Backend, BackendTls, BasicLogin, Problem
-from tests.support.controllerkit import Bench, service_yaml
-from tests.support.logins import ADA, APR1, BEN, DES, FILE, HASHES, USERS
+from tests.support.benches.controllerkit import Bench, service_yaml
+from tests.support.objects.logins import ADA, APR1, BEN, DES, FILE, HASHES, USERS
 
 
 def basic(data, form="auth-file", kind="Opaque", name="users", **more):

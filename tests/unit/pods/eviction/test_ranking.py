@@ -8,7 +8,7 @@ from attrs import evolve
 from edgek.host.facts.health import MEMORY, PIDS, Shortage
 from edgek.host.facts.usage import Sample
 from edgek.pods.eviction.ranking import by_memory, by_processes, choose
-from tests.support.podman_rig import make_pod
+from tests.support.pods.podman_rig import make_pod
 
 MIB = 1 << 20
 

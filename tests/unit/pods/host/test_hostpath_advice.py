@@ -9,7 +9,7 @@ from edgek.host.runtime.ids import IdMap, Ids
 from edgek.host.runtime.model import Image
 from edgek.host.runtime.podman.security_context import user_of
 from edgek.pods.host.hostpath_advice import warnings
-from tests.support.podman_rig import make_pod
+from tests.support.pods.podman_rig import make_pod
 
 
 def told(path, context=None, *, mine=None, image_user="", **mount):

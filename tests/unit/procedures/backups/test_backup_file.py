@@ -15,7 +15,7 @@ from edgek.client.failure import Failure
 from edgek.procedures.backups import age, archive, omissions, writing
 from edgek.storage.offsite import layout
 from edgek.util.atomic import draft
-from tests.support.files import tar
+from tests.support.objects.files import tar
 
 needs_age = pytest.mark.skipif(not shutil.which("age"), reason="needs the program age")
 FIXTURES = Path(__file__).parents[4] / "fixtures" / "backup"

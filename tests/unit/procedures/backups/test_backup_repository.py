@@ -9,7 +9,7 @@ from edgek.cli.root import run
 from edgek.client.failure import Failure
 from edgek.procedures.backups import repository, restore, sending
 from edgek.procedures.backups.archive import Backup
-from tests.support.offsitekit import writer
+from tests.support.storage.offsitekit import writer
 
 
 def point(id_, **fields):

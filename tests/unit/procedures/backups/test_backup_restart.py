@@ -12,7 +12,7 @@ from edgek.cli.backup import backup
 from edgek.cli.root import run
 from edgek.client.failure import Failure
 from edgek.procedures.backups import age, archive
-from tests.support.files import tar
+from tests.support.objects.files import tar
 
 
 class Agent:

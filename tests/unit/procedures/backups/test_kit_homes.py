@@ -12,7 +12,7 @@ from edgek.host.install.grants import folder as folder_grant
 from edgek.procedures.backups import homes
 from edgek.procedures.backups.archive import Backup
 from edgek.procedures.homes import home
-from tests.support.offsitekit import writer
+from tests.support.storage.offsitekit import writer
 
 HERE = home.Target("attic", None)
 OWNERS = {"compose.yaml": b"services: {web: {image: blog}}\n"}

@@ -16,7 +16,7 @@ from edgek.storage.backup import new_host
 from edgek.storage.backup import plan as planning
 from edgek.storage.backup.new_host import Data
 from edgek.storage.layout.on_disk import COPIES
-from tests.support.offsitekit import static_claim
+from tests.support.storage.offsitekit import static_claim
 
 FIXTURE = Path(__file__).parents[4] / "fixtures" / "kit" / "v1.txt"
 TEXT = FIXTURE.read_text()

@@ -6,7 +6,7 @@ import pytest
 from click.testing import CliRunner
 
 from edgek.cli.root import edgek
-from tests.support.files import write
+from tests.support.objects.files import write
 
 TEXT = """\
 services:

@@ -1,4 +1,4 @@
-"""What a service gets as under Docker. tests/e2e/test_as_docker.py compares the effect."""
+"""What a service gets as under Docker. tests/e2e/compose/test_as_docker.py compares the effect."""
 
 import pytest
 
@@ -8,7 +8,7 @@ from edgek.projects.compose.draft import Site
 from edgek.projects.compose.host import Host
 from edgek.projects.compose.reading.loading import load
 from edgek.projects.compose.translate import translate
-from tests.support.compose import Files, web
+from tests.support.objects.compose import Files, web
 
 KEYS = "hostname: Mail, domainname: example.org, dns_opt: [rotate], tmpfs: ['/a:ro'], configs: [c]"
 CONFIG = "configs: {c: {file: ./run.sh}}"

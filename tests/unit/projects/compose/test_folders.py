@@ -14,7 +14,7 @@ from edgek.procedures.manifests import survey
 from edgek.projects.compose.host import IMAGE_VOLUME, Host, Mounted
 from edgek.sources import objects
 from edgek.sources.tree import Tree
-from tests.support.compose import Applied, claim, granted
+from tests.support.objects.compose import Applied, claim, granted
 
 
 @pytest.fixture

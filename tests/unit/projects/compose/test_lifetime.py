@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.compose import web
+from tests.support.objects.compose import web
 from tests.unit.projects.compose.loaded import read
 
 

@@ -9,7 +9,7 @@ from edgek.errors import Invalid
 from edgek.projects.compose.names import Purpose
 from edgek.projects.compose.reading import model
 from edgek.sources import process
-from tests.support.files import write
+from tests.support.objects.files import write
 from tests.unit.projects.compose.loaded import VALUES, errors, project, web
 
 DATABASE = """\

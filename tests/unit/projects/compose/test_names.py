@@ -6,7 +6,7 @@ from edgek.projects.compose.draft import Site
 from edgek.projects.compose.host import Host
 from edgek.projects.compose.reading.loading import load
 from edgek.projects.compose.translate import translate
-from tests.support.compose import Files, Result
+from tests.support.objects.compose import Files, Result
 
 PEER = "db: {image: db}"
 ONE_BY_ONE = {"type": "RollingUpdate", "rollingUpdate": {"maxSurge": 0, "maxUnavailable": 1}}

@@ -6,7 +6,7 @@ from edgek.api import levels, manifest
 from edgek.api.podspec import hooks, options
 from edgek.projects.compose import one_off
 from edgek.projects.compose.draft import SERVICE
-from tests.support.compose import Result
+from tests.support.objects.compose import Result
 
 FILE = """
 services:

@@ -10,7 +10,7 @@ from edgek.api.kinds.ingress_annotations import MIDDLEWARES, NGINX, TRAEFIK
 from edgek.api.kinds.traefik_rules import Match, parse
 from edgek.errors import Invalid
 from edgek.projects.compose.host import Host
-from tests.support.compose import ANN, LOGIN, Result, claim, labelled, web
+from tests.support.objects.compose import ANN, LOGIN, Result, claim, labelled, web
 
 RULE = "routers.a.rule=Host(`a.test`)"
 

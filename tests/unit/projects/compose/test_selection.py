@@ -11,7 +11,7 @@ from click.testing import CliRunner
 from edgek.cli.manifests.render import render
 from edgek.sources import objects, process
 from edgek.sources.tree import Tree
-from tests.support.files import write
+from tests.support.objects.files import write
 
 FILES = {
     "compose.yaml": "services: {base: {image: 'x${A:-}${B:-}'}}",

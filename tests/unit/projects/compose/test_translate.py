@@ -12,7 +12,7 @@ from edgek.projects.compose.containers import literal
 from edgek.projects.compose.draft import PROJECT, SERVICE, dns_name
 from edgek.projects.compose.host import Host
 from edgek.projects.compose.translate import CONFIG_HASH
-from tests.support.compose import Result, claim, web
+from tests.support.objects.compose import Result, claim, web
 
 
 def test_a_plain_service_may_run_anywhere_and_is_open_only_to_its_network():

@@ -20,7 +20,7 @@ from edgek.projects.project import Project
 from edgek.projects.recovery import move_plan, new_home, replacement
 from edgek.projects.updates import probation
 from edgek.util.classes import evolve
-from tests.support.storagekit import (
+from tests.support.objects.storagekit import (
     claim,
     claim_yaml,
     manifest,

@@ -23,8 +23,8 @@ from edgek.projects.recovery import takeover
 from edgek.status.behaviours.registry import settled, summary
 from edgek.status.explain.failovers import of_claim
 from edgek.status.reports import failover_reports as reports
-from tests.support.replicated_claims import copied, current, replica, replica_yaml, running
-from tests.support.storagekit import (
+from tests.support.benches.replicated_claims import copied, current, replica, replica_yaml, running
+from tests.support.objects.storagekit import (
     claim,
     claim_yaml,
     manifest,

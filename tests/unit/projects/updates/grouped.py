@@ -22,8 +22,8 @@ from edgek.projects.updates.attempts import coverage, groups, partial_points, pr
 from edgek.projects.updates.points import new_points, point_requests, point_steps
 from edgek.projects.updates.records import versions
 from edgek.storage.attempts.group_work import step_of
-from tests.support.controllerkit import NODE
-from tests.support.groupkit import Project, database, member
+from tests.support.benches.controllerkit import NODE
+from tests.support.benches.groupkit import Project, database, member
 
 OLD = {"web:1", "db:1"}
 

@@ -13,10 +13,10 @@ from edgek.projects.updates.attempts import contents, coverage
 from edgek.status.explain import next_point
 from edgek.storage.operations.point_size import Candidate, choices
 from edgek.storage.worker.folders import sub_folders
-from tests.support.compose import Applied, granted
-from tests.support.rollbackkit import rollback_policy
-from tests.support.storagekit import claim_yaml
-from tests.support.verdicts import running, verdict
+from tests.support.benches.rollbackkit import rollback_policy
+from tests.support.objects.compose import Applied, granted
+from tests.support.objects.storagekit import claim_yaml
+from tests.support.objects.verdicts import running, verdict
 from tests.unit.projects.updates.versions import answers
 from tests.unit.status.behaviours.delivered.cases_protection import app, schedule
 

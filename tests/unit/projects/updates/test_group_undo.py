@@ -15,8 +15,8 @@ from edgek.controllers.admission import chain
 from edgek.controllers.admission.request import Request
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.errors import Forbidden
-from tests.support.groupkit import Project, database, group_policy, member
-from tests.support.rollbackkit import PROBATION_S
+from tests.support.benches.groupkit import Project, database, group_policy, member
+from tests.support.benches.rollbackkit import PROBATION_S
 from tests.unit.projects.updates.grouped import OLD, on_probation, take, taken, undo, web
 
 pytestmark = pytest.mark.slow

@@ -16,8 +16,8 @@ from edgek.api.stored.update_record import PREFIX, RETRY, merged, update_of
 from edgek.controllers.runtime.writes import put_status
 from edgek.controllers.storage.move_checks import why_immovable
 from edgek.projects.updates.triggers import start_update
-from tests.support.groupkit import Project, database, group_policy, member
-from tests.support.rollbackkit import DEADLINE_S, PROBATION_S
+from tests.support.benches.groupkit import Project, database, group_policy, member
+from tests.support.benches.rollbackkit import DEADLINE_S, PROBATION_S
 from tests.unit.projects.updates.grouped import OLD, on_probation, take, taken, web
 
 pytestmark = pytest.mark.slow

@@ -20,9 +20,9 @@ from edgek.projects.updates import history
 from edgek.projects.updates.leaders import group_pods
 from edgek.projects.updates.records import saved_config, versions
 from edgek.projects.updates.triggers import on_apply
-from tests.support.controllerkit import NODE
-from tests.support.groupkit import database, group_policy
-from tests.support.storagekit import manifest
+from tests.support.benches.controllerkit import NODE
+from tests.support.benches.groupkit import database, group_policy
+from tests.support.objects.storagekit import manifest
 from tests.unit.projects.updates.versions import (
     CONFIG,
     LABELS,

@@ -12,8 +12,8 @@ from edgek.projects.updates import history
 from edgek.projects.updates.points import point_requests
 from edgek.projects.updates.records import versions
 from edgek.projects.updates.triggers import image_gate
-from tests.support.controllerkit import Bench
-from tests.support.storagekit import claim_yaml, pod, pod_yaml
+from tests.support.benches.controllerkit import Bench
+from tests.support.objects.storagekit import claim_yaml, pod, pod_yaml
 
 OLD = ImageVersion(image="app:1", ids=("old",))
 NEW = ImageVersion(image="app:1", ids=("new",))

@@ -13,9 +13,9 @@ from edgek.projects.updates.attempts import migrations
 from edgek.projects.updates.leaders import group_pods
 from edgek.projects.updates.triggers import start_update
 from edgek.status.reports import newer_images
-from tests.support.controllerkit import NODE
-from tests.support.groupkit import Project, database, member
-from tests.support.rollbackkit import PROBATION_S
+from tests.support.benches.controllerkit import NODE
+from tests.support.benches.groupkit import Project, database, member
+from tests.support.benches.rollbackkit import PROBATION_S
 from tests.unit.projects.updates.grouped import undo
 
 pytestmark = pytest.mark.slow

@@ -17,8 +17,8 @@ from edgek.projects.updates.points import restore_plan
 from edgek.projects.updates.triggers import pins
 from edgek.status.reports import project_reports, starts
 from edgek.util.classes import evolve
-from tests.support.controllerkit import NODE
-from tests.support.historykit import HistoryBench
+from tests.support.benches.controllerkit import NODE
+from tests.support.benches.historykit import HistoryBench
 from tests.unit.projects.updates.grouped import WithPoints
 from tests.unit.projects.updates.versions import MOVED, NEW, OLD, Host, db, service
 

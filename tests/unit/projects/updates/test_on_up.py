@@ -9,7 +9,7 @@ from edgek.controllers.runtime.writes import create, edit
 from edgek.projects.updates import history
 from edgek.projects.updates.records import pulled
 from edgek.projects.updates.triggers import on_up
-from tests.support.controllerkit import NODE
+from tests.support.benches.controllerkit import NODE
 from tests.unit.projects.updates.versions import MOVED, Site, service
 
 pytestmark = pytest.mark.slow

@@ -11,9 +11,9 @@ from edgek.projects.updates.points import new_points, retention
 from edgek.projects.updates.records import last_update
 from edgek.projects.updates.triggers import image_gate, on_apply
 from edgek.status.behaviours.registry import settled
-from tests.support.controllerkit import Bench
-from tests.support.groupkit import database
-from tests.support.storagekit import claim_yaml
+from tests.support.benches.controllerkit import Bench
+from tests.support.benches.groupkit import database
+from tests.support.objects.storagekit import claim_yaml
 from tests.unit.projects.updates.grouped import WithPoints
 from tests.unit.projects.updates.versions import CONFIG, LABELS, OLD, Site, as_writes, service
 

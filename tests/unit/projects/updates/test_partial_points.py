@@ -8,7 +8,7 @@ from edgek.api.stored.restarts import CONFIG_HASH
 from edgek.controllers.runtime.writes import edit
 from edgek.projects.updates.attempts import coverage
 from edgek.projects.updates.points import retention
-from tests.support.controllerkit import NODE
+from tests.support.benches.controllerkit import NODE
 from tests.unit.projects.updates.versions import (
     DOCUMENTS,
     MOVED,

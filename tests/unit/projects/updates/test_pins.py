@@ -16,9 +16,9 @@ from edgek.controllers.workloads import next_images
 from edgek.errors import Invalid
 from edgek.projects.updates.triggers import pins
 from edgek.status.behaviours.registry import explain
-from tests.support.controllerkit import Bench
-from tests.support.rollbackkit import Rollouts, version
-from tests.support.storagekit import manifest
+from tests.support.benches.controllerkit import Bench
+from tests.support.benches.rollbackkit import Rollouts, version
+from tests.support.objects.storagekit import manifest
 
 pytestmark = pytest.mark.slow
 

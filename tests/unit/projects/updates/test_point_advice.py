@@ -19,10 +19,10 @@ from edgek.server.native import insight, projects
 from edgek.status.explain import rewinds
 from edgek.status.reports import project_reports
 from edgek.status.reports.project_reports import activity
-from tests.support.controllerkit import NODE
-from tests.support.groupkit import member
-from tests.support.rollbackkit import PROBATION_S
-from tests.support.storagekit import manifest
+from tests.support.benches.controllerkit import NODE
+from tests.support.benches.groupkit import member
+from tests.support.benches.rollbackkit import PROBATION_S
+from tests.support.objects.storagekit import manifest
 from tests.unit.projects.updates.grouped import WithHistory
 
 pytestmark = pytest.mark.slow

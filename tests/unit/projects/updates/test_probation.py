@@ -28,8 +28,8 @@ from edgek.cli.objects.rollout_progress import progress
 from edgek.client.failure import Failure
 from edgek.host.facts.health import DISK, RUNTIME
 from edgek.status.explain.loops import of_workload
-from tests.support.controllerkit import Bench
-from tests.support.rollbackkit import (
+from tests.support.benches.controllerkit import Bench
+from tests.support.benches.rollbackkit import (
     DEADLINE_S,
     PROBATION_S,
     Rollouts,

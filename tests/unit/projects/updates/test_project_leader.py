@@ -13,9 +13,9 @@ from edgek.cluster.cache.node_liveness import Away, NodeLiveness
 from edgek.controllers.runtime.writes import create
 from edgek.projects.updates import history
 from edgek.projects.updates.points import new_points, point_requests, restore_plan
-from tests.support.controllerkit import NODE
-from tests.support.groupkit import group_policy, member
-from tests.support.storagekit import manifest
+from tests.support.benches.controllerkit import NODE
+from tests.support.benches.groupkit import group_policy, member
+from tests.support.objects.storagekit import manifest
 from tests.unit.projects.updates.grouped import NEW, OLD, WithHistory, web
 
 pytestmark = pytest.mark.slow

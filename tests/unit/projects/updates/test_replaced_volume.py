@@ -4,8 +4,8 @@ import pytest
 
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.controllers.settled import UNSETTLED
-from tests.support.groupkit import database
-from tests.support.rollbackkit import PROBATION_S
+from tests.support.benches.groupkit import database
+from tests.support.benches.rollbackkit import PROBATION_S
 from tests.unit.projects.updates.versions import NEW, Site, db, service
 
 pytestmark = pytest.mark.slow

@@ -15,10 +15,10 @@ from edgek.cluster.store.api import PutStatus
 from edgek.projects.updates.restarts import QUIET_S, WAIT_MAX_S
 from edgek.status.behaviours.registry import explain, settled
 from edgek.status.explain.loops import of_workload
-from tests.support.controllerkit import Bench
-from tests.support.memberkit import member
-from tests.support.restarts import policy, rest, secret, settings, web
-from tests.support.rollbackkit import Rollouts
+from tests.support.benches.controllerkit import Bench
+from tests.support.benches.restarts import policy, rest, secret, settings, web
+from tests.support.benches.rollbackkit import Rollouts
+from tests.support.objects.memberkit import member
 
 pytestmark = pytest.mark.slow
 

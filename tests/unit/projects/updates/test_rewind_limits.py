@@ -18,10 +18,10 @@ from edgek.controllers.admission.request import Request
 from edgek.controllers.runtime.writes import delete, edit, with_annotations
 from edgek.errors import Forbidden
 from edgek.projects.updates.attempts import project_attempts
-from tests.support.controllerkit import NODE, controllers, facts
-from tests.support.groupkit import database
-from tests.support.rollbackkit import DEADLINE_S, PROBATION_S, Rollouts
-from tests.support.storagekit import manifest
+from tests.support.benches.controllerkit import NODE, controllers, facts
+from tests.support.benches.groupkit import database
+from tests.support.benches.rollbackkit import DEADLINE_S, PROBATION_S, Rollouts
+from tests.support.objects.storagekit import manifest
 from tests.unit.projects.updates.versions import (
     CLOSED,
     DOCUMENTS,

@@ -25,9 +25,9 @@ from edgek.projects.updates import probation, steps
 from edgek.projects.updates.records.saved_config import PREFIX, for_pod
 from edgek.status.behaviours.registry import explain
 from edgek.storage.backup import admit, plan
-from tests.support.controllerkit import Bench
-from tests.support.restarts import policy, rest, secret, settings, web
-from tests.support.storagekit import manifest
+from tests.support.benches.controllerkit import Bench
+from tests.support.benches.restarts import policy, rest, secret, settings, web
+from tests.support.objects.storagekit import manifest
 
 pytestmark = pytest.mark.slow
 

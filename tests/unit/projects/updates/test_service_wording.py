@@ -7,8 +7,8 @@ from edgek.api.kinds.service import ALIASES
 from edgek.api.podspec.options import COMPOSE_SERVICE
 from edgek.projects import wording
 from edgek.projects.compose.host import SOURCE
-from tests.support.groupkit import database
-from tests.support.storagekit import manifest
+from tests.support.benches.groupkit import database
+from tests.support.objects.storagekit import manifest
 from tests.unit.projects.updates.versions import LABELS, Site, Updated, service
 
 pytestmark = pytest.mark.slow
@@ -50,7 +50,7 @@ def test_a_folder_is_named_by_its_path():
 
 
 def test_a_version_that_is_being_undone_is_offered_no_more_time(monkeypatch):
-    monkeypatch.setattr("tests.support.groupkit.DEADLINE_S", 600)
+    monkeypatch.setattr("tests.support.benches.groupkit.DEADLINE_S", 600)
     site = Updated(ruled=True)
     site.advance(40)
 

@@ -22,11 +22,11 @@ from edgek.host.runtime.podman import responses
 from edgek.network.backends import Sockets
 from edgek.projects.updates.triggers import pins, start_update
 from edgek.status.reports.newer_images import item
-from tests.support.controllerkit import controllers, facts
-from tests.support.groupkit import Project, database, group_policy, member
-from tests.support.historykit import HistoryBench
-from tests.support.rollbackkit import Rollouts, rollback_policy
-from tests.support.storagekit import claim_yaml, workload_yaml
+from tests.support.benches.controllerkit import controllers, facts
+from tests.support.benches.groupkit import Project, database, group_policy, member
+from tests.support.benches.historykit import HistoryBench
+from tests.support.benches.rollbackkit import Rollouts, rollback_policy
+from tests.support.objects.storagekit import claim_yaml, workload_yaml
 
 OLD, NEW, NEWER = (f"sha256:{digit * 64}" for digit in "123")
 PUBLISHED = [{"name": "c", "image": "img:1", "ports": [{"containerPort": 80, "hostPort": 8080}]}]

@@ -24,9 +24,9 @@ from edgek.projects.updates.attempts import groups, partial_points, project_atte
 from edgek.projects.updates.records import saved_config
 from edgek.projects.updates.triggers import on_apply, pins
 from edgek.storage.attempts import group_work as storage
-from tests.support.controllerkit import NODE
-from tests.support.groupkit import Project, database, group_policy, member
-from tests.support.storagekit import manifest
+from tests.support.benches.controllerkit import NODE
+from tests.support.benches.groupkit import Project, database, group_policy, member
+from tests.support.objects.storagekit import manifest
 
 LABELS = {COMPOSE_PROJECT: "default"}
 CONFIG = SimpleNamespace(node_name=NODE, joined=False)

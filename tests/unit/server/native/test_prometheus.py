@@ -7,8 +7,8 @@ from attrs import evolve
 from edgek.api.pod import ContainerStatus
 from edgek.host.facts.usage import Sample
 from edgek.server.native.prometheus import Family, agent, containers, process, render
-from tests.support.podman_rig import make_pod
-from tests.support.prometheus import check
+from tests.support.pods.podman_rig import make_pod
+from tests.support.server.prometheus import check
 
 STATUS = {
     "version": "1",

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from edgek.errors import BadRequest, TooLarge, Unsupported
 from edgek.server.rest import protobuf
 from edgek.util.limits import DEPTH_MAX
-from tests.support.protobuf import encode, envelope, field, varint
+from tests.support.server.protobuf import encode, envelope, field, varint
 
 MESSAGES, KINDS = protobuf.table()["messages"], protobuf.table()["kinds"]
 # `kubectl create deployment web --image=a --replicas=2`, recorded

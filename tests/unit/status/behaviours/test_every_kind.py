@@ -11,7 +11,7 @@ from edgek.host.facts.health import HealthRegistry
 from edgek.status.behaviours.base import Host
 from edgek.status.behaviours.registry import BEHAVIOURS, behaviour_of
 from edgek.status.printers.describe import plain
-from tests.support.controllerkit import config, facts
+from tests.support.benches.controllerkit import config, facts
 
 HOST = Host(config(), facts(), HealthRegistry(), lambda: "192.0.2.1")
 

@@ -20,9 +20,9 @@ from edgek.controllers.storage import places
 from edgek.errors import Invalid
 from edgek.status.behaviours import registry
 from edgek.status.settledness.reads import Reads
-from tests.support import storagekit as kit
-from tests.support.offsitekit import writer
-from tests.support.verdicts import running, verdict
+from tests.support.objects import storagekit as kit
+from tests.support.objects.verdicts import running, verdict
+from tests.support.storage.offsitekit import writer
 from tests.unit.status.behaviours.delivered.case import applied
 from tests.unit.status.behaviours.delivered.cases_protection import app, replica, schedule, waiver
 

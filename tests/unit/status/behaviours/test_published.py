@@ -4,7 +4,7 @@ import pytest
 
 from edgek.network.backends import Sockets
 from edgek.status.behaviours.registry import summary
-from tests.support.storagekit import three_nodes
+from tests.support.objects.storagekit import three_nodes
 from tests.unit.status.behaviours.delivered.cases_ports import closed
 
 

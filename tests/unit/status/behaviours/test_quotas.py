@@ -9,9 +9,9 @@ from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.controllers.policies import LOST_AFTER_S
 from edgek.status.behaviours.registry import explain, settled
-from tests.support.clusterkit import Cluster
-from tests.support.controllerkit import Bench, deployment_yaml
-from tests.support.quotakit import claim, container, limits, pod, quota
+from tests.support.benches.clusterkit import Cluster
+from tests.support.benches.controllerkit import Bench, deployment_yaml
+from tests.support.objects.quotakit import claim, container, limits, pod, quota
 
 LABELS = {"app": "web"}
 TEMPLATE = {"metadata": {"labels": LABELS}, "spec": {"containers": [container()]}}

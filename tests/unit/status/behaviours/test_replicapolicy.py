@@ -6,7 +6,14 @@ from edgek.api.kinds.replicapolicy import ReplicaPolicy
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import Delete
-from tests.support.storagekit import claim_yaml, manifest, on, state, three_nodes, workload_yaml
+from tests.support.objects.storagekit import (
+    claim_yaml,
+    manifest,
+    on,
+    state,
+    three_nodes,
+    workload_yaml,
+)
 from tests.unit.status.behaviours.delivered.cases_protection import app, waiver
 
 

@@ -11,7 +11,7 @@ from edgek.controllers.nodes.disk_pressure import leaving
 from edgek.controllers.partition.lease_slots import identity
 from edgek.errors import Invalid
 from edgek.status.behaviours.registry import explain, settled
-from tests.support.controllerkit import Bench
+from tests.support.benches.controllerkit import Bench
 
 RC = """\
 apiVersion: v1

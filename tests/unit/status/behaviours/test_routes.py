@@ -19,9 +19,9 @@ from edgek.network.backends import Sockets, near_miss
 from edgek.network.routes.certificates import validity
 from edgek.server.native.insight import _covered
 from edgek.status.behaviours.registry import explain, settled, summary
-from tests.support.controllerkit import START, Bench, deployment_yaml, service_yaml
-from tests.support.ingresses import ingress_yaml, key_pair, secret_yaml
-from tests.support.storagekit import three_nodes
+from tests.support.benches.controllerkit import START, Bench, deployment_yaml, service_yaml
+from tests.support.objects.ingresses import ingress_yaml, key_pair, secret_yaml
+from tests.support.objects.storagekit import three_nodes
 from tests.unit.status.behaviours.delivered.case import applied
 from tests.unit.status.behaviours.delivered.cases_routes import (
     CHART,

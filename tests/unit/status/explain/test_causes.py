@@ -20,10 +20,10 @@ from edgek.controllers.settled import (
 )
 from edgek.status.behaviours import registry
 from edgek.status.explain.causes import summary_of
-from tests.support.controllerkit import deployment_yaml, service_yaml
-from tests.support.historykit import HistoryBench
-from tests.support.rolekit import doc
-from tests.support.verdicts import INGRESS, container
+from tests.support.benches.controllerkit import deployment_yaml, service_yaml
+from tests.support.benches.historykit import HistoryBench
+from tests.support.objects.verdicts import INGRESS, container
+from tests.support.server.rolekit import doc
 from tests.unit.status.settledness.loops import ALICE, AUTOSCALER, scale
 
 NODE = ObjectKey("Node", "", "n1")

@@ -12,9 +12,9 @@ from edgek.cluster.store.api import Apply
 from edgek.cluster.store.preview import applied
 from edgek.status.behaviours.registry import simulate_scheduling
 from edgek.status.explain import dry_run
-from tests.support.apikit import obj
-from tests.support.controllerkit import Bench, deployment_yaml, facts
-from tests.support.memberkit import node
+from tests.support.benches.controllerkit import Bench, deployment_yaml, facts
+from tests.support.objects.apikit import obj
+from tests.support.objects.memberkit import node
 
 
 def hungry(name="web", *, cpu="1", replicas=1, of="", strategy=""):

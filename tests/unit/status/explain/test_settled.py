@@ -15,8 +15,8 @@ from edgek.status.behaviours.pod import RESTART_QUIET_S
 from edgek.status.behaviours.registry import explain, settled, summary
 from edgek.status.explain import remedies
 from edgek.status.explain.why import PODS_SHOWN_MAX
-from tests.support.controllerkit import Bench, config, deployment_yaml, service_yaml
-from tests.support.verdicts import container
+from tests.support.benches.controllerkit import Bench, config, deployment_yaml, service_yaml
+from tests.support.objects.verdicts import container
 
 
 @pytest.fixture

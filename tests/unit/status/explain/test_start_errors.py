@@ -11,8 +11,8 @@ from edgek.api.pod import (
     ContainerStatus,
 )
 from edgek.status.explain import remedies, start_errors
-from tests.support.apikit import pod as document
-from tests.support.controllerkit import Bench
+from tests.support.benches.controllerkit import Bench
+from tests.support.objects.apikit import pod as document
 
 
 @pytest.mark.parametrize(

@@ -29,7 +29,7 @@ from edgek.status.notifications.messages import text_of
 from edgek.status.notifications.record import Record
 from tests.simulation.seeds import seeds
 from tests.support import release
-from tests.support.webhook import cause
+from tests.support.services.webhook import cause
 
 pytestmark = pytest.mark.slow
 

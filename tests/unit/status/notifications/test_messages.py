@@ -15,8 +15,8 @@ from edgek.status.behaviours.notifier import CHECK_S
 from edgek.status.behaviours.registry import settled
 from edgek.status.notifications.messages import Message, render
 from edgek.status.notifications.record import Told
-from tests.support.controllerkit import Bench
-from tests.support.webhook import cause, email, key, notifier, secret
+from tests.support.benches.controllerkit import Bench
+from tests.support.services.webhook import cause, email, key, notifier, secret
 
 WEB = ObjectKey("Pod", "shop", "web")
 

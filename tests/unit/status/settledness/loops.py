@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.support.historykit import written_by
+from tests.support.benches.historykit import written_by
 
 AUTOSCALER = """
 apiVersion: edgek.dev/v1

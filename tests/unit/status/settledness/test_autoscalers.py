@@ -9,8 +9,8 @@ from edgek.agent.autoscaling import decision
 from edgek.agent.autoscaling.demand import Demand, _tolerated
 from edgek.agent.autoscaling.policy import policy_of
 from edgek.api.kinds.autoscaler import Autoscaler
-from tests.support.controllerkit import deployment_yaml
-from tests.support.historykit import HistoryBench
+from tests.support.benches.controllerkit import deployment_yaml
+from tests.support.benches.historykit import HistoryBench
 from tests.unit.status.settledness.loops import ALICE, AUTOSCALER, scale, types
 
 

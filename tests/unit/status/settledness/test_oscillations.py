@@ -15,9 +15,9 @@ from edgek.host.facts.health import RUNTIME, PartHealth
 from edgek.status.behaviours.pod import EARLY_QUIET_S, RESTART_QUIET_S
 from edgek.status.settledness.fields import ONE_USER_CYCLES
 from edgek.status.settledness.nodes import JOIN_S
-from tests.support.controllerkit import deployment_yaml, service_yaml
-from tests.support.historykit import HistoryBench, written_by
-from tests.support.memberkit import member
+from tests.support.benches.controllerkit import deployment_yaml, service_yaml
+from tests.support.benches.historykit import HistoryBench, written_by
+from tests.support.objects.memberkit import member
 from tests.unit.status.settledness.loops import ALICE, BOB, scale, types
 
 pytestmark = pytest.mark.slow

@@ -16,8 +16,8 @@ from edgek.errors import RuntimeUnavailable
 from edgek.host.runtime.interface import RuntimeHealth
 from edgek.host.runtime.podman import client as client_module
 from edgek.host.runtime.podman.client import Client
-from tests.support.podman_contract import RuntimeContract, container_payload, pod_payload
-from tests.support.podman_host import IMAGE, PodmanHost
+from tests.support.pods.podman_contract import RuntimeContract, container_payload, pod_payload
+from tests.support.pods.podman_host import IMAGE, PodmanHost
 
 pytestmark = pytest.mark.podman
 

@@ -6,8 +6,8 @@ import sys
 
 import pytest
 
-from tests.support.disks import mount_disk
-from tests.support.podman_host import IMAGE, LAUNCHER, USER, PodmanHost
+from tests.support.pods.podman_host import IMAGE, LAUNCHER, USER, PodmanHost
+from tests.support.storage.disks import mount_disk
 
 pytestmark = pytest.mark.podman
 

@@ -15,8 +15,8 @@ import pytest
 from edgek.host.install import storage_driver
 from edgek.host.runtime.podman.store import check, conversion, remains
 from edgek.host.runtime.podman.store.records import Records
-from tests.support import archives
-from tests.support.podman_host import PodmanHost, end
+from tests.support.pods import archives
+from tests.support.pods.podman_host import PodmanHost, end
 
 pytestmark = pytest.mark.podman
 NAME = "localhost/odd:1"

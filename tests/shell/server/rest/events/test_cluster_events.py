@@ -14,7 +14,7 @@ from edgek.errors import PeerUnavailable
 from edgek.server.http.messages import Peer
 from edgek.server.rest.events import cluster_events
 from edgek.server.streams import forward
-from tests.support.serverkit import Client, serving
+from tests.support.server.serverkit import Client, serving
 
 EVENTS = "/api/v1/namespaces/default/events"
 TABLE = {"accept": "text/plain;as=Table"}

@@ -7,7 +7,7 @@ import json
 import pytest
 
 from edgek.network.routes.logins import password_file
-from tests.support.logins import APR1, FILE, USERS, run
+from tests.support.objects.logins import APR1, FILE, USERS, run
 
 
 def users(*argv, stdin=""):

@@ -17,7 +17,7 @@ from edgek.host.runtime.podman.payload import (
     pod_payload,
     resource_limits,
 )
-from tests.support.podman_rig import make_pod
+from tests.support.pods.podman_rig import make_pod
 
 
 def around(**more) -> ContainerInputs:

@@ -11,7 +11,7 @@ from edgek.errors import ConfigError
 from edgek.host.runtime.ids import IdMap, Ids
 from edgek.host.runtime.model import Image
 from edgek.host.runtime.podman.security_context import Allowed, confine, sysctls
-from tests.support.podman_rig import make_pod
+from tests.support.pods.podman_rig import make_pod
 
 
 def told(own=None, whole=None, user="", **allowed):

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from importlib import import_module
 from pathlib import Path
 
-from tests.support.clusterkit import Cluster
+from tests.support.benches.clusterkit import Cluster
 
 WARNING = "Warning"  # The object stays Settled, and has a warning.
 

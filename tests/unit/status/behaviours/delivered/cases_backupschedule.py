@@ -6,7 +6,7 @@ from edgek.api.kinds.backupschedule import KIT_REPOSITORY, BackupSchedule
 from edgek.api.machinery import times
 from edgek.api.stored.home import HOME
 from edgek.cluster.store.api import PutStatus
-from tests.support.offsitekit import backup_schedule
+from tests.support.storage.offsitekit import backup_schedule
 from tests.unit.status.behaviours.delivered.case import WARNING, Case, later, steps
 
 

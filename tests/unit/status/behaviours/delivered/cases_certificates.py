@@ -1,7 +1,14 @@
 """Certificates and their issuers."""
 
 from edgek.controllers.certificates.attempts import Failure
-from tests.support.certificatekit import DNS01, acme, certificate, local_ca, manifest, secret
+from tests.support.objects.certificatekit import (
+    DNS01,
+    acme,
+    certificate,
+    local_ca,
+    manifest,
+    secret,
+)
 from tests.unit.status.behaviours.delivered.case import WARNING, Case, applied, steps
 
 ISSUED = applied(acme(), certificate(), wait_s=5)

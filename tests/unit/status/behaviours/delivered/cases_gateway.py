@@ -1,7 +1,7 @@
 """Gateways, HTTPRoutes and what they refer to."""
 
-from tests.support.controllerkit import START, deployment_yaml, service_yaml
-from tests.support.gatewaykit import (
+from tests.support.benches.controllerkit import START, deployment_yaml, service_yaml
+from tests.support.objects.gatewaykit import (
     HTTP,
     HTTPS,
     SERVE,
@@ -14,7 +14,7 @@ from tests.support.gatewaykit import (
     route,
     tls_policy,
 )
-from tests.support.ingresses import ingress_yaml
+from tests.support.objects.ingresses import ingress_yaml
 from tests.unit.status.behaviours.delivered.case import WARNING, Case, applied
 from tests.unit.status.behaviours.delivered.cases_routes import (
     DAY,

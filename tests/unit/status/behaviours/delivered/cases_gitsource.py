@@ -5,7 +5,7 @@ import json
 from edgek.api.kinds.gitsource import GitSource
 from edgek.api.machinery import times
 from edgek.cluster.store.api import PutStatus
-from tests.support.gitkit import gitsource
+from tests.support.services.gitkit import gitsource
 from tests.unit.status.behaviours.delivered.case import WARNING, Case, later, steps
 
 

@@ -11,8 +11,8 @@ from edgek.api.meta import Condition
 from edgek.api.pod import LIMITS_ENFORCED
 from edgek.host.facts import disk
 from edgek.host.facts.health import HIDES_LAN, MEMORY, NETWORK, RUNTIME
-from tests.support.replicated_claims import copied, replica_yaml
-from tests.support.storagekit import (
+from tests.support.benches.replicated_claims import copied, replica_yaml
+from tests.support.objects.storagekit import (
     GI,
     claim,
     claim_yaml,

@@ -4,8 +4,8 @@ from edgek.api.codec import unstructure_part
 from edgek.api.kinds.workloadpolicy import LAN_ADDRESS
 from edgek.api.machinery import times
 from edgek.cluster.store.api import PutStatus
-from tests.support.controllerkit import deployment_yaml
-from tests.support.storagekit import report
+from tests.support.benches.controllerkit import deployment_yaml
+from tests.support.objects.storagekit import report
 from tests.unit.status.behaviours.delivered.case import Case, applied, steps
 from tests.unit.status.behaviours.delivered.cases_policies import policy
 

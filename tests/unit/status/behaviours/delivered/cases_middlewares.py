@@ -2,7 +2,7 @@
 
 import json
 
-from tests.support.controllerkit import deployment_yaml, service_yaml
+from tests.support.benches.controllerkit import deployment_yaml, service_yaml
 from tests.unit.status.behaviours.delivered.case import Case, applied
 
 

@@ -1,6 +1,6 @@
 """Pods that watch their host."""
 
-from tests.support.storagekit import report
+from tests.support.objects.storagekit import report
 from tests.unit.status.behaviours.delivered.case import Case, applied, steps
 from tests.unit.status.behaviours.delivered.cases_workloads import pod
 

@@ -4,7 +4,7 @@ tests/shell/status/notifications."""
 import json
 
 from edgek.status.behaviours.notifier import CHECK_S
-from tests.support.webhook import key, notifier, secret
+from tests.support.services.webhook import key, notifier, secret
 from tests.unit.status.behaviours.delivered.case import WARNING, Case, applied
 
 URL = "https://x.invalid/hook"

@@ -7,10 +7,10 @@ from edgek.api.kinds.image import object_name
 from edgek.api.kinds.rbac import ClusterRole, Role
 from edgek.api.machinery import times
 from edgek.status.printers.ages import DAY, HOUR
-from tests.support.controllerkit import START, deployment_yaml
-from tests.support.jobkit import cron_doc
-from tests.support.quotakit import quota
-from tests.support.storagekit import manifest, report
+from tests.support.benches.controllerkit import START, deployment_yaml
+from tests.support.objects.jobkit import cron_doc
+from tests.support.objects.quotakit import quota
+from tests.support.objects.storagekit import manifest, report
 from tests.unit.status.behaviours.delivered.case import WARNING, Case, applied, later, steps
 
 RBAC = "rbac.authorization.k8s.io"

@@ -1,7 +1,7 @@
 """Address pools, their advertisements, and the LoadBalancers that they serve."""
 
 from edgek.api.core import Node, Service
-from tests.support.storagekit import manifest, report
+from tests.support.objects.storagekit import manifest, report
 from tests.unit.status.behaviours.delivered.case import WARNING, Case, applied, steps
 from tests.unit.status.behaviours.delivered.cases_routes import SITE, patched
 

@@ -7,7 +7,7 @@ from edgek.api.kinds.pod import PORTS_FREE
 from edgek.api.meta import Condition
 from edgek.controllers.runtime.writes import put_status
 from edgek.network.backends import Sockets
-from tests.support.controllerkit import deployment_yaml
+from tests.support.benches.controllerkit import deployment_yaml
 from tests.unit.status.behaviours.delivered.case import Case, applied, later, steps
 from tests.unit.status.behaviours.delivered.cases_routes import SITE, reporting
 

@@ -3,9 +3,9 @@
 import json
 from functools import partial
 
-from tests.support.offsitekit import backup_schedule, writer
-from tests.support.rollbackkit import PROBATION_S, rollback_policy
-from tests.support.storagekit import claim_yaml, manifest, on
+from tests.support.benches.rollbackkit import PROBATION_S, rollback_policy
+from tests.support.objects.storagekit import claim_yaml, manifest, on
+from tests.support.storage.offsitekit import backup_schedule, writer
 from tests.unit.status.behaviours.delivered.case import WARNING, Case, applied, later, steps
 from tests.unit.status.behaviours.delivered.cases_backupschedule import _ran
 

@@ -1,6 +1,6 @@
 """A policy's `rebalance`."""
 
-from tests.support.spreading import SCRATCH, finish, label, policy, prefers, set_level, web
+from tests.support.benches.spreading import SCRATCH, finish, label, policy, prefers, set_level, web
 from tests.unit.status.behaviours.delivered.case import Case, applied, steps
 
 

@@ -2,7 +2,7 @@
 
 from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import Delete
-from tests.support.storagekit import claim_yaml, manifest, on, pod_yaml
+from tests.support.objects.storagekit import claim_yaml, manifest, on, pod_yaml
 from tests.unit.status.behaviours.delivered.case import WARNING, Case, applied, steps
 
 POLICY = manifest("ReplicaPolicy", "all", "edgek.dev/v1", spec={})

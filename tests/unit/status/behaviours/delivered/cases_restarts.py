@@ -1,6 +1,6 @@
 """Restarts for changed configuration."""
 
-from tests.support.restarts import policy, secret, settings, web
+from tests.support.benches.restarts import policy, secret, settings, web
 from tests.unit.status.behaviours.delivered.case import Case, applied, steps
 
 CASES = tuple(

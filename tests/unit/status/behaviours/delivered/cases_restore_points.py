@@ -5,7 +5,7 @@ from edgek.controllers.storage import losses
 from edgek.projects.updates import history
 from edgek.projects.updates.points import point_requests
 from edgek.projects.updates.records import versions
-from tests.support.storagekit import claim_yaml
+from tests.support.objects.storagekit import claim_yaml
 from tests.unit.status.behaviours.delivered.case import Case
 
 

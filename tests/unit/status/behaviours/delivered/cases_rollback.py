@@ -1,6 +1,6 @@
 """Probation and rollback."""
 
-from tests.support.rollbackkit import DEADLINE_S, PROBATION_S, rollback_policy, version
+from tests.support.benches.rollbackkit import DEADLINE_S, PROBATION_S, rollback_policy, version
 from tests.unit.status.behaviours.delivered.case import Case, applied, steps
 
 

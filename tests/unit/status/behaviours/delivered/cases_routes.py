@@ -16,8 +16,8 @@ from edgek.cluster.store.api import Allocate
 from edgek.controllers.runtime.writes import put_status
 from edgek.network.backends import Sockets
 from edgek.status.behaviours.registry import settled
-from tests.support.controllerkit import START, deployment_yaml, service_yaml
-from tests.support.ingresses import CLASS, ingress_yaml, key_pair, secret_yaml
+from tests.support.benches.controllerkit import START, deployment_yaml, service_yaml
+from tests.support.objects.ingresses import CLASS, ingress_yaml, key_pair, secret_yaml
 from tests.unit.status.behaviours.delivered.case import WARNING, Case, applied
 from tests.unit.status.behaviours.delivered.cases_autoscalers import downgrades
 

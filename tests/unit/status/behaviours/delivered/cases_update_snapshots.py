@@ -1,7 +1,7 @@
 """Updates that wait for a snapshot."""
 
-from tests.support.rollbackkit import PROBATION_S, rollback_policy, version
-from tests.support.storagekit import claim_yaml, volume_yaml, workload_yaml
+from tests.support.benches.rollbackkit import PROBATION_S, rollback_policy, version
+from tests.support.objects.storagekit import claim_yaml, volume_yaml, workload_yaml
 from tests.unit.status.behaviours.delivered.case import Case, applied
 
 STATIC = (

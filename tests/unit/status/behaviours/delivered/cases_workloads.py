@@ -21,9 +21,9 @@ from edgek.api.pod import (
 from edgek.controllers.runtime.writes import put_status
 from edgek.host.runtime.model import ProbeFacts
 from edgek.pods.status import probes_condition
-from tests.support import jobkit
-from tests.support.quotakit import quota
-from tests.support.storagekit import manifest, on, report
+from tests.support.objects import jobkit
+from tests.support.objects.quotakit import quota
+from tests.support.objects.storagekit import manifest, on, report
 from tests.unit.status.behaviours.delivered.case import WARNING, Case, applied, later, steps
 
 SERIAL = "edgek.dev/serial"

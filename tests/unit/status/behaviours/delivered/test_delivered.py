@@ -8,7 +8,7 @@ from edgek.api.meta import ObjectKey
 from edgek.api.registry import KINDS
 from edgek.cli.verbs import VERBS
 from edgek.status.behaviours.registry import BEHAVIOURS, settled, summary
-from tests.support.storagekit import three_nodes
+from tests.support.objects.storagekit import three_nodes
 from tests.unit.status.behaviours.delivered.case import WARNING, every_case
 from tests.unit.status.behaviours.delivered.table import NO_CASE, PAGE, render
 

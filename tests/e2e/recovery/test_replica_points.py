@@ -1,0 +1,118 @@
+"""A project's replicas are of one instant, outlast a probation, and notice an emptied folder."""
+
+from __future__ import annotations
+
+import json
+import re
+import shlex
+import time
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.conftest import NAME, Node, cluster, hosts
+from tests.e2e.harness.apps import until
+from tests.e2e.harness.projects import COMPOSE, found
+from tests.support.pods import archives
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
+SLOW = {
+    "apiVersion": "edgek.dev/v1",
+    "kind": "WorkloadPolicy",
+    "metadata": {"name": "slow", "namespace": "diary"},
+    "spec": {
+        "targets": {"selector": {}},
+        "together": True,
+        "rollback": {"probation": "20m", "deadline": "30m", "data": "Restore"},
+    },
+}
+INBOX = """\
+services:
+  web:
+    image: localhost/diary:1
+    restart: always
+    stop_grace_period: 0s
+    command: [sh, -c, "echo $$MARK >/found; exec sleep 9999"]
+    volumes: ["consume:/consume"]
+volumes: {consume: {}}
+"""
+
+
+def apply(node: Node, text: str, version: str, interval: str, tmp_path: Path) -> None:
+    archive = tmp_path / "image.tar"
+    archive.write_bytes(archives.docker(f"localhost/diary:{version}", mark=version))
+    with archive.open("rb") as image:
+        node.edgek("image", "import", "-", stdin=image)
+    folder = node.projects_dir / "diary"
+    folder.mkdir(parents=True, exist_ok=True)
+    extension = f"\n    x-edgek: {{replica: {{interval: {interval}}}}}\nvolumes:"
+    text = text.replace("diary:1", f"diary:{version}").replace("\nvolumes:", extension)
+    (folder / "compose.yaml").write_text(text)
+    node.edgek("apply", "-f", str(folder))
+    until(lambda: found(node)[:1], [version], 180)
+
+
+def points(node: Node) -> set[str | None]:
+    replicas = node.json("get", "vr", "-n", "diary")["items"]
+    return {replica.get("status", {}).get("copy", {}).get("point") for replica in replicas}
+
+
+def next_point(node: Node, before: set[str | None]) -> set[str | None]:
+    until(lambda: bool(points(node) - before - {None}) and len(points(node)) == 1, True, 120)
+    return points(node)
+
+
+def test_a_failover_on_probation_finds_the_instant_before_the_update(tmp_path: Path) -> None:
+    with hosts(2, f"{NAME}r") as (first, second):
+        first.edgek("cordon", second.name)
+        apply(first, COMPOSE, "1", "1h", tmp_path)
+        first.edgek("uncordon", second.name)
+        first.edgek("wait", "--settled", "deploy/web", "-n", "diary", "--timeout=3m")
+        hourly = next_point(first, set())
+        assert "are from one instant" in first.edgek("why", "vr/db", "-n", "diary")
+
+        first.edgek("apply", "-f", "-", input=json.dumps(SLOW))
+        apply(first, COMPOSE, "2", "1h", tmp_path)
+        before_update = points(first)
+        assert len(before_update) == 1
+        assert before_update != hourly
+        often = json.dumps({"spec": {"interval": "1s"}})
+        first.edgek("patch", "vr/db", "-n", "diary", "--type=merge", "-p", often)
+        time.sleep(8)
+        assert points(first) == before_update
+        assert "until the update has passed" in first.edgek("why", "vr/db", "-n", "diary")
+
+        cluster("kill", first.name, name=f"{NAME}r")
+        until(
+            lambda: "node failover" in second.run("edgek", "status", check=False).stdout, True, 60
+        )
+        second.edgek("node", "failover", first.name, "--yes")
+        until(lambda: len(found(second)), 3, 180)
+        version, rows, uploads = map(int, found(second))
+        assert version == 1
+        assert 0 < rows <= uploads <= rows + 1
+
+
+def test_an_emptied_folder_is_reported_until_it_is_an_inbox(tmp_path: Path) -> None:
+    with hosts(2, f"{NAME}r") as (first, second):
+
+        def fill_and_empty() -> None:
+            for script in ("echo page >/consume/scan", "rm /consume/scan"):
+                first.edgek("exec", "-n", "diary", "deploy/web", "--", "sh", "-c", script)
+                next_point(first, next_point(first, points(first)))
+
+        def status() -> str:
+            return first.run("edgek", "status", check=False).stdout
+
+        first.edgek("cordon", second.name)
+        apply(first, INBOX, "1", "1s", tmp_path)
+        first.edgek("uncordon", second.name)
+        fill_and_empty()
+        until(lambda: "was removed between" in status(), True, 90)
+        said = status() + first.edgek("volume", "recover", "diary/consume")
+        assert "1970" not in said
+        first.run(*shlex.split(re.search(r"`(edgek project dismiss [^`]*--inbox[^`]*)`", said)[1]))
+        first.edgek("apply", "-f", str(first.projects_dir / "diary"))
+        fill_and_empty()
+        assert len(first.json("volume", "trash")["items"]) == 1
+        assert "was removed" not in status()

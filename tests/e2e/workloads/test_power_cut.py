@@ -1,0 +1,52 @@
+"""A host that loses power loses what was not synced, and nothing that edgek needs."""
+
+import pytest
+
+from edgek.host.install import sample
+from edgek.util import atomic
+from tests.e2e.conftest import NAME, cluster, hosts
+from tests.e2e.harness.three_hosts import until
+from tests.support.storage import disks
+
+POD = f"""\
+apiVersion: v1
+kind: Pod
+metadata:
+  name: late
+spec:
+  containers:
+    - name: web
+      image: {sample.IMAGE}
+"""
+
+
+def test_pods_that_were_made_just_before_run_again() -> None:
+    if reason := disks.lacking():
+        pytest.skip(reason)
+    name = f"{NAME}u"
+    with hosts(1, name) as (node,):
+
+        def runs() -> bool:
+            return not node.run("edgek", "exec", "late", "--", "ls", check=False).returncode
+
+        node.apply(POD.replace("late", "early"))  # Only a host's first pod syncs the store.
+        node.settled()
+        (node.manifests_dir / "late.yaml").write_text(POD)
+        until(runs, "a pod runs")
+        node.settled()
+        places = (node.state_dir, node.projects_dir)
+        for place in (*places, node.socket.parent):
+            atomic.write(place / "synced", b"kept")
+        for place in places:
+            (place / "unsynced").write_text("lost")
+
+        cluster("kill", node.name, name=name)
+
+        assert not list(node.socket.parent.iterdir())
+        for place in places:
+            assert (place / "synced").read_text() == "kept"
+            assert not (place / "unsynced").exists() or not (place / "unsynced").read_text()
+        assert (node.manifests_dir / "late.yaml").read_text() == POD
+        cluster("restart", node.name, name=name)
+        until(runs, "a pod runs again")
+        node.settled()

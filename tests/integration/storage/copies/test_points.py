@@ -1,0 +1,182 @@
+"""The snapshots of restore points and the rewinds to them, with real workers."""
+
+import os
+from contextlib import asynccontextmanager
+
+import pytest
+import trio
+
+from edgek.api.kinds.persistentvolume import FROM_COPY, HOLD, REWINDING
+from edgek.controllers.storage import move, switch
+from edgek.errors import BadRequest, Conflict, Unavailable
+from edgek.storage.copies import point_snapshots
+from edgek.storage.copies.snapshots import copy_name
+from edgek.storage.operations.snapshots import Snapshot
+from edgek.storage.volumes import mover
+from tests.integration.storage.copies.copying import fill, pair, pytestmark, successor  # noqa: F401
+
+
+class Project:
+    """One claim on a node."""
+
+    def __init__(self, both):
+        self.rig = both.near.rig
+        self.tree = both.near.tree
+        self.live = both.source
+        self.volumes = both.near.volumes
+        self.volumes.copies = both.near.copies
+        vars(self.volumes).pop("snapshots", None)
+        self.uid = both.volume.claim_uid()
+        self.snapshot = self.volumes._context.snapshot
+
+    async def take(self, name, left_out=(), stops=None):
+        taken = {}
+
+        def record(copies):
+            taken.update(copies)
+            self.was_held = HOLD in self.rig.volume().metadata.annotations
+            return []
+
+        await self.volumes.points.take(
+            [self.rig.volume()], name, record, stops=stops, left_out={self.uid: left_out}
+        )
+        return taken[self.uid]
+
+    async def begin_restore(self, name, saved):
+        def finish(successors):
+            return switch.switch(successors, self.snapshot, keep=False)
+
+        await self.volumes.points.restore(
+            [self.rig.volume()], name, finish, saved={self.uid: saved}
+        )
+
+    async def until(self, condition):
+        with trio.fail_after(60):
+            while not condition(self.rig.volume()):  # noqa: ASYNC110
+                await trio.sleep(0.05)
+
+    async def restored(self):
+        await self.until(lambda v: not v.metadata.annotations.keys() & {REWINDING, FROM_COPY})
+
+    async def path(self, name):
+        return await self.volumes.copies.path(copy_name(self.uid, name))
+
+
+@pytest.fixture
+async def project(pair):  # noqa: F811
+    fill(pair.source)
+    (pair.source / "photo").write_bytes(os.urandom(1 << 20))
+    return Project(pair)
+
+
+def inodes(top):
+    return {path.lstat().st_ino for path in top.rglob("*")}
+
+
+async def test_points_and_a_restore_write_only_what_changed(project):
+    live = project.live
+    (live / "table").write_bytes(os.urandom(1 << 20))
+    await project.take("one")
+    before = project.tree(live)
+    photo = (live / "photo").stat().st_ino
+    (live / "table").write_bytes(os.urandom(1 << 19))
+    estimate = await project.volumes.points.bytes_to_take(project.rig.volume())
+    assert estimate.written_bytes == 1 << 19
+    assert (await project.take("two")).written_bytes // 10000 == (1 << 19) // 10000
+
+    await project.begin_restore("one", "two")
+    await project.restored()
+    assert project.tree(live) == before == project.tree(await project.path("one"))
+    assert (live / "photo").stat().st_ino == photo
+    assert inodes(live).isdisjoint(inodes(await project.path("one")))
+    assert project.rig.volume().epoch() == 2
+    assert (await project.take("three")).written_bytes < 10000
+
+
+async def test_an_unsaved_edit_holds_up_a_restore_and_what_could_harm_that(project, monkeypatch):
+    monkeypatch.setattr(mover, "RETRY_S", 0.5)
+    await project.take("one")
+    (project.live / "late").write_text("only here")
+    await project.begin_restore("one", "one")
+    await project.until(lambda volume: volume.status.reason == move.PROBLEM)
+    assert "'late' was changed meanwhile" in move.state(project.rig.volume(), project.snapshot)[0]
+    with pytest.raises(Conflict):
+        await project.volumes.snapshots.remove(project.uid, "one")
+    with pytest.raises(Unavailable, match="is being restored"):
+        await project.volumes.snapshots.take(project.rig.volume(), "half", 0, print)
+    (project.live / "late").unlink()
+    await project.restored()
+
+
+async def test_what_either_point_left_out_stays(project):
+    live = project.live
+    await project.take("one", ["dir/empty"])
+    (live / "dir/empty/film").write_text("new")
+    (live / "new/music").mkdir(parents=True)
+    (live / "new/other").touch()
+    assert (await project.take("two", ["new/music"])).left_out == ("new/music",)
+    with pytest.raises(BadRequest, match="lacks dir/empty"):
+        await Snapshot(None, project.volumes, project.rig.volume(), "one").roll_back()
+    await project.begin_restore("one", "two")
+    await project.restored()
+    assert (live / "dir/empty/film").read_text() == "new"
+    assert [path.name for path in (live / "new").iterdir()] == ["music"]
+
+
+async def test_no_volume_gets_a_shared_file(project, pair):  # noqa: F811
+    for name in ("one", "two", "three"):
+        await project.take(name)
+    volumes = project.volumes
+    pair.far = pair.near  # The successors are on the same disk.
+    await volumes.copies.activate(copy_name(project.uid, "two"), successor(pair, "pvc-activated"))
+    await volumes.copies.discard(copy_name(project.uid, "three"))
+    (entry,) = await volumes.trash()
+    undeleted = await volumes.restore(entry.name, successor(pair, "pvc-undeleted"))
+    for made in (undeleted, undeleted.with_name("pvc-activated")):
+        assert project.tree(made) == project.tree(project.live)
+        assert inodes(made).isdisjoint(inodes(await project.path("one")))
+    assert await volumes.trash() == []
+
+
+async def test_a_freeze_that_does_not_last_is_followed_by_a_stop(project, monkeypatch):
+    await project.take("frozen", stops=lambda _: False)
+    assert not project.was_held
+
+    @asynccontextmanager
+    async def thawing(*_):
+        yield
+        (project.live / "late").write_text("after the thaw")
+        raise Unavailable("the time limit passed")
+
+    monkeypatch.setattr(point_snapshots, "freeze_project", thawing)
+    await project.take("stopped", stops=lambda _: False)
+    assert project.was_held
+    assert project.tree(await project.path("stopped")) == project.tree(project.live)
+
+
+async def test_a_snapshot_that_lacks_a_file_is_refused_before_the_restore(project):
+    await project.take("one")
+    (await project.path("one") / "photo").unlink()
+    (project.live / "photo").write_text("edited")
+    with pytest.raises(Unavailable, match="the snapshot has lost 'photo'"):
+        await project.volumes.points.bytes_to_restore(project.rig.volume(), "one")
+
+
+async def test_a_restore_gets_another_target_whether_its_rewind_has_ended_or_is_stuck(
+    project, monkeypatch
+):
+    monkeypatch.setattr(mover, "RETRY_S", 0.5)
+    for name in ("one", "two", "present"):
+        (project.live / "table").write_text(name)
+        await project.take(name)
+    present = project.tree(project.live)
+    await project.begin_restore("one", "present")
+    await project.restored()
+    (await project.path("two") / "table").unlink()
+    await project.begin_restore("two", "present")
+    await project.until(lambda volume: volume.status.reason == move.PROBLEM)
+    with pytest.raises(Conflict):
+        await project.volumes.snapshots.remove(project.uid, "one")
+    await project.begin_restore("present", "present")
+    await project.restored()
+    assert project.tree(project.live) == present

@@ -1,0 +1,262 @@
+"""Snapshots that share files stay as they were, whatever is taken, restored or removed later."""
+
+import mmap
+import os
+import shutil
+import stat
+import time
+from functools import partial
+from random import Random
+
+import pytest
+
+from edgek.storage.worker import listing
+from tests.integration.storage.copies.copying import MIB, disk, put, tree
+from tests.support.storage import disks
+from tests.support.storage.copy_workers import Broken, Point, _run, mounted
+
+pytestmark = pytest.mark.skipif(bool(disks.lacking()), reason=disks.lacking())
+SETTLE_S = 0.07  # A file that changed more recently is compared by content in any case.
+DIES = """
+import itertools, os
+def die(event, _, count=itertools.count()):
+    changes = ("link", "remove", "rename", "mkdir", "rmdir", "chown", "utime", "truncate")
+    if event.removeprefix("os.") in changes and next(count) == {count}:
+        os._exit(9)
+sys.addaudithook(die)
+"""
+
+
+def change(top, rng):
+    """Make one random change in a tree."""
+    paths = sorted(top.rglob("*"))
+    directories = [top, *(p for p in paths if stat.S_ISDIR(p.lstat().st_mode))]
+    files = [p for p in paths if stat.S_ISREG(p.lstat().st_mode)]
+    if files and rng.random() < 0.5:
+        alter(rng.choice(files), rng.choice(directories + files), rng)
+        return
+    path = rng.choice(directories) / rng.choice(["a", "b", "a.b", "c\n\udcff", "d", "e", "f"])
+    listing.delete(os.fsencode(path))
+    files = [file for file in files if file.exists()]
+    match rng.choice(
+        ["file", "file", "sparse", "directory", "link", "link", "symlink", "fifo", ""]
+    ):
+        case "file":
+            path.write_bytes(rng.choice([b"", b"same", rng.randbytes(99), rng.randbytes(MIB + 5)]))
+        case "sparse":
+            put(path, 3 * MIB, b"after a hole")
+        case "directory":
+            path.mkdir()
+        case "link" if files:
+            os.link(rng.choice(files), path)
+        case "symlink":
+            path.symlink_to(rng.choice(["nowhere", "elsewhere"]))
+        case "fifo":
+            os.mkfifo(path)
+
+
+def alter(file, any_path, rng):
+    """Change the content or identity of a file, or the attributes of any path."""
+    before = file.stat()
+    match rng.choice(["write", "hidden write", "twin", "owner", "mode", "attribute"]):
+        case "write":
+            put(file, rng.randrange(before.st_size + 1), rng.randbytes(9))
+        case "hidden write":
+            put(file, 0, rng.randbytes(min(4, before.st_size)))
+            os.utime(file, ns=(before.st_atime_ns, before.st_mtime_ns))
+        case "twin" if before.st_size < 3 * MIB:
+            shutil.copy2(file, file.with_name("twin")).replace(file)
+        case "owner":
+            os.chown(any_path, rng.randrange(3), rng.randrange(3))
+        case "mode":
+            any_path.chmod(rng.choice([0o400, 0o755, 0o6750]))
+        case "attribute":
+            os.setxattr(any_path, f"user.{rng.randrange(2)}", rng.randbytes(3))
+
+
+def described(top):
+    """Describe a tree with its metadata and hard links, and name the files with large holes."""
+    sizes = {path.relative_to(top): path.lstat() for path in top.rglob("*")}
+    return tree(top), {name for name, s in sizes.items() if s.st_size - s.st_blocks * 512 > MIB}
+
+
+def inodes(top):
+    return {path.lstat().st_ino for path in top.rglob("*")}
+
+
+class History:
+    """A volume with its points, and what each of those must contain."""
+
+    def __init__(self, place, rng, ext4=None):
+        self.live = place / "live"
+        self.live.mkdir()
+        self.directory = place / "class"
+        self.rng = rng
+        self.ext4 = ext4
+        self.expected = {}
+
+    def play(self, steps):
+        for step in range(steps):
+            for _ in range(self.rng.randrange(12) if step else 40):
+                change(self.live, self.rng)
+            present = self.take(f"snapshot-{step}")
+            chosen = self.rng.choice(list(self.expected))
+            if self.rng.random() < 0.6:
+                self.despite_accidents(partial(chosen.rewind, present))
+                assert described(self.live) == self.expected[chosen]
+            elif step > 1:
+                del self.expected[chosen]
+                chosen.remove()
+            self.check()
+
+    def take(self, name):
+        names = [point.name for point in self.expected]
+        point = Point(self.live, self.directory, name, self.rng.choice(names[-2:] or [""]))
+        time.sleep(SETTLE_S)
+        self.despite_accidents(partial(point.renew, partial(change, self.live, self.rng)))
+        self.expected[point] = described(self.live)
+        return point
+
+    def despite_accidents(self, job):
+        """Repeat a job until it ends. Its worker may be killed, and the disk may lose power."""
+        if self.ext4:
+            self.ext4.sync()
+        for count in (self.rng.randrange(15), self.rng.randrange(60), -1):
+            try:
+                job(first=DIES.format(count=count))
+                break
+            except Broken as error:
+                if str(error) != "code 9":
+                    raise
+            self.maybe_cut_power()
+            self.check()
+        self.maybe_cut_power()
+
+    def maybe_cut_power(self):
+        if self.ext4 and self.rng.random() < 0.4:
+            with (self.ext4.place / "other").open("w") as file:
+                os.fsync(file.fileno())  # This commits the names, but not the files' content.
+            self.ext4.cut_power()
+            self.ext4.power_on()
+
+    def check(self):
+        for point, expected in self.expected.items():
+            assert tree(point.data()) == expected[0]
+        assert inodes(self.live).isdisjoint(inodes(self.directory))
+
+
+@pytest.mark.parametrize(
+    "seed", [0, *(pytest.param(n, marks=pytest.mark.long) for n in range(1, 12))]
+)
+def test_older_points_survive_later_ones_kills_and_power_cuts(tmp_path, seed):
+    ext4 = disks.Disk(tmp_path / "disk", tmp_path / "image")
+    ext4.create(600 * MIB)
+    try:
+        History(ext4.place, Random(seed), ext4).play(10 if seed else 5)
+    finally:
+        ext4.remove()
+
+
+@pytest.mark.long
+def test_older_points_survive_with_reflinks(tmp_path):
+    with disk(tmp_path / "xfs.img", "xfs", "400M") as place:
+        History(place, Random(0)).play(10)
+
+
+@pytest.fixture
+def live(tmp_path):
+    (tmp_path / "live").mkdir()
+    return tmp_path / "live"
+
+
+def take(live, name, basis=""):
+    point = Point(live, live.with_name("class"), name, basis)
+    time.sleep(SETTLE_S)
+    point.renew()
+    return point
+
+
+def test_a_write_through_a_mapping_is_saved_and_undone(live, tmp_path):
+    # On another disk than the snapshots, no sync cleans the page, so the kernel sees no new write.
+    with disk(tmp_path / "ext4.img", "ext4", "20M") as place:
+        (place / "live").mkdir()
+        live.rmdir()
+        live.symlink_to(place / "live")
+        table = live / "table"
+        table.write_bytes(b"." * 4096)
+        with table.open("r+b") as file, mmap.mmap(file.fileno(), 0) as mapped:
+            mapped[:3] = b"old"
+            one = take(live, "one")
+            ctime = table.stat().st_ctime_ns
+            mapped[:3] = b"new"
+        if table.stat().st_ctime_ns != ctime:
+            pytest.skip("something synced the page, so the write was not hidden")
+        two = take(live, "two", "one")
+        one.rewind(two)
+        contents = [(top / "table").read_bytes()[:3] for top in (one.data(), two.data(), live)]
+        assert contents == [b"old", b"new", b"old"]
+
+
+@pytest.mark.parametrize(
+    ("scope", "rewound"),
+    [
+        ({"spared": [".env", ".git"]}, {"db/table", "db/media/film"}),
+        (
+            {"parts": ["", ".git/hook"], "spared": [".git"], "left_out": ["db/"]},
+            {".env", ".git/hook"},
+        ),
+        ({"parts": ["db"], "left_out": ["db/media"]}, {"db/table"}),
+        ({"parts": ["db/media"], "left_out": ["db"]}, set()),
+        ({"only": ".env", "parts": [".env"], "own": [".env"]}, {".env"}),
+    ],
+)
+def test_a_rewind_stays_in_its_scope(live, scope, rewound):
+    names = [".env", ".git/HEAD", ".git/hook", "db/table", "db/media/film", ".edgek-snapshots/a"]
+    for name in names:
+        (live / name).parent.mkdir(exist_ok=True)
+        (live / name).write_text("old")
+    point = take(live, "one")
+    for name in names:
+        (live / name).write_text("new")
+    point.rewind(None, **scope)
+    assert {name for name in names if (live / name).read_text() == "old"} == rewound
+
+
+def test_a_rewind_waits_for_a_writer_and_refills_a_removed_folder(live):
+    (live / "log").write_bytes(bytes(MIB))
+    point = take(live, "one")
+    with (live / "log").open("w"), pytest.raises(Broken, match="open for writing: 'log'"):
+        point.rewind(None)
+    shutil.rmtree(live)
+    point.rewind(None)
+    assert tree(live) == tree(point.data())
+    assert (live / "log").stat().st_blocks * 512 >= MIB
+
+
+def test_a_disk_inside_a_volume_is_saved_and_rewound_but_never_removed(live, tmp_path):
+    before = take(live, "before")
+    (live / "disk.img").symlink_to(tmp_path / "disk.img")
+    with mounted(live / "disk.img", "ext4", "8M") as inner:
+        (inner / "rows").write_text("old")
+        point = take(live, "one")
+        assert (point.data() / inner.name / "rows").read_text() == "old"
+        (inner / "rows").write_text("new")
+        with pytest.raises(Broken, match="is a mount point"):
+            before.rewind(None)
+        assert (inner / "rows").read_text() == "new"
+        point.rewind(None)
+        assert (inner / "rows").read_text() == "old"
+
+
+def test_a_point_from_before_a_disk_was_mounted_does_not_empty_it(live, tmp_path):
+    (live / "disk.img").symlink_to(tmp_path / "disk.img")
+    (live / "disk.mount").mkdir()
+    before = take(live, "before")
+    whole = {"folder": str(live), "only": "", "parts": [""], "spared": [], "left_out": []}
+    with mounted(live / "disk.img", "ext4", "8M") as inner:
+        (inner / "lost+found").rmdir()
+        empty = take(live, "empty")
+        (inner / "film").write_text("1")
+        with pytest.raises(Broken, match="would empty the disk"):
+            _run("pass", "rewind_cost", target=str(before.data().parent), **whole)
+        _run("pass", "rewind_cost", target=str(empty.data().parent), **whole)

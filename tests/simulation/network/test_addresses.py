@@ -1,0 +1,187 @@
+"""LoadBalancer addresses through power cuts, restarts and partitions.
+
+The allocator and the choice of the announcing host are the real ones. Only the devices are not.
+"""
+
+import json
+from functools import partial
+from itertools import combinations
+from types import SimpleNamespace
+
+import pytest
+
+from edgek.api.core import Service
+from edgek.api.decoding.decode import admit
+from edgek.api.kinds.service import SHARING_KEYS, held_addresses, requested_addresses
+from edgek.api.levels import ANNOTATION, LEVEL
+from edgek.api.meta import ObjectKey
+from edgek.cluster.cache.node_liveness import START_GRACE_S
+from edgek.cluster.gossip.extension import level_field
+from edgek.cluster.gossip.messages import Alive
+from edgek.cluster.store.api import Apply, Replace
+from edgek.controllers.runtime.sharding import CATCH_UP_S
+from edgek.network.links.route_reconciler import RouteReconciler
+from tests.simulation.cluster import agent as cluster_agent
+from tests.simulation.cluster.trials import _apply, _fair
+from tests.simulation.cluster.world import small_limits
+from tests.simulation.seeds import seeds
+
+STEP_S = 0.25
+POOL = "192.0.2.200/29"
+
+
+class Devices:
+    """A machine's announced addresses, in place of an Announcer. They outlive its agent."""
+
+    def __init__(self):
+        self.addresses = frozenset()
+
+    def apply(self, addresses, *_, **__):
+        self.addresses = frozenset(addresses)
+        return ()
+
+    def standing(self):
+        return dict.fromkeys(self.addresses, True)
+
+
+class Announcing:
+    """One agent's part of `network.task`, and of `agent.clustering.catch_up`."""
+
+    def __init__(self, agent, devices):
+        self.agent, self.first, self.started, self.current = agent, True, agent.now, None
+        desired = SimpleNamespace(set_externals=lambda _: None)
+        plane = SimpleNamespace(desired=desired, health=SimpleNamespace())
+        self.routes = RouteReconciler(agent.config, agent.cache, None, plane)
+        self.routes._announcer, self.routes._peers = devices, SimpleNamespace(interfaces=tuple)
+        self.routes.behind = True
+
+    def keep(self):
+        agent, routes = self.agent, self.routes
+        if self.current is None and agent.exchange.current:
+            self.current = agent.now
+        limit_s = CATCH_UP_S if agent.view.others() else START_GRACE_S
+        end = self.current + agent.config.settle_s if self.current else self.started + limit_s
+        routes.behind &= agent.now < end
+        for service in agent.snapshot.list(Service):
+            routes.note(service.key, held_addresses(service))
+        routes._keep_announcements(agent.view, self.first)
+        self.first = False
+        if agent.board.announced != routes.claims:
+            agent.board.report_announced(routes.claims)
+            agent.wake()
+
+
+class Lan:
+    def __init__(self, seed):
+        self.world = _fair(seed)
+        self.devices = {name: Devices() for name in self.world.machines}
+        self.tasks = {}
+        for agent in self.world.agents:  # As `peers.levels` does.
+            member = agent.store.get(key := ObjectKey("Member", "", agent.name))
+            meta = {**member["metadata"], "annotations": {ANNOTATION: str(LEVEL)}}
+            agent.commit(Replace(key, {**member, "metadata": meta}, base=member), who="agent")
+        doc = {
+            "apiVersion": "metallb.io/v1beta1", "kind": "IPAddressPool",
+            "metadata": {"name": "lan"}, "spec": {"addresses": [POOL]},
+        }  # fmt: skip
+        key = ObjectKey("IPAddressPool", "", "lan")
+        self.world.agents[0].commit(Apply(key, admit(doc, create=True)), who="person")
+        self.run(2)
+
+    def run(self, seconds, *, unchanged=False):
+        before = self.carriers()
+        for _ in range(int(seconds / STEP_S)):
+            self.world.net.run(STEP_S)
+            for agent in self.world.agents:
+                if agent not in self.tasks:
+                    self.tasks[agent] = Announcing(agent, self.devices[agent.name])
+                self.tasks[agent].keep()
+            assert not unchanged or self.carriers() == before, list(self.world.log)
+
+    def carriers(self):
+        found = {}
+        for name, devices in self.devices.items():
+            for address in devices.addresses:
+                found.setdefault(address, []).append(name)
+        return found
+
+    def cut_power(self, name):
+        self.world.stop(self.world.machines[name], power=True)
+        self.devices[name].addresses = frozenset()
+
+    def services(self):
+        """Check that each held address has one host, and return the Services."""
+        found = self.world.agents[0].snapshot.list(Service)
+        held = {address for service in found for address in held_addresses(service)}
+        assert {a: len(names) for a, names in self.carriers().items()} == dict.fromkeys(held, 1)
+        return found
+
+
+def balancer(agent, name, port, key="", address=""):
+    spec = {"type": "LoadBalancer", "ports": [{"port": port}], "loadBalancerIP": address}
+    meta = {"name": name, "annotations": {SHARING_KEYS[0]: key}}
+    _apply(
+        agent, json.dumps({"apiVersion": "v1", "kind": "Service", "metadata": meta, "spec": spec})
+    )
+
+
+@pytest.fixture
+def lan(seed, monkeypatch):
+    monkeypatch.setattr(cluster_agent, "Alive", partial(Alive, extension=level_field(LEVEL)))
+    with small_limits():
+        yield Lan(seed)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", seeds(3))
+def test_a_host_that_returns_or_restarts_moves_no_address(lan):
+    world = lan.world
+    for n in range(6):
+        balancer(world.agents[0], f"s{n}", 80 + n, key="ab"[n] if n < 2 else "a" * (n == 2))
+    lan.run(10)
+    assert len({held_addresses(service) for service in lan.services()}) == 5
+    for _ in range(3):
+        name = world.rng.choice(sorted({names[0] for names in lan.carriers().values()}))
+        machine = world.machines[name]
+        if world.rng.random() < 0.7:
+            machine.agent.store.close()  # Its claims reach the disk, and will be stale.
+        lan.cut_power(name)
+        lan.run(world.rng.uniform(20, 40))
+        assert all(map(held_addresses, lan.services()))
+        world.start(machine)
+        lan.run(20, unchanged=True)
+        world.upgrade(world.rng.choice(world.staying), world.rng.uniform(1, 15))
+        lan.run(30, unchanged=True)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", seeds(3))
+def test_addresses_given_on_both_sides_of_a_partition_end_without_a_conflict(lan):
+    world, rng = lan.world, lan.world.rng
+    world.steady = False
+    alone, *rest = rng.sample(world.agents, 3)
+    world.net.cut([alone.place], [agent.place for agent in rest])
+    lan.run(20)
+    for n in range(8):
+        address = rng.choice(("", "", "192.0.2.200", "192.0.2.201"))
+        port, key = rng.choice((53, 80, 443)), rng.choice(("", "a", "a", "b"))
+        balancer((alone, *rest)[n % 3], f"s{n}", port, key, address)
+        lan.run(rng.choice((0, 2)))
+    lan.run(10)
+    assert any(len(names) > 1 for names in lan.carriers().values())
+    world.heal_links()
+    world.agree()
+    lan.run(60)
+    lan.run(40, unchanged=True)
+    services = lan.services()
+    assert all(
+        list(map(held_addresses, a.snapshot.list(Service))) == list(map(held_addresses, services))
+        for a in world.agents
+    )
+    for service in services:
+        asked, held = requested_addresses(service), held_addresses(service)
+        assert held in (asked, ()) if asked else held
+    for a, b in combinations(services, 2):
+        if set(held_addresses(a)) & set(held_addresses(b)):
+            assert a.spec.ports[0].port != b.spec.ports[0].port
+            assert len({s.metadata.annotations[SHARING_KEYS[0]] for s in (a, b)} - {""}) < 2
