@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import sys
 from contextlib import ExitStack
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 from urllib.parse import quote
 
 import click
@@ -14,11 +13,10 @@ from edgek.api.document import Doc
 from edgek.cli import complete, options
 from edgek.cli.cluster import stranded
 from edgek.cli.console import Terminal
-from edgek.cli.output import formats as output
 from edgek.cli.output import reports
 from edgek.client import cluster
 from edgek.client.console import say_lines
-from edgek.client.failure import Failure, printable
+from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.client.watching import Deadline
 from edgek.util.humanize import counted
@@ -100,8 +98,9 @@ def add(
 
         _replace(Options(destination, builds.Builds(file), old, name, flags, dry_run), yes, form)
         return
-    name = node_add.add(destination, builds.Builds(file), name, flags, Terminal())
-    output.write(printable(f"node {name} is ready\n"))
+    console = Terminal()
+    name = node_add.add(destination, builds.Builds(file), name, flags, console)
+    console.say(f"node {name} is ready")
 
 
 def _replace(chosen: Options, yes: bool, form: str) -> None:
@@ -188,30 +187,29 @@ def remove(name: str, force: bool, yes: bool, form: str) -> None:
     Claims whose volumes are on it become Lost, and their pods wait for `edgek volume recover`. To
     come back, the host must join again with a new token.
     """
-    found = stranded.ask(Client(), name)
-    if not yes and sys.stdin.isatty() and sys.stderr.isatty():
-        _confirm(name, found)
-    result = found | cluster.post(Client(), f"removals/{quote(name, safe='')}", {"force": force})
+    client, console = Client(), Terminal()
+    found = stranded.ask(client, name)
+    if not yes and console.can_ask and console.is_live:
+        _confirm(name, found, console)
+    result = found | cluster.post(client, f"removals/{quote(name, safe='')}", {"force": force})
     if form != "text":
         reports.show(result, form)
         return
-    lines = (*stranded.lines(result), *_pods(result))
-    output.write(printable(f"node {name} removed\n" + "".join(f"  {line}\n" for line in lines)))
-    output.write("  it still has the gossip key; if you do not trust it, run: edgek keys rotate\n")
+    console.say("\n  ".join([f"node {name} removed", *stranded.lines(result), *_pods(result)]))
+    console.say("  it still has the gossip key; if you do not trust it, run: edgek keys rotate")
 
 
-def _confirm(name: str, found: dict[str, Any]) -> None:
-    lines = [f"  {line}\n" for line in stranded.lines(found)]
-    if lines:
-        sys.stderr.write(printable(f"If node {name} is removed:\n{''.join(lines)}"))
+def _confirm(name: str, found: Doc, console: Terminal) -> None:
+    if lines := list(stranded.lines(found)):
+        console.note("\n  ".join([f"If node {name} is removed:", *lines]))
     if any(volume["claim"] for volume in found.get("volumes", ())):
         move = f"edgek drain {name} --move-volumes"
-        sys.stderr.write(printable(f"If the host still runs, first save its volumes: {move}\n"))
-    if not click.confirm(printable(f"Remove node {name} permanently?"), err=True):
+        console.note(f"If the host still runs, first save its volumes: {move}")
+    if not console.confirm(f"Remove node {name} permanently?"):
         raise Failure("Nothing was removed.")
 
 
-def _pods(result: dict[str, Any]) -> list[str]:
+def _pods(result: Doc) -> list[str]:
     if not result["pods"]:
         return ["no pods were bound to it"]
     bare, waiting = result["barePods"], len(result.get("waitingPods", ()))

@@ -16,7 +16,6 @@ from typing import NamedTuple
 
 from edgek.api.answers.failovers import Failover, ProjectFailover
 from edgek.api.document import Doc
-from edgek.api.stored.project_record import ProjectRecord
 from edgek.client import projects
 from edgek.client.console import Console, say_lines
 from edgek.client.failure import INTERRUPTED, Failure
@@ -58,8 +57,8 @@ def plan(stack: ExitStack, client: Client, planned: Failover, console: Console) 
     homes = dict[str, Home]()
     needed_bytes = 0.0  # by those that are first
     for item in planned["projects"]:
-        has_folders = any(claim["folder"] for claim in item["claims"])
-        is_new = item["state"] in ("Planned", "Switching") and has_folders
+        folders = [claim["folder"] for claim in item["claims"] if claim["folder"]]
+        is_new = item["state"] in ("Planned", "Switching") and folders
         if not is_new and not (item["state"] != "Stays" and item["command"]):
             continue
         try:
@@ -68,7 +67,8 @@ def plan(stack: ExitStack, client: Client, planned: Failover, console: Console) 
             if not record.trusted_folder():
                 raise Failure("no administrator has applied it from a folder")
             targets[node] = targets.get(node) or home.reach(stack, client, console, node)
-            root = _plan_root(client, targets[node], record, item, planned["node"])
+            root = home.plan_from(client, planned["node"], targets[node], record, folders)
+            _refuse_other_files(root, item)
             _refuse_shared(root, homes.values())
         except Failure as failure:
             homes[item["project"]] = Home(problem=failure.message)
@@ -82,28 +82,11 @@ def plan(stack: ExitStack, client: Client, planned: Failover, console: Console) 
     return homes
 
 
-def _plan_root(
-    client: Client, target: home.Target, record: ProjectRecord, item: ProjectFailover, lost: str
-) -> home.Plan:
-    """Plan what root prepares for one project. Raises Failure if its data cannot go there."""
-    folders = [claim["folder"] for claim in item["claims"] if claim["folder"]]
-
-    def is_written(name: str, _state: str) -> bool:
-        """Return whether root writes a recorded file. A claim may bring its present version."""
-        return not any(map(PurePosixPath(record.folder, name).is_relative_to, folders))
-
-    root = home.plan(
-        target,
-        record,
-        "",
-        home.objects(client, item["project"]),
-        former_disk=home.disk_of(client, lost, record.folder),
-        writes=is_written,
-    )
+def _refuse_other_files(root: home.Plan, item: ProjectFailover) -> None:
+    """Raise Failure if data would go into a folder with files that were never the claim's."""
     own = {claim["folder"] for claim in item["claims"] if claim["returns"]}
     if taken := sorted(root.changed_at().keys() - own):
         raise Failure(f"{taken[0]} on {root.node} holds other files")
-    return root
 
 
 def _refuse_shared(root: home.Plan, homes: Iterable[Home]) -> None:

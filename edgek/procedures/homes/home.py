@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import posixpath
 import shlex
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path, PurePosixPath
@@ -186,6 +186,29 @@ def plan(
         lines += [f"These files were applied by {author}. Check them:"]
         lines += home_files.shown(given.files)
     return Plan(record.project, target.node, path, lines, given.command, commands, request, found)
+
+
+def plan_from(
+    client: Client,
+    former_node: str,
+    target: Target,
+    record: ProjectRecord,
+    data_folders: Collection[str],
+    path: str = "",
+    needs_bytes: int = 0,
+) -> Plan:
+    """Plan the home of a project that comes from another node or disk, as `plan` does.
+
+    Root writes no recorded file in the `data_folders`, since a claim may bring its present version.
+    """
+
+    def writes(name: str, _state: str) -> bool:
+        return not any(map(PurePosixPath(path or record.folder, name).is_relative_to, data_folders))
+
+    docs, disk = objects(client, record.project), disk_of(client, former_node, record.folder)
+    return plan(
+        target, record, path, docs, needs_bytes=needs_bytes, former_disk=disk, writes=writes
+    )
 
 
 def examine(target: Target, paths: Sequence[str]) -> dict[str, Examined]:

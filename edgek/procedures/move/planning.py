@@ -69,12 +69,12 @@ def plan_on(client: Client, options: MoveOptions, target: home.Target | None) ->
     answer = moves.plan(client, to, bandwidth=options.bandwidth)
     if target is None or not answer["path"] or answer["state"] == "UnderWay":
         return Plan(answer, options.bandwidth, target)
-    docs = home.objects(client, options.project)
-    root = _plan_home(client, answer, target, docs)
+    root = _plan_home(client, answer, target)
     answer = moves.plan(client, {**to, "path": root.path}, granted=not root.found["folderGrants"])
     _refuse_links(answer, root)
     _refuse_other_files(answer, root)
-    return Plan(answer, options.bandwidth, target, root, tuple(_link_notes(answer, docs)))
+    notes = tuple(_link_notes(answer, home.objects(client, options.project)))
+    return Plan(answer, options.bandwidth, target, root, notes)
 
 
 def room_needed(answer: MovePlan) -> int:
@@ -84,7 +84,7 @@ def room_needed(answer: MovePlan) -> int:
     return 2 * sum(claim["sizeBytes"] for claim in inside)
 
 
-def _plan_home(client: Client, answer: MovePlan, target: home.Target, docs: list[Doc]) -> home.Plan:
+def _plan_home(client: Client, answer: MovePlan, target: home.Target) -> home.Plan:
     former = next(iter(answer["formerNodes"]), answer["node"])
     path, former_path = PurePosixPath(answer["path"]), PurePosixPath(answer["formerPath"])
     if str(path) in answer["folders"] and path.name != former_path.name:
@@ -92,20 +92,9 @@ def _plan_home(client: Client, answer: MovePlan, target: home.Target, docs: list
             f"a service mounts all of {former_path}, so the folder must keep its name",
             f"write {answer['node']}:{path.parent / former_path.name}",
         )
-
-    def is_written(name: str, _state: str) -> bool:
-        """Return whether root writes a recorded file. A claim may bring its present version."""
-        return not any(_is_in(str(path / name), top) for top in answer["folders"])
-
-    return home.plan(
-        target,
-        evolve(projects.recorded_files(client, answer["project"]), folder=answer["formerPath"]),
-        answer["path"],
-        docs,
-        needs_bytes=room_needed(answer),
-        former_disk=home.disk_of(client, former, answer["formerPath"]),
-        writes=is_written,
-    )
+    record = evolve(projects.recorded_files(client, answer["project"]), folder=answer["formerPath"])
+    folders, needs_bytes = answer["folders"], room_needed(answer)
+    return home.plan_from(client, former, target, record, folders, answer["path"], needs_bytes)
 
 
 def _is_in(path: str, top: str) -> bool:

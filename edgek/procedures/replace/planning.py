@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from pathlib import PurePosixPath
 from typing import NamedTuple
 
 from edgek.api.answers.failovers import LeftHome, ProjectFailover
@@ -164,18 +163,9 @@ def _home(
     record = project_objects.named(client, project).own_files()
     if record is None or not record.by_administrator:  # An editor's files must not hold this up.
         record = ProjectRecord(project, "", {}, {}, (), {}, {}, by_administrator=True)
-
-    def is_outside_data(name: str, _state: str) -> bool:
-        return not any(PurePosixPath(path, name).is_relative_to(folder) for folder in folders)
-
-    return home.plan(
-        target,
-        evolve(record, folder=path),
-        path,
-        home.objects(client, project),
-        needs_bytes=2 * arriving,  # as it arrives, and in its place
-        former_disk=home.disk_of(client, old, path),
-        writes=is_outside_data,
+    needs_bytes = 2 * arriving  # as it arrives, and in its place
+    return home.plan_from(
+        client, old, target, evolve(record, folder=path), folders, path, needs_bytes
     )
 
 
