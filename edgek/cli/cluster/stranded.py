@@ -7,7 +7,7 @@ from contextlib import closing, suppress
 from urllib.parse import quote
 
 from edgek.api.document import Doc
-from edgek.cli.output import reports as cluster
+from edgek.client import cluster
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 

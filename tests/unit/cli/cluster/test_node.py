@@ -7,7 +7,7 @@ import click
 import pytest
 
 from edgek.cli.cluster import node
-from edgek.cli.output import reports
+from edgek.client import cluster
 from edgek.client.failure import Failure
 from edgek.controllers.storage import stranded
 from tests.support.benches.replicated_claims import copied, running
@@ -36,8 +36,8 @@ def remove(monkeypatch, capfd):
         node.remove.callback(name, force=False, yes=yes, form="text")
         return capfd.readouterr().out
 
-    monkeypatch.setattr(reports, "get", get)
-    monkeypatch.setattr(reports, "post", post)
+    monkeypatch.setattr(cluster, "get", get)
+    monkeypatch.setattr(cluster, "post", post)
     run.bench, run.removed = bench, []
     return run
 
