@@ -60,7 +60,7 @@ def images() -> list[Doc]:
 def host(namespace: str) -> Host:
     """Return what a project already has in the cluster."""
     with closing(Client()) as client:
-        return survey.host(client, local_node(), namespace, pulls=False)
+        return survey.host(client, local_node(), namespace, pulls=None)
 
 
 def apply(docs: Sequence[Doc], *own_files: ProjectRecord, **how: bool) -> Doc:

@@ -103,16 +103,8 @@ def write_record(node: str, folder: str, record: Record) -> None:
     """Raises Failure."""
     text = json.dumps({"node": node, "folder": folder, **record._asdict()})
     metadata = {"name": _name(node, folder), "namespace": _NAMESPACE}
-    _apply(
-        [
-            {
-                "apiVersion": "v1",
-                "kind": "Secret",
-                "metadata": metadata,
-                "stringData": {"record": text},
-            }
-        ]
-    )
+    secret = {"apiVersion": "v1", "kind": "Secret", "metadata": metadata}
+    _apply([{**secret, "stringData": {"record": text}}])
 
 
 def is_applied(docs: Sequence[Doc]) -> bool:
@@ -131,6 +123,5 @@ def _is_same(preview: Doc) -> bool:
 
 
 def _apply(docs: Sequence[Doc], **how: bool) -> list[Doc]:
-    body = json.dumps({"items": docs, **how}).encode()
     with closing(Client()) as client:
-        return list(client.request("POST", _APPLY, body).json()["items"])
+        return list(client.post(_APPLY, {"items": docs, **how})["items"])
