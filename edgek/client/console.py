@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import AbstractContextManager
-from typing import NamedTuple, Protocol
+from typing import Any, NamedTuple, Protocol
 
 from edgek.client.failure import Failure, one_line
 
@@ -49,6 +49,19 @@ class Console(Protocol):
         hidden: bool = False,
     ) -> str:
         """Ask for a text, or for one of the `choices`. A `hidden` answer is not echoed."""
+
+
+class Noting:
+    """Makes notes of all that a step says, because its result is not that of the command."""
+
+    def __init__(self, console: Console) -> None:
+        self._console = console
+
+    def say(self, text: str) -> None:
+        self._console.note(text)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._console, name)
 
 
 def say_lines(console: Console, lines: Iterable[str]) -> None:

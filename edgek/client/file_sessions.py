@@ -20,6 +20,11 @@ STDERR_BYTES_MAX = 2048
 PROGRESS = 5  # the channel of `util/progress.py`, which is slow to import
 
 
+def is_local(text: str) -> bool:
+    """Return whether an argument is a path of this machine, and not CLAIM:PATH."""
+    return ":" not in text or text.startswith((".", "/"))
+
+
 @contextmanager
 def session_at(target: str, **arguments: Any) -> Iterator[Records]:
     """Send a request to the program behind a route, and yield its records. Raises Failure."""

@@ -5,7 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from edgek.api.answers.projects import Change, History, Image, Point
-from edgek.client.failure import Failure
+from edgek.client import projects
+from edgek.client.console import Console
+from edgek.client.failure import Failure, one_line
+from edgek.client.http import Client
 from edgek.procedures import local_time
 
 _REASONS = {
@@ -16,6 +19,14 @@ _REASONS = {
     "FromBackup": "from a backup",
     "FromOtherCluster": "from ANOTHER CLUSTER's backup",
 }
+
+
+def whole_history(client: Client, project: str, console: Console) -> History:
+    """Return the history with the points of replicas and backups, and warn of unread stores."""
+    history = projects.history(client, project, "all")
+    for problem in history["unread"]:
+        console.note(f"Warning: {one_line(problem)}")
+    return history
 
 
 def every_point(history: History) -> list[Point]:

@@ -15,14 +15,15 @@ from edgek.api.stored.digests import RESTARTED
 from edgek.api.stored.group_record import FETCHING, PASSED, STOPPING, UNDO, UPDATE, WAITING, Group
 from edgek.api.stored.update_record import ROLLED_BACK
 from edgek.cli import options
+from edgek.cli.console import Terminal
 from edgek.cli.objects.rollout_progress import READERS, update_of
 from edgek.cli.output import formats as output
-from edgek.cli.projects import agent, common
-from edgek.client import kinds
+from edgek.client import kinds, projects
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.client.targets import Target
 from edgek.client.watching import Deadline, until
+from edgek.procedures import points
 from edgek.procedures.restore import missing_images
 
 WAIT_S = 600.0
@@ -42,13 +43,15 @@ def by_point(client: Client, target: Target, doc: Doc) -> bool:
     point = _point_before_update(client, doc)
     if not point:
         return False
-    plan = agent.call(client, "POST", project, "restore", point=point, dryRun="All")
+    plan = projects.plan_restore(client, project, point)
+    assert "doneRequest" in plan  # The point is a local one.
     update = update_of(doc)
     is_undone = bool(update and update.state == ROLLED_BACK) or not plan["changes"]
     if not plan["request"] and (is_undone or plan["doneRequest"]):
         hint = f"to rewind the data once more, run: edgek project restore {project} {point}"
         raise Failure(f"the last update of {target} is already undone", hint)
     members = ", ".join(_workloads(client, project).values())
+    console = Terminal()
     request = plan["request"]
     if not request:
         missing_images.refuse(plan)
@@ -56,10 +59,12 @@ def by_point(client: Client, target: Target, doc: Doc) -> bool:
         notes = "".join(f"; {note}" for note in plan["notes"])
         _ask(
             f"this stops {members}, and puts their versions and {claims} back to "
-            f"{common.title(plan['point'])}{notes}. The present is saved as a restore point"
+            f"{points.title(plan['point'])}{notes}. The present is saved as a restore point"
         )
-        request = agent.call(client, "POST", project, "restore", point=point)["request"]
-    state = agent.follow(client, project, request, Deadline(0), "to follow it, run this again")
+        request = projects.begin_restore(client, plan, console)
+    state = projects.follow_request(
+        client, project, request, console, "to follow it, run this again"
+    )
     output.write(f"{members} rolled back with their data\n")
     if state["point"]:
         output.write(f"To undo this, run: edgek project restore {project} {state['point']}\n")
@@ -80,13 +85,13 @@ def _point_before_update(client: Client, doc: Doc) -> str:
     ):
         return ""
     project = doc["metadata"]["namespace"]
-    history = agent.history(client, project)
+    history = projects.history(client, project)
     names = {point["name"] for point in history["items"]}
     if group and group.purpose == UPDATE and group.snapshot in names:
         point = client.get(kinds.find("RestorePoint").path(project, group.snapshot))
         if not _precedes_restart(client, point):
             return group.snapshot
-    return str(history["beforeUpdate"])
+    return history["beforeUpdate"]
 
 
 def _precedes_restart(client: Client, point: Doc) -> bool:

@@ -150,13 +150,8 @@ def undo_open(target: Target, doc: Doc) -> None:
         if update and group and update.new is None:
             raise Failure(f"{target} has no new template to undo")
         click.confirm(f"Undo the update of {target}?", abort=True, err=True)
-    click.get_current_context().invoke(
-        undo,
-        args=(str(target),),
-        to_revision=0,
-        with_data=bool(group.claims if group else update and update.data),
-        namespace=doc["metadata"]["namespace"],
-    )
+    with_data = bool(group.claims if group else update and update.data)
+    _undo(Client(), target, doc["metadata"]["namespace"], 0, with_data=with_data)
 
 
 @rollout.command(epilog=options.examples("edgek rollout accept deploy/web -n blog"))
@@ -238,7 +233,12 @@ edgek rollout undo sts/db --with-data
 @options.namespace_option
 def undo(args: tuple[str, ...], to_revision: int, with_data: bool, namespace: str) -> None:
     """Roll back to an earlier revision."""
-    target, client = _with_history(args), Client()
+    _undo(Client(), _with_history(args), namespace, to_revision, with_data=with_data)
+
+
+def _undo(
+    client: Client, target: Target, namespace: str, to_revision: int, *, with_data: bool
+) -> None:
     known = _revisions(client, target, namespace)
     doc = client.get(target.kind.path(namespace, target.name))
     update = update_of(doc)

@@ -5,17 +5,22 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator, Sequence
 from datetime import datetime
+from itertools import chain
+from urllib.parse import urlencode
 
 import click
 
+from edgek.api.answers.projects import History, Point
 from edgek.api.document import Doc
 from edgek.cli import options
 from edgek.cli.output import formats as output
-from edgek.cli.output import reports as cluster
-from edgek.cli.projects import agent, common, naming
+from edgek.cli.output import reports
+from edgek.cli.projects import common, naming
 from edgek.cli.volumes.places import warn_of_silent
+from edgek.client import cluster, projects
+from edgek.client.failure import Failure
 from edgek.client.http import Client
-from edgek.procedures import local_time
+from edgek.procedures import local_time, points
 from edgek.status.printers.ages import human
 from edgek.util.humanize import binary_size
 
@@ -27,7 +32,7 @@ _SNAPSHOTS = ("CLAIM", "SNAPSHOT", "TAKEN", "HOST", "SIZE")
 
 @click.command("list")
 @naming.namespace_option
-@cluster.form_option
+@reports.form_option
 def list_(namespace: str | None, form: str) -> None:
     """List the projects, with their newer images and last copies.
 
@@ -35,19 +40,29 @@ def list_(namespace: str | None, form: str) -> None:
     off-site backup. Of a project's places with data, the one with the oldest copy counts.
     """
     client = Client()
-    items = [item for item in agent.projects(client) if namespace in (None, item["name"])]
-    report = agent.get_if_allowed(client, "data", namespace or "")
+    items = [Doc(item) for item in projects.listed(client) if namespace in (None, item["name"])]
+    report = _get_if_allowed(client, "data", namespace or "")
     for warning in report.get("warnings", ()):
         click.echo(f"Warning: {warning}", err=True)
     for item in items:
         places = [place for place in report.get("items", ()) if place["namespace"] == item["name"]]
         item.update(_last_copies(places))
     if form != "text":
-        cluster.show({"items": items}, form)
+        reports.show({"items": items}, form)
     elif items:
         output.write(output.table([_PROJECTS, *map(_project_row, items)]))
     else:
         click.echo("No projects found.", err=True)
+
+
+def _get_if_allowed(client: Client, route: str, namespace: str) -> Doc:
+    """Return a route's answer for a namespace, or {} if the client may not read it."""
+    try:
+        return cluster.get(client, f"{route}?{urlencode({'namespace': namespace})}")
+    except Failure as failure:
+        if failure.reason != "Forbidden":
+            raise
+        return {}
 
 
 def _last_copies(places: Sequence[Doc]) -> Doc:
@@ -84,7 +99,7 @@ def _project_row(item: Doc) -> tuple[str, ...]:
         ",".join(states),
         ",".join(item["nodes"]) or "-",
         ",".join(item["addresses"]) or "-",
-        common.versions(item["newerImages"]) or "-",
+        points.versions(item["newerImages"]) or "-",
         age("lastPoint"),
         age("lastReplica"),
         age("lastBackup") if item["lastBackupKnown"] or item["lastBackup"] else "unknown",
@@ -93,7 +108,7 @@ def _project_row(item: Doc) -> tuple[str, ...]:
 
 @click.command(epilog=options.examples("edgek project history blog"))
 @naming.project_argument
-@cluster.form_option
+@reports.form_option
 def history(name: str | None, namespace: str | None, form: str) -> None:
     """List restore points, replicas and backups, oldest first.
 
@@ -102,8 +117,8 @@ def history(name: str | None, namespace: str | None, form: str) -> None:
     """
     client = Client()
     project = naming.project(client, name, namespace)
-    answer = agent.whole_history(client, project)
-    listing = agent.get_if_allowed(client, "volumes/snapshots", project)
+    answer = points.whole_history(client, project, common.console_for(form))
+    listing = _get_if_allowed(client, "volumes/snapshots", project)
     warn_of_silent(listing)
     for note in sorted({item["note"] for item in listing.get("items", ()) if "note" in item}):
         click.echo(f"Warning: {note}", err=True)
@@ -111,29 +126,27 @@ def history(name: str | None, namespace: str | None, form: str) -> None:
     singles = [
         s for s in listing.get("items", ()) if s["claim"] not in claims_of.get(s["name"], ())
     ]
-    answer["snapshots"] = sorted(singles, key=lambda snapshot: snapshot["takenAt"])
-    if form != "text":
-        cluster.show(answer, form)
-    else:
-        common.say([*_point_lines(answer), *_snapshot_lines(answer)])
+    singles.sort(key=lambda snapshot: snapshot["takenAt"])
+    lines = chain(_point_lines(answer), _snapshot_lines(project, singles))
+    common.show_result(lines, {**answer, "snapshots": singles}, form)
 
 
-def _point_lines(answer: Doc) -> Iterator[str]:
+def _point_lines(answer: History) -> Iterator[str]:
     project = answer["project"]
-    points = common.every_point(answer)
-    if not points and answer.get("unread"):
+    every = points.every_point(answer)
+    if not every and answer.get("unread"):
         yield f"{project} has no restore point outside the backups that were left out."
         return
-    if not points:
+    if not every:
         yield f"{project} has no restore point. To take one, run: edgek project snapshot {project}"
         return
-    yield from output.table([_POINTS, *map(_point_row, points)]).splitlines()
-    for point in points:
-        yield from common.cautions(point)
+    yield from output.table([_POINTS, *map(_point_row, every)]).splitlines()
+    for point in every:
+        yield from points.cautions(point)
         if point["problem"]:
             yield f"{point['name']} cannot be restored now: {point['problem']}."
     for other in answer["otherItems"]:
-        start = f"from-{common.store(other)}-"
+        start = f"from-{other['store']}-"
         for point in answer["items"]:
             if point["name"].startswith(start) and point["takenAt"] == other["takenAt"]:
                 yield f"{point['name']} is the local copy that a restore made of {other['name']}."
@@ -144,35 +157,35 @@ def _point_lines(answer: Doc) -> Iterator[str]:
         yield f"A restore to {answer['restoring']} is under way."
     elif answer["beforeUpdate"]:
         yield f"`edgek project restore {project} --before-update` goes to {answer['beforeUpdate']}."
-        if empty := common.find_point(answer, answer["beforeUpdate"]).get("emptyClaims"):
+        if empty := points.find_point(answer, answer["beforeUpdate"])["emptyClaims"]:
             yield f"That empties {', '.join(empty)}, which had no data then."
 
 
-def _point_row(point: Doc) -> tuple[str, ...]:
-    next_versions = common.versions(point["nextImages"])
+def _point_row(point: Point) -> tuple[str, ...]:
+    next_versions = points.versions(point["nextImages"])
     return (
         point["name"],
         local_time.show(point["takenAt"]),
-        common.store(point),
-        f"before {next_versions}" if next_versions else common.reason(point),
-        common.versions(point["versions"]) or "-",
+        point["store"],
+        f"before {next_versions}" if next_versions else points.reason(point),
+        points.versions(point["versions"]) or "-",
         ",".join(point["nodes"]) or "-",
         _size(point["sizeBytes"]),
         _size(point["writtenBytes"]),
     )
 
 
-def _snapshot_lines(answer: Doc) -> Iterator[str]:
-    if not answer["snapshots"]:
+def _snapshot_lines(project: str, snapshots: Sequence[Doc]) -> Iterator[str]:
+    if not snapshots:
         return
     rows = [
         (s["claim"], s["name"], local_time.show(s["takenAt"]), s["node"], _size(s["sizeBytes"]))
-        for s in answer["snapshots"]
+        for s in snapshots
     ]
     yield ""
     yield from output.table([_SNAPSHOTS, *rows]).splitlines()
     yield "Each of these has one claim's data, and no version. To put that data back, run:"
-    yield f"  edgek volume restore {answer['project']}/CLAIM SNAPSHOT"
+    yield f"  edgek volume restore {project}/CLAIM SNAPSHOT"
 
 
 def _size(size: int | None) -> str:

@@ -11,9 +11,8 @@ from typing import Any, NamedTuple, TypeVar
 
 import click
 
-from edgek.api.document import Doc
-from edgek.cli.projects import agent
-from edgek.client import destination
+from edgek.api.answers.projects import ListedProject
+from edgek.client import destination, projects
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.procedures.restore.own_files import read_text
@@ -57,7 +56,7 @@ def project(client: Client, name: str | None, namespace: str | None) -> str:
         return _given_namespace(given.pop())
     if from_variable := os.environ.get("COMPOSE_PROJECT_NAME"):
         return _namespace_for(from_variable)
-    implied = of_folder(Path.cwd(), agent.projects(client))
+    implied = of_folder(Path.cwd(), projects.listed(client))
     implied = implied or os.environ.get("EDGEK_NAMESPACE") or destination.namespace("")
     if not implied:
         raise Failure(f"{Path.cwd()} is not in a project's folder", _NAME_IT)
@@ -68,23 +67,23 @@ def project_and_points(client: Client, words: Sequence[str], namespace: str | No
     """Split the arguments `[PROJECT] POINT...`. Raises Failure."""
     if not words:
         return Named(project(client, None, namespace), ())
-    if _given_namespace(words[0]) not in (item["name"] for item in agent.projects(client)):
+    if _given_namespace(words[0]) not in (item["name"] for item in projects.listed(client)):
         with suppress(Failure):  # Without an implied project, the first word must be one.
             return Named(project(client, None, namespace), words)
     return Named(project(client, words[0], namespace), words[1:])
 
 
-def of_folder(start: Path, projects: Sequence[Doc]) -> str:
+def of_folder(start: Path, listed: Sequence[ListedProject]) -> str:
     """Return the project of the nearest folder from `start` upwards, or "". Raises Failure.
 
     The folder of a project's last apply counts before any file, which a pod may have written."""
-    folders = {item["name"]: item["folder"] for item in projects}
+    folders = {item["name"]: item["folder"] for item in listed}
     for folder in (start, *start.parents):
         applied = sorted(name for name in folders if folders[name] == str(folder))
         if len(applied) > 1:
             raise Failure(f"{folder} is the folder of {' and '.join(applied)}", _NAME_IT)
         if applied:
-            return str(applied[0])
+            return applied[0]
         name = _name_in_files(folder)
         if folders.get(name):
             raise Failure(f"{name} was applied from {folders[name]}, not from {folder}", _NAME_IT)
@@ -120,7 +119,7 @@ def _namespace_for(compose_name: str) -> str:
 
 def complete_projects(_ctx: click.Context, _param: click.Parameter, incomplete: str) -> list[str]:
     with suppress(Failure):
-        names = (item["name"] for item in agent.projects(Client()))
+        names = (item["name"] for item in projects.listed(Client()))
         return [name for name in names if name.startswith(incomplete)]
     return []
 
@@ -132,5 +131,5 @@ def complete_points(ctx: click.Context, param: click.Parameter, incomplete: str)
     with suppress(Failure):
         client = Client()
         named = project_and_points(client, typed, ctx.params.get("namespace"))
-        names += (point["name"] for point in agent.history(client, named.project)["items"])
+        names += (point["name"] for point in projects.history(client, named.project)["items"])
     return [name for name in names if name.startswith(incomplete) and name not in typed]

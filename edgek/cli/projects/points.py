@@ -6,16 +6,17 @@ import json
 
 import click
 
-from edgek.api.document import Doc
+from edgek.api.answers.projects import History, Point
 from edgek.cli import options
 from edgek.cli.inspect.dismiss import accept_losses, lost_spans
 from edgek.cli.output import reports as cluster
-from edgek.cli.projects import agent, common, naming
-from edgek.client import kinds
+from edgek.cli.projects import common, naming
+from edgek.client import kinds, projects
+from edgek.client.console import require_consent
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.client.watching import Deadline
-from edgek.procedures import point_question
+from edgek.procedures import point_question, points
 from edgek.util.humanize import binary_size
 
 INBOX = "edgek.dev/inbox"
@@ -36,27 +37,25 @@ def snapshot(
     """
     client = Client()
     project = naming.project(client, name, namespace)
-    answer = agent.call(client, "POST", project, "snapshot", dryRun="All")
+    plan = projects.snapshot(client, project, dry_run=True)
     if dry_run:
-        lines = [f"A restore point of {project} would have {', '.join(answer['claims'])}."]
-        lines += (f"It would lack {place}." for place in answer["lacks"])
-    else:
-        point_question.before_snapshot(client, project)
-        request = agent.call(client, "POST", project, "snapshot")["request"]
-        hint = f"`edgek project history {project}` lists the point when it is whole"
-        state = agent.follow(client, project, request, Deadline(timeout_s), hint)
-        point = common.find_point(agent.history(client, project), state["point"])
-        answer = {"project": project, "point": point}
-        size = binary_size(point["sizeBytes"] or 0)
-        lines = [
-            f"Took the restore point {point['name']} of {project} ({size}).",
-            *common.cautions(point),
-            f"To go back to it, run: edgek project restore {project} {point['name']}",
-        ]
-    if form == "text":
-        common.say(lines)
-    else:
-        cluster.show(answer, form)
+        lines = [f"A restore point of {project} would have {', '.join(plan['claims'])}."]
+        lines += (f"It would lack {place}." for place in plan["lacks"])
+        common.show_result(lines, plan, form)
+        return
+    console = common.console_for(form)
+    point_question.before_snapshot(client, project)
+    request = projects.snapshot(client, project)["request"]
+    hint = f"`edgek project history {project}` lists the point when it is whole"
+    state = projects.follow_request(client, project, request, console, hint, Deadline(timeout_s))
+    point = points.find_point(projects.history(client, project), state["point"])
+    size = binary_size(point["sizeBytes"] or 0)
+    lines = [
+        f"Took the restore point {point['name']} of {project} ({size}).",
+        *points.cautions(point),
+        f"To go back to it, run: edgek project restore {project} {point['name']}",
+    ]
+    common.show_result(lines, {"project": project, "point": point}, form)
 
 
 @click.command("delete-point")
@@ -76,29 +75,28 @@ def delete_point(
     """
     client = Client()
     project, names = naming.project_and_points(client, words, namespace)
-    history = agent.history(client, project)
+    history = projects.history(client, project)
     if not names:
         raise Failure("specify which points", f"`edgek project history {project}` lists them")
-    points = [_local_point(history, name) for name in dict.fromkeys(names)]
+    doomed = [_local_point(history, name) for name in dict.fromkeys(names)]
     paths = {name: kinds.find("RestorePoint").path(project, name) for name in names}
     for path in paths.values():
         client.request("DELETE", f"{path}?dryRun=All").body()
-    for point in points:
-        common.say([f"This deletes {common.title(point)}, for good."], form)
+    for point in doomed:
+        common.say([f"This deletes {points.title(point)}, for good."], form)
         if point["name"] == history["beforeUpdate"]:
             common.say(["It is the way back from the last update."], form)
     if dry_run:
         common.say(["Nothing was changed (dry run)."], form)
     else:
-        common.confirm(yes=yes)
+        require_consent(common.console_for(form), yes=yes)
         for name, path in paths.items():
             client.request("DELETE", path).body()
             common.say([f"restorepoint/{name} deleted"], form)
-    if form != "text":
-        cluster.show({"project": project, "items": points}, form)
+    common.show({"project": project, "items": doomed}, form)
 
 
-def _local_point(history: Doc, name: str) -> Doc:
+def _local_point(history: History, name: str) -> Point:
     """Return the named restore point on the project's own hosts. Raises Failure.
 
     A backup or a replica is known by its name, so its store need not answer."""
@@ -114,7 +112,7 @@ def _local_point(history: Doc, name: str) -> Doc:
             f"nothing was deleted: {name} names a replica, which has only its latest copy",
             f"`edgek get volumereplicas -n {history['project']}` lists the replicas",
         )
-    return common.find_point(history, name)
+    return points.find_point(history, name)
 
 
 @click.command(
@@ -142,7 +140,7 @@ def dismiss(
     """
     client = Client()
     project = naming.project(client, name, namespace)
-    agent.history(client, project)  # It fails if there is no such project.
+    projects.history(client, project)  # It fails if there is no such project.
     kind = kinds.find("PersistentVolumeClaim")
     for inbox in inboxes:
         _mark_inbox(client, kind.path(project, inbox) + "?dryRun=All")

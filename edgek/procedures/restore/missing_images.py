@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from edgek.api.document import Doc
+from edgek.api.answers.projects import MissingImage, RewindPlan
 from edgek.client.failure import Failure
 
 FLAG = "--ignore-missing-images"
 
 
-def refuse(plan: Doc, *, discards: bool = False) -> None:
+def refuse(plan: RewindPlan, *, discards: bool = False) -> None:
     """Raise Failure if the planned restore would stop a service that could not start again."""
     stopped = [each for each in plan.get("missingImages", ()) if each["running"]]
     if not stopped:
@@ -30,7 +30,7 @@ def refuse(plan: Doc, *, discards: bool = False) -> None:
     )
 
 
-def ways_out(plan: Doc, waiting: list[Doc]) -> Iterator[str]:
+def ways_out(plan: RewindPlan, waiting: list[MissingImage]) -> Iterator[str]:
     """Say for each service that waits for its image after the restore how it can run again."""
     replaced = {each["workload"] for each in plan["changes"] if each["from"] != each["to"]}
     for workload, image in {each["workload"]: each["image"] for each in waiting}.items():

@@ -12,16 +12,17 @@ from contextlib import contextmanager, suppress
 from pathlib import PurePosixPath
 from typing import NamedTuple
 
+from edgek.api.answers.projects import PointClaim, PointContents
 from edgek.api.document import Doc
 from edgek.api.stored import project_record
-from edgek.cli.output import reports as cluster
-from edgek.cli.output.bar import progress_bar
-from edgek.cli.projects import agent, common
-from edgek.cli.volumes import places
+from edgek.client import projects
+from edgek.client.console import Console, require_consent, say_lines
 from edgek.client.failure import INTERRUPTED, Failure, escaped
-from edgek.client.file_sessions import session_at
+from edgek.client.file_sessions import is_local, session_at
 from edgek.client.http import Client
-from edgek.procedures import local_time
+from edgek.procedures import local_time, points
+from edgek.procedures.restore import planning
+from edgek.procedures.restore.options import RestoreOptions
 from edgek.projects.compose.names import dns_name
 from edgek.storage import file_access
 from edgek.storage.file_access import Records, Refused
@@ -31,28 +32,22 @@ from edgek.util.humanize import binary_size, counted
 SEARCHED_MAX = 12  # of the other points, for a file that the chosen one lacks
 
 
-class Asked(NamedTuple):
-    """The options of the command."""
-
-    path: str
-    to: str | None
-    yes: bool
-    dry_run: bool
-    form: str
-
-
 class Source(NamedTuple):
     """A path in one claim of a point."""
 
     project: str
     point: str
-    claim: Doc
+    claim: PointClaim
     path: str
 
     def url(self, verb: str) -> str:
         """Return the address of the agent's route that reads it."""
         time = str(self.claim["time"] or "")
-        return agent.url(self.project, "points", self.point, verb, time=time, **self.query())
+        return projects.url(self.project, "points", self.point, verb, time=time, **self.query())
+
+    def put_url(self) -> str:
+        """Return the address of the route that writes it into the claim's volume."""
+        return projects.url(self.project, "put", **self.query())
 
     def query(self) -> dict[str, str]:
         """Return the parameters that name it. An older agent reads only `path`."""
@@ -66,32 +61,113 @@ class Source(NamedTuple):
         return f"{self.claim['name']}:{path}"
 
 
-def run(client: Client, project: str, point: str, asked: Asked) -> None:
-    """Carry out the command. Raises Failure."""
-    about = agent.call(client, "GET", project, "points", point)
-    record = project_record.decode(about["record"]) if about["record"] else None
-    homes = list(filter(None, (about["folder"], record.folder if record else "")))
-    paths = _meanings(asked.path, homes)
-    names = (posixpath.relpath(path, home) for path in paths for home in homes or ["/"])
-    name = next((name for name in names if record and name in record.files), "")
+class PutBack(NamedTuple):
+    """A path of a claim is replaced."""
+
+    source: Source
+    found: Doc  # its size in the point
+    mounts: list[Doc]  # the files below it that a service mounts by name
+
+    def restarts(self) -> list[str]:
+        return list(dict.fromkeys(mount["restart"] for mount in self.mounts))
+
+
+class CopyOut(NamedTuple):
+    """A file or a folder is written to a new path on this machine."""
+
+    path: str
+    content: Source | bytes
+    size: int = 0
+
+
+class ReplaceOwnFile(NamedTuple):
+    """A Compose or env file is written into the project's folder."""
+
+    path: str
+    content: bytes
+    kept: str  # the new name of the present file, or "" if there is none
+
+
+class Plan(NamedTuple):
+    options: RestoreOptions
+    point: str
+    what: str  # the file and the point's time, for a person
+    step: PutBack | CopyOut | ReplaceOwnFile
+
+    def lines(self) -> Iterator[str]:
+        step = self.step
+        if isinstance(step, PutBack):
+            yield f"This puts back {self.what}, while {self.options.project} keeps running."
+            yield "What it replaces is kept, and files that were added since then stay."
+            for mount in step.mounts:
+                yield (
+                    f"{mount['service']} mounts {step.source.title(mount['path'])} by name, so it "
+                    "reads and writes the present file until you restart it."
+                )
+        elif isinstance(step, ReplaceOwnFile):
+            keeps = f" The present one is kept beside it as {step.kept}." if step.kept else ""
+            yield f"This writes {self.what} to {step.path}.{keeps}"
+        elif self.options.dry_run:  # A copy needs no consent.
+            yield f"This writes {self.what} to {step.path}."
+
+    def document(self) -> Doc:
+        step = self.step
+        about = {"project": self.options.project, "point": self.point}
+        if isinstance(step, PutBack):
+            return {**about, "written": step.source.title(), "restartCommands": step.restarts()}
+        if isinstance(step, CopyOut):
+            return {**about, "written": step.path}
+        kept = step.kept and posixpath.join(posixpath.dirname(step.path), step.kept)
+        return {**about, "written": step.path, "kept": kept}
+
+
+@contextmanager
+def _refusal_as_failure() -> Iterator[None]:
     try:
-        if record and name:
-            result = _own_file(client, about, name, record.files[name], asked)
-        else:
-            claim, path = _locate(project, about["claims"], asked.path, paths)
-            result = _data(client, Source(project, point, claim, path), about["takenAt"], asked)
+        yield
     except Refused as refused:
         raise Failure(escaped(str(refused))) from None
-    if asked.dry_run:
-        common.say(["Nothing was changed (dry run)."], asked.form)
-    if asked.form != "text":
-        cluster.show({"project": project, "point": point, **result}, asked.form)
+
+
+@_refusal_as_failure()
+def plan(client: Client, path: str, options: RestoreOptions, console: Console) -> Plan:
+    """Find a path in the point, and check that it can be written. Raises Failure."""
+    point = planning.point_name(client, options, console)
+    about = projects.point_contents(client, options.project, point)
+    record = project_record.decode(about["record"]) if about["record"] else None
+    homes = list(filter(None, (about["folder"], record.folder if record else "")))
+    paths = _meanings(path, homes)
+    for name in (posixpath.relpath(each, home) for each in paths for home in homes or ["/"]):
+        if record and name in record.files:
+            step = _plan_own_file(client, about, name, record.files[name], options.to)
+            return Plan(options, point, f"{name} of {local_time.show(about['takenAt'])}", step)
+    source = Source(options.project, point, *_locate(options.project, about["claims"], path, paths))
+    return _plan_data(client, source, about["takenAt"], options, console)
+
+
+@_refusal_as_failure()
+def run(plan: Plan, console: Console) -> Doc:
+    """Ask unless it is only a copy, write, and return the result. Raises Failure."""
+    step = plan.step
+    if isinstance(step, CopyOut):
+        _copy_out(step, console)
+        say_lines(console, [f"{plan.what} is in {step.path}."])
+        return plan.document()
+    require_consent(console, yes=plan.options.yes)
+    if isinstance(step, ReplaceOwnFile):
+        _replace_own_file(step)
+        say_lines(console, [f"{step.path} is back. To use it, run there: edgek compose up -d"])
+        return plan.document()
+    done = _relay(step.source, step.found, console)
+    say_lines(console, _result_lines(step.source, plan.what, done, step.restarts()))
+    counts = {key: done[key] for key in ("added", "replaced", "unchanged")}
+    return {**plan.document(), "kept": done["kept"] and step.source.title(done["kept"]), **counts}
 
 
 def _meanings(text: str, homes: list[str]) -> list[str]:
     """Return the absolute paths that a text may mean, the likeliest first. A relative one begins
     in the current folder if that is in the project's, and otherwise in the project's."""
-    if not places.is_local(text):
+    if not is_local(text):
         return []
     here = os.getcwd()
     is_inside = any(PurePosixPath(here).is_relative_to(home) for home in homes)
@@ -99,7 +175,9 @@ def _meanings(text: str, homes: list[str]) -> list[str]:
     return [posixpath.normpath(posixpath.join(start, text)) for start in starts]
 
 
-def _locate(project: str, claims: list[Doc], text: str, paths: list[str]) -> tuple[Doc, str]:
+def _locate(
+    project: str, claims: list[PointClaim], text: str, paths: list[str]
+) -> tuple[PointClaim, str]:
     """Return the claim that has a path, and the path in it. Raises Failure."""
     volume, _, inside = text.partition(":")
     for claim in () if paths else claims:
@@ -123,45 +201,34 @@ def _locate(project: str, claims: list[Doc], text: str, paths: list[str]) -> tup
 # --- a file of a claim ---------------------------------------------------------------------------
 
 
-def _data(client: Client, source: Source, taken_at: str, asked: Asked) -> Doc:
-    """Put a claim's file back, or write it into a folder."""
+def _plan_data(
+    client: Client, source: Source, taken_at: str, options: RestoreOptions, console: Console
+) -> Plan:
     found = _find_in_point(client, source)
-    what = f"{source.title()} of {local_time.show(taken_at)}"
-    if asked.to is None:
+    step: PutBack | CopyOut
+    if options.to is None:
         # A link may lead elsewhere by now, and the files there are not the ones of the point.
         real = source._replace(path=unquoted(found.get("leadsTo", "")) or source.path)
         if real.title() != source.title():
-            common.say([f"In that point, {source.title()} leads to {real.title()}."], asked.form)
-        return _put_back(real, found, f"{real.title()} of {local_time.show(taken_at)}", asked)
-    if found["journal"]:
-        common.say([f"Warning: {_needs(source, found)}. Fetch that file too."], asked.form)
-    name = PurePosixPath(source.claim["place"] or source.claim["name"], source.path).name
-    with _new_file(asked, name, what) as (directory, draft):
-        if not asked.dry_run:
-            _download(source, found["size"], directory, draft)
-    return {"written": os.path.join(asked.to, name)}
+            say_lines(console, [f"In that point, {source.title()} leads to {real.title()}."])
+        source, step = real, _plan_put_back(real, found)
+    else:
+        if found["journal"]:
+            say_lines(console, [f"Warning: {_needs(source, found)}. Fetch that file too."])
+        name = PurePosixPath(source.claim["place"] or source.claim["name"], source.path).name
+        step = CopyOut(_new_path(options.to, name), source, found["size"])
+    return Plan(options, source.point, f"{source.title()} of {local_time.show(taken_at)}", step)
 
 
-def _put_back(source: Source, found: Doc, what: str, asked: Asked) -> Doc:
-    """Check that the path can be replaced, ask, and replace it."""
+def _plan_put_back(source: Source, found: Doc) -> PutBack:
+    """Raises Failure unless the path can be replaced."""
     if found["journal"]:
         hint = "restore the whole project, or add --to DIR and fetch both files"
         raise Failure(f"nothing was changed: {_needs(source, found)}", hint)
-    target = agent.url(source.project, "put", **source.query())
-    with session_at(target, onlyChecks=True) as checking:
+    with session_at(source.put_url(), onlyChecks=True) as checking:
         checked = checking.receive()
     _require_room(found, checked["freeBytes"])
-    mounts = checked["fileMounts"]
-    common.say(_plan_lines(source, what, mounts), asked.form)
-    restarts = list(dict.fromkeys(mount["restart"] for mount in mounts))
-    result = {"written": source.title(), "restartCommands": restarts}
-    if asked.dry_run:
-        return result
-    common.confirm(yes=asked.yes)
-    done = _relay(source, target, found)
-    common.say(_result_lines(source, what, done, restarts), asked.form)
-    counts = {key: done[key] for key in ("added", "replaced", "unchanged")}
-    return {**result, "kept": done["kept"] and source.title(done["kept"]), **counts}
+    return PutBack(source, found, checked["fileMounts"])
 
 
 def _find_in_point(client: Client, source: Source) -> Doc:
@@ -171,12 +238,12 @@ def _find_in_point(client: Client, source: Source) -> Doc:
         found = client.get(source.url("has"))
         if found["exists"]:
             return found
-    history = agent.call(client, "GET", source.project, "history", stores="replica")
-    others = [each for each in common.every_point(history) if each["name"] != source.point]
+    history = projects.history(client, source.project, "replica")
+    others = [each for each in points.every_point(history) if each["name"] != source.point]
     having = []
     for each in others[-SEARCHED_MAX:]:
         with suppress(Failure):
-            claims = agent.call(client, "GET", source.project, "points", each["name"])["claims"]
+            claims = projects.point_contents(client, source.project, each["name"])["claims"]
             claim = next(claim for claim in claims if claim["name"] == source.claim["name"])
             if client.get(source._replace(point=each["name"], claim=claim).url("has"))["exists"]:
                 having.append(f"{each['name']} of {local_time.show(each['takenAt'])}")
@@ -187,28 +254,28 @@ def _find_in_point(client: Client, source: Source) -> Doc:
     raise Failure(f"{source.point} does not have {source.title()}", hint)
 
 
-def _download(source: Source, size: int, directory: int, name: str) -> None:
+def _download(source: Source, size: int, directory: int, name: str, console: Console) -> None:
     umask = os.umask(0o077)
     os.umask(umask)
     with session_at(source.url("read")) as records:
         records.receive()  # The agent first fetches what is in a backup.
-        with progress_bar("Copying", size) as bar:
+        with console.bar("Copying", size) as bar:
             records.on_data = bar.advance
             receiver = file_access.Receiver(records, in_volume=False, umask=umask)
             receiver.receive(directory, name, source.title(), "")
 
 
-def _relay(source: Source, target: str, found: Doc) -> Doc:
+def _relay(source: Source, found: Doc, console: Console) -> Doc:
     """Pass the files from the point's node to the volume's, and return what that has done."""
     kept = ""  # It is set once a folder may be partly back.
     try:
         with session_at(source.url("read")) as reading:
             is_folder = reading.receive()["isFolder"]
-            with session_at(target, onlyChecks=False) as writing:
+            with session_at(source.put_url(), onlyChecks=False) as writing:
                 checked = writing.receive()
                 _require_room(found, checked["freeBytes"])
                 kept = checked["kept"] if is_folder else ""
-                with progress_bar("Copying", found["size"]) as bar:
+                with console.bar("Copying", found["size"]) as bar:
                     reading.on_data = bar.advance
                     _pass_tree(reading, writing)
                     return writing.receive()
@@ -247,16 +314,6 @@ def _pass_tree(reading: Records, writing: Records) -> None:
     writing.flush()
 
 
-def _plan_lines(source: Source, what: str, mounts: list[Doc]) -> Iterator[str]:
-    yield f"This puts back {what}, while {source.project} keeps running."
-    yield "What it replaces is kept, and files that were added since then stay."
-    for mount in mounts:
-        yield (
-            f"{mount['service']} mounts {source.title(mount['path'])} by name, so it reads and "
-            "writes the present file until you restart it."
-        )
-
-
 def _result_lines(source: Source, what: str, done: Doc, restarts: list[str]) -> Iterator[str]:
     counts = f"{counted(done['added'], 'file')} added, {done['replaced']} replaced"
     yield f"{what} is back: {counts}, {done['unchanged']} unchanged."
@@ -277,40 +334,40 @@ def _result_lines(source: Source, what: str, done: Doc, restarts: list[str]) -> 
 # --- a Compose or env file -----------------------------------------------------------------------
 
 
-def _own_file(client: Client, about: Doc, name: str, content: bytes, asked: Asked) -> Doc:
-    """Put one of the project's own files back, or write it into a folder."""
-    what = f"{name} of {local_time.show(about['takenAt'])}"
-    if asked.to is not None:
-        with _new_file(asked, posixpath.basename(name), what) as (directory, draft):
-            if not asked.dry_run:
-                _write(directory, draft, content, None)
-        return {"written": os.path.join(asked.to, posixpath.basename(name))}
+def _plan_own_file(
+    client: Client, about: PointContents, name: str, content: bytes, to: str | None
+) -> CopyOut | ReplaceOwnFile:
+    if to is not None:
+        return CopyOut(_new_path(to, posixpath.basename(name)), content)
     if client.remote or not about["folder"] or not about["isHome"]:
         hint = "run this on the project's host, or add --to DIR"
         raise Failure("the project's folder is not on this machine", hint)
     path = posixpath.join(about["folder"], name)
-    parent, last = posixpath.split(path)
-    kept = f"{last}.replaced-{time.strftime('%Y%m%d-%H%M%S')}"
-    with _folder(parent) as directory:
-        old = os.lstat(last, dir_fd=directory) if last in os.listdir(directory) else None
-        if old and not stat.S_ISREG(old.st_mode):
-            raise Failure(f"{path} is not a regular file", "move it away, or add --to DIR")
-        keeps = f" The present one is kept beside it as {kept}." if old else ""
-        common.say([f"This writes {what} to {path}.{keeps}"], asked.form)
-        if not asked.dry_run:
-            common.confirm(yes=asked.yes)
-            with _draft(directory, last) as draft:
-                _write(directory, draft, content, old or os.fstat(directory))
-                if old:
-                    os.link(
-                        last,
-                        kept,
-                        src_dir_fd=directory,
-                        dst_dir_fd=directory,
-                        follow_symlinks=False,
-                    )
-            common.say([f"{path} is back. To use it, run there: edgek compose up -d"], asked.form)
-    return {"written": path, "kept": posixpath.join(parent, kept) if old else ""}
+    kept = f"{posixpath.basename(path)}.replaced-{time.strftime('%Y%m%d-%H%M%S')}"
+    with _folder(posixpath.dirname(path)) as directory:
+        return ReplaceOwnFile(path, content, kept if _present_file(directory, path) else "")
+
+
+def _replace_own_file(step: ReplaceOwnFile) -> None:
+    parent, name = posixpath.split(step.path)
+    with _folder(parent) as directory, _draft(directory, name) as draft:
+        old = _present_file(directory, step.path)
+        if bool(old) != bool(step.kept):
+            raise Failure(f"nothing was changed: {step.path} has just changed", "run this again")
+        _write(directory, draft, step.content, old or os.fstat(directory))
+        if old:
+            os.link(
+                name, step.kept, src_dir_fd=directory, dst_dir_fd=directory, follow_symlinks=False
+            )
+
+
+def _present_file(directory: int, path: str) -> os.stat_result | None:
+    """Return the status of a regular file in its open folder, or None. Raises Failure."""
+    name = posixpath.basename(path)
+    status = os.lstat(name, dir_fd=directory) if name in os.listdir(directory) else None
+    if status and not stat.S_ISREG(status.st_mode):
+        raise Failure(f"{path} is not a regular file", "move it away, or add --to DIR")
+    return status
 
 
 def _write(directory: int, name: str, content: bytes, model: os.stat_result | None) -> None:
@@ -331,26 +388,27 @@ def _write(directory: int, name: str, content: bytes, model: os.stat_result | No
 # --- writing on this machine ---------------------------------------------------------------------
 
 
-@contextmanager
-def _new_file(asked: Asked, name: str, what: str) -> Iterator[tuple[int, str]]:
-    """Yield where to write the new file `name` of the folder of --to. Raises Failure."""
-    assert asked.to is not None
-    path = os.path.join(asked.to, name)
+def _new_path(folder: str, name: str) -> str:
+    """Return the path of a new file in the folder of --to, which may be new too. Raises Failure."""
+    path = os.path.join(folder, name)
     if os.path.lexists(path):
         hint = "move it away, or name another folder"
         raise Failure(f"{path} exists, and is not overwritten", hint)
-    parent, last = os.path.split(os.path.abspath(asked.to))
-    is_new = not os.path.lexists(asked.to)
-    with _folder(parent if is_new else asked.to) as nearest:
-        if asked.dry_run:
-            common.say([f"This writes {what} to {path}."], asked.form)
-            yield nearest, ""
-            return
-        if is_new:
-            os.mkdir(last, dir_fd=nearest)
-    with _folder(asked.to) as directory, _draft(directory, name) as draft:
-        yield directory, draft
-    common.say([f"{what} is in {path}."], asked.form)
+    with _folder(folder if os.path.lexists(folder) else os.path.dirname(os.path.abspath(folder))):
+        return path
+
+
+def _copy_out(step: CopyOut, console: Console) -> None:
+    folder, name = os.path.split(step.path)
+    if not os.path.lexists(folder):
+        parent, last = os.path.split(os.path.abspath(folder))
+        with _folder(parent) as above:
+            os.mkdir(last, dir_fd=above)
+    with _folder(folder) as directory, _draft(directory, name) as draft:
+        if isinstance(step.content, bytes):
+            _write(directory, draft, step.content, None)
+        else:
+            _download(step.content, step.size, directory, draft, console)
 
 
 @contextmanager

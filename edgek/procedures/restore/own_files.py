@@ -15,7 +15,7 @@ from itertools import zip_longest
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from edgek.api.document import Doc
+from edgek.api.answers.projects import Point, WorkloadImage
 from edgek.client import destination
 from edgek.client.failure import Failure
 from edgek.client.http import Client
@@ -37,7 +37,7 @@ def read_text(path: Path) -> str | None:
     return None
 
 
-def differences(client: Client, project: str, point: Doc) -> list[str]:
+def differences(client: Client, project: str, point: Point) -> list[str]:
     """Describe each line of the project's files that differs from the point.
 
     Only images are compared if the point has no files, or the client is no administrator."""
@@ -68,7 +68,7 @@ def differences(client: Client, project: str, point: Doc) -> list[str]:
     return lines
 
 
-def missing(client: Client, project: str, point: Doc) -> list[str]:
+def missing(client: Client, project: str, point: Point) -> list[str]:
     """Return the paths of the point's files that the project uses, and that this machine lacks."""
     from edgek.client import project_objects
     from edgek.projects.updates.records import saved_files
@@ -107,18 +107,18 @@ def _present_texts(project: Project) -> dict[str, str]:
     return texts
 
 
-def _applied_images(project: Project) -> Iterator[Doc]:
+def _applied_images(project: Project) -> Iterator[WorkloadImage]:
     """Yield the images in the workloads' specs, in the form of a point's versions."""
     from edgek.projects.project import updatable
 
     for workload in updatable(project.snapshot, project.name):
         title = f"{workload.KIND.lower()}/{workload.key.name}"
         for container in workload.template().spec.containers:
-            yield {"workload": title, "image": container.image}
+            yield {"workload": title, "image": container.image or "", "version": "", "digest": ""}
 
 
 def changed_images(
-    applied: Sequence[Doc], saved: Sequence[Doc], texts: Mapping[str, str]
+    applied: Sequence[WorkloadImage], saved: Sequence[WorkloadImage], texts: Mapping[str, str]
 ) -> Iterator[str]:
     """Describe each applied image that differs from the point's, at its line if a file has it."""
     places = defaultdict[str, list[str]](list)

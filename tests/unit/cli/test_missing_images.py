@@ -2,15 +2,23 @@
 
 import re
 import shlex
+from urllib.parse import parse_qsl, urlsplit
 
 import pytest
 from click.testing import CliRunner
 
-from edgek.cli.projects import agent, naming, restore
+from edgek.cli.projects import naming, restore
+from edgek.client import projects
 from edgek.client.failure import Failure
-from edgek.procedures.restore import choice, own_files
+from edgek.procedures.restore import own_files, planning
 
-POINT = {"name": "monday", "takenAt": "2026-06-01T12:00:00Z", "reason": "Manual"}
+POINT = {
+    "name": "monday",
+    "takenAt": "2026-06-01T12:00:00Z",
+    "reason": "Manual",
+    "store": "local",
+    "foreign": False,
+}
 OLD, NEW = ({"image": f"app:{number}", "version": "", "digest": ""} for number in (1, 2))
 UNREADY = {"workload": "deployment/web", "reason": "its pods are starting", "failing": False}
 DONE = {"outcome": "Done", "point": "saved", "notes": [], "unready": [UNREADY]}
@@ -25,20 +33,23 @@ def plan(monkeypatch):
         "claims": [{"name": "db", "folder": ""}],
         "changes": [{"workload": "deployment/web", "from": [NEW], "to": [OLD]}],
         "notes": [],
+        "replaces": None,
         "request": "",
         "doneRequest": "",
         "missingImages": [{"workload": "deployment/web", "image": "app:1", "running": True}],
     }
 
-    def begin(*_, **query):
-        planned["asked"] = query
+    def call(_client, method, *_, point="", **query):
+        if method == "GET":
+            return DONE
+        if query.get("dryRun"):
+            return planned
+        planned["asked"] = dict(parse_qsl(urlsplit(projects.url(**query)).query))
         return {"request": "1"}
 
     monkeypatch.setattr(naming, "project", lambda _, name, __: name)
-    monkeypatch.setattr(choice, "point", lambda *_: "monday")
-    monkeypatch.setattr(agent, "call", lambda *_, **__: planned)
-    monkeypatch.setattr(agent, "begin_restore", begin)
-    monkeypatch.setattr(agent, "states", lambda *_: iter([DONE]))
+    monkeypatch.setattr(planning, "point_name", lambda *_: "monday")
+    monkeypatch.setattr(projects, "call", call)
     monkeypatch.setattr(own_files, "differences", lambda *_: [])
     monkeypatch.setattr(own_files, "missing", lambda *_: [])
     return planned

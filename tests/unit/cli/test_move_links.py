@@ -3,11 +3,11 @@
 import pytest
 
 from edgek.api.stored.project_record import ProjectRecord
-from edgek.cli.projects import move
+from edgek.client import moves, projects
 from edgek.client.failure import Failure
 from edgek.host.install import project_home
 from edgek.procedures.homes import home
-from edgek.procedures.move import report
+from edgek.procedures.move import planning, report
 
 OLD = "/home/owner/blog"
 RECORD = ProjectRecord("blog", OLD, {}, {}, (), {}, {}, by_administrator=True)
@@ -31,12 +31,13 @@ def plan(monkeypatch, tmp_path):
             "folders": [new],
             "claims": [{"folder": new, "sizeBytes": 0, "returns": False}],
         }
-        monkeypatch.setattr(move.agent, "call", lambda *_, **__: answer)
+        monkeypatch.setattr(moves, "call", lambda *_, **__: answer)
         monkeypatch.setattr(home, "objects", lambda *_: [claim])
-        return move.plan(None, "blog", "attic", str(tmp_path), home.Target("attic", None))
+        options = planning.MoveOptions("blog", "attic", str(tmp_path))
+        return planning.plan_on(None, options, home.Target("attic", None))
 
     monkeypatch.setattr(project_home, "gives_grants", lambda: False)
-    monkeypatch.setattr(move, "recorded_files", lambda *_: RECORD)
+    monkeypatch.setattr(projects, "recorded_files", lambda *_: RECORD)
     monkeypatch.setattr(home, "disk_of", lambda *_: "")
     monkeypatch.setattr(report, "plan_lines", lambda _: ())
     return planned
@@ -45,7 +46,7 @@ def plan(monkeypatch, tmp_path):
 @pytest.mark.parametrize("source", ["data", "data/db"])
 def test_a_link_on_the_way_to_the_new_folder_is_refused(plan, tmp_path, source):
     (tmp_path / "disk").mkdir()
-    assert not any("link" in line.split() for line in plan(source, f"{OLD}/{source}").lines)
+    assert not any("link" in line.split() for line in plan(source, f"{OLD}/{source}").lines())
     (tmp_path / "data").symlink_to("disk")
     with pytest.raises(
         Failure, match=f"nothing was changed: .*/{source} on attic leads to .*/disk"
@@ -58,4 +59,4 @@ def test_the_link_to_the_old_folder_is_named_with_the_command_that_makes_it(
     plan, tmp_path, folder, new
 ):
     command = f"ln -sT {tmp_path / new} {tmp_path}/data"
-    assert any(line.endswith(command) for line in plan("data", folder).lines)
+    assert any(line.endswith(command) for line in plan("data", folder).lines())

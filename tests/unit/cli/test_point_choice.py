@@ -13,11 +13,12 @@ def at(hour):
 
 
 def point(store, hour, **more):
-    return {"name": f"{store}-{hour}", "store": store, "takenAt": at(hour), "problem": "", **more}
+    flawless = {"problem": "", "foreign": False, "partial": False, "reason": ""}
+    return {"name": f"{store}-{hour}", "store": store, "takenAt": at(hour), **flawless, **more}
 
 
 def chosen(hour, *points):
-    history = {"project": "blog", "items": [], "otherItems": points}
+    history = {"project": "blog", "items": [], "restores": [], "otherItems": points}
     best, passed_over = choice.newest(history, datetime.fromisoformat(at(hour)))
     return [each["name"] for each in (best, *passed_over)]
 

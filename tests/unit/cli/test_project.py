@@ -5,11 +5,11 @@ from datetime import datetime
 
 import pytest
 
-from edgek.cli.projects import listing, naming, restore
+from edgek.cli.projects import listing, naming
 from edgek.client.failure import Failure
 from edgek.procedures import local_time
 from edgek.procedures.move import report
-from edgek.procedures.restore import own_files
+from edgek.procedures.restore import own_files, rewind
 
 NOW = datetime.fromisoformat("2026-10-26T09:30:00+01:00")  # the Monday after summer time
 
@@ -121,7 +121,7 @@ def test_files_are_missing_only_from_a_folder_that_this_machine_has(tmp_path):
 def test_a_restore_says_how_to_get_a_missing_file_back():
     result = dict.fromkeys(("alreadyRestored", "notes", "differences", "undoCommand"), ())
     result |= {"project": "blog", "point": {"name": "p", "takenAt": "2026-11-25T03:00:00Z"}}
-    text = "\n".join(restore._result_lines({**result, "missingFiles": ["/my blog/.env"]}))
+    text = "\n".join(rewind.result_lines({**result, "missingFiles": ["/my blog/.env"]}))
     assert "run: edgek project restore blog p --file '/my blog/.env'\n" in text
 
 
@@ -138,7 +138,9 @@ def test_the_history_pairs_a_fetched_point_with_its_source():
     saved = {**point, "name": "backup-1", "store": "backup"}
     older = {**saved, "name": "backup-0", "takenAt": "2026-11-24T03:00:00Z"}
     history = {"project": "blog", "restoring": "", "beforeUpdate": "", "otherItems": [older, saved]}
-    lines = listing._point_lines({**history, "items": [{**point, "name": "from-backup-1"}]})
+    lines = listing._point_lines(
+        {**history, "items": [{**point, "name": "from-backup-1", "store": "local"}]}
+    )
     assert [line for line in lines if "local copy" in line] == [
         "from-backup-1 is the local copy that a restore made of backup-1."
     ]

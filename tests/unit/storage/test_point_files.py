@@ -11,10 +11,12 @@ import pytest
 import trio
 
 from edgek.api.codec import structure_lenient
+from edgek.cli.console import Terminal
 from edgek.client.failure import Failure
 from edgek.errors import BadRequest
 from edgek.procedures.restore import one_file
 from edgek.procedures.restore.one_file import _pass_tree
+from edgek.procedures.restore.options import RestoreOptions
 from edgek.server.http.messages import Query, Request
 from edgek.server.volumes import point_files as routes
 from edgek.storage.file_access import Records, Refused
@@ -109,11 +111,12 @@ def test_a_database_does_not_leave_the_point_without_its_journal(tmp_path, monke
     point = tree(tmp_path / "point", **{"db": "old", "db-wal": "rows", "db-journal": ""})
     monkeypatch.setattr(one_file, "session_at", lambda _: nullcontext(run("read", point, "db")))
     client = SimpleNamespace(get=lambda _: run("has", point, "db").receive())
-    asked = one_file.Asked("db", None, yes=False, dry_run=True, form="text")
+    asked = RestoreOptions("blog", dry_run=True)
     with pytest.raises(Failure, match=r"nothing was changed.*db-wal"):
-        one_file._data(client, source_of("db"), TAKEN_AT, asked)
+        one_file._plan_data(client, source_of("db"), TAKEN_AT, asked, Terminal())
     asked = asked._replace(to=str(tmp_path / "new"), dry_run=False)
-    one_file._data(client, source_of("db"), TAKEN_AT, asked)
+    plan = one_file._plan_data(client, source_of("db"), TAKEN_AT, asked, Terminal())
+    one_file.run(plan, Terminal())
     assert "db-wal" in capsys.readouterr().out
     assert (tmp_path / "new/db").read_text() == "old"
     (point / "db-wal").write_text("")
@@ -131,7 +134,7 @@ def test_a_folder_that_is_partly_back_names_what_it_has_replaced(tmp_path, monke
     sessions = [run("put", volume, ".", until_b), run("read", point, ".")]
     monkeypatch.setattr(one_file, "session_at", lambda *_, **__: nullcontext(sessions.pop()))
     with pytest.raises(Failure, match="only partly back") as failure:
-        one_file._relay(source_of("."), "", {"size": 6})
+        one_file._relay(source_of("."), {"size": 6}, Terminal())
     kept = failure.value.hint.rpartition("data:")[2]
     assert [(volume / name).read_text() for name in ("a", f"{kept}/a")] == ["old", "new"]
 
@@ -153,9 +156,10 @@ def test_a_path_through_a_link_goes_back_to_where_it_led_in_the_point(tmp_path, 
     point = tree(tmp_path / "point", **{"v1/page": "old"})
     (point / "current").symlink_to("v1")
     client = SimpleNamespace(get=lambda _: run("has", point, "current/page").receive())
-    monkeypatch.setattr(one_file, "_put_back", lambda source, *_: source.path)
-    asked = one_file.Asked("current/page", None, yes=True, dry_run=False, form="text")
-    assert one_file._data(client, source_of("current/page"), TAKEN_AT, asked) == "v1/page"
+    monkeypatch.setattr(one_file, "_plan_put_back", lambda source, *_: source.path)
+    asked = RestoreOptions("blog", yes=True)
+    plan = one_file._plan_data(client, source_of("current/page"), TAKEN_AT, asked, Terminal())
+    assert plan.step == "v1/page"
 
 
 def test_a_name_that_is_not_utf_8_reaches_the_volume(tmp_path, monkeypatch):

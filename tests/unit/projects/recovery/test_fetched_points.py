@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from edgek.api.codec import structure_lenient
-from edgek.cli.projects import common
 from edgek.client.failure import Failure
 from edgek.cluster.cache.index import Index
+from edgek.procedures import points
 from edgek.procedures.restore import choice
 from edgek.projects.project import Project
 from edgek.status.reports import project_reports
@@ -23,7 +23,7 @@ def test_a_stored_point_of_another_cluster_is_marked_and_passed_over():
         objects.put(structure_lenient(doc))
     history = project_reports.history_of(Project("default", objects))
     reasons = ["from a replica", "from a backup", "from ANOTHER CLUSTER's backup"]
-    assert list(map(common.reason, history["items"])) == reasons
+    assert list(map(points.reason, history["items"])) == reasons
     chosen, passed_over = choice.newest(history, datetime(2027, 1, 1, tzinfo=UTC))
     assert [chosen, *passed_over] == history["items"][1:]
     with pytest.raises(Failure, match="its oldest is from-replica-20261230-200000 of"):

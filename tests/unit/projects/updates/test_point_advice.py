@@ -9,9 +9,8 @@ from edgek.api.core import Node
 from edgek.api.kinds.restorepoint import RestorePoint
 from edgek.api.stored.group_record import REVERTING, STOPPING
 from edgek.cli.output import causes, status_page
-from edgek.cli.projects import restore
 from edgek.errors import Conflict
-from edgek.procedures.restore import choice
+from edgek.procedures.restore import choice, rewind
 from edgek.projects.project import Project
 from edgek.projects.updates.attempts import project_attempts
 from edgek.projects.updates.points import restore_plan
@@ -32,7 +31,7 @@ def question(bench, name, *, discards=False):
     point = bench.snapshot.get(RestorePoint, "default", name)
     plan = restore_plan.of(point, bench.snapshot)
     described = project_reports.described_plan(Project("default", bench.snapshot), point, plan)
-    return "\n".join(restore._plan_lines(described, discards=discards))
+    return "\n".join(rewind._plan_lines(described, discards=discards))
 
 
 async def test_a_snapshot_is_refused_while_the_host_with_the_data_is_away(monkeypatch):
@@ -136,7 +135,7 @@ def test_the_question_says_that_a_stuck_restore_has_already_saved_the_present():
 
 
 def test_the_question_promises_no_undo_after_a_stuck_restore_has_discarded_the_present():
-    lines = restore._replacement_lines({"target": "monday", "undoPoint": ""}, discards=False)
+    lines = rewind._replacement_lines({"target": "monday", "undoPoint": ""}, discards=False)
     assert "you cannot undo this" in "\n".join(lines)
 
 

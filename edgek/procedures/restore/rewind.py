@@ -1,0 +1,201 @@
+"""Restores a project whose data is within reach, and says how to undo that."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator, Sequence
+from functools import partial
+from typing import NamedTuple, NotRequired, TypedDict
+
+from edgek.api.answers.projects import CancelledRestore, Point, RewindPlan, StuckRestore
+from edgek.client import following, projects
+from edgek.client.console import Console, require_consent
+from edgek.client.failure import Failure
+from edgek.client.http import Client
+from edgek.client.watching import Deadline
+from edgek.procedures import local_time, points, readiness
+from edgek.procedures.restore import missing_images, own_files
+from edgek.procedures.restore.options import RestoreOptions
+from edgek.util.humanize import binary_size
+
+DIFFERENCES_MAX = 12  # lines in the text
+
+
+class Plan(NamedTuple):
+    answer: RewindPlan
+    options: RestoreOptions
+
+    @property
+    def is_repeated(self) -> bool:
+        """Whoever repeats --before-update wants the update undone, and to keep the writes since."""
+        return not self.options.point and self.options.at is None and _is_done(self.answer)
+
+    def lines(self) -> Iterator[str]:
+        project = self.answer["project"]
+        point = self.answer["point"]["name"]
+        if self.is_repeated:
+            yield f"The last update of {project} is already undone."
+            yield f"To rewind its data once more, run: {_command(project, point)}"
+        elif self.answer["request"]:
+            yield f"The restore of {project} to {point} is already under way."
+        else:
+            yield from _plan_lines(self.answer, discards=self.options.discards)
+
+    def document(self) -> RewindPlan:
+        return self.answer
+
+
+class Result(TypedDict):
+    project: str
+    point: Point
+    alreadyRestored: bool
+    fetchedAs: NotRequired[str]  # the local copy of a replica or a backup
+    undoPoint: str
+    undoCommand: str
+    notes: list[str]
+    differences: list[str]
+    missingFiles: list[str]
+
+
+class Restored(NamedTuple):
+    """The data is back, and the services are starting."""
+
+    result: Result
+    request: str
+    deadline: Deadline
+    lacks_image: bool
+
+
+def run(client: Client, plan: Plan, console: Console, timeout_s: float) -> Restored:
+    """Ask the person, and wait until the data is back. `await_ready` follows. Raises Failure."""
+    answer = plan.answer
+    project = answer["project"]
+    request = answer["doneRequest"] if plan.is_repeated else answer["request"]
+    request = request or _begin(client, plan, console)
+    deadline = Deadline(timeout_s)
+    hint = f"to follow it, run this again; to give it up: {_command(project, '--cancel')}"
+    state = projects.follow_request(client, project, request, console, hint, deadline)
+    unready = {service["workload"] for service in state["unready"]}
+    waiting = [each for each in answer["missingImages"] if each["workload"] in unready]
+    local = answer["point"].copy()
+    if "fetch" in answer:
+        local["name"] = answer["fetch"]["point"]
+    result: Result = {
+        "project": project,
+        "point": answer["point"],
+        "alreadyRestored": plan.is_repeated,
+        "undoPoint": state["point"],
+        "undoCommand": _command(project, state["point"]) if state["point"] else "",
+        "notes": [*state["notes"], *missing_images.ways_out(answer, waiting)],
+        "differences": own_files.differences(client, project, local),
+        "missingFiles": own_files.missing(client, project, local),
+    }
+    if "fetch" in answer:
+        result["fetchedAs"] = local["name"]
+    return Restored(result, request, deadline, lacks_image=bool(waiting))
+
+
+def _begin(client: Client, plan: Plan, console: Console) -> str:
+    """Ask the person and then the agent, and return the request's id. Raises Failure."""
+    answer, options = plan
+    if not options.ignores_images:
+        missing_images.refuse(answer, discards=options.discards)
+    require_consent(console, yes=options.yes)
+    # The question's promise holds even if the restore that this one replaces has ended.
+    discard = options.discards and not answer["replaces"]
+    return projects.begin_restore(client, answer, console, discard=discard)
+
+
+def await_ready(client: Client, restored: Restored, console: Console) -> None:
+    """Wait until the services that are meant to run are ready. Raises Failure."""
+    project = restored.result["project"]
+    # Others may depend on a service without its image, so then nothing is worth waiting for.
+    if restored.lacks_image:
+        raise Failure(f"{project} is restored, but an image is missing", "see: edgek status")
+    unready = readiness.await_services(
+        lambda: projects.request_progress(client, project, restored.request)["unready"],
+        lambda service: f"{project}: waiting for {service['workload']}",
+        console,
+        restored.deadline,
+    )
+    readiness.require_ready(f"{project} is restored", unready)
+
+
+def cancel(client: Client, project: str, *, dry_run: bool) -> CancelledRestore:
+    """Withdraw the open restore, and wait until the agent has given it up. Raises Failure."""
+    answer = projects.cancel_restore(client, project, dry_run=dry_run)
+    states = following.poll(partial(projects.request_progress, client, project, answer["request"]))
+    if not dry_run and next(state for state in states if state["outcome"])["outcome"] == "Done":
+        hint = f"`edgek project history {project}` lists the point that undoes it"
+        raise Failure("it was too late to cancel, and the restore is done", hint)
+    return answer
+
+
+def _is_done(plan: RewindPlan) -> bool:
+    """Return whether the last restore went to the plan's point, whose images still run."""
+    has_images = all(change["from"] == change["to"] for change in plan["changes"])
+    return bool(plan["doneRequest"]) and not plan["request"] and has_images
+
+
+def _plan_lines(plan: RewindPlan, *, discards: bool) -> Iterator[str]:
+    point = plan["point"]
+    if _is_done(plan) and plan["doneUndoPoint"]:
+        earlier = plan["doneUndoPoint"]
+        yield f"The last restore went to this point too, and {earlier} has what it rewound."
+    yield f"This stops {plan['project']} and puts it back to {points.title(point)}:"
+    for claim in plan["claims"]:
+        place = claim["folder"] or f"claim {claim['name']}"
+        yield f"  {place}: everything written since then is rewound"
+    yield from (f"  {points.change_line(change)}" for change in plan["changes"])
+    if all(points.versions(c["from"]) == points.versions(c["to"]) for c in plan["changes"]):
+        yield "  no version changes"
+    yield from (f"  {note}" for note in plan["notes"])
+    if "fetch" in plan:
+        yield from _fetch_lines(point, plan["fetch"]["nodes"])
+    if plan["replaces"]:
+        yield from _replacement_lines(plan["replaces"], discards=discards)
+    elif discards:
+        yield "The present data is NOT saved. What was written since then is lost for good."
+    else:
+        yield "The present is saved as a restore point first, so you can undo this."
+
+
+def _fetch_lines(point: Point, nodes: Sequence[str]) -> Iterator[str]:
+    yield from points.cautions({**point, "lacks": []})  # The notes have those.
+    if nodes:
+        size = binary_size(point["sizeBytes"] or 0)
+        yield f"Before that, {size} are fetched to {' and '.join(nodes)}, while the project runs."
+
+
+def _replacement_lines(stuck: StuckRestore, *, discards: bool) -> Iterator[str]:
+    """Say what a stuck restore has done with the present, which its replacement cannot change."""
+    yield f"This takes the place of the unfinished restore to {stuck['target']}."
+    if not stuck["undoPoint"]:
+        yield "That restore did NOT save the present data, so you cannot undo this."
+        return
+    yield f"That restore has saved the present as {stuck['undoPoint']}, so you can undo this."
+    if discards:
+        yield "--discard-present has no effect: that point stays, and no room is freed."
+
+
+def result_lines(result: Result) -> Iterator[str]:
+    project = result["project"]
+    differences = result["differences"]
+    if not result["alreadyRestored"]:
+        yield f"{project} is back at {local_time.show(result['point']['takenAt'])}."
+    yield from result["notes"]
+    if differences:
+        yield "Your files were not changed. These lines differ from the restored version:"
+        yield from (f"  {line}" for line in differences[:DIFFERENCES_MAX])
+    if len(differences) > DIFFERENCES_MAX:
+        yield f"  and {len(differences) - DIFFERENCES_MAX} more"
+    for path in result["missingFiles"]:
+        fetch = _command(project, f"{result['point']['name']} --file {shlex.quote(path)}")
+        yield f"{path} is missing. To get it back, run: {fetch}"
+    yield f"To keep this, run: edgek project dismiss {project}"
+    if result["undoCommand"]:
+        yield f"To undo this, run: {result['undoCommand']}"
+
+
+def _command(project: str, argument: str) -> str:
+    return f"edgek project restore {project} {argument}"
