@@ -1,4 +1,4 @@
-"""The routes of `server/backup`, which are for administrators. All functions raise Failure.
+"""The routes for backups, and for the data that they protect. All functions raise Failure.
 
 Each transfer has a connection of its own, so one can feed another, or be abandoned halfway.
 """
@@ -13,12 +13,12 @@ from typing import cast
 from urllib.parse import urlencode
 
 from edgek.api.answers.backups import Probe, RepositoryPoint, Restoration, UnsavedImage
+from edgek.api.answers.data import DataListing
 from edgek.api.document import Doc
+from edgek.client.cluster import BASE
 from edgek.client.failure import Failure
 from edgek.client.http import Answer, Client
 from edgek.client.records import Show, read_records
-
-_BASE = "/apis/edgek.dev/v1"
 
 
 @dataclass(frozen=True)
@@ -57,7 +57,7 @@ def fetch_volume(client: Client, access: Access, show: Show, **query: str) -> st
 
 
 def _read_repository(client: Client, access: Access, show: Show, **query: str) -> Iterator[Doc]:
-    path = f"{_BASE}/backup/repository?{urlencode(query)}"
+    path = f"{BASE}/backup/repository?{urlencode(query)}"
     with closing(client.another()) as reader:
         yield from read_records(reader, "POST", path, show, json.dumps(access.body()).encode())
 
@@ -67,14 +67,19 @@ def probe(
 ) -> Probe:
     """Have a node try a repository. Without a `secret`, it looks only for programs and disks."""
     query = urlencode({"node": node, **({"create": "true"} if create else {})})
-    body = json.dumps({"repository": address, "secret": dict(secret)}).encode()
-    return cast("Probe", client.request("POST", f"{_BASE}/backup/probe?{query}", body).json())
+    body = {"repository": address, "secret": dict(secret)}
+    return cast("Probe", client.post(f"{BASE}/backup/probe?{query}", body))
+
+
+def data_places(client: Client) -> DataListing:
+    """Return the places where workloads keep data, with their last copies."""
+    return cast("DataListing", client.get(f"{BASE}/data"))
 
 
 def unsaved_images(client: Client) -> list[UnsavedImage]:
     """Return the images in use that no backup has, as far as the agent tells this user."""
     try:
-        return cast("list[UnsavedImage]", client.get(f"{_BASE}/backup/unsaved-images")["items"])
+        return cast("list[UnsavedImage]", client.get(f"{BASE}/backup/unsaved-images")["items"])
     except Failure as failure:
         if not (failure.is_unknown_route() or failure.reason == "Forbidden"):
             raise
@@ -85,13 +90,12 @@ def unsaved_images(client: Client) -> list[UnsavedImage]:
 def download(client: Client, route: str, **query: str) -> Iterator[Answer]:
     """Open the stream of the "cluster", or of one of the "images", "volumes" or "replicas"."""
     with closing(client.another()) as reader:
-        yield reader.stream(f"{_BASE}/backup/{route}?{urlencode(query)}".rstrip("?"))
+        yield reader.stream(f"{BASE}/backup/{route}?{urlencode(query)}".rstrip("?"))
 
 
 def replace_authority(client: Client, authority: Doc) -> bool:
     """Give an empty host the CA of a backup. Return whether its agent restarts for that."""
-    answer = client.request("POST", f"{_BASE}/backup/authority", json.dumps(authority).encode())
-    return bool(answer.json()["restarting"])
+    return bool(client.post(f"{BASE}/backup/authority", authority)["restarting"])
 
 
 def import_image(client: Client, name: str, archive: Iterator[bytes]) -> None:
@@ -113,4 +117,4 @@ def restore_objects(
 
 def _upload(client: Client, path: str, chunks: Iterator[bytes]) -> Doc:
     with closing(client.another()) as writer:
-        return writer.upload(f"{_BASE}/{path}", chunks).json()
+        return writer.upload(f"{BASE}/{path}", chunks).json()

@@ -1,1 +1,1 @@
-"""`edgek backup` and `edgek restore`, and the file that they write and read."""
+"""`edgek backup` and `edgek restore`."""

@@ -13,7 +13,7 @@ from edgek.cli.backup import listing
 from edgek.cli.backup import options as shared
 from edgek.cli.console import Terminal
 from edgek.cli.output import formats as output
-from edgek.cli.output import reports as cluster
+from edgek.cli.output import reports
 from edgek.client.failure import printable
 from edgek.client.http import Client
 from edgek.procedures.backups import age, archive, omissions, writing
@@ -46,7 +46,7 @@ edgek backup list --repository /mnt/usb --credentials keys/   those in any repos
 )
 @shared.bandwidth_option
 @shared.source_options
-@cluster.form_option
+@reports.form_option
 def backup(
     words: tuple[str, ...],
     passphrase_file: str | None,
@@ -82,7 +82,7 @@ def backup(
         found, about = writing.run(Client(), wanted, console)
     left_out = omissions.left_out(found)
     if form != "text":
-        cluster.show({**_summary(found), "leftOut": left_out}, form)
+        reports.show({**_summary(found), "leftOut": left_out}, form)
     else:
         output.write(printable(_listing(found) if verb else ""))
         but = f"; {counted(len(left_out), 'place')} with data left out" * bool(left_out)

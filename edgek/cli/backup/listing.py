@@ -7,7 +7,8 @@ from collections.abc import Iterator
 from edgek.api.answers.backups import RepositoryPoint
 from edgek.cli.console import Terminal
 from edgek.cli.output import formats as output
-from edgek.cli.output import reports as cluster
+from edgek.cli.output import reports
+from edgek.client import cluster
 from edgek.client.backups import Access
 from edgek.client.failure import Failure, escaped, printable
 from edgek.client.http import Client
@@ -34,7 +35,7 @@ def show(access: Access | None, form: str) -> None:
                 console.note(f"edgek: backupschedule/{name}: {failure}")
     items = sorted(points.values(), key=lambda point: point["time"])
     if form != "text":
-        cluster.show({"items": items}, form)
+        reports.show({"items": items}, form)
     elif items:
         head = ("POINT", "TIME", "SCHEDULE", "CLUSTER", "VOLUMES", "IMAGES", "PATHS", "STATE")
         output.write(output.table([head, *map(_row, items)]))

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import functools
 import os
 from contextlib import ExitStack
+from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 
 from edgek.cli import options
+from edgek.cli.backup import consent
 from edgek.cli.backup import options as shared
 from edgek.cli.console import Terminal
 from edgek.client.backups import Access
@@ -15,6 +19,9 @@ from edgek.client.http import Client
 from edgek.procedures.backups import archive
 from edgek.procedures.backups import restore as restoring
 from edgek.procedures.backups.archive import BackupFile
+
+if TYPE_CHECKING:
+    from edgek.procedures.kit.restore import Options as KitOptions
 
 
 def _moves(_context: click.Context, _option: click.Parameter, words: list[str]) -> dict[str, str]:
@@ -84,12 +91,14 @@ def restore(
     namespace's missing objects and volumes are added to a running cluster, and nothing is replaced.
     """
     if kit is not None:
+        from edgek.procedures.kit import kits  # These are slow to import.
         from edgek.procedures.kit import restore as from_kit
 
         if (path, passphrase_file, namespace, claim, source["schedule"]) != (None,) * 5:
             raise click.UsageError("--kit restores the whole site, and names the repository")
-        wishes = from_kit.Wishes(point, moves, surviving, partial, dry_run, yes, bytes_per_s)
-        from_kit.restore(kit, source["repository"], source["credentials"], wishes)
+        given = kit, kits.read(Path(kit)), source["repository"], source["credentials"]
+        whole_site = from_kit.Options(*given, point, moves, surviving, partial, bytes_per_s)
+        _from_kit(whole_site, yes=yes, dry_run=dry_run)
         return
     if surviving:
         raise click.UsageError("--surviving needs --kit")
@@ -117,3 +126,15 @@ def restore(
             restoring.show(plan, console)
         elif restoring.run(client, plan, console):
             raise SystemExit(shared.PARTIAL)
+
+
+def _from_kit(wanted: KitOptions, *, yes: bool, dry_run: bool) -> None:
+    from edgek.procedures.kit import restore as from_kit
+
+    client, console = Client(), Terminal()
+    agree = functools.partial(consent.agree, console, yes=yes, dry_run=dry_run)
+    from_kit.require_access(client, wanted, console, agree)
+    plan = from_kit.plan(client, wanted, console)
+    agree(plan.lines())
+    if from_kit.run(client, plan, console):
+        raise SystemExit(shared.PARTIAL)

@@ -1,1 +1,1 @@
-"""`edgek protect`: sets up backups and replicas for a whole site."""
+"""`edgek protect`: its command, and its report of what is protected."""

@@ -1,4 +1,4 @@
-"""Says what is and is not protected, by project. The facts are those of `edgek data`."""
+"""Prints what is and is not protected, from the report of `procedures/protect/survey.py`."""
 
 from __future__ import annotations
 
@@ -8,13 +8,11 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from datetime import datetime
 
+from edgek.api.answers.data import DataPlace
 from edgek.api.document import Doc
-from edgek.api.podspec.options import COMPOSE_PROJECT
-from edgek.api.stored import project_record
 from edgek.cli.output import formats as output
 from edgek.cli.output.live import ago
-from edgek.client.failure import Failure
-from edgek.procedures.kit import site
+from edgek.procedures.protect.survey import title_of
 from edgek.util.humanize import binary_size
 
 _HEAD = ("PROJECT", "DATA", "BACKUP", "REPLICA")
@@ -23,56 +21,6 @@ _TWO_HOSTS = (
     "Of two hosts, one that boots alone waits for the other before it starts replicated projects.",
     "If the other is dead, even a mere spare, `edgek node failover NODE` lifts that.",
 )
-
-
-def gather() -> Doc:
-    """Return the report, as `-o json` shows it."""
-    data = site.native("data")
-    recorded = set(map(site.name_of, site.every("Secret", project_record.NAMESPACE)))
-    composed = {
-        doc["metadata"]["namespace"]
-        for doc in site.every("Deployment")
-        if COMPOSE_PROJECT in doc["metadata"].get("labels", {})
-    }
-    projects = [
-        {
-            "name": name,
-            "places": [place for place in data["items"] if place["namespace"] == name],
-            "lacksFiles": name in composed and project_record.key_of(name).name not in recorded,
-        }
-        for name in sorted(composed | {place["namespace"] for place in data["items"]})
-    ]
-    schedules = [
-        {
-            "name": site.name_of(each),
-            "repository": each["spec"]["repository"],
-            "schedule": f"{each['spec'].get('schedule')} {each['spec'].get('timeZone', 'UTC')}",
-            "suspended": bool(each["spec"].get("suspend")),
-            "lastSuccess": each.get("status", {}).get("lastSuccessTime"),
-            "problems": each.get("status", {}).get("problems", []),
-        }
-        for each in site.every("BackupSchedule")
-    ]
-    hosts = site.hosts()
-    return {
-        "projects": projects,
-        "backups": schedules,
-        "replicas": any(map(site.covers_all, site.policies())),
-        "hosts": len(hosts),
-        "unreachableHosts": [host["name"] for host in hosts if not site.is_reachable(host)],
-        "witnesses": sum(each["witness"] for each in site.native("membership")["members"]),
-        "warnings": data["warnings"],
-        "unsavedImages": _unsaved_images() if schedules else [],
-    }
-
-
-def _unsaved_images() -> list[Doc]:
-    try:
-        return list(site.get("/apis/edgek.dev/v1/backup/unsaved-images")["items"])
-    except Failure as failure:
-        if not (failure.is_unknown_route() or failure.reason == "Forbidden"):
-            raise
-        return []
 
 
 def text(report: Doc) -> str:
@@ -85,32 +33,26 @@ def text(report: Doc) -> str:
 
 
 def _row(project: Doc) -> tuple[str, ...]:
-    places = [place for place in project["places"] if not place["waived"]]
+    places: list[DataPlace] = [place for place in project["places"] if not place["waived"]]
     if not places:
         return project["name"], "waived" if project["places"] else "none", "-", "-"
     size = binary_size(sum(place["sizeBytes"] or 0 for place in places))
     local = [place for place in places if place["kind"] != "share"]
     is_known = all(place["lastBackupKnown"] or not place["scheduled"] for place in places)
-    backup = _age(places, "lastBackup") if is_known else "unknown"
+    backup = _age([place["lastBackup"] for place in places]) if is_known else "unknown"
     if backup == "none" and any(place["scheduled"] for place in places):
         backup = "not yet"  # After a restore from the kit, the points are those of the old site.
-    return project["name"], size, backup, _age(local, "lastReplica") if local else "-"
+    replica = _age([place["lastReplica"] for place in local]) if local else "-"
+    return project["name"], size, backup, replica
 
 
-def _age(places: Sequence[Doc], key: str) -> str:
+def _age(copies: Sequence[str | None]) -> str:
     """Return the age of the oldest copy, and how many places have one unless all do."""
-    times = [datetime.fromisoformat(place[key]).timestamp() for place in places if place[key]]
+    times = [datetime.fromisoformat(copy).timestamp() for copy in copies if copy]
     if not times:
         return "none"
     age = f"{ago(max(0, time.time() - min(times)))} old"
-    return age if len(times) == len(places) else f"{len(times)} of {len(places)} places, {age}"
-
-
-def title_of(place: Doc) -> str:
-    """Return the project and the path of a place of `edgek data`, or a volume's name."""
-    if place["kind"] == "claim" or not place["path"]:
-        return f"{place['namespace']}: the {place['kind']} {place['name']}"
-    return f"{place['namespace']}: {place['path']}"
+    return age if len(times) == len(copies) else f"{len(times)} of {len(copies)} places, {age}"
 
 
 def _has_second_host(report: Doc) -> bool:
@@ -122,6 +64,7 @@ def _gaps(project: Doc, report: Doc) -> Iterator[str]:
     """Name each place that lacks what the rest of the site has, with what to do about it."""
     name = project["name"]
     has_backups = any(not each["suspended"] for each in report["backups"])
+    place: DataPlace
     for place in project["places"]:
         lacks = []
         if has_backups and not place["scheduled"]:

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from edgek.api.answers.backups import Restoration
 from edgek.api.document import Doc
-from edgek.client import backups
+from edgek.client import backups, cluster
 from edgek.client.console import Console
 from edgek.client.failure import UNREACHABLE, Failure
 from edgek.client.following import poll
@@ -107,7 +107,7 @@ def send_authority(client: Client, found: Backup) -> None:
 def _is_back(client: Client) -> bool:
     """An absent agent is no Failure here, since this start may take longer than `poll` allows."""
     try:
-        client.get("/apis/edgek.dev/v1/cluster")
+        cluster.get(client, "cluster")
     except Failure as failure:
         if failure.reason not in UNREACHABLE:
             raise

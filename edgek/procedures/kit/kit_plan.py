@@ -1,4 +1,4 @@
-"""The plan of `edgek restore --kit`. Making it changes nothing, and may raise Failure."""
+"""Plans a restore from the kit: what gets the backup's data, and what survives. Raises Failure."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ import shutil
 import time
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import NamedTuple
 
+from edgek.api.answers.backups import Restoration
 from edgek.api.document import Doc
 from edgek.cli.inspect.dismiss import lost_spans
 from edgek.cli.output.live import ago
@@ -33,17 +33,22 @@ from edgek.util.humanize import binary_size
 SCHEDULE = "BackupSchedule"
 
 
-class Plan(NamedTuple):
+@dataclass(frozen=True)
+class Steps:
     backup: Backup  # as it is to be sent
     moves: dict[str, str]  # those that concern a folder which is restored
-    homes: list[home.Plan]
+    homes: list[home.Plan] = field(repr=False)  # They have the projects' env files.
     aside: list[Survivor]
     lines: list[str]
 
 
 def make(
-    target: home.Target, choice: Choice, moves: Mapping[str, str], surviving: str | None
-) -> Plan:
+    client: Client,
+    target: home.Target,
+    choice: Choice,
+    moves: Mapping[str, str],
+    surviving: str | None,
+) -> Steps:
     found = homes.with_moved_records(choice.backup, moves)
     data = with_saved_sizes(new_host.data_of(found.objects, found.volumes, moves), choice)
     taken_at = oldest_time(found.header)
@@ -57,7 +62,7 @@ def make(
     stopped = {name: reason for name, reason in reasons.items() if reason}
     sent = _for_this_host(found, target.node, data, kept, stopped)
     used_moves = _used(moves, choice.backup, sent)
-    answer = sending.send_objects(Client(), sent, None, used_moves, None)
+    answer = sending.send_objects(client, sent, None, used_moves, None)
     plans, unwritten = homes.plan_all(target, sent, data, alive)
     _check_room([each for each in data if each.volume in answer["volumes"]], answer)
     lines = [
@@ -72,7 +77,7 @@ def make(
     warnings += (f"in this backup, {place['message']}" for place in omissions.left_out(found))
     warnings += (*omissions.gaps(found).values(), *omissions.lacks(found, None))
     lines += (f"Warning: {warning}" for warning in warnings)
-    return Plan(sent, used_moves, plans, aside, lines)
+    return Steps(sent, used_moves, plans, aside, lines)
 
 
 def with_saved_sizes(data: Sequence[Data], choice: Choice) -> list[Data]:
@@ -177,7 +182,7 @@ def _used(moves: Mapping[str, str], found: Backup, sent: Backup) -> dict[str, st
     return {old: new for old, new in moves.items() if holds(old, paths(sent))}
 
 
-def _check_room(data: Sequence[Data], answer: Doc) -> None:
+def _check_room(data: Sequence[Data], answer: Restoration) -> None:
     """A folder's files are fetched beside it and then copied, so the largest counts twice."""
     by_disk = defaultdict[int, list[tuple[str, Data]]](list)
     for each in (each for each in data if not answer["begun"].get(each.volume)):

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from functools import cache
 from typing import NamedTuple
 
-from edgek.api.document import Doc
-from edgek.cli.projects.common import say
+from edgek.api.answers.backups import RepositoryPoint
+from edgek.client import backups
+from edgek.client.console import Console, say_lines
 from edgek.client.failure import Failure
+from edgek.client.http import Client
 from edgek.cluster.security.authority import fingerprint
 from edgek.procedures import local_time
 from edgek.procedures.backups.archive import Backup
@@ -21,15 +23,17 @@ _MOVED = "if the repository is elsewhere now, name it with --repository"
 
 
 class Choice(NamedTuple):
-    point: Doc  # as `edgek backup list` shows it
+    point: RepositoryPoint
     backup: Backup
     warnings: list[str]
     older: Mapping[str, Choice] = {}  # the origin of each project that is not of that point
 
 
-def require_access(kit: Kit, node: str, agree: Callable[[Iterable[str]], None]) -> None:
+def require_access(
+    client: Client, kit: Kit, node: str, console: Console, agree: probing.Agree
+) -> None:
     """Check the programs and a disk's directory, whose owner a new installation may not be."""
-    answer = probing.probe(node, kit.repository, {})
+    answer = backups.probe(client, node, kit.repository, {})
     probing.require_programs([answer])
     if answer["state"] == states.NO_DIRECTORY:
         message = f"the repository {kit.repository} is not on this host"
@@ -37,14 +41,14 @@ def require_access(kit: Kit, node: str, agree: Callable[[Iterable[str]], None]) 
     if answer["state"] not in (states.CLOSED, states.BLOCKED):
         return
     try:
-        command = probing.directory_command(kit.repository, answer)
+        command = probing.directory_command(client, kit.repository, answer)
         agree([f"{kit.repository} must belong to the user edgek: {probing.shown(command)}"])
-        probing.run(command, node)
+        probing.run(client, command, node)
     except probing.NotWritable as failure:
         if not answer["disk"].get("isReadable"):
             raise
         remedy = f"The restore only reads it. For new backups, {failure.hint}"
-        say([f"Warning: {failure.message}.", remedy])
+        say_lines(console, [f"Warning: {failure.message}.", remedy])
 
 
 def site_of(backup: Backup) -> str:
@@ -80,19 +84,19 @@ class _History:
     """The points of the kit's schedule, oldest first. Each read takes a run of restic, so a point
     is read once at most, and only one point tells the site of a cluster."""
 
-    def __init__(self, kit: Kit, source: Repository, points: Sequence[Doc]) -> None:
+    def __init__(self, kit: Kit, source: Repository, points: Sequence[RepositoryPoint]) -> None:
         self.points = points
         self.contents = cache(source.contents)
         self._site = kit.site
         self._sites = dict[str, str]()  # by cluster
 
-    def is_of_site(self, point: Doc) -> bool:
+    def is_of_site(self, point: RepositoryPoint) -> bool:
         if point["cluster"] not in self._sites:
             self._sites[point["cluster"]] = site_of(self.contents(point["id"]))
         return self._sites[point["cluster"]] == self._site
 
 
-def _completed(history: _History, newest: Doc) -> Choice:
+def _completed(history: _History, newest: RepositoryPoint) -> Choice:
     """Take each project that the newest point lacks in part from its own newest whole point."""
     backup = history.contents(newest["id"])
     older = {}
@@ -114,7 +118,7 @@ def _newest_whole(history: _History, project: str, newest: Backup) -> Choice | N
     return None
 
 
-def _rivals(history: _History, newest: Doc) -> list[str]:
+def _rivals(history: _History, newest: RepositoryPoint) -> list[str]:
     """Warn of each other cluster of the site that has made backups since this one began to."""
     first = next(point for point in history.points if point["cluster"] == newest["cluster"])
     last = {point["cluster"]: point for point in history.points}
@@ -126,10 +130,10 @@ def _rivals(history: _History, newest: Doc) -> list[str]:
     ]
 
 
-def _option(point: Doc) -> str:
+def _option(point: RepositoryPoint) -> str:
     return f"--point {point['id']} ({local_time.show(point['time'])})"
 
 
-def _listing(points: Sequence[Doc]) -> str:
+def _listing(points: Sequence[RepositoryPoint]) -> str:
     lines = [_option(p) + ("" if p["complete"] else ", partial") for p in points[-10:]]
     return "\n    ".join(["choose one; --dry-run says what it lacks:", *lines]) if lines else _MOVED

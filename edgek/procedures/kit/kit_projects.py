@@ -1,7 +1,4 @@
-"""Completes a point in time with projects and images of older ones. The functions are pure.
-
-A `point` is an entry of `edgek backup list`, and a `Backup` is its contents.
-"""
+"""Completes a point in time with projects and images of older ones. The functions are pure."""
 
 from __future__ import annotations
 
@@ -9,6 +6,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
 from edgek.api import released_texts
+from edgek.api.answers.backups import RepositoryPoint
 from edgek.api.document import Doc
 from edgek.api.stored import project_record
 from edgek.host.runtime import image_names
@@ -16,7 +14,7 @@ from edgek.procedures.backups.archive import Backup
 from edgek.storage.backup.plan import CLAIM, NAMED_BY, VOLUME, key_of, strings
 
 
-def partial(point: Doc, found: Backup) -> list[str]:
+def partial(point: RepositoryPoint, found: Backup) -> list[str]:
     """Return the projects of which the point lacks the data of a claim.
 
     The system's namespace is no project: it has the records of all, and the repository's keys."""
@@ -45,7 +43,7 @@ def _is_about(found: Backup, problem: str, project: str) -> bool:
     return facts.get("namespace") == project
 
 
-def may_be_whole(point: Doc, project: str) -> bool:
+def may_be_whole(point: RepositoryPoint, project: str) -> bool:
     """Return whether the listing says that a point has data of the project, and all of it."""
     has_data = any(part["claim"].startswith(f"{project}/") for part in point["claims"])
     return has_data and (point["complete"] or project in point.get("projects", ()))
@@ -112,7 +110,7 @@ def _with_images(found: Backup, older: Backup, names: set[str]) -> Backup:
     return _having(replace(found, objects=objects), images, names)
 
 
-def with_lacking_images(found: Backup, points: Sequence[Doc]) -> Backup:
+def with_lacking_images(found: Backup, points: Sequence[RepositoryPoint]) -> Backup:
     """Return the backup with those of its missing images that any other point has."""
     snapshots = {part["image"]: part["snapshot"] for point in points for part in point["images"]}
     saved = {(item["name"], item["id"]) for item in found.images}

@@ -51,6 +51,9 @@ class Kit(NamedTuple):
     site: str  # the fingerprint of the cluster's CA, which a restore keeps
     secret: Mapping[str, str]  # the keys of the schedule's Secret
 
+    def __repr__(self) -> str:
+        return f"Kit({self.repository!r}, {self.schedule!r}, {self.site!r}, ...)"
+
     def opens_the_same(self, other: Kit) -> bool:
         """Return whether this kit can replace the other without making any backup unreadable."""
         return self[:3] == other[:3] and self.secret[PASSWORD] == other.secret[PASSWORD]

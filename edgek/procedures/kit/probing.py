@@ -1,19 +1,19 @@
-"""Has hosts try a repository, and gives the agent a repository's directory on this host."""
+"""Judges the hosts' probes of a repository, and gives the agent its directory on this host."""
 
 from __future__ import annotations
 
-import json
 import os
 import shlex
 import subprocess
-from collections.abc import Mapping, Sequence
-from contextlib import closing
-from urllib.parse import urlencode
+from collections.abc import Callable, Iterable, Sequence
 
-from edgek.api.document import Doc
+from edgek.api.answers.backups import Disk, Probe
+from edgek.client import backups
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.storage.offsite import states
+
+Agree = Callable[[Iterable[str]], None]  # shows a step that must precede the plan, and asks
 
 _SMB = ("cifs", "smb3")
 _WINDOWS_DISKS = ("vfat", "msdos", "exfat", "ntfs", "ntfs3", "fuseblk")
@@ -23,15 +23,7 @@ class NotWritable(Failure):
     """Not even root can let the agent write to the directory, as its disk is mounted now."""
 
 
-def probe(node: str, address: str, secret: Mapping[str, str], *, create: bool = False) -> Doc:
-    """Return the answer of `storage/offsite/probe.py` on that node. Raises Failure."""
-    query = urlencode({"node": node, **({"create": "true"} if create else {})})
-    body = json.dumps({"repository": address, "secret": dict(secret)}).encode()
-    with closing(Client()) as client:
-        return client.request("POST", f"/apis/edgek.dev/v1/backup/probe?{query}", body).json()
-
-
-def require_programs(answers: Sequence[Doc]) -> None:
+def require_programs(answers: Sequence[Probe]) -> None:
     """Raise Failure if a host could not even look, or lacks restic or ssh."""
     for answer in answers:
         if answer["state"] == states.UNUSABLE:
@@ -44,7 +36,7 @@ def require_programs(answers: Sequence[Doc]) -> None:
         raise Failure(message, "\n  ".join(commands))
 
 
-def directory_command(path: str, answer: Doc) -> list[str]:
+def directory_command(client: Client, path: str, answer: Probe) -> list[str]:
     """Return root's command that makes the directory the agent's, or [] if it is already.
 
     Raises Failure if the directory is out of reach, or has other files than a repository's."""
@@ -64,7 +56,7 @@ def directory_command(path: str, answer: Doc) -> list[str]:
         raise not_writable(path, answer)
     if answer["state"] == states.NO_DIRECTORY:
         return ["install", "-d", "-m", "700", "-o", uid, "-g", gid, "--", path]
-    if Client().remote:
+    if client.remote:
         raise Failure(f"the user edgek may not write to {path} on {node}", "run this on that host")
     listing = _as_root(["ls", "-A", "--", path])
     if listing.returncode:
@@ -80,26 +72,26 @@ def shown(command: list[str]) -> str:
     return shlex.join(["sudo", *command])
 
 
-def run(command: list[str], node: str) -> None:
+def run(client: Client, command: list[str], node: str) -> None:
     """Run a `directory_command`, and judge it by whether the agent may write afterwards. Some file
     systems refuse a new owner although anybody may write, and others ignore it. Raises Failure."""
-    if Client().remote:
+    if client.remote:
         raise Failure("the repository needs a directory", f"run on {node}: {shown(command)}")
     done = _as_root(command)
     path = command[-1]
-    answer = probe(node, path, {})
+    answer = backups.probe(client, node, path, {})
     if answer["state"] in (states.NO_DIRECTORY, states.CLOSED, states.BLOCKED):
         raise not_writable(path, answer, done.stderr)
     if answer["state"]:
         raise Failure(f"on {node}, {answer['message']}")
 
 
-def has_mount_options(answer: Doc) -> bool:
+def has_mount_options(answer: Probe) -> bool:
     """Return whether the options of the disk's mount say who may write, instead of its files."""
     return answer["disk"].get("type") in (*_SMB, *_WINDOWS_DISKS)
 
 
-def not_writable(path: str, answer: Doc, errors: str = "") -> NotWritable:
+def not_writable(path: str, answer: Probe, errors: str = "") -> NotWritable:
     """Explain it by the mount. `errors` is what root's command has said."""
     disk, gid = answer["disk"], answer["gid"]
     point = disk.get("mountPoint", disk["nearest"])
@@ -122,7 +114,7 @@ def not_writable(path: str, answer: Doc, errors: str = "") -> NotWritable:
     )
 
 
-def _group_options(disk: Doc, gid: int) -> str:
+def _group_options(disk: Disk, gid: int) -> str:
     """Return the mount options that give the group all rights, and others those that they have."""
     mode = disk["mode"] & 0o007 | 0o770
     if disk["type"] in _SMB:

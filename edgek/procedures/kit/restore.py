@@ -1,4 +1,4 @@
-"""`edgek restore --kit`: starts again on a bare host, with only the backup.
+"""Starts a site again on a bare host, with only its recovery kit and its backup.
 
 Up to the objects, which are created at once, a second run repeats or continues each step. After
 them, it only finishes: the projects' homes, the wait for the services, and the BackupSchedules.
@@ -9,29 +9,28 @@ from __future__ import annotations
 
 import os
 import sys
-import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from contextlib import ExitStack
-from functools import partial
+from dataclasses import dataclass, field
+from functools import cached_property
 from pathlib import Path
-from typing import NamedTuple
 
 from edgek.api.document import Doc
 from edgek.api.kinds.backupschedule import FOLDERS
-from edgek.cli.backup.options import PARTIAL
-from edgek.cli.console import Terminal
-from edgek.cli.output.live import Live
-from edgek.cli.projects.common import confirm, say
+from edgek.client import cluster, projects
 from edgek.client.backups import Access
+from edgek.client.console import Console, say_lines
 from edgek.client.failure import Failure
+from edgek.client.following import poll
 from edgek.client.http import Client
 from edgek.client.watching import Deadline
 from edgek.procedures.backups import homes, repository, sending, survivors
 from edgek.procedures.backups.archive import Backup
 from edgek.procedures.backups.repository import Repository
 from edgek.procedures.homes import home
-from edgek.procedures.kit import kit_plan, kit_point, kits, site, unfinished
+from edgek.procedures.kit import kit_plan, kit_point, site, unfinished
 from edgek.procedures.kit.kits import Kit
+from edgek.procedures.kit.probing import Agree
 from edgek.storage.backup import new_host
 
 POLL_S = 0.5
@@ -43,83 +42,104 @@ _AWAITED = {
 }
 
 
-class Wishes(NamedTuple):
-    """The command's options."""
+@dataclass(frozen=True)
+class Options:
+    path: str
+    saved_kit: Kit  # as it was read from there, which a pipe allows only once
+    address: str | None = None  # It takes the place of the kit's, as do the `credentials`.
+    credentials: str | None = None
+    point: str | None = None
+    moves: dict[str, str] = field(default_factory=dict)
+    surviving: str | None = None  # "keep" or "replace"
+    partial: bool = False
+    bytes_per_s: int = 0
 
-    point: str | None
-    moves: dict[str, str]
-    surviving: str | None
-    partial: bool
-    dry_run: bool
-    yes: bool
-    bytes_per_s: int
+    @cached_property
+    def kit(self) -> Kit:
+        folder = self.credentials
+        given = site.trimmed(repository.given_credentials(folder)) if folder else {}
+        address = repository.address_of(self.address or self.saved_kit.repository)
+        return self.saved_kit._replace(
+            repository=address, secret={**self.saved_kit.secret, **given}
+        )
+
+    def arguments(self) -> list[str]:
+        """Return the arguments that repeat this restore from any directory."""
+        options = {
+            "--kit": os.path.abspath(self.path),
+            "--repository": self.address and repository.address_of(self.address),
+            "--credentials": self.credentials and os.path.abspath(self.credentials),
+            "--point": self.point,
+            "--surviving": self.surviving,
+            "--bandwidth": self.bytes_per_s,
+        }
+        words = [word for flag, value in options.items() if value for word in (flag, str(value))]
+        for old, new in self.moves.items():
+            words += ("--folder", f"{old}={new}")
+        return [*words, "--partial"] if self.partial else words
 
 
-def restore(file: str, address: str | None, credentials: str | None, wishes: Wishes) -> None:
-    """`address` and `credentials` take the place of the kit's. Raises Failure."""
-    original = kits.read(Path(file))
-    given = site.trimmed(repository.given_credentials(credentials)) if credentials else {}
-    kit = original._replace(
-        repository=repository.address_of(address or original.repository),
-        secret={**original.secret, **given},
-    )
-    here = _this_agent()
-    node = here["node"]
-    agree = partial(_agree, wishes)
-    kit_point.require_access(kit, node, agree)
-    source = Repository(
-        Client(), Access("", kit.repository, kit.secret, wishes.bytes_per_s), Terminal()
-    )
+@dataclass(frozen=True)
+class Plan:
+    options: Options
+    source: Repository
+    target: home.Target
+    backup: Backup  # as the repository has it
+    is_begun: bool  # An earlier run has created the objects.
+    steps: kit_plan.Steps
+
+    def lines(self) -> list[str]:
+        return self.steps.lines
+
+
+def require_access(client: Client, options: Options, console: Console, agree: Agree) -> None:
+    """Make the repository readable, without which there is no plan. Raises Failure."""
+    kit_point.require_access(client, options.kit, _this_agent(client)["node"], console, agree)
+
+
+def plan(client: Client, options: Options, console: Console) -> Plan:
+    """Raises Failure."""
+    kit, here = options.kit, _this_agent(client)
+    access = Access(address=kit.repository, secret=kit.secret, bytes_per_s=options.bytes_per_s)
+    source = Repository(client, access, console)
     # A run that was killed at its very end has already started this cluster's backups.
-    ignored_cluster = here["cluster"] if unfinished.is_marked() else ""
-    choice = kit_point.choose(kit, source, wishes.point, ignored_cluster)
+    ignored_cluster = here["cluster"] if unfinished.is_marked(client) else ""
+    choice = kit_point.choose(kit, source, options.point, ignored_cluster)
     if choice.point["cluster"] == here["cluster"]:
         hint = "`edgek project restore PROJECT` puts a project back, and `edgek status` helps"
         raise Failure("nothing was changed: this host is in the cluster that made the backup", hint)
-    unread = list[str]()
-    with ExitStack() as stack:
-        target = home.this_host(stack, node, Terminal())
-        if _has_objects_of(choice.backup, here):
-            plans = _finish_homes(target, choice.backup, wishes)
-        else:
-            plan = kit_plan.make(target, choice, wishes.moves, wishes.surviving)
-            agree(plan.lines)
-            unfinished.mark(node, _arguments(file, address, credentials, wishes))
-            _carry_out(target, plan, source, unread if wishes.partial else None)
-            plans = plan.homes
-    problems = _await_projects()
-    say(resume_backups(choice.backup, kit, is_changed=kit != original))
-    unfinished.clear()
-    say(_last_lines(plans))
+    with ExitStack() as stack:  # This host needs no login that would have to stay open.
+        target = home.this_host(stack, here["node"], console)
+    if is_begun := _has_objects_of(client, choice.backup, here):
+        steps = _remaining_steps(client, target, choice.backup, options.moves)
+    else:
+        steps = kit_plan.make(client, target, choice, options.moves, options.surviving)
+    return Plan(options, source, target, choice.backup, is_begun, steps)
+
+
+def run(client: Client, plan: Plan, console: Console) -> list[str]:
+    """Return a sentence for each part that a partial restore has gone without. Raises Failure."""
+    options, unread = plan.options, list[str]()
+    if plan.is_begun:
+        homes.prepare_all(client, plan.target, _due(plan.steps.homes), console)
+    else:
+        unfinished.mark(client, plan.target.node, options.arguments())
+        unread = _carry_out(client, plan, console)
+    problems = _await_projects(client, console)
+    is_changed = options.kit != options.saved_kit
+    say_lines(console, resume_backups(client, plan.backup, options.kit, is_changed=is_changed))
+    unfinished.clear(client)
+    say_lines(console, _last_lines(client, plan.steps.homes))
     if problems:
         message = "\n  ".join(["the restore has ended, but these are not ready", *problems])
         raise Failure(message, "`edgek status` says what each needs")
-    if unread:
-        raise SystemExit(PARTIAL)
+    return unread
 
 
-def _arguments(
-    file: str, address: str | None, credentials: str | None, wishes: Wishes
-) -> list[str]:
-    """Return the arguments that repeat this restore from any directory."""
-    options = {
-        "--kit": os.path.abspath(file),
-        "--repository": address and repository.address_of(address),
-        "--credentials": credentials and os.path.abspath(credentials),
-        "--point": wishes.point,
-        "--surviving": wishes.surviving,
-        "--bandwidth": wishes.bytes_per_s,
-    }
-    words = [word for flag, value in options.items() if value for word in (flag, str(value))]
-    for old, new in wishes.moves.items():
-        words += ("--folder", f"{old}={new}")
-    return [*words, "--partial"] if wishes.partial else words
-
-
-def _this_agent() -> Doc:
-    Client().require_socket("restore --kit", "run it on the bare host")
+def _this_agent(client: Client) -> Doc:
+    client.require_socket("restore --kit", "run it on the bare host")
     try:
-        return site.native("cluster")
+        return cluster.get(client, "cluster")
     except Failure as failure:
         if failure.reason == "Forbidden":
             raise Failure(failure.message, "run this command with sudo") from None
@@ -129,104 +149,98 @@ def _this_agent() -> Doc:
         raise
 
 
-def _agree(wishes: Wishes, lines: Iterable[str]) -> None:
-    """Show the next changes, and ask. A dry run ends here."""
-    say(lines)
-    if wishes.dry_run:
-        say(["Nothing was changed (dry run)."])
-        raise SystemExit(0)
-    confirm(yes=wishes.yes)
-
-
 def _schedules(found: Backup) -> list[Doc]:
     return [doc for doc in found.objects if doc["kind"] == kit_plan.SCHEDULE]
 
 
-def _has_objects_of(found: Backup, here: Doc) -> bool:
+def _has_objects_of(client: Client, found: Backup, here: Doc) -> bool:
     """Return whether an earlier run has created the objects, among which is a schedule's Secret."""
-    present = set(map(site.name_of, site.every("Secret", site.SECRETS)))
+    present = set(map(site.name_of, site.every(client, "Secret", site.SECRETS)))
     has_secret = any(doc["spec"]["secretRef"]["name"] in present for doc in _schedules(found))
     return has_secret and here["caFingerprint"] == kit_point.site_of(found)
 
 
-def _carry_out(
-    target: home.Target, plan: kit_plan.Plan, source: Repository, unread: list[str] | None
-) -> None:
+def _carry_out(client: Client, plan: Plan, console: Console) -> list[str]:
     """The grants come before the data, which is then fetched to its folders' own disks."""
-    found = plan.backup
-    sending.send_authority(Client(), found)
-    for survivor in plan.aside:
+    found, moves, partial = plan.steps.backup, plan.steps.moves, plan.options.partial
+    sending.send_authority(client, found)
+    for survivor in plan.steps.aside:
         survivors.set_aside(survivor)
-    homes.prepare_all(Client(), target, plan.homes, Terminal())
-    answer = sending.send_objects(Client(), found, None, plan.moves, None)
-    sent = sending.fetch_data(
-        Client(), found, answer, source, Terminal(), partial=unread is not None
-    )
-    done = sending.send_objects(Client(), found, None, plan.moves, sent)
-    if unread is not None:
-        unread += sent.unread
-    say(f"Warning: {warning}" for warning in unread or ())
-    say(sending.result_lines(found, done, None, dry_run=False))
+    homes.prepare_all(client, plan.target, plan.steps.homes, console)
+    expected = sending.send_objects(client, found, None, moves, None)
+    sent = sending.fetch_data(client, found, expected, plan.source, console, partial=partial)
+    done = sending.send_objects(client, found, None, moves, sent)
+    say_lines(console, (f"Warning: {warning}" for warning in sent.unread))
+    say_lines(console, sending.result_lines(found, done, None, dry_run=False))
+    return sent.unread
 
 
-def _finish_homes(target: home.Target, found: Backup, wishes: Wishes) -> list[home.Plan]:
-    """Give the projects what they still lack, at the folders that the earlier run has recorded."""
+def _remaining_steps(
+    client: Client, target: home.Target, found: Backup, moves: dict[str, str]
+) -> kit_plan.Steps:
+    """Plan what the projects still lack, at the folders that the earlier run has recorded."""
     head = {"apiVersion": "v1", "kind": "Secret"}
-    records = [head | doc for doc in site.every("Secret", site.SECRETS)]
+    records = [head | doc for doc in site.every(client, "Secret", site.SECRETS)]
     others = [doc for doc in found.objects if doc["kind"] != "Secret"]
     present = Backup(found.header, found.authority, others + records, [], found.volumes, [])
-    projects = homes.records(present)
+    recorded = homes.records(present)
     data = [
         each
-        for each in new_host.data_of(found.objects, found.volumes, wishes.moves)
-        if each.project in projects
-        and Path(each.path()).is_relative_to(projects[each.project].folder)
+        for each in new_host.data_of(found.objects, found.volumes, moves)
+        if each.project in recorded
+        and Path(each.path()).is_relative_to(recorded[each.project].folder)
     ]
-    plans = homes.plan_all(target, present, data, projects).plans
-    due = [plan for plan in plans if plan.request.files or plan.root_commands]
+    plans = homes.plan_all(target, present, data, recorded).plans
     begun = "This host has the site's objects already. No data is restored, only what is left."
-    _agree(wishes, [begun, *(line for plan in due for line in plan.lines)])
-    homes.prepare_all(Client(), target, due, Terminal())
-    return plans
+    lines = [begun, *(line for plan in _due(plans) for line in plan.lines)]
+    return kit_plan.Steps(found, {}, plans, [], lines)
 
 
-def _await_projects() -> list[str]:
+def _due(plans: Sequence[home.Plan]) -> list[home.Plan]:
+    return [plan for plan in plans if plan.request.files or plan.root_commands]
+
+
+def _await_projects(client: Client, console: Console) -> list[str]:
     """Wait until the data is in place and the services run. Return what keeps failing."""
     waiting = [
         (plural, doc["metadata"]["namespace"], site.name_of(doc))
         for kind, plural in _AWAITED.items()
-        for doc in site.every(kind)
+        for doc in site.every(client, kind)
     ]
-    live, patience = Live(), Deadline(FAILING_S)
+
+    def read() -> dict[tuple[str, str, str], Doc]:
+        verdicts = {key: site.verdict(client, *key) for key in waiting}
+        return {key: each for key, each in verdicts.items() if not _is_up(client, key[1], each)}
+
+    patience = Deadline(FAILING_S)
     try:
-        while True:
-            verdicts = {key: site.verdict(*key) for key in waiting}
-            waiting = [key for key in waiting if not _is_up(key[1], verdicts[key])]
-            lines = [f"{key[1]}/{key[2]}: {verdicts[key]['reason']}" for key in waiting]
-            if any(verdicts[key]["state"] == "Settling" for key in waiting):
+        for verdicts in poll(read, every_s=POLL_S):
+            waiting = list(verdicts)
+            lines = [f"{key[1]}/{key[2]}: {each['reason']}" for key, each in verdicts.items()]
+            if any(each["state"] == "Settling" for each in verdicts.values()):
                 patience = Deadline(FAILING_S)
             if not waiting or not patience.left_s:
-                return lines
-            live.show(lines)
-            time.sleep(POLL_S)
+                break
+            console.progress(lines)
     finally:
-        live.clear()
+        console.progress(())
+    return lines
 
 
-def _is_up(project: str, verdict: Doc) -> bool:
+def _is_up(client: Client, project: str, verdict: Doc) -> bool:
     """A service that was rolled back is Unsettled, even when its earlier version is ready."""
     if verdict.get("rolledBack"):
-        return not site.native(f"projects/{project}/readiness")["unready"]
+        return not projects.readiness(client, project)["unready"]
     return bool(verdict["state"] == "Settled")
 
 
-def resume_backups(found: Backup, kit: Kit, *, is_changed: bool) -> list[str]:
+def resume_backups(client: Client, found: Backup, kit: Kit, *, is_changed: bool) -> list[str]:
     """Create the backup's schedules. They remove only points of this cluster, which has a new id,
     so they harm neither the old points nor old hosts that still write to the repository.
 
     They do not wait for a project that is not ready. If its data is missing here, the new points
     lack it, and so the kit still takes it from an old one."""
-    present = set(map(site.name_of, site.every(kit_plan.SCHEDULE)))
+    present = set(map(site.name_of, site.every(client, kit_plan.SCHEDULE)))
     lines = []
     for doc in _schedules(found):
         name, spec = site.name_of(doc), dict(doc["spec"])
@@ -235,11 +249,11 @@ def resume_backups(found: Backup, kit: Kit, *, is_changed: bool) -> list[str]:
             lines.append("The kit is out of date. For a new one, run: edgek protect --kit FILE")
             if name not in present:
                 slot = site.Slot(kit.repository, name, None, spec["secretRef"]["name"], {})
-                site.store_secret(slot, kit.secret)
+                site.store_secret(client, slot, kit.secret)
         if name not in present:
-            _create_schedule(doc, spec)
+            _create_schedule(client, doc, spec)
         elif not spec.get("suspend"):  # A restore by 2026.12.4 may have left it suspended.
-            site.patch(kit_plan.SCHEDULE, "", name, {"spec": {"suspend": None}})
+            site.patch(client, kit_plan.SCHEDULE, "", name, {"spec": {"suspend": None}})
         if spec.get("suspend"):
             state = "were suspended, and stay so"
         elif name == kit.schedule:
@@ -250,18 +264,18 @@ def resume_backups(found: Backup, kit: Kit, *, is_changed: bool) -> list[str]:
     return lines
 
 
-def _create_schedule(saved: Doc, spec: Doc) -> None:
+def _create_schedule(client: Client, saved: Doc, spec: Doc) -> None:
     meta = saved["metadata"]
     marks = {FOLDERS: meta.get("annotations", {}).get(FOLDERS, "false")}
     meta = {"name": meta["name"], "labels": meta.get("labels", {}), "annotations": marks}
     head = {"apiVersion": saved["apiVersion"], "kind": saved["kind"]}
-    site.create({**head, "metadata": meta, "spec": spec})
+    site.create(client, {**head, "metadata": meta, "spec": spec})
 
 
-def _last_lines(plans: Sequence[home.Plan]) -> list[str]:
+def _last_lines(client: Client, plans: Sequence[home.Plan]) -> list[str]:
     stopped = {
         doc["metadata"]["namespace"]
-        for doc in site.every("Deployment")
+        for doc in site.every(client, "Deployment")
         if doc["spec"].get("replicas") == 0
     }
     lines = [

@@ -4,17 +4,14 @@ from __future__ import annotations
 
 import base64
 import itertools
-import json
 import re
 import time
 from collections.abc import Mapping
-from contextlib import closing
-from typing import NamedTuple
+from dataclasses import dataclass, field
 
 from edgek.api.document import Doc
 from edgek.api.kinds.backupschedule import KIT_REPOSITORY
-from edgek.cli.output import reports as cluster
-from edgek.client import kinds
+from edgek.client import cluster, kinds
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.procedures.kit.kits import PASSWORD
@@ -25,49 +22,37 @@ _SCHEDULE = "offsite"  # the name of the first BackupSchedule, and of its Secret
 _RUN = "edgek.dev/run"
 
 
-class Slot(NamedTuple):
+@dataclass(frozen=True)
+class Slot:
     """The BackupSchedule and the Secret of one repository, which need not exist yet."""
 
     address: str
     name: str
     schedule: Doc | None
     secret_name: str
-    secret: dict[str, str]
+    secret: dict[str, str] = field(repr=False)
 
 
-def get(path: str) -> Doc:
-    """Each request has its own connection, since a person may take long to answer in between."""
-    with closing(Client()) as client:
-        return client.get(path)
+def every(client: Client, kind: str, namespace: str = "") -> list[Doc]:
+    return list(client.get(kinds.find(kind).path(namespace))["items"])
 
 
-def native(path: str) -> Doc:
-    return get(f"{cluster.BASE}/{path}")
-
-
-def every(kind: str, namespace: str = "") -> list[Doc]:
-    return list(get(kinds.find(kind).path(namespace))["items"])
-
-
-def create(doc: Doc) -> None:
+def create(client: Client, doc: Doc) -> None:
     path = kinds.find(doc["kind"]).path(doc["metadata"].get("namespace", ""))
-    with closing(Client()) as client:
-        client.request("POST", path, json.dumps(doc).encode()).body()
+    client.post(path, doc)
 
 
-def patch(kind: str, namespace: str, name: str, changes: Doc) -> None:
-    path, body = kinds.find(kind).path(namespace, name), json.dumps(changes).encode()
-    with closing(Client()) as client:
-        client.request("PATCH", path, body, kind="application/merge-patch+json").body()
+def patch(client: Client, kind: str, namespace: str, name: str, changes: Doc) -> None:
+    client.patch(kinds.find(kind).path(namespace, name), changes)
 
 
 def name_of(doc: Doc) -> str:
     return str(doc["metadata"]["name"])
 
 
-def hosts() -> list[Doc]:
+def hosts(client: Client) -> list[Doc]:
     """Return the members that run pods, with the one that answers first."""
-    membership = native("membership")
+    membership = cluster.get(client, "membership")
     members = [member for member in membership["members"] if not member["witness"]]
     return sorted(members, key=lambda member: member["name"] != membership["me"])
 
@@ -76,22 +61,22 @@ def is_reachable(host: Doc) -> bool:
     return host["state"] in ("alive", "indirect")
 
 
-def policies() -> list[Doc]:
+def policies(client: Client) -> list[Doc]:
     """Return the ReplicaPolicies, of which an older agent has none."""
     try:
-        return list(native("replicapolicies")["items"])
+        return list(cluster.get(client, "replicapolicies")["items"])
     except Failure as failure:
         if failure.reason != "NotFound":
             raise
         return []
 
 
-def slot(address: str) -> Slot:
+def slot(client: Client, address: str) -> Slot:
     """Return the objects that serve the repository, or else free names for them.
 
     An attempt that has failed leaves at most a Secret with an SSH key, which keeps no name."""
-    schedules = every("BackupSchedule")
-    secrets = {name_of(doc): doc for doc in every("Secret", SECRETS)}
+    schedules = every(client, "BackupSchedule")
+    secrets = {name_of(doc): doc for doc in every(client, "Secret", SECRETS)}
     for schedule in schedules:
         if schedule["spec"]["repository"] == address:
             secret = schedule["spec"]["secretRef"]["name"]
@@ -134,42 +119,44 @@ def trimmed(secret: Mapping[str, str]) -> dict[str, str]:
     return {key: text for key, text in texts.items() if text}
 
 
-def store_secret(place: Slot, secret: Mapping[str, str]) -> None:
+def store_secret(client: Client, place: Slot, secret: Mapping[str, str]) -> None:
     """Add the values to the Secret. They replace all of those that a failed attempt has left."""
     data = {key: base64.b64encode(text.encode()).decode() for key, text in secret.items()}
     marks = {"annotations": {KIT_REPOSITORY: place.address}}
     try:
-        present = get(kinds.find("Secret").path(SECRETS, place.secret_name))
+        present = client.get(kinds.find("Secret").path(SECRETS, place.secret_name))
     except Failure as failure:
         if failure.reason != "NotFound":
             raise
         meta = {"name": place.secret_name, "namespace": SECRETS}
-        create({"apiVersion": "v1", "kind": "Secret", "metadata": meta | marks, "data": data})
+        create(
+            client, {"apiVersion": "v1", "kind": "Secret", "metadata": meta | marks, "data": data}
+        )
         return
     changes: Doc = {"data": data}
     if _is_leftover(present) and _repository_of(present) != place.address:
         changes = {"metadata": marks, "data": dict.fromkeys(present.get("data", {})) | data}
-    patch("Secret", SECRETS, place.secret_name, changes)
+    patch(client, "Secret", SECRETS, place.secret_name, changes)
 
 
-def note_kit(place: Slot) -> None:
+def note_kit(client: Client, place: Slot) -> None:
     """Record on the Secret that a kit names the repository, if the last one named another."""
-    secret = get(kinds.find("Secret").path(SECRETS, place.secret_name))
+    secret = client.get(kinds.find("Secret").path(SECRETS, place.secret_name))
     if _repository_of(secret) not in ("", place.address):
         marks = {"annotations": {KIT_REPOSITORY: place.address}}
-        patch("Secret", SECRETS, place.secret_name, {"metadata": marks})
+        patch(client, "Secret", SECRETS, place.secret_name, {"metadata": marks})
 
 
-def start_backup(place: Slot) -> None:
+def start_backup(client: Client, place: Slot) -> None:
     """Create the schedule, or have it begin a run unless one is under way."""
     if place.schedule is None:
         spec = {"repository": place.address, "secretRef": {"name": place.secret_name}}
-        create(_native_doc("BackupSchedule", place.name, spec))
+        create(client, _native_doc("BackupSchedule", place.name, spec))
         return
     is_running = place.schedule.get("status", {}).get("phase") == "Running"
     if place.schedule["spec"].get("suspend") or not is_running:
         changes = {"metadata": {"annotations": {_RUN: f"{time.time():.3f}"}}}
-        patch("BackupSchedule", "", place.name, changes | {"spec": {"suspend": None}})
+        patch(client, "BackupSchedule", "", place.name, changes | {"spec": {"suspend": None}})
 
 
 def has_begun(schedule: Doc) -> bool:
@@ -183,19 +170,19 @@ def covers_all(policy: Doc) -> bool:
     return not policy.get("spec", {}).get("namespaces")
 
 
-def start_replicas() -> None:
+def start_replicas(client: Client) -> None:
     """Make sure that a ReplicaPolicy covers every namespace."""
-    present = policies()
+    present = policies(client)
     if any(map(covers_all, present)):
         return
     if POLICY in map(name_of, present):
-        patch("ReplicaPolicy", "", POLICY, {"spec": {"namespaces": None}})
+        patch(client, "ReplicaPolicy", "", POLICY, {"spec": {"namespaces": None}})
     else:
-        create(_native_doc("ReplicaPolicy", POLICY, {}))
+        create(client, _native_doc("ReplicaPolicy", POLICY, {}))
 
 
-def verdict(plural: str, namespace: str, name: str) -> Doc:
-    return dict(native(f"why/{plural}/{namespace or '-'}/{name}")["settled"])
+def verdict(client: Client, plural: str, namespace: str, name: str) -> Doc:
+    return dict(cluster.get(client, f"why/{plural}/{namespace or '-'}/{name}")["settled"])
 
 
 def _native_doc(kind: str, name: str, spec: Doc) -> Doc:

@@ -11,21 +11,22 @@ from collections.abc import Sequence
 from edgek.api.stored.project_record import NAMESPACE, RESTORING
 from edgek.client import kinds
 from edgek.client.failure import printable
+from edgek.client.http import Client
 from edgek.procedures.kit import site
 
 
-def mark(node: str, arguments: Sequence[str]) -> None:
-    _annotate(f"{node} {printable(shlex.join(arguments))}")
+def mark(client: Client, node: str, arguments: Sequence[str]) -> None:
+    _annotate(client, f"{node} {printable(shlex.join(arguments))}")
 
 
-def clear() -> None:
-    _annotate(None)
+def clear(client: Client) -> None:
+    _annotate(client, None)
 
 
-def is_marked() -> bool:
-    meta = site.get(kinds.find("Namespace").path("", NAMESPACE))["metadata"]
+def is_marked(client: Client) -> bool:
+    meta = client.get(kinds.find("Namespace").path("", NAMESPACE))["metadata"]
     return RESTORING in meta.get("annotations", {})
 
 
-def _annotate(text: str | None) -> None:
-    site.patch("Namespace", "", NAMESPACE, {"metadata": {"annotations": {RESTORING: text}}})
+def _annotate(client: Client, text: str | None) -> None:
+    site.patch(client, "Namespace", "", NAMESPACE, {"metadata": {"annotations": {RESTORING: text}}})

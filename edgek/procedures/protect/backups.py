@@ -8,19 +8,18 @@ from __future__ import annotations
 
 import secrets
 import shlex
-import sys
 from collections import ChainMap
-from collections.abc import Callable, Iterable
 
-import click
-
-from edgek.api.document import Doc
-from edgek.cli import options
+from edgek.api.answers.backups import Probe
+from edgek.client import backups
+from edgek.client.console import Console
 from edgek.client.failure import Failure
+from edgek.client.http import Client
 from edgek.procedures.backups import repository
 from edgek.procedures.hosts import person
 from edgek.procedures.kit import probing, site
 from edgek.procedures.kit.kits import PASSWORD, Kit
+from edgek.procedures.kit.probing import Agree
 from edgek.procedures.protect import kit_file, sftp
 from edgek.storage.offsite import states
 from edgek.util.humanize import binary_size
@@ -29,14 +28,21 @@ PASSWORD_TRIES = 3
 _NO_LOGIN = ("Denied", "NoSftp")  # The line in authorized_keys may be missing or unfit.
 _S3_KEYS = {"AWS_ACCESS_KEY_ID": "Access key id", "AWS_SECRET_ACCESS_KEY": "Secret access key"}
 
-Agree = Callable[[Iterable[str]], None]  # shows a step that must precede the plan, and asks
-
 
 class Backups:
-    """`check` comes first. `lines` is then the plan, and `set_up` carries it out."""
+    """`check` comes first. `lines` are then the plan, and `set_up` carries it out."""
 
-    def __init__(self, address: str, kit: str | None, credentials: str | None) -> None:
-        self.slot = site.slot(repository.address_of(address))
+    def __init__(
+        self,
+        client: Client,
+        console: Console,
+        address: str,
+        kit: str | None,
+        credentials: str | None,
+    ) -> None:
+        self._client = client
+        self._console = console
+        self.slot = site.slot(self._client, repository.address_of(address))
         self.address = self.slot.address
         self.kit_path = kit_file.path_for(self.slot.name, kit)
         given = site.trimmed(repository.given_credentials(credentials))
@@ -46,11 +52,12 @@ class Backups:
         self._secret = dict(ChainMap(given, *map(dict, known)))
         passwords = (each[PASSWORD] for each in (*known, given) if PASSWORD in each)
         self._passwords = list(dict.fromkeys(passwords))
-        self._hosts = site.hosts()
+        self._hosts = site.hosts(self._client)
         self._nodes = list[str]()  # those that can try the repository
         self._warnings = list[str]()
         self._command = list[str]()  # It makes the repository's directory.
         self._is_new = True
+        self.lines = list[str]()
 
     def check(self, data_bytes: int, agree: Agree) -> None:
         """Get the credentials, and try them from every host. Raises Failure."""
@@ -69,13 +76,16 @@ class Backups:
             anew = f"edgek delete backupschedule {self.slot.name}"
             hint = f"mount its disk; or to start a new repository, first run: {anew}"
             raise Failure(f"the repository that was at {self.address} is gone", hint)
-        free = answers[0].get("disk", {}).get("freeBytes", data_bytes)
+        free = answers[0]["disk"]["freeBytes"] if "disk" in answers[0] else data_bytes
         if self._is_new and free < data_bytes:
             sizes = f"{binary_size(free)} free, and the data takes {binary_size(data_bytes)}"
             raise Failure(f"the disk of {self.address} has {sizes}", "name a larger disk")
-        self._warnings += kit_file.check(self.kit_path, kit_file.kit_of(self.slot, self._secret))
+        self._warnings += kit_file.check(
+            self._client, self.kit_path, kit_file.kit_of(self._client, self.slot, self._secret)
+        )
+        self.lines = self._describe()
 
-    def lines(self) -> list[str]:
+    def _describe(self) -> list[str]:
         lines = []
         if self._command:
             lines.append(f"Make the directory: {probing.shown(self._command)}")
@@ -83,7 +93,7 @@ class Backups:
         which = "a new restic repository" if self._is_new else "the restic repository"
         when = "every night" if self.slot.schedule is None else "on its schedule"
         lines.append(f"Back up to {which} at {self.address}, now and {when}.")
-        for other in site.every("BackupSchedule"):
+        for other in site.every(self._client, "BackupSchedule"):
             if site.name_of(other) != self.slot.name:
                 end = f"edgek delete backupschedule {site.name_of(other)}"
                 lines.append(
@@ -93,16 +103,16 @@ class Backups:
 
     def set_up(self) -> None:
         """Raises Failure."""
-        kit = kit_file.kit_of(self.slot, self._secret)
+        kit = kit_file.kit_of(self._client, self.slot, self._secret)
         if self._command:
-            probing.run(self._command, self._nodes[0])
+            probing.run(self._client, self._command, self._nodes[0])
         if self._is_new:
             self._create(kit)
         self._require_same_slot()
-        kit_file.write(self.kit_path, kit)
-        site.store_secret(self.slot, self._secret)
-        site.note_kit(self.slot)
-        site.start_backup(self.slot)
+        kit_file.write(self._client, self.kit_path, kit, self._console)
+        site.store_secret(self._client, self.slot, self._secret)
+        site.note_kit(self._client, self.slot)
+        site.start_backup(self._client, self.slot)
 
     def _create(self, kit: Kit) -> None:
         """Make the repository, and open it from every host. Its password is in a pending kit from
@@ -110,7 +120,7 @@ class Backups:
         earlier = kit_file.pending_with(self.kit_path, kit)
         pending = earlier or kit_file.write_pending(self.kit_path, kit)
         try:
-            made = probing.probe(self._nodes[0], self.address, self._secret, create=True)
+            made = self._probe(self._nodes[0], create=True)
             if made["state"] != states.OPEN:
                 if not earlier and self._probe(self._nodes[0])["state"] == states.MISSING:
                     pending.unlink()
@@ -122,7 +132,7 @@ class Backups:
                 failure.hint = "\n  ".join(filter(None, (failure.hint, kept)))
             raise
 
-    def _not_created(self, answer: Doc) -> Failure:
+    def _not_created(self, answer: Probe) -> Failure:
         if self.address.startswith("sftp:") and answer.get("reason") in ("Denied", "Missing"):
             login = sftp.login_of(self.address)
             return Failure(
@@ -134,18 +144,18 @@ class Backups:
 
     def _require_same_slot(self) -> None:
         """Raise Failure if the Secret has become another repository's since the first look."""
-        if site.slot(self.address).secret_name != self.slot.secret_name:
+        if site.slot(self._client, self.address).secret_name != self.slot.secret_name:
             raise Failure("other backups were set up meanwhile", "run this command again")
 
-    def _probe(self, node: str) -> Doc:
-        return probing.probe(node, self.address, self._secret)
+    def _probe(self, node: str, *, create: bool = False) -> Probe:
+        return backups.probe(self._client, node, self.address, self._secret, create=create)
 
-    def _first_look(self) -> list[Doc]:
+    def _first_look(self) -> list[Probe]:
         """Find the hosts that answer, and check their programs."""
-        answers = list[Doc]()
+        answers = list[Probe]()
         for name in (host["name"] for host in self._hosts):
             try:
-                answers.append(probing.probe(name, self.address, {}))
+                answers.append(backups.probe(self._client, name, self.address, {}))
                 self._nodes.append(name)
             except Failure as failure:
                 if not answers and failure.is_unknown_route():
@@ -157,17 +167,18 @@ class Backups:
         probing.require_programs(answers)
         return answers
 
-    def _check_disk(self, answers: list[Doc], agree: Agree) -> None:
+    def _check_disk(self, answers: list[Probe], agree: Agree) -> None:
         first = answers[0]
         disk = first["disk"]
         for other in answers[1:]:
-            if any(other["disk"][key] != disk[key] for key in ("nearest", "sizeBytes")):
+            seen = other["disk"]
+            if (seen["nearest"], seen["sizeBytes"]) != (disk["nearest"], disk["sizeBytes"]):
                 owner = max(first, other, key=lambda answer: len(answer["disk"]["nearest"]))
                 raise self._not_shared(owner["node"])
-        command = probing.directory_command(self.address, first)
+        command = probing.directory_command(self._client, self.address, first)
         if first["state"] == states.CLOSED:
             agree([f"{self.address} must belong to the user edgek: {probing.shown(command)}"])
-            probing.run(command, first["node"])
+            probing.run(self._client, command, first["node"])
         else:
             self._command = command
         if disk["holdsData"] or disk["isSystem"]:
@@ -195,11 +206,11 @@ class Backups:
         for key, title in _S3_KEYS.items():
             if key in self._secret:
                 continue
-            if not options.on_terminal(sys.stdin):
+            if not self._console.can_ask:
                 hint = f"set {' and '.join(_S3_KEYS)}, or run this in a terminal"
                 raise Failure("the bucket's keys are missing", hint)
             is_secret = key == "AWS_SECRET_ACCESS_KEY"
-            self._secret[key] = click.prompt(title, hide_input=is_secret, err=True).strip()
+            self._secret[key] = self._console.prompt(title, hidden=is_secret).strip()
 
     def _log_in(self, agree: Agree) -> None:
         """Get a key that the server accepts. It is stored first, so a later run has the same."""
@@ -224,8 +235,8 @@ class Backups:
         keys = {"identity": identity, "known_hosts": trusted}
         self._secret |= keys
         self._require_same_slot()
-        site.store_secret(self.slot, keys)
-        sftp.install(login, line)
+        site.store_secret(self._client, self.slot, keys)
+        sftp.install(login, line, can_ask=self._console.can_ask)
         answer = self._probe(self._nodes[0])
         if answer.get("reason") == "Denied":
             message = f"{login} does not accept the key of the backups yet"
@@ -238,7 +249,7 @@ class Backups:
         self._is_new = first["state"] == states.MISSING
         self._require_one([self._probe(node) for node in self._nodes[1:]], first)
 
-    def _with_password(self) -> Doc:
+    def _with_password(self) -> Probe:
         """Try the known passwords, and then ask for that of a repository that exists."""
         answer = self._probe(self._nodes[0])
         others = self._passwords[1:]
@@ -247,9 +258,9 @@ class Backups:
                 return answer
             if others:
                 self._secret[PASSWORD] = others.pop()
-            elif options.on_terminal(sys.stdin):
+            elif self._console.can_ask:
                 title = f"The password of the repository at {self.address}"
-                self._secret[PASSWORD] = click.prompt(title, hide_input=True, err=True).strip()
+                self._secret[PASSWORD] = self._console.prompt(title, hidden=True).strip()
             else:
                 break
             answer = self._probe(self._nodes[0])
@@ -258,7 +269,7 @@ class Backups:
             raise Failure(f"{self.address} has a repository, whose password is missing", hint)
         return answer
 
-    def _require_one(self, answers: list[Doc], first: Doc) -> None:
+    def _require_one(self, answers: list[Probe], first: Probe) -> None:
         """Raise Failure unless every host has found what the first one has."""
         for answer in answers:
             if (answer["state"], answer.get("id")) == (first["state"], first.get("id")):
@@ -272,6 +283,6 @@ class Backups:
                 raise self._not_shared(first["node"])
             raise self._failure(answer)
 
-    def _failure(self, answer: Doc) -> Failure:
+    def _failure(self, answer: Probe) -> Failure:
         problem = answer["message"] or f"{self.address} is not the repository that the others see"
         return Failure(f"on {answer['node']}, {problem}")

@@ -13,10 +13,11 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 
-import click
-
 from edgek.api.stored import project_record
-from edgek.client.failure import Failure, printable
+from edgek.client import cluster
+from edgek.client.console import Console
+from edgek.client.failure import Failure
+from edgek.client.http import Client
 from edgek.procedures.hosts import person
 from edgek.procedures.kit import kits, site
 from edgek.procedures.kit.kits import PASSWORD, Kit
@@ -31,8 +32,8 @@ def path_for(schedule: str, given: str | None) -> Path:
     return path / f"{_PREFIX}{schedule}.txt" if given is None or path.is_dir() else path
 
 
-def kit_of(slot: site.Slot, secret: Mapping[str, str]) -> Kit:
-    return Kit(slot.address, slot.name, site.native("cluster")["caFingerprint"], secret)
+def kit_of(client: Client, slot: site.Slot, secret: Mapping[str, str]) -> Kit:
+    return Kit(slot.address, slot.name, cluster.get(client, "cluster")["caFingerprint"], secret)
 
 
 def secrets_for(path: Path, address: str) -> list[Mapping[str, str]]:
@@ -41,7 +42,7 @@ def secrets_for(path: Path, address: str) -> list[Mapping[str, str]]:
     return [kit.secret for kit in found if kit and kit.repository == address]
 
 
-def check(path: Path, kit: Kit) -> list[str]:
+def check(client: Client, path: Path, kit: Kit) -> list[str]:
     """Return the warnings about the kit's place. Raises Failure if it cannot be written there."""
     hint = "name another file with --kit"
     present = kit_at(path)
@@ -58,7 +59,7 @@ def check(path: Path, kit: Kit) -> list[str]:
     return [
         f"the kit is in the folder of the project {project}, where its containers or git may get "
         f"it; {hint}."
-        for project, folder in _project_folders()
+        for project, folder in _project_folders(client)
         if real.is_relative_to(folder)
     ]
 
@@ -78,26 +79,31 @@ def write_pending(path: Path, kit: Kit) -> Path:
     return pending
 
 
-def write(path: Path, kit: Kit) -> None:
+def write(client: Client, path: Path, kit: Kit, console: Console) -> None:
     """Write the kit under its name, in place of its pending one. Raises Failure or OSError."""
-    check(path, kit)  # A person may have taken long to agree.
+    check(client, path, kit)  # A person may have taken long to agree.
     _write_and_compare(path, kit)
     if stat.S_IMODE(path.stat().st_mode) & 0o077:
-        click.echo(printable(f"Warning: the disk of {path} lets other users read it."), err=True)
+        console.note(f"Warning: the disk of {path} lets other users read it.")
     while pending := pending_with(path, kit):
         pending.unlink()
 
 
-def unused_beside(path: Path) -> list[str]:
+def unused_beside(client: Client, path: Path) -> list[str]:
     """Warn of each kit of this site in the same folder that could be mistaken for one in use."""
-    used = {each["spec"]["repository"] for each in site.every("BackupSchedule")}
-    this_site = site.native("cluster")["caFingerprint"]
+    used = {each["spec"]["repository"] for each in site.every(client, "BackupSchedule")}
+    this_site = cluster.get(client, "cluster")["caFingerprint"]
     return [
         f"Warning: {other} does not open these backups. Keep it only for what is at "
         f"{kit.repository}, where no backups go."
         for other, kit in _kits_beside(path).items()
         if kit.site == this_site and kit.repository not in used
     ]
+
+
+def reminder(path: Path) -> list[str]:
+    keep = "Copy it to a safe place away from these hosts: no backup opens without it."
+    return [f"The recovery kit is {path}.", keep]
 
 
 def kit_at(path: Path) -> Kit | None:
@@ -131,8 +137,8 @@ def _pending_beside(path: Path) -> dict[Path, Kit]:
     return {other: kit for other, kit in _kits_beside(path).items() if other.suffix == _PENDING}
 
 
-def _project_folders() -> Iterator[tuple[str, str]]:
-    for secret in site.every("Secret", project_record.NAMESPACE):
+def _project_folders(client: Client) -> Iterator[tuple[str, str]]:
+    for secret in site.every(client, "Secret", project_record.NAMESPACE):
         name = site.name_of(secret)
         if name.startswith(project_record.NAME_PREFIX):
             with suppress(ValueError):

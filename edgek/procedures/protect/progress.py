@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
+from edgek.api.answers.data import DataPlace
 from edgek.api.document import Doc
-from edgek.cli.output.live import Live
-from edgek.cli.protect import report
+from edgek.client import cluster
+from edgek.client.console import Console
 from edgek.client.failure import INTERRUPTED, Failure
+from edgek.client.following import poll
+from edgek.client.http import Client
 from edgek.client.watching import Deadline
 from edgek.procedures.kit import site
+from edgek.procedures.protect import survey
 from edgek.util.humanize import binary_size
 
 POLL_S = 1.0  # Each look has the agent judge every replica that lacks its copy.
@@ -25,33 +28,39 @@ class State(NamedTuple):
 
 
 def follow(
-    schedule: str, places: Iterable[Doc], *, replicas: bool, deadline: Deadline
+    client: Client,
+    schedule: str,
+    places: Iterable[DataPlace],
+    console: Console,
+    *,
+    replicas: bool,
+    deadline: Deadline,
 ) -> list[str]:
-    """Wait for the schedule's run, if one is named, and return what has failed. `places` are those
-    of `edgek data`. Raises Failure."""
-    live = Live()
+    """Wait for the schedule's run, if one is named, and return what has failed. Raises Failure."""
     patience = Deadline(PATIENCE_S)
     claims = (place for place in places if place["claim"])
-    titles = {f"claim {p['namespace']}/{p['name']}": report.title_of(p) for p in claims}
+    titles = {f"claim {p['namespace']}/{p['name']}": survey.title_of(p) for p in claims}
+
+    def read() -> tuple[State, State]:
+        backup = _backup(client, schedule, titles) if schedule else State([], [])
+        return backup, _replicas(client, titles) if replicas else State([], [])
+
     try:
-        while deadline.left_s:
-            backup = _backup(schedule, titles) if schedule else State([], [])
-            copies = _replicas(titles) if replicas else State([], [])
+        for backup, copies in poll(read, deadline, every_s=POLL_S):
             working = backup.working + copies.working
             if not working and not (copies.problems and patience.left_s):
                 return backup.problems + copies.problems
-            live.show(working + copies.problems)
-            time.sleep(POLL_S)
+            console.progress(working + copies.problems)
         raise Failure("timed out, but the agents go on", _AGAIN, reason="Timeout")
     except KeyboardInterrupt:
         raise Failure("interrupted, but the agents go on", _AGAIN, code=INTERRUPTED) from None
     finally:
-        live.clear()
+        console.progress(())
 
 
-def _backup(name: str, titles: Mapping[str, str]) -> State:
+def _backup(client: Client, name: str, titles: Mapping[str, str]) -> State:
     """`titles` has the name by which the owner knows each "claim NAMESPACE/NAME"."""
-    schedule = site.native(f"backupschedules/{name}")
+    schedule = cluster.get(client, f"backupschedules/{name}")
     status = schedule.get("status", {})
     if site.has_begun(schedule) and status.get("phase") == "Succeeded":
         return State([], [])
@@ -62,7 +71,7 @@ def _backup(name: str, titles: Mapping[str, str]) -> State:
         return State([f"backup of {title}{_amount(progress)}"], [])
     if site.has_begun(schedule) and status.get("point"):
         return State(["backup: checking the repository"], [])
-    verdict = site.verdict("backupschedules", "", name)
+    verdict = site.verdict(client, "backupschedules", "", name)
     if verdict["state"] == "Unsettled" and not site.has_begun(schedule):
         return State([], [_problem("the backup", verdict)])
     return State(["backup: a run is in progress"], [])
@@ -78,18 +87,20 @@ def _amount(progress: Doc) -> str:
     return f" ({binary_size(done)} {rest})"
 
 
-def _replicas(titles: Mapping[str, str]) -> State:
+def _replicas(client: Client, titles: Mapping[str, str]) -> State:
     """The policies come first: once they are Settled, every VolumeReplica exists."""
     verdicts = {
-        f"replicapolicy/{name}": site.verdict("replicapolicies", "", name)
-        for name in map(site.name_of, site.policies())
+        f"replicapolicy/{name}": site.verdict(client, "replicapolicies", "", name)
+        for name in map(site.name_of, site.policies(client))
     }
-    for replica in site.every("VolumeReplica"):
+    for replica in site.every(client, "VolumeReplica"):
         meta, status = replica["metadata"], replica.get("status", {})
         if not status.get("copy") or status.get("problem"):
             claim = f"claim {meta['namespace']}/{replica['spec']['claimName']}"
             title = f"replica of {titles.get(claim, claim)}"
-            verdicts[title] = site.verdict("volumereplicas", meta["namespace"], meta["name"])
+            verdicts[title] = site.verdict(
+                client, "volumereplicas", meta["namespace"], meta["name"]
+            )
     return State(
         [f"{title}: {v['reason']}" for title, v in verdicts.items() if v["state"] == "Settling"],
         [_problem(title, v) for title, v in verdicts.items() if v["state"] == "Unsettled"],

@@ -6,14 +6,15 @@ from collections import Counter
 from collections.abc import Sequence
 
 from edgek.api import levels
+from edgek.api.answers.data import DataPlace
 from edgek.api.cluster import Member
 from edgek.api.codec import structure_lenient
 from edgek.api.core import Node
-from edgek.api.document import Doc
 from edgek.api.kinds import replicapolicy
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.client import kinds
 from edgek.client.failure import Failure
+from edgek.client.http import Client
 from edgek.cluster.cache import claims
 from edgek.cluster.cache.index import Index
 from edgek.controllers.claims import replicas
@@ -25,10 +26,10 @@ from edgek.util.humanize import binary_size, counted
 _KINDS = ("Node", "Member", "StorageClass", "PersistentVolume", "PersistentVolumeClaim")
 
 
-def plan(places: Sequence[Doc]) -> list[str]:
-    """Return the plan's lines, for the items of `edgek data`. Raises Failure."""
-    snapshot = _snapshot()
-    hosts = site.hosts()
+def plan(client: Client, places: Sequence[DataPlace]) -> list[str]:
+    """Return the plan's lines. Raises Failure."""
+    snapshot = _snapshot(client)
+    hosts = site.hosts(client)
     if older := levels.lacking(replicapolicy.LEVEL, snapshot.list(Member)):
         message = f"nothing was changed: {older[0]} runs an older version of edgek"
         raise Failure(message, "run: edgek node upgrade")
@@ -48,16 +49,16 @@ def plan(places: Sequence[Doc]) -> list[str]:
     return [f"Keep a recent copy of every project's data on another host.{first}"]
 
 
-def _snapshot() -> Index:
+def _snapshot(client: Client) -> Index:
     index = Index()
     for name in _KINDS:
         head = {"apiVersion": kinds.find(name).api_version, "kind": name}
-        for doc in site.every(name):
+        for doc in site.every(client, name):
             index.put(structure_lenient(head | doc))
     return index
 
 
-def _check_room(due: Sequence[Doc], nodes: Sequence[Node], snapshot: Index) -> None:
+def _check_room(due: Sequence[DataPlace], nodes: Sequence[Node], snapshot: Index) -> None:
     """Give each copy, the largest first, to the other host with the most room. Raises Failure."""
     taken = Counter[tuple[str, str | None]]()
     for place in sorted(due, key=lambda place: -(place["sizeBytes"] or 0)):

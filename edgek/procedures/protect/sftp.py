@@ -8,7 +8,6 @@ import os
 import re
 import shlex
 import subprocess
-import sys
 import tempfile
 from contextlib import suppress
 from typing import NamedTuple
@@ -16,7 +15,6 @@ from typing import NamedTuple
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ed25519
 
-from edgek.cli import options
 from edgek.client.failure import Failure
 from edgek.host.install import packages
 from edgek.procedures.hosts import person
@@ -108,18 +106,19 @@ def fingerprint(known_host: str) -> str:
     return f"{key_type} SHA256:{digest.rstrip('=')}"
 
 
-def install(login: Login, line: str) -> None:
+def install(login: Login, line: str, *, can_ask: bool) -> None:
     """Try to add the line with the person's own ssh, which says what goes wrong."""
-    argv = ["ssh", "-T", *_options(login), "--", str(login), shlex.join(["sh", "-c", _INSTALL])]
+    options = _options(login, can_ask=can_ask)
+    argv = ["ssh", "-T", *options, "--", str(login), shlex.join(["sh", "-c", _INSTALL])]
     data = f"{line}\n{' '.join(line.split()[-2:])}\n".encode()
     with suppress(FileNotFoundError):
         done = subprocess.run(argv, input=data, stdout=subprocess.PIPE, **person.process_options())
         if done.returncode != _SSH_FAILED and b"installed" not in done.stdout.split():
-            _install_by_sftp(login, line)
+            _install_by_sftp(login, line, options)
 
 
-def _install_by_sftp(login: Login, line: str) -> None:
-    argv = ["sftp", "-q", *_options(login), "-b", "-", "--", _sftp_target(login)]
+def _install_by_sftp(login: Login, line: str, options: list[str]) -> None:
+    argv = ["sftp", "-q", *options, "-b", "-", "--", _sftp_target(login)]
     as_person = person.process_options()
     as_person["env"] = as_person.get("env", os.environ) | {"LINE": line, "SHELL": "/bin/sh"}
     with tempfile.TemporaryDirectory() as folder:
@@ -128,14 +127,14 @@ def _install_by_sftp(login: Login, line: str) -> None:
         subprocess.run(argv, input=batch, cwd=folder, stdout=subprocess.DEVNULL, **as_person)
 
 
-def _options(login: Login) -> list[str]:
+def _options(login: Login, *, can_ask: bool) -> list[str]:
     return [
         f"-oPort={login.port}",
         "-oRemoteCommand=none",
         "-oConnectTimeout=30",
         "-oServerAliveInterval=20",
         "-oStrictHostKeyChecking=accept-new",  # The person has seen the fingerprint.
-        f"-oBatchMode={'no' if options.on_terminal(sys.stdin) else 'yes'}",
+        f"-oBatchMode={'no' if can_ask else 'yes'}",
     ]
 
 

@@ -30,6 +30,7 @@ from typing import Any
 import orjson
 import trio
 
+from edgek.api.answers.backups import Probe
 from edgek.api.kinds.backupschedule import REPOSITORY, BackupSchedule
 from edgek.cluster.security.authority import Authority
 from edgek.cluster.store.api import Document
@@ -275,7 +276,7 @@ async def _probe(context: Context, request: Request) -> Answer:
         with progress.step(phase):
             return Reply(body=await forward.fetch(context, call, node, ANSWER_BYTES_MAX))
 
-    async def attempt() -> Document:
+    async def attempt() -> Probe:
         try:
             return await probing.probe(context, access, create=create)
         except EdgekError as error:

@@ -17,11 +17,11 @@ import orjson
 import trio
 from attrs import evolve
 
+from edgek.api.answers.data import DataListing, DataPlace, StaleFolder
 from edgek.api.kinds.backupschedule import BackupPath, BackupSchedule
 from edgek.api.kinds.persistentvolume import INTO_FOLDER, PersistentVolume
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
-from edgek.cluster.store.api import Document
 from edgek.controllers.claims.folders import target_of
 from edgek.controllers.storage.places import CLAIM, FOLDER, IMAGE, SHARE, STATIC, Place, inclusion
 from edgek.errors import Conflict, EdgekError
@@ -63,7 +63,7 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
     rows = [_HEAD, *(_row(item, context.now()) for item in items)] if items else []
     table = [row[bool(namespace) :] for row in rows]
     notes = [*silent, *unread, *_advice(items)]
-    return Reply.json({"items": items, "warnings": silent + unread, "table": table, "notes": notes})
+    return Reply.json(DataListing(items=items, warnings=silent + unread, table=table, notes=notes))
 
 
 async def _snapshots(
@@ -128,13 +128,13 @@ def _item(
     parts: Sequence[layout.Saved],
     *,
     is_known: bool,
-) -> Document:
+) -> DataPlace:
     saved = max((part.time for part in parts if _holds(part, place)), default=None)
     may_see_path = not place.claim or place.is_of_project()
     may_see_path |= context.may("get", ObjectKey("PersistentVolume", "", ""))
     schedules = [s for s in context.cache.snapshot.list(BackupSchedule) if not s.spec.suspend]
     commands = (inclusion(place, each) for each in schedules if is_administrator(context))
-    stale = [{"node": v.node(), "path": v.data_path()} for v in place.stale if may_see_path]
+    stale = [StaleFolder(node=v.node(), path=v.data_path()) for v in place.stale if may_see_path]
     volume = context.cache.snapshot.get(PersistentVolume, "", place.volume)
     is_awaited = volume and may_see_path and INTO_FOLDER in volume.metadata.annotations
     return {
@@ -146,8 +146,8 @@ def _item(
         "sizeBytes": place.size_bytes,
         "usedBy": [f"{key.kind.lower()}/{key.name}" for key in place.users],
         "lastSnapshot": taken.get((place.namespace, place.name)) if place.claim else None,
-        "lastReplica": place.replicated_at and times.epoch_to_wire(place.replicated_at),
-        "lastBackup": saved and times.epoch_to_wire(saved),
+        "lastReplica": times.epoch_to_wire(place.replicated_at) if place.replicated_at else None,
+        "lastBackup": times.epoch_to_wire(saved) if saved else None,
         "lastBackupKnown": is_known,
         "scheduled": bool(place.schedules),
         "waived": place.waived,
@@ -169,13 +169,13 @@ def _left_out(context: Context, place: Place) -> list[str]:
     return sorted(name for name in names if place.name in (name, name.partition("/")[0]))
 
 
-def _row(item: Document, now: float) -> tuple[str, ...]:
-    def age(key: str, otherwise: str = "none") -> str:
-        time = item[key] and datetime.fromisoformat(item[key]).timestamp()
+def _row(item: DataPlace, now: float) -> tuple[str, ...]:
+    def age(copy: str | None, otherwise: str = "none") -> str:
+        time = copy and datetime.fromisoformat(copy).timestamp()
         return human(max(0, int(now - time))) if time else otherwise
 
     awaited = "not yet" if item["lastBackupKnown"] else "scheduled"
-    backup = age("lastBackup", awaited if item["scheduled"] else "none")
+    backup = age(item["lastBackup"], awaited if item["scheduled"] else "none")
     if item["lastBackup"] and not item["scheduled"]:
         backup += " (no longer scheduled)"
     elif item["scheduled"] and not item["crashConsistent"]:
@@ -192,13 +192,13 @@ def _row(item: Document, now: float) -> tuple[str, ...]:
         ",".join(item["usedBy"]) or "-",
         item["node"] or "-",
         size,
-        age("lastSnapshot"),
-        age("lastReplica"),
+        age(item["lastSnapshot"]),
+        age(item["lastReplica"]),
         backup,
     )
 
 
-def _advice(items: Sequence[Document]) -> Iterator[str]:
+def _advice(items: Sequence[DataPlace]) -> Iterator[str]:
     for item in items:
         for name in item["leftOut"]:
             include = f"edgek data -n {item['namespace']} --include {shlex.quote(name)}"

@@ -7,6 +7,7 @@ from typing import Any, NamedTuple
 
 import trio
 
+from edgek.api.answers.backups import UnsavedImage
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
 from edgek.errors import EdgekError, RuntimeUnavailable
@@ -70,7 +71,7 @@ async def listing(context: Context, members: Members) -> Listing:
     return Listing(list(chosen.values()), missing, sorted(warnings))
 
 
-async def unsaved(context: Context, members: Members) -> list[Document]:
+async def unsaved(context: Context, members: Members) -> list[UnsavedImage]:
     """Return the images that are not backed up because they come from a registry."""
     found = await listing(context, members)
     imported = {image["name"] for image in found.images}

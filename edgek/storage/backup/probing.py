@@ -8,8 +8,8 @@ import sys
 import orjson
 
 from edgek import LOCATION
+from edgek.api.answers.backups import Probe
 from edgek.api.kinds.persistentvolume import PersistentVolume
-from edgek.cluster.store.api import Document
 from edgek.errors import Unavailable
 from edgek.storage import programs
 from edgek.storage.backup.context import Context
@@ -21,7 +21,7 @@ _START = (
 )
 
 
-async def probe(context: Context, access: Access, *, create: bool) -> Document:
+async def probe(context: Context, access: Access, *, create: bool) -> Probe:
     """Return the answer of `storage/offsite/probe.py`, with this node's name and the agent's ids.
 
     With `create`, make a new repository there first. Raises Unavailable."""
@@ -42,4 +42,5 @@ async def probe(context: Context, access: Access, *, create: bool) -> Document:
     code, output, errors = await programs.run(context.pod_io.start_as_root, argv, feed)
     if code:
         raise Unavailable(f"try the repository on node {me}: {errors or f'exit code {code}'}")
-    return {**orjson.loads(output), "node": me, "uid": os.getuid(), "gid": os.getgid()}
+    found: Probe = orjson.loads(output)
+    return {**found, "node": me, "uid": os.getuid(), "gid": os.getgid()}

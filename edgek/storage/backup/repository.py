@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from urllib.parse import unquote
 
+from edgek.api.answers.backups import RepositoryPoint
 from edgek.api.machinery import times
-from edgek.cluster.store.api import Document
 from edgek.storage.backup.context import Context, cluster_of
 from edgek.storage.offsite import layout, reader, sender, sizes
 from edgek.storage.offsite.sender import Access
@@ -13,7 +13,9 @@ from edgek.storage.operations.context import node_volumes
 from edgek.storage.programs import Send
 
 
-async def points(context: Context, access: Access, schedule: str | None = None) -> list[Document]:
+async def points(
+    context: Context, access: Access, schedule: str | None = None
+) -> list[RepositoryPoint]:
     """Return the points in time, oldest first."""
     cluster = cluster_of(context).describe()["cluster"]
     saved = await sender.listing(context.pod_io.start_as_root, access)
@@ -37,12 +39,16 @@ async def fetch(
     return await reader.fetch(start, access, local, snapshot, volume, directory, sizes.parse(size))
 
 
-def _described(cluster: str, schedule: str | None, point: layout.Point) -> Document:
+def _described(cluster: str, schedule: str | None, point: layout.Point) -> RepositoryPoint:
     """Return the JSON summary of a point in time.
 
     A point is `own` if this cluster has made it, by the schedule if one is named."""
     saved = point.saved
     gaps = saved.get("gaps")
+
+    def parts(tag: str) -> list[tuple[str, str]]:
+        return [(part.get(tag), part.id) for part in point.parts if part.get(tag)]
+
     return {
         "id": saved.id,
         "time": times.epoch_to_wire(saved.time),
@@ -55,8 +61,7 @@ def _described(cluster: str, schedule: str | None, point: layout.Point) -> Docum
         "notCrashConsistent": [*map(unquote, saved.all("inconsistent"))],
         "sizes": {part.id: part.get("size") for part in point.parts if part.get("size")},
         "gaps": int(gaps) if gaps.isdecimal() else 0,
-        **{
-            f"{tag}s": [{tag: p.get(tag), "snapshot": p.id} for p in point.parts if p.get(tag)]
-            for tag in ("claim", "image", "path")
-        },
+        "claims": [{"claim": name, "snapshot": id_} for name, id_ in parts("claim")],
+        "images": [{"image": name, "snapshot": id_} for name, id_ in parts("image")],
+        "paths": [{"path": name, "snapshot": id_} for name, id_ in parts("path")],
     }

@@ -11,6 +11,7 @@ from os.path import dirname, join
 
 import trio
 
+from edgek.api.answers.backups import Restoration
 from edgek.api.codec import structure_lenient
 from edgek.api.core import Node
 from edgek.api.kinds import persistentvolume as pv
@@ -64,7 +65,7 @@ async def objects(
     moves: Mapping[str, str],
     backups: Mapping[str, str] | None = None,
     dry_run: bool = False,
-) -> Document:
+) -> Restoration:
     """Restore a namespace, or with "" everything. `staged` has the names of the unpacked copies of
     the volumes that have data, and `certificate` is that of the backup's CA. With `backups`, which
     names each volume's source, the answer says what an earlier attempt has `begun`."""
@@ -98,18 +99,20 @@ async def objects(
                 await context.store.commit(writes)
         log.info("backup.restored namespace=%s objects=%d", namespace, len(plan.writes))
     directories = {n: dirname(doc["spec"]["hostPath"]["path"]) for n, doc in plan.filled.items()}
+    users, bindings = _access(context, plan, namespace)
     return {
         "node": context.config.node_name,
         "created": len(plan.writes),
         "kept": [*map(str, plan.kept), *conflicts],
         "warnings": plan.warnings,
         "notes": plan.notes,
-        **_access(context, plan, namespace),
+        "users": users,
+        "bindings": bindings,
         "volumes": directories,
         "begun": await volumes.staged(local, directories, backups or {}),
         "images": wanted,
         "imported": await images.imported(context, saved_images) if dry_run else [],
-        "moves": moves,
+        "moves": dict(moves),
     }
 
 
@@ -197,7 +200,7 @@ def _nodes(context: Context, docs: list[Document], plan: Plan) -> tuple[Write, .
     return restored.keep(own, settings)
 
 
-def _access(context: Context, plan: Plan, namespace: str) -> Document:
+def _access(context: Context, plan: Plan, namespace: str) -> tuple[list[str], dict[str, list[str]]]:
     """List who gets access again: the users, and in a running cluster the subjects of bindings."""
     saved_users = (
         structure_lenient(write.doc) for write in plan.writes if write.key.kind == User.KIND
@@ -218,7 +221,7 @@ def _access(context: Context, plan: Plan, namespace: str) -> Document:
             ]
             if subjects:
                 bindings[write.key.name] = subjects
-    return {"users": users, "bindings": bindings}
+    return users, bindings
 
 
 def require_empty(context: Context) -> None:

@@ -14,7 +14,7 @@ import threading
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from edgek.host.install import packages
 from edgek.host.mounts import table
@@ -29,6 +29,9 @@ from edgek.storage.offsite.states import (
     PASSWORD,
     UNUSABLE,
 )
+
+if TYPE_CHECKING:
+    from edgek.api.answers.backups import Disk
 
 STALL_S = 25.0  # without an answer from the repository, while a person waits
 
@@ -96,7 +99,7 @@ def _directory_problem(path: str) -> str:
     return "" if is_readable and os.access(path, os.R_OK | os.W_OK | os.X_OK) else CLOSED
 
 
-def _disk(path: str, volumes: Sequence[str]) -> dict[str, Any]:
+def _disk(path: str, volumes: Sequence[str]) -> Disk:
     """Describe the file system of the path, or of the nearest directory above it that exists."""
     is_readable = os.access(f"{path}/config", os.R_OK)
     while not os.path.exists(path):

@@ -75,15 +75,15 @@ def test_a_damaged_kit_is_refused_and_not_quoted(text, words):
 @pytest.mark.parametrize("was_suspended", [False, True])
 def test_backups_go_on_unless_they_were_suspended(monkeypatch, was_suspended):
     stored = []
-    monkeypatch.setattr(site, "every", lambda _: stored)
-    monkeypatch.setattr(site, "create", stored.append)
+    monkeypatch.setattr(site, "every", lambda *_: stored)
+    monkeypatch.setattr(site, "create", lambda _, doc: stored.append(doc))
     monkeypatch.setattr(site, "patch", lambda *words: stored[0]["spec"].update(words[-1]["spec"]))
     head = {"apiVersion": "edgek.dev/v1", "kind": "BackupSchedule", "metadata": {"name": "offsite"}}
     found = SimpleNamespace(
         objects=[head | {"spec": {"repository": "/r", "suspend": was_suspended}}]
     )
     for _ in range(2):
-        (line,) = restore.resume_backups(found, kits.read(FIXTURE), is_changed=False)
+        (line,) = restore.resume_backups(None, found, kits.read(FIXTURE), is_changed=False)
         (schedule,) = stored
         assert (bool(schedule["spec"]["suspend"]), "suspended" in line) == (was_suspended,) * 2
         schedule["spec"]["suspend"] = True  # as an unready restore of 2026.12.4 has left it

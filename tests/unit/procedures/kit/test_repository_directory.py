@@ -7,6 +7,8 @@ from types import SimpleNamespace
 
 import pytest
 
+from edgek.cli.console import Terminal
+from edgek.client import backups
 from edgek.client.failure import Failure
 from edgek.host.install import packages
 from edgek.procedures.kit import kit_point, probing
@@ -14,6 +16,7 @@ from edgek.procedures.kit.kits import Kit
 from edgek.storage.offsite import probe, states
 
 PATH = "/mnt/my nas/backups"
+LOCAL = SimpleNamespace(remote=None)  # a client of this host's agent
 REFUSAL = "chown: changing ownership: Operation not permitted\n"
 
 
@@ -31,8 +34,7 @@ def mount(monkeypatch):
                 raise subprocess.CalledProcessError(code, argv)
             return subprocess.CompletedProcess(argv, code, "config\nkeys\n", errors)
 
-        monkeypatch.setattr(probing, "probe", lambda *_: answer)
-        monkeypatch.setattr(probing, "Client", lambda: SimpleNamespace(remote=None))
+        monkeypatch.setattr(backups, "probe", lambda *_: answer)
         monkeypatch.setattr(subprocess, "run", run)
 
     return set_up
@@ -50,12 +52,12 @@ def mount(monkeypatch):
 def test_the_true_cause_is_named(mount, kind, errors, words):
     mount(states.CLOSED, errors, type=kind)
     with pytest.raises(Failure, match=words):
-        probing.run(["chown", PATH], "one")
+        probing.run(LOCAL, ["chown", PATH], "one")
 
 
 def test_a_disk_that_refuses_owners_but_lets_anybody_write_is_used(mount, capsys):
     mount("", REFUSAL, type="exfat")
-    probing.run(["chown", PATH], "one")
+    probing.run(LOCAL, ["chown", PATH], "one")
     assert capsys.readouterr() == ("", "")
 
 
@@ -63,11 +65,11 @@ def test_a_disk_that_refuses_owners_but_lets_anybody_write_is_used(mount, capsys
 def test_a_restore_needs_only_to_read(mount, capsys, disk):
     kit = Kit(PATH, "offsite", "5f", {})
     mount(states.CLOSED, REFUSAL, isReadable=True, **disk)
-    kit_point.require_access(kit, "one", lambda _: None)
+    kit_point.require_access(LOCAL, kit, "one", Terminal(), lambda _: None)
     assert "The restore only reads it" in capsys.readouterr().out
     mount(states.CLOSED, REFUSAL, isReadable=False, **disk)
     with pytest.raises(Failure, match="may not write"):
-        kit_point.require_access(kit, "one", lambda _: None)
+        kit_point.require_access(LOCAL, kit, "one", Terminal(), lambda _: None)
 
 
 def test_a_share_whose_server_is_away_does_not_block_the_probe(tmp_path, monkeypatch):

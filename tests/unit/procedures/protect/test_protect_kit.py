@@ -12,11 +12,12 @@ import pytest
 from click.testing import CliRunner
 
 from edgek.cli.protect import command, report
+from edgek.client import backups
 from edgek.client.failure import Failure
 from edgek.procedures.backups.repository import Repository
 from edgek.procedures.hosts import person
-from edgek.procedures.kit import kit_point, kits, probing, site
-from edgek.procedures.protect import progress
+from edgek.procedures.kit import kit_point, kits, site
+from edgek.procedures.protect import progress, survey
 from edgek.storage.offsite import states
 
 GOOD, OTHER = "sftp:nas@nas.test:backups", "sftp:nas@nas.test:more"
@@ -40,12 +41,13 @@ class FakeSite:
         self.loses_answer = self.is_unreadable = False
         self.read_with = []
         monkeypatch.setattr(person, "home", lambda: str(home))
-        for name in ("get", "create", "patch"):
+        monkeypatch.setattr(command, "Client", lambda: self)
+        for name in ("create", "patch"):
             monkeypatch.setattr(site, name, getattr(self, name))
-        monkeypatch.setattr(probing, "probe", self.probe)
+        monkeypatch.setattr(backups, "probe", self.probe)
         monkeypatch.setattr(subprocess, "run", self.ssh)
         monkeypatch.setattr(progress, "follow", lambda *_, **__: [])
-        monkeypatch.setattr(report, "gather", dict)
+        monkeypatch.setattr(survey, "gather", lambda _: {})
         monkeypatch.setattr(report, "text", lambda _: "")
         monkeypatch.setattr(
             Repository, "contents", lambda source, _: self.read(source._access.body())
@@ -81,12 +83,12 @@ class FakeSite:
             "membership": {"me": "one", "members": [{"name": "one", "witness": False}]},
         }[name]
 
-    def create(self, doc):
+    def create(self, _client, doc):
         status = {"point": "4be1d07a"} if doc["kind"] == "BackupSchedule" else {}
         self.objects[f"{doc['kind'].lower()}s"][site.name_of(doc)] = doc | {"status": status}
         self.step()
 
-    def patch(self, kind, _namespace, name, changes):
+    def patch(self, _client, kind, _namespace, name, changes):
         doc = self.get(f"{kind.lower()}s/{name}")
         for part, values in changes.items():
             doc[part] = {k: v for k, v in (doc[part] | values).items() if v is not None}
@@ -97,7 +99,7 @@ class FakeSite:
         self.installed.update(input.splitlines()[:1])
         return SimpleNamespace(returncode=0, stdout=said if text else said.encode(), stderr=b"")
 
-    def probe(self, node, address, secret, *, create=False):
+    def probe(self, _client, node, address, secret, *, create=False):
         answer = {"node": node, "message": "it failed"}
         if not secret:
             return answer | {"state": ""}

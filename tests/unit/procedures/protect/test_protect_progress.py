@@ -1,9 +1,10 @@
 """What `edgek protect` shows during the first backup, and in its report."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from edgek.cli.protect import report
-from edgek.procedures.kit import site
 from edgek.procedures.protect import progress
 
 
@@ -16,11 +17,11 @@ from edgek.procedures.protect import progress
         ({"point": "4be1d07a"}, ": checking the repository"),
     ],
 )
-def test_only_known_sizes_are_shown(monkeypatch, status, line):
+def test_only_known_sizes_are_shown(status, line):
     running = {"phase": "Running", "observedGeneration": 1, **status}
     schedule = {"metadata": {"generation": 1}, "status": running}
-    monkeypatch.setattr(site, "native", lambda _: schedule)
-    assert progress._backup("offsite", {"db": "blog: /db"}).working == [f"backup{line}"]
+    client = SimpleNamespace(get=lambda _: schedule)
+    assert progress._backup(client, "offsite", {"db": "blog: /db"}).working == [f"backup{line}"]
 
 
 @pytest.mark.parametrize("unreachable", [[], ["cellar"]])
