@@ -84,8 +84,7 @@ class Plan:
         )
 
     def following(self, snapshot: Snapshot) -> list[Write]:
-        """Return the writes that move all but the volumes. They must precede those of the
-        switch."""
+        """Return the writes for all but the volumes. They must precede those of the switch."""
         writes = list(new_home.move_record(self.project, self.change, snapshot))
         for part in self.parts:
             if part.directory and not part.why_it_stays:
@@ -168,9 +167,7 @@ def check_start(plan: Plan, snapshot: Snapshot, *, has_grants: bool) -> None:
         for part in moving
         if not part.directory or (has_grants and not move.staging(part.directory, node, snapshot))
     ]
-    problem = move_checks.why_no_room(in_class, node, snapshot) or _why_unschedulable(
-        plan, snapshot
-    )
+    problem = move_checks.why_no_room(in_class, node, snapshot) or _why_no_fit(plan, snapshot)
     if problem:
         raise _refusal(plan, problem)
 
@@ -252,7 +249,7 @@ def _check_paths(plan: Plan, snapshot: Snapshot) -> None:
                 raise _refusal(plan, f"{target} overlaps {whose}", "name another path")
 
 
-def _why_unschedulable(plan: Plan, snapshot: Snapshot) -> str:
+def _why_no_fit(plan: Plan, snapshot: Snapshot) -> str:
     """Explain why the target could not run the pods that go there. A service with a host path is
     not checked, because the plan says that it may have to wait."""
     change = plan.change

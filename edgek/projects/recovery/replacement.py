@@ -1,7 +1,6 @@
 """Transfers a dead host's volumes and pins to a new one, for `edgek node add --replace`. Pure.
 
-The functions work from the objects that name the dead host, so also after its removal. Each can be
-repeated.
+It works from the objects that name the dead host, so also after its removal. Each step can repeat.
 """
 
 from __future__ import annotations
@@ -53,7 +52,7 @@ def inventory(node: str, snapshot: Snapshot) -> Inventory:
                     "epoch": volume.epoch(),
                 }
             )
-    pinned = [obj for obj in _objects_with_pins(snapshot) if _renamed(obj, node, "") != obj]
+    pinned = [obj for obj in _with_pins(snapshot) if _renamed(obj, node, "") != obj]
     homes = _projects_at_home(node, snapshot)
     return {
         "volumes": volumes,
@@ -127,7 +126,7 @@ def hand_over_pins(old: str, new: str, snapshot: Snapshot) -> Iterator[Write]:
     """Yield the writes that put `new` in the place of `old` in every pin by name, also in the
     templates that a restore would bring back."""
     for obj in (
-        *_objects_with_pins(snapshot),
+        *_with_pins(snapshot),
         *snapshot.list(ProjectHistory),
         *snapshot.list(RestorePoint),
     ):
@@ -152,7 +151,7 @@ def _reassigned(volume: PersistentVolume, new: str, snapshot: Snapshot) -> Itera
             yield from edit(claim, with_annotations(claim, {pvc.SELECTED_NODE: new}))
 
 
-def _objects_with_pins(snapshot: Snapshot) -> Iterator[Object]:
+def _with_pins(snapshot: Snapshot) -> Iterator[Object]:
     """Yield the objects in which a person can name a node."""
     for kind in (kind for kind in KINDS.kinds if kind.name in _PINNING):
         yield from (obj for obj in snapshot.list(kind.cls) if not obj.metadata.controller_ref())

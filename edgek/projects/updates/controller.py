@@ -152,7 +152,7 @@ def _group_step(workload: Workload, snapshot: Snapshot, now: float, me: str) -> 
         from edgek.projects.updates.records import restored_by_hand, services
 
         is_led = group is not None and group.is_led
-        if not is_led and restored_by_hand.wants_restored_images(workload, snapshot):
+        if not is_led and restored_by_hand.wants_restored(workload, snapshot):
             return Result(restored_by_hand.accept_rollback(workload, snapshot, now, me))
         if not is_led and services.is_plain_edit(workload, snapshot):
             return Result(services.record_good(workload, wanted(workload), now, me))

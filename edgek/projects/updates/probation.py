@@ -274,8 +274,7 @@ def passes_in_s(
 ) -> float:
     """Return the seconds until the probation is passed, or infinity while pods are not ready.
 
-    A rollout that cannot finish, as in a full cluster, passes later with the pods that did
-    start."""
+    A rollout that cannot finish, as in a full cluster, passes later with the pods that run."""
 
     def counts(pod: Pod) -> bool:
         """Return whether the pod is active and its node is within reach."""

@@ -211,8 +211,7 @@ def _snapshot_step(
 ) -> Step | None:
     """Return the step that takes the update's snapshots or keeps the old pod stopped, or None.
 
-    A snapshot is due when the controller asks an old pod to stop, or at the latest before a new
-    one."""
+    A snapshot is due when the controller stops an old pod, or at the latest before a new one."""
     asked = pod.metadata.annotations.get(snapshots.STOP_FOR) == str(update.number)
     asked = asked and not (isinstance(top, Deployment) and top.spec.paused)
     candidates = items if asked else foreign
@@ -267,9 +266,7 @@ def _revision_step(
     changed = []
     waits = False
     for item in items:
-        marks = _with_revision(
-            item.marks, revision, ordered(top, update, item.marks) if update else ()
-        )
+        marks = _assigned(item.marks, revision, ordered(top, update, item.marks) if update else ())
         waits = waits or evolve(item.marks, problem="") != marks
         if exposed and pod.status.phase == podstate.PENDING:  # A client may come at once.
             waits = waits or not all(t.served for t in marks.snapshots)
@@ -281,7 +278,7 @@ def _revision_step(
     return Step(Do.NOTE, top, changed, why) if changed else None
 
 
-def _with_revision(marks: Marks, revision: str, undone: Sequence[Taken] = ()) -> Marks:
+def _assigned(marks: Marks, revision: str, undone: Sequence[Taken] = ()) -> Marks:
     """Return the marks with `revision` as the one that may run on the volume.
 
     Once a revision runs again, its earlier snapshot must never be restored automatically."""
@@ -295,7 +292,7 @@ def _with_revision(marks: Marks, revision: str, undone: Sequence[Taken] = ()) ->
 
 def record_marks(step: Step, problem: str = "") -> list[Write]:
     """Return the commit that stores the step's marks, and any problem, on its volumes."""
-    return [w for i in step.items for w in _write_marks(step, i, evolve(i.marks, problem=problem))]
+    return [w for i in step.items for w in _store(step, i, evolve(i.marks, problem=problem))]
 
 
 def record_snapshots(step: Step, pod: Pod, now: float) -> list[Write]:
@@ -303,13 +300,11 @@ def record_snapshots(step: Step, pod: Pod, now: float) -> list[Write]:
     writes = list[Write]()
     for item in step.items:
         assert item.taken is not None
-        marks = _with_revision(item.marks, item.marks.revision)
+        marks = _assigned(item.marks, item.marks.revision)
         earlier = (each for each in marks.snapshots if each.name != item.taken.name)
         taken = (*earlier, evolve(item.taken, at=now))
         marks = evolve(marks, snapshots=taken)
-        writes += _write_marks(
-            step, item, _with_revision(marks, revision_of(pod)) if step.why else marks
-        )
+        writes += _store(step, item, _assigned(marks, revision_of(pod)) if step.why else marks)
     owner = pod.metadata.controller_ref()
     if not step.why and owner is not None and owner.kind == StatefulSet.KIND:
         writes.append(delete(pod))  # Its home node may be out of reach by now.
@@ -324,7 +319,7 @@ def record_restore(
     gap = None
     for item, new in zip(step.items, successors, strict=True):
         assert item.taken is not None
-        marks = evolve(_with_revision(item.marks, item.taken.revision), epoch=new.epoch())
+        marks = evolve(_assigned(item.marks, item.taken.revision), epoch=new.epoch())
         marked.append(with_annotations(new, {step.annotation: marks.encoded()}))
         claim = claims.claim_of(item.volume, snapshot)
         tops = (
@@ -338,7 +333,7 @@ def record_restore(
     return switch.switch(marked, snapshot, keep=False, gap=gap)
 
 
-def _write_marks(step: Step, item: Item, marks: Marks) -> tuple[Write, ...]:
+def _store(step: Step, item: Item, marks: Marks) -> tuple[Write, ...]:
     """Return the write of the marks on the item's volume, which fails if the volume has changed."""
     marked = with_annotations(item.volume, {step.annotation: marks.encoded()})
     return edit(item.volume, marked, expected=True)

@@ -57,7 +57,7 @@ def report(workload: Workload, snapshot: Snapshot, now: float, host: Host) -> Re
         return DONE
     attempt = rewind_limits.attempt_of(workload, snapshot)
     if attempt:
-        noted = rewind_limits.forbid_rollback_if_due(attempt, snapshot, now, me)
+        noted = rewind_limits.forbid_if_due(attempt, snapshot, now, me)
         if noted or rewind_limits.why_forbidden(attempt, snapshot, now):
             return Result((*noted, *edit(workload, with_annotations(workload, {key: None}))))
     if workload.metadata.annotations.get(key, "").startswith(f"{update.number} "):

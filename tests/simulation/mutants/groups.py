@@ -34,7 +34,7 @@ BUGS = {
         ("one moment", group.TAGS, group.slow_snapshot),
     ),
     "a member is blamed while its database is away": (
-        ((blame, "_dependencies", lambda *_: []),),
+        ((blame, "_depends_on", lambda *_: []),),
         ("healthy", group.TAGS, group.database_away),
     ),
 }

@@ -42,15 +42,11 @@ def failures_count_since(workload: Workload, snapshot: Snapshot, *, patient: boo
     has_history = rewind_limits.attempt_of(workload, snapshot) is not None
     awaited = attempt.dependencies(part, "healthy") if has_history else []
     deadline = crashes = 0.0
-    for other in _dependencies(attempt, part):
+    for other in _depends_on(attempt, part):
         pods = other.pods(snapshot)
         if any(away_since(p, snapshot.presence) or is_unsure(p, snapshot.presence) for p in pods):
             return None
-        if (
-            has_history
-            and part in _dependencies(attempt, other)
-            and any(map(_is_backing_off, pods))
-        ):
+        if has_history and part in _depends_on(attempt, other) and any(map(_is_backing_off, pods)):
             continue  # If both crash, neither excuses the other.
         if patient and not _is_serving(other, snapshot):
             return None
@@ -61,7 +57,7 @@ def failures_count_since(workload: Workload, snapshot: Snapshot, *, patient: boo
     return Since(deadline, crashes, int(attempt.since) if runs_on else 0.0)
 
 
-def _dependencies(attempt: Attempt, part: Part) -> list[Part]:
+def _depends_on(attempt: Attempt, part: Part) -> list[Part]:
     """Return the judged members that this one depends on. Without a `depends_on`, it is assumed to
     need each member that has a claim and no `depends_on`."""
     needed = attempt.dependencies(part) or [

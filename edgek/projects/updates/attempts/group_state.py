@@ -61,8 +61,7 @@ def stuck_in_s(workload: Workload, snapshot: Snapshot, now: float) -> float | No
 
 
 def state_of(workload: Workload, snapshot: Snapshot) -> GroupState | None:
-    """Return the state of the open or pending update of the workload's group, or else of its
-    last."""
+    """Return the state of the open or pending update of the workload's group, or its last."""
     own = group_of(workload)
     namespace = workload.key.namespace
     policy = own.policy if own and own.is_led else groups.policy_of(workload, snapshot)

@@ -79,7 +79,7 @@ def waits(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
             if why:
                 risk = "a rollback then starts the older version on the newer data"
                 yield Wait(
-                    f"it cannot be rolled back: {why}", f"{_waive_advice(attempt, name)}; {risk}"
+                    f"it cannot be rolled back: {why}", f"{_waiver_hint(attempt, name)}; {risk}"
                 )
             elif group.phase == REVERTING:
                 yield Wait(f"{claim} is being restored", "")
@@ -156,7 +156,7 @@ def _obstacles(
         claim = wording.claim_title(attempt.namespace, name, snapshot)
         if why := snapshots.why_fixed(volume, snapshot):
             yield Wait(
-                f"edgek could not restore {claim}, because {why}", _waive_advice(attempt, name)
+                f"edgek could not restore {claim}, because {why}", _waiver_hint(attempt, name)
             )
         elif volume.metadata.annotations.keys() & {pv.HOLD, pv.MOVE, pv.INTO_FOLDER, pv.FROM_COPY}:
             yield Wait(f"{claim} is being moved or restored", "")
@@ -175,8 +175,7 @@ def _obstacles(
 
 
 def _unfit_members(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
-    """Yield a Wait for each member or Job that would make the update's success impossible to
-    tell."""
+    """Yield a Wait for each member or Job that would keep the update from being judged."""
     changed = attempt.changed()
     jobs = attempt.jobs(snapshot)
     due = _container_names(job for job in jobs if not job.status.conditions)  # They run in it.
@@ -191,9 +190,7 @@ def _unfit_members(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
             yield Wait(
                 f"{part.title(snapshot)} has the strategy OnDelete", f"run `{command('edit', key)}`"
             )
-        if _rollback_data_mode(attempt, part, snapshot) is None and probation.has_claims(
-            part.workload
-        ):
+        if _data_mode(attempt, part, snapshot) is None and probation.has_claims(part.workload):
             remedy = "set its policy's rollback.data to Restore or Keep"
             yield Wait(f"{part.title(snapshot)} has a claim", remedy)
         if part.workload.desired() and (attempt.group.claims or part.changes):
@@ -210,7 +207,7 @@ def _container_names(jobs: Iterable[Job]) -> set[str]:
     return {name for job in jobs for name in groups.container_names(job.template().spec)}
 
 
-def _rollback_data_mode(attempt: Attempt, part: Part, snapshot: Snapshot) -> str | None:
+def _data_mode(attempt: Attempt, part: Part, snapshot: Snapshot) -> str | None:
     """Return what a rollback does to the member's data: Restore, Keep, or None if it is not set."""
     return (rollback_of(part.workload, snapshot) or attempt.group.rule()).data
 
@@ -219,9 +216,7 @@ def _unrestorable_data(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
     """Yield a Wait for the members' data that a rollback could not restore, except for media."""
     if groups.only_moves_data(attempt, snapshot):
         return
-    restored = [
-        part for part in attempt.parts if _rollback_data_mode(attempt, part, snapshot) == RESTORE
-    ]
+    restored = [part for part in attempt.parts if _data_mode(attempt, part, snapshot) == RESTORE]
     if not history.of(attempt.namespace, snapshot):
         for part in restored:
             yield from _unrestorable_places(attempt, part, snapshot)
@@ -246,14 +241,13 @@ def _unrestorable_data(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
 
 
 def _unrestorable_places(attempt: Attempt, part: Part, snapshot: Snapshot) -> Iterator[Wait]:
-    """Yield a Wait for each place that a rollback could not restore, in a project without
-    points."""
+    """Yield a Wait for each place that a rollback without restore points could not restore."""
     for place in places.of(snapshot, part.workload):
         if place.claim is None and not (place.waived or contents.is_media(place, part.new.spec)):
             how = "make it a claim (see `edgek help protecting-data`)"
             if places.is_left(place, part.new.spec):
                 how = _MOVE_FIRST
-            remedy = f"{how}; or, {_waive_advice(attempt, place.name)}"
+            remedy = f"{how}; or, {_waiver_hint(attempt, place.name)}"
             yield Wait(f"edgek could not restore {place.title()}", remedy)
 
 
@@ -281,6 +275,6 @@ def _stopped_wait(part: Part, snapshot: Snapshot) -> Wait:
     )
 
 
-def _waive_advice(attempt: Attempt, place: str) -> str:
+def _waiver_hint(attempt: Attempt, place: str) -> str:
     """Return the advice on how to update without protecting this place."""
     return f"to go on without it, run `edgek data -n {attempt.namespace} --waive {quote(place)}`"

@@ -90,7 +90,7 @@ class Part:
         return with_template(self.workload, self.new)
 
     def pods(self, snapshot: Snapshot) -> list[Pod]:
-        """Return the member's pods of all revisions, except ended ones and those on hosts that are
+        """Return the member's pods of all revisions, unless they have ended or their host is
         off."""
         pods = (pod for some in probation.pods_of(self.workload, snapshot) for pod in some)
         off = snapshot.presence.off
@@ -105,8 +105,7 @@ class Part:
         return bool(pods) and all(podstate.is_available(pod, 0, 0) for pod in pods)
 
     def awaits(self, *goals: str) -> set[str]:
-        """Return the names of the containers that the member's new pods depend on for these
-        goals."""
+        """Return the names of the containers that the member's new pods wait for."""
         needs = entries(self.new.metadata.annotations, DEPENDS_ON)
         return {other for _, other, goal in needs if goal in goals}
 
@@ -345,7 +344,7 @@ def part_of(workload: Workload, snapshot: Snapshot) -> Part:
     new = wanted(undone.without_undone_images(workload, snapshot, ""))
     good = last_good_template(workload, snapshot) or new
     is_early = not (update and update.group and update.group.runs_new)
-    goes_back = is_early and restored_by_hand.wants_restored_images(workload, snapshot)
+    goes_back = is_early and restored_by_hand.wants_restored(workload, snapshot)
     if goes_back or services.is_plain_edit(workload, snapshot):
         good = new
     fault = update.fault if update and probation.is_current(update, workload) else ""

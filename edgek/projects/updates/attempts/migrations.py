@@ -45,8 +45,7 @@ def shared_tags(job: Job, template: PodTemplateSpec) -> set[str]:
 
 
 def digest_source(job: Job, image: str, snapshot: Snapshot) -> Workload | None:
-    """Return the workload whose digest the Job runs: one being updated, or the most often
-    updated."""
+    """Return the workload whose digest the Job runs: one in an update, or the most updated."""
 
     def rank(workload: Workload) -> tuple[bool, int]:
         """Order workloads by whether they are being updated, and then by their count of updates."""
@@ -100,8 +99,7 @@ def rerun(job: Job, number: int, phase: str) -> tuple[Write, ...]:
 
 
 def came_with(job: Job, workload: Workload | None) -> bool:
-    """Return whether the Job was created with the workload, which therefore never ran without
-    it."""
+    """Return whether the Job was created with the workload, which never ran without it."""
     made = job.metadata.creation_timestamp
     since = workload.metadata.creation_timestamp if workload else None
     if made is None or since is None:
@@ -118,8 +116,7 @@ def is_rollback_rerun(job: Workload | None) -> bool:
 def keep_failed_pod(job: Job, policy: str, snapshot: Snapshot) -> tuple[str, tuple[Write, ...]]:
     """Return how the Job's last pod failed, and the writes that keep the pod for its log.
 
-    The policy becomes its owner, so it is deleted with the project. Without labels nothing selects
-    it."""
+    The policy becomes its owner, so it ends with the project. Without labels nothing selects it."""
     owner = snapshot.get(WorkloadPolicy, job.key.namespace, policy)
     pods = filter(podstate.is_terminal, snapshot.owned(Pod, job.metadata.uid or ""))
     for pod in sorted(pods, key=podstate.ended_at, reverse=True):

@@ -68,8 +68,7 @@ def left_out(attempt: Attempt, snapshot: Snapshot) -> set[str]:
 def coverage_id(namespace: str, snapshot: Snapshot) -> str:
     """Return an id of the project's next point and of what it covers.
 
-    A node stores it when it reports too little disk space. So the report expires when the owner
-    leaves something out, or with another update."""
+    A report of too little space has it, and so expires with a new setting or another update."""
     claims = [(claim.name, claim.left_out) for claim in coverage.of(namespace, snapshot).claims]
     return short_hash(coverage.next_point_id(namespace, snapshot), claims, length=10)
 
@@ -83,8 +82,7 @@ def awaits_space(attempt: Attempt, volume: PersistentVolume, snapshot: Snapshot)
 
 
 def no_space_remedy(attempt: Attempt, volume: PersistentVolume) -> str:
-    """Return the advice for an update that lacks disk space. Only a sub-folder is left out for
-    good."""
+    """Return the advice for an update that lacks space. Only a sub-folder is left out for good."""
     names = groups.marks_of(volume, attempt.group).fits_without or attempt.group.claims
     command = leave_out_command(attempt.namespace, names)
     if all("/" in name for name in names):

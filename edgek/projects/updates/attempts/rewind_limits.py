@@ -1,8 +1,7 @@
 """Decides which failures on probation may roll a project's data back automatically. It is pure.
 
-Such a rewind discards what clients have written, so it needs evidence against the new version.
-These limits hold for a group whose project has a history. Any other failure leaves the probation
-open.
+Such a rewind discards what clients have written, so it needs evidence against the new version. The
+limits hold for a group whose project has a history. Other failures leave the probation open.
 """
 
 from __future__ import annotations
@@ -41,8 +40,7 @@ def attempt_of(workload: Workload, snapshot: Snapshot) -> Attempt | None:
 
 
 def only_exits_count(attempt: Attempt, snapshot: Snapshot) -> bool:
-    """Return whether only a container's exit causes a rollback, because neither a policy nor `edgek
-    update` has asked for more."""
+    """Return whether only exits cause a rollback, as no policy or `edgek update` asks for more."""
     return all(
         is_edited_file(part.workload, snapshot) or _is_plain_import(part, snapshot)
         for part in attempt.changed()
@@ -76,9 +74,7 @@ def why_forbidden(attempt: Attempt, snapshot: Snapshot, now: float) -> str:
     return next(_interruptions(attempt, snapshot), "")
 
 
-def forbid_rollback_if_due(
-    attempt: Attempt, snapshot: Snapshot, now: float, me: str
-) -> tuple[Write, ...]:
+def forbid_if_due(attempt: Attempt, snapshot: Snapshot, now: float, me: str) -> tuple[Write, ...]:
     """Return the write that forbids a rollback of the data, if there is a reason or this node has
     rebooted. It is stored because the evidence, such as a deleted pod, may disappear."""
     history = snapshot.get(ProjectHistory, attempt.namespace, HISTORY)

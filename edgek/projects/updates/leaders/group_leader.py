@@ -107,7 +107,7 @@ def member_step(workload: Workload, snapshot: Snapshot, now: float, me: str) -> 
     last_cause = group.cause if group else ""
     cause = part.uid if groups.is_retried(workload) else last_cause
     waiting = Group(policy=policy, cause=cause, claims=group.claims if group else ())
-    return Result(_write_record(part, waiting, update_record.PROBATION, now, me))
+    return Result(_record(part, waiting, update_record.PROBATION, now, me))
 
 
 def reconcile(snapshot: Snapshot, key: ObjectKey, now: float, me: str) -> Result:
@@ -260,7 +260,7 @@ class Leader:
             if self.waits:
                 return Result(requeue_after_s=probation.RECHECK_S)
             return self._enter(PROBATION) if group.phase == SWITCHING else self._end(ROLLED_BACK)
-        if noted := rewind_limits.forbid_rollback_if_due(attempt, snapshot, self.now, self.me):
+        if noted := rewind_limits.forbid_if_due(attempt, snapshot, self.now, self.me):
             return Result(noted, requeue_after_s=home.RETRY_S)
         may_rewind = not rewind_limits.why_forbidden(attempt, snapshot, self.now)
         parts, _ = groups.requested_parts([part.workload for part in attempt.parts], snapshot)
@@ -272,9 +272,7 @@ class Leader:
             return self._drop_change(unstarted[0])
         if any(tried_versions.keeps_data(p, attempt, snapshot, self.now) for p in withdrawn):
             return Result(self._end(PASSED).writes)  # The old version is the next update.
-        by_hand = (
-            restored_by_hand.wants_restored_images(part.workload, snapshot) for part in withdrawn
-        )
+        by_hand = (restored_by_hand.wants_restored(part.workload, snapshot) for part in withdrawn)
         may_revert = not self.waits or any(by_hand)
         if withdrawn and group.claims and may_revert:  # It must not get the new data.
             return self._revert(withdrawn[0], "its new template was withdrawn during the probation")
@@ -326,7 +324,7 @@ class Leader:
             self.group = evolve(group, cause=asker.uid, fault=UNDONE, reason=REQUESTED)
             return self._end(ROLLED_BACK)
         if group.purpose:
-            return Result(group_undo.request_restore(self.attempt, asker, self.snapshot, self.now))
+            return Result(group_undo.ask_restore(self.attempt, asker, self.snapshot, self.now))
         if group.phase == PROBATION and self.waits:
             return Result(group_undo.refuse(self.attempt, asker, self.waits[0].awaited))
         if group.phase == PROBATION:
@@ -471,9 +469,7 @@ class Leader:
             state = update_record.ROLLED_BACK if fault else update_record.PASSED
             if group.is_led and not (phase == REVERTING and fault):
                 state = update_record.PROBATION
-            writes += _write_record(
-                evolve(part, fault=fault), group, state, self.now, self.me, number
-            )
+            writes += _record(evolve(part, fault=fault), group, state, self.now, self.me, number)
         if group.claims and phase in (SWITCHING, REVERTING):
             replaced = evolve(self.attempt, group=group).replaced_pods(self.snapshot)
             writes += map(delete, filter(podstate.is_active, replaced))
@@ -517,10 +513,10 @@ def _release(part: Part, now: float, me: str) -> tuple[Write, ...]:
     )
     if not part.fault and not probation.is_same(part.good, wanted(part.workload)):
         part = evolve(part, revision=template_hash(part.good))
-    return _write_record(part, group, group.phase, now, me)
+    return _record(part, group, group.phase, now, me)
 
 
-def _write_record(
+def _record(
     part: Part, group: Group, state: str, now: float, me: str, number: int = 0
 ) -> tuple[Write, ...]:
     """Return the writes that give the member a new update record with this group and state."""

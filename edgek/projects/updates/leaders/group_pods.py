@@ -102,7 +102,7 @@ def _why_project_stops(pod: Pod, top: Object, snapshot: Snapshot) -> str:
 def _is_data_reverting(namespace: str, snapshot: Snapshot) -> bool:
     """Return whether a restore or a rollback is replacing some of the project's data.
 
-    A one-off container must end then even without a claim, since it may be migrating a peer's
+    A one-off pod must end then even without a claim, since it may be migrating a peer's
     database."""
     restore = project_attempts.under_way(namespace, snapshot)
     attempts = filter(None, (restore, *project_attempts.open_updates(namespace, snapshot)))

@@ -54,9 +54,7 @@ def reopened(attempt: Attempt, snapshot: Snapshot) -> Attempt | str:
     return next((awaited for awaited, _ in group_waits.waits(on_probation, snapshot)), on_probation)
 
 
-def request_restore(
-    attempt: Attempt, part: Part, snapshot: Snapshot, now: float
-) -> tuple[Write, ...]:
+def ask_restore(attempt: Attempt, part: Part, snapshot: Snapshot, now: float) -> tuple[Write, ...]:
     """Return the writes that turn the member's undo request into one to restore the attempt's
     point, or that refuse it."""
     own = history.of(attempt.namespace, snapshot)

@@ -175,8 +175,7 @@ class ProjectLeader:
     def _replace(self, stuck: Attempt) -> Result:
         """Replace a restore that is stuck and cannot be aborted with a person's newer request.
 
-        In Reverting, no pod has run since the current data was saved, so only the target
-        changes."""
+        In Reverting, no pod has run since the data was saved, so only the target changes."""
         group = stuck.group
         others = (
             r for r in self.requests.values() if r.purpose == RESTORE and r.id != group.request

@@ -50,8 +50,7 @@ def begin(
 ) -> tuple[Write, ...]:
     """Return the writes with which the restore and the project's workloads enter Reverting.
 
-    The point's data may itself lack periods of writes that the current data has. Those are reported
-    as lost too."""
+    The point's data may itself lack writes that the current data has. Those are lost again."""
     inherited = point.metadata.annotations.get(new_points.GAPS, "").splitlines()
     gaps = (*inherited, f"{new_points.taken_at(point)} {now}")[-GAPS_MAX:]
     lost = [gap for gap in gaps if gap not in restore.group.gaps]

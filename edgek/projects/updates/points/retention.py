@@ -52,9 +52,7 @@ def surplus(namespace: str, snapshot: Snapshot) -> list[RestorePoint]:
     points = sorted(filter(_is_automatic, snapshot.list(RestorePoint, namespace)), key=taken_at)
     rules = (policy.spec.rollback for policy in snapshot.list(WorkloadPolicy, namespace))
     limits = [rule.keep_snapshots for rule in rules if rule and rule.keep_snapshots]
-    kept = (
-        points[-max(limits) :] if limits else [*points[-NEWEST_KEPT:], *_first_of_each_day(points)]
-    )
+    kept = points[-max(limits) :] if limits else [*points[-NEWEST_KEPT:], *_daily_firsts(points)]
     keys = {point.key for point in kept}
     return [point for point in removable(namespace, snapshot) if point.key not in keys]
 
@@ -115,7 +113,7 @@ def _before_last_change(points: Sequence[RestorePoint], snapshot: Snapshot) -> l
     return list(filter(None, before))
 
 
-def _first_of_each_day(points: Sequence[RestorePoint]) -> list[RestorePoint]:
+def _daily_firsts(points: Sequence[RestorePoint]) -> list[RestorePoint]:
     """Return the first point of each of the last days. The days count from the newest point, so
     that the mere passing of time removes nothing."""
     first_by_day = {taken_at(point) // DAY_S: point for point in reversed(points)}

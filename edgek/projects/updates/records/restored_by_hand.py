@@ -1,8 +1,7 @@
 """Recognises a manual rollback by `edgek volume restore` and `edgek rollout undo`. It is pure.
 
-The history records the restore point whose snapshot a claim was restored to. A stopped service that
-then asks for that point's images gets them without an update, during which the newer ones would
-run.
+The history records the point to which a claim was restored. A stopped service that then asks for
+that point's images gets them without an update, during which the newer ones would run.
 """
 
 from __future__ import annotations
@@ -35,7 +34,7 @@ def record_restore(point: ObjectKey, snapshot: Snapshot) -> tuple[Write, ...]:
     return noted + overtaken.restore_marks(own, restored) if restored else noted
 
 
-def wants_restored_images(workload: Workload, snapshot: Snapshot) -> bool:
+def wants_restored(workload: Workload, snapshot: Snapshot) -> bool:
     """Return whether the workload asks for the restored point's images, but last ran others."""
     was_other = _differs(workload, history.running(workload, snapshot), snapshot)
     return was_other and not _differs(workload, wanted(workload), snapshot)

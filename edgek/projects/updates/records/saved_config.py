@@ -161,9 +161,8 @@ def _changes_with_template(workload: Workload, key: ObjectKey, snapshot: Snapsho
 
 
 def _save_applied(workload: Workload, snapshot: Snapshot) -> Iterator[Write]:
-    """Yield the writes that save the values applied with a service's template at once, since it may
-    be deleted or updated before it is ready. An edit made while an update waits is in the good
-    one."""
+    """Yield the writes that save the values applied with a service's template, which may be deleted
+    or updated before it is ready. An edit made while an update waits is in the good template."""
     if not history.takes_points(workload, snapshot) or _state(workload) == ROLLED_BACK:
         return
     template = history.running(workload, snapshot)

@@ -33,21 +33,17 @@ def read(project: str, point: str, snapshot: Snapshot) -> ProjectRecord | None:
 
 def last_run(project: str, snapshot: Snapshot) -> ProjectRecord | None:
     """Return the files of the versions that last ran, if they were recorded."""
-    return read(project, CURRENT if _runs_current_files(project, snapshot) else LAST_RUN, snapshot)
+    return read(project, CURRENT if _runs_current(project, snapshot) else LAST_RUN, snapshot)
 
 
 def save_before_apply(project: str, snapshot: Snapshot) -> tuple[Write, ...]:
     """Return the write that keeps the files which run, for an apply that replaces their record."""
-    return (
-        _copy(project, CURRENT, LAST_RUN, snapshot)
-        if _runs_current_files(project, snapshot)
-        else ()
-    )
+    return _copy(project, CURRENT, LAST_RUN, snapshot) if _runs_current(project, snapshot) else ()
 
 
 def capture(project: str, point: str, snapshot: Snapshot) -> tuple[Write, ...]:
     """Return the write that gives a new restore point the files of the versions that last ran."""
-    source = CURRENT if _runs_current_files(project, snapshot) else LAST_RUN
+    source = CURRENT if _runs_current(project, snapshot) else LAST_RUN
     return _copy(project, source, point, snapshot)
 
 
@@ -68,7 +64,7 @@ def remove_surplus(project: str, snapshot: Snapshot) -> list[Write]:
     return writes
 
 
-def _runs_current_files(project: str, snapshot: Snapshot) -> bool:
+def _runs_current(project: str, snapshot: Snapshot) -> bool:
     """Return whether every workload runs the tags that its spec names."""
     return all(
         digests.names_in(history.running(workload, snapshot))

@@ -88,7 +88,7 @@ def decide(
     if mark is None:
         if ImageVersion(image=image.image) in history.started(project):
             return start  # A new project's first start. Unrecorded, it would let any image pass.
-        if history.is_among(image, _images_run_on_data(project, snapshot)):
+        if history.is_among(image, _known_images(project, snapshot)):
             return Decision()
     covered = coverage.of(namespace, snapshot)
     if not covered.claims:
@@ -141,7 +141,7 @@ def _identified_images(project: ProjectHistory) -> list[ImageVersion]:
     return [image for image in ran if image.digests or image.ids]
 
 
-def _images_run_on_data(project: ProjectHistory, snapshot: Snapshot) -> list[ImageVersion]:
+def _known_images(project: ProjectHistory, snapshot: Snapshot) -> list[ImageVersion]:
     """Return the identified images, without those that were only pulled for an added service.
 
     Such a service records its digest before its first start, and its image's id only after it."""
@@ -189,9 +189,7 @@ def _is_edited_file(image: ImageVersion, project: ProjectHistory, snapshot: Snap
     """Return whether a person has newly named the image, in a project without a rollback policy.
     Such an image starts even if no point can be taken."""
     policies = snapshot.list(WorkloadPolicy, project.key.namespace)
-    is_new_name = all(
-        other.image != image.image for other in _images_run_on_data(project, snapshot)
-    )
+    is_new_name = all(other.image != image.image for other in _known_images(project, snapshot))
     return is_new_name and not any(policy.spec.rollback for policy in policies)
 
 
