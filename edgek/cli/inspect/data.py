@@ -13,10 +13,9 @@ from edgek.api.document import Doc
 from edgek.cli import options
 from edgek.cli.output import formats as output
 from edgek.cli.output import reports
-from edgek.client import cluster, kinds, left_out
+from edgek.client import cluster, kinds, left_out, projects
 from edgek.client.failure import Failure, printable
 from edgek.client.http import Client
-from edgek.procedures import point_question
 
 POLICY = "unprotected"  # the WorkloadPolicy that --waive writes
 
@@ -94,7 +93,7 @@ def _leave_out(
     client: Client, namespace: str, words: tuple[str, ...], places: list[Doc], *, once: bool
 ) -> None:
     """Leave the named places or sub-folders out of the next restore point, or of all."""
-    point = point_question.next_point(client, namespace)
+    point = projects.next_point(client, namespace)
     if point is None:
         raise Failure("this agent takes no restore points", "upgrade edgek on every host")
     places = [*places, *({"name": it["name"], "claim": False} for it in point["lacks"])]

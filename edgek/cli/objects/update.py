@@ -10,6 +10,7 @@ from click.core import ParameterSource
 
 from edgek.api.document import Doc
 from edgek.cli import complete, options
+from edgek.cli.console import Terminal
 from edgek.cli.objects.probation_wait import ProbationWait
 from edgek.cli.objects.rollout import undo_open
 from edgek.cli.output import formats as output
@@ -94,7 +95,7 @@ def update(
 def _is_declined(client: Client, project: str, workloads: Sequence[str]) -> bool:
     """Ask about what the project's restore point would lack. Return whether the answer is no."""
     try:
-        point_question.before_update(client, project, workloads)
+        point_question.before_update(client, project, workloads, Terminal())
     except Failure as failure:
         if failure.reason != point_question.DECLINED:
             raise

@@ -44,7 +44,7 @@ def snapshot(
         common.show_result(lines, plan, form)
         return
     console = common.console_for(form)
-    point_question.before_snapshot(client, project)
+    point_question.before_snapshot(client, project, console)
     request = projects.snapshot(client, project)["request"]
     hint = f"`edgek project history {project}` lists the point when it is whole"
     state = projects.follow_request(client, project, request, console, hint, Deadline(timeout_s))

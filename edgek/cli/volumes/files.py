@@ -21,6 +21,7 @@ from edgek.cli.output.bar import progress_bar
 from edgek.cli.volumes import places, status
 from edgek.cli.volumes.places import Place, session
 from edgek.client.failure import Failure, escaped
+from edgek.client.file_sessions import is_local
 from edgek.client.http import Client
 from edgek.procedures.hosts import local_files
 from edgek.storage import file_access
@@ -173,12 +174,12 @@ def cp(
     SOURCE is copied into it. A SOURCE that ends in /. stands for its contents. Each file is
     replaced only when its copy is complete.
     """
-    if places.is_local(source) == places.is_local(target):
+    if is_local(source) == is_local(target):
         hint = "for example: edgek volume cp FILE CLAIM:PATH (write ./a:b for a local a:b)"
         raise Failure("exactly one of the two paths must be in a volume", hint)
     if not source or not target:
         raise Failure("the local path is empty", "write . for the current directory")
-    if places.is_local(source):
+    if is_local(source):
         with _place(target, namespace, container, user) as place:
             upload(source, place, owner)
     elif owner is not None:

@@ -57,10 +57,6 @@ def session(verb: str, place: Place, **arguments: Any) -> AbstractContextManager
     return session_at(f"{BASE}/{verb}?{query}", path=place.path, **arguments)
 
 
-def is_local(text: str) -> bool:
-    return ":" not in text or text.startswith((".", "/"))
-
-
 def claims(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
     """Shell completion of CLAIM and pv/NAME."""
     if "/" in incomplete:

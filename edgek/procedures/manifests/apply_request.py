@@ -56,7 +56,8 @@ def ask(client: Client, reader: Reader, namespace: str, **how: bool) -> dict[str
     if names and first.get("nextPoints"):
         from edgek.procedures import point_question
 
-        point_question.before_apply(client, first["nextPoints"], dry_run=bool(how.get("dryRun")))
+        dry_run = bool(how.get("dryRun"))
+        point_question.before_apply(client, first["nextPoints"], console, dry_run=dry_run)
     response = request.send(**how)
     if not how.get("dryRun"):
         reader.trust.remember()

@@ -4,6 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from edgek.cli.console import Terminal
 from edgek.procedures import point_question
 
 
@@ -12,6 +13,7 @@ def test_the_size_of_a_large_first_point_is_told_for_all_nodes(capsys, size, is_
     answer = {"writtenBytes": size, "shortages": [], "leaveOut": [], "once": []}
     claims = [{"name": "a", "node": "n1"}, {"name": "b", "node": "n2"}]
     point = {"project": "blog", "isFirst": True, "claims": claims, "lacks": []}
-    point_question.before_apply(SimpleNamespace(get=lambda _: answer), [point], dry_run=True)
+    client = SimpleNamespace(get=lambda _: answer)
+    point_question.before_apply(client, [point], Terminal(), dry_run=True)
     said = capsys.readouterr().err
     assert "first restore point of blog copies 2 GiB" in said if is_told else said == ""

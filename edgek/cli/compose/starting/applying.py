@@ -110,7 +110,9 @@ class ServiceApply:
         )
         leftovers = self._leftovers(present, stated, previews)
         points = preview.get("nextPoints", ())
-        point_question.before_apply(context.client, points, dry_run=context.dry_run)
+        point_question.before_apply(
+            context.client, points, context.reader.console, dry_run=context.dry_run
+        )
         changed = {name for it in previews if _recreates(it) for name in containers_of(it["after"])}
         ended_jobs = self._ended_jobs(previews)
         if not context.dry_run:
