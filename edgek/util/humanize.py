@@ -32,3 +32,13 @@ def cores(millicores: int) -> str:
 
 def _short(amount: float) -> str:
     return f"{amount:.1f}".removesuffix(".0")
+
+
+def ago(seconds: float) -> str:
+    """ "12s", "3m", "2h5m"."""
+    s = int(seconds)
+    if s < 120:
+        return f"{s}s"
+    if s < 7200:
+        return f"{s // 60}m"
+    return f"{s // 3600}h{s % 3600 // 60}m"

@@ -9,9 +9,9 @@ import click
 from edgek.cli import options
 from edgek.cli.output import formats as output
 from edgek.cli.output import reports
-from edgek.cli.output.live import ago
 from edgek.client import cluster, kinds
 from edgek.client.http import Client
+from edgek.util.humanize import ago
 
 
 @click.command(

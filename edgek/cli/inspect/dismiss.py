@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-import json
-from contextlib import suppress
 from datetime import UTC, datetime
-from typing import Any
 
 import click
 
@@ -15,12 +12,12 @@ from edgek.cli.output import formats as output
 from edgek.client import kinds
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.client.losses import lost_spans
 from edgek.client.targets import Target
 from edgek.procedures.manifests.selection import Chosen, chosen
 
-DISMISSED, LOSS_PREFIX = "edgek.dev/dismissed-at", "edgek.dev/loss-"
+DISMISSED = "edgek.dev/dismissed-at"
 FOLDER = "edgek.dev/folder"
-BEGINNING = 1  # the start of a loss that reaches back without limit
 TRIES_MAX = 5  # when a claim changes between reading and dismissing it
 
 
@@ -79,19 +76,6 @@ def accept_losses(client: Client, path: str, *, dry_run: bool = False) -> list[s
             if failure.reason != "Conflict" or not left:
                 raise
     return lost_spans(claim)
-
-
-def lost_spans(claim: dict[str, Any]) -> list[str]:
-    """Return the span of time of each of the claim's losses, as a phrase."""
-    spans = []
-    for name, text in (claim["metadata"].get("annotations") or {}).items():
-        if name.startswith(LOSS_PREFIX):
-            with suppress(KeyError, OSError, OverflowError, TypeError, ValueError):
-                loss = json.loads(text)
-                since, until = (datetime.fromtimestamp(loss[k], UTC) for k in ("since", "until"))
-                start = f"from {since:%FT%TZ} to" if loss["since"] > BEGINNING else "until"
-                spans.append(f"{start} {until:%FT%TZ}")
-    return sorted(spans)
 
 
 def _patch(client: Client, path: str, **metadata: str) -> None:

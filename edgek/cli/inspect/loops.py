@@ -10,8 +10,8 @@ import click
 
 from edgek.cli import options
 from edgek.cli.output import formats as output
-from edgek.cli.output.live import ago
 from edgek.client.http import Client
+from edgek.util.humanize import ago
 
 PATH = "/apis/edgek.dev/v1/loops"
 _HEAD = ("NAMESPACE", "LOOP", "STATE", "DESIRED", "READING", "CONTROLS", "LAST ACTION")

@@ -14,10 +14,11 @@ from contextlib import closing
 
 from edgek.cli import options
 from edgek.cli.output.causes import Entry, cause_lines, named
-from edgek.cli.output.live import Live, ago
+from edgek.cli.output.live import Live
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.client.watching import Deadline, states
+from edgek.util.humanize import ago
 
 PATH = "/apis/edgek.dev/v1/status?watch=true&level=true"
 UNSETTLED_EXIT = 3

@@ -7,10 +7,10 @@ import math
 from edgek.api.document import Doc
 from edgek.api.stored.decisions import ACCEPT, EXTEND
 from edgek.cli.objects.rollout_progress import update_of
-from edgek.cli.output.live import ago
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.client.targets import Target
+from edgek.util.humanize import ago
 
 
 def accept(client: Client, target: Target, doc: Doc, title: str = "") -> str:

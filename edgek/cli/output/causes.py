@@ -7,9 +7,9 @@ from collections.abc import Iterator, Sequence
 from itertools import groupby
 from typing import Any
 
-from edgek.cli.output.live import ago
 from edgek.client import kinds, targets
 from edgek.client.failure import one_line
+from edgek.util.humanize import ago
 
 Entry = dict[str, Any]
 SHOWN_MAX = 25  # causes of one state

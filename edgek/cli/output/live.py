@@ -54,13 +54,3 @@ class Live:
 def _ageless(line: str) -> str:
     """A line without the "(12s)" at its end."""
     return line.rpartition(" (")[0] if line.endswith(")") else line
-
-
-def ago(seconds: float) -> str:
-    """ "12s", "3m", "2h5m"."""
-    s = int(seconds)
-    if s < 120:
-        return f"{s}s"
-    if s < 7200:
-        return f"{s // 60}m"
-    return f"{s // 3600}h{s % 3600 // 60}m"

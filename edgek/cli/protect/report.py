@@ -11,9 +11,8 @@ from datetime import datetime
 from edgek.api.answers.data import DataPlace
 from edgek.api.document import Doc
 from edgek.cli.output import formats as output
-from edgek.cli.output.live import ago
 from edgek.procedures.protect.survey import title_of
-from edgek.util.humanize import binary_size
+from edgek.util.humanize import ago, binary_size
 
 _HEAD = ("PROJECT", "DATA", "BACKUP", "REPLICA")
 _NIGHTLY = {"0 3 * * * UTC": "every night at 03:00 UTC"}

@@ -13,10 +13,10 @@ from edgek.cli import options
 from edgek.cli.console import Terminal
 from edgek.cli.output import formats as output
 from edgek.cli.output import reports
-from edgek.cli.output.live import ago
 from edgek.cli.volumes import places, snapshots
 from edgek.client.failure import Failure, escaped
 from edgek.client.http import Client
+from edgek.util.humanize import ago
 
 Entry = dict[str, Any]
 

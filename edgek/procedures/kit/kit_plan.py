@@ -13,10 +13,9 @@ from pathlib import Path
 
 from edgek.api.answers.backups import Restoration
 from edgek.api.document import Doc
-from edgek.cli.inspect.dismiss import lost_spans
-from edgek.cli.output.live import ago
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.client.losses import lost_spans
 from edgek.procedures import local_time
 from edgek.procedures.backups import homes, omissions, sending, survivors
 from edgek.procedures.backups.archive import Backup
@@ -28,7 +27,7 @@ from edgek.storage.backup import new_host
 from edgek.storage.backup.new_host import Data
 from edgek.storage.layout.on_disk import SPARE_BYTES
 from edgek.storage.offsite import sizes
-from edgek.util.humanize import binary_size
+from edgek.util.humanize import ago, binary_size
 
 SCHEDULE = "BackupSchedule"
 
@@ -217,7 +216,7 @@ def _project_lines(
     names |= {each.project for each in data} | {plan.project for plan in plans}
     lacked = defaultdict[str, set[str]](set)
     for doc in _claims(found):
-        lacked[doc["metadata"]["namespace"]].update(lost_spans(dict(doc)))
+        lacked[doc["metadata"]["namespace"]].update(lost_spans(doc))
     names |= {name for name, spans in lacked.items() if spans}
     for name in sorted(names - {""}):
         own = [each for each in data if each.project == name]

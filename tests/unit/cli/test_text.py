@@ -16,7 +16,7 @@ from edgek.cli.inspect.wait import parse as parse_wait
 from edgek.cli.objects.diff import changes
 from edgek.cli.objects.rollout_progress import progress
 from edgek.cli.output import formats as output
-from edgek.cli.output.live import Live, ago
+from edgek.cli.output.live import Live
 from edgek.cli.output.status_page import _fencing as fencing
 from edgek.cli.output.status_page import lines
 from edgek.cli.root import edgek as root
@@ -27,6 +27,7 @@ from edgek.client.durations import seconds
 from edgek.client.failure import Failure
 from edgek.client.watching import condition_is
 from edgek.procedures.manifests.finding import expand
+from edgek.util.humanize import ago
 from edgek.util.selector_text import selector_text
 from tests.support.readers import reader_of
 
