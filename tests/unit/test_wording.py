@@ -157,7 +157,7 @@ def test_no_module_matches_more_wording_than_is_listed() -> None:
     scanner = Scanner(sources)
     allowed = FOREIGN | CODES
     matches = {module: list(scanner.matches(module)) for module in sources}
-    del matches["released_texts"]
+    del matches["api.released_texts"]
     new = {
         module: texts for module, texts in matches.items() if len(texts) > allowed.get(module, 0)
     }
@@ -189,5 +189,5 @@ def test_the_dashboard_matches_no_message() -> None:
         r"\b(message|problem|hint|remedy)\??\.(includes|startsWith|endsWith|match|indexOf)\("
         r'|(includes\(|With\(|[!=]== )"\w+ \w'
     )
-    scripts = [p for p in (ROOT / "dashboard").rglob("*.js") if p.parent.name != "vendor"]
+    scripts = [p for p in (ROOT / "server/dashboard").rglob("*.js") if p.parent.name != "vendor"]
     assert [p.name for p in scripts if match.search(p.read_text())] == ["released-texts.js"]

@@ -102,7 +102,7 @@ def test_an_idle_agent_imports_no_unused_feature():
     loaded = done.stdout.decode().split()
     assert [name for name in loaded if name.startswith(UNUSED)] == []
     behaviours = {
-        name.split(".")[2] for name in loaded if name.startswith("edgek.status.behaviours.")
+        name.split(".")[3] for name in loaded if name.startswith("edgek.status.behaviours.")
     }
     at_start = {e.path.partition(":")[0] for e in registry.BEHAVIOURS.values() if e.at_start}
     of_routes = {"backends", "certificates"}  # parts of the verdicts of Services and Ingresses
