@@ -3,5 +3,5 @@
 mirrors.py    the hosts that a pull would ask, and the TLS for each
 registry.py   the requests to a registry
 checks.py     one check of some workloads, for `edgek update` and for the schedule
-task.py       runs the checks and updates that `projects/updates/triggers/rounds.py` finds due
+task.py       runs the checks and updates that `projects/updates/triggers/tag_schedule.py` finds due
 """

@@ -17,7 +17,7 @@ from edgek.errors import EdgekError
 from edgek.images.tags.checks import Checker
 from edgek.images.tags.registry import Passing
 from edgek.projects.updates.triggers import followed_tags
-from edgek.projects.updates.triggers.rounds import RECHECK_S, Rounds
+from edgek.projects.updates.triggers.tag_schedule import RECHECK_S, Rounds
 
 log = logging.getLogger(__name__)
 

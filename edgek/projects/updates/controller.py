@@ -42,11 +42,11 @@ def with_updates(controller: Controller, cls: type[Workload], node_name: str) ->
         changed, or else go on to `save`."""
         workload = snapshot.get(cls, key.namespace, key.name)
         if workload and _is_service(workload, snapshot):
-            from edgek.projects.updates.records import services
+            from edgek.projects.updates.records import good_template
 
-            if services.awaits_history(workload, snapshot):
+            if good_template.awaits_history(workload, snapshot):
                 return Result(requeue_after_s=BACK_S)
-            if writes := services.init_good_template(workload, snapshot, now, node_name):
+            if writes := good_template.init_good_template(workload, snapshot, now, node_name):
                 return Result(writes)
         if workload and (
             is_concerned(workload) or policy_for(workload, "restart_on_change", snapshot)
@@ -119,9 +119,9 @@ def _starts_with_update(workload: Workload, snapshot: Snapshot) -> bool:
         return False
     from edgek.projects.updates import history
     from edgek.projects.updates.attempts import group_state, groups
-    from edgek.projects.updates.records import services
+    from edgek.projects.updates.records import good_template
 
-    if not services.is_awaiting_first_pod(workload, snapshot):
+    if not good_template.is_awaiting_first_pod(workload, snapshot):
         return False
     members = groups.workloads(workload.key.namespace, snapshot)
     if any(history.inherited_entry(member, snapshot) for member in members):
@@ -131,7 +131,7 @@ def _starts_with_update(workload: Workload, snapshot: Snapshot) -> bool:
     if tried and names_in(tried) != names_in(wanted(workload)):
         return True  # The data may have been replaced by that of the images which it names now.
     state = group_state.state_of(workload, snapshot)
-    return bool(state and state.phase in services.BEFORE_SWITCH and not state.remedy)
+    return bool(state and state.phase in good_template.BEFORE_SWITCH and not state.remedy)
 
 
 def _may_have_saved_config(workload: Workload, snapshot: Snapshot) -> bool:
@@ -149,13 +149,13 @@ def _group_step(workload: Workload, snapshot: Snapshot, now: float, me: str) -> 
     """Return the workload's step as a member of a group, or None if it updates by itself."""
     group = group_of(workload)
     if takes_points(workload, snapshot):
-        from edgek.projects.updates.records import restored_by_hand, services
+        from edgek.projects.updates.records import good_template, restored_by_hand
 
         is_led = group is not None and group.is_led
         if not is_led and restored_by_hand.wants_restored(workload, snapshot):
             return Result(restored_by_hand.accept_rollback(workload, snapshot, now, me))
-        if not is_led and services.is_plain_edit(workload, snapshot):
-            return Result(services.record_good(workload, wanted(workload), now, me))
+        if not is_led and good_template.is_plain_edit(workload, snapshot):
+            return Result(good_template.record_good(workload, wanted(workload), now, me))
     elif not (group or policy_for(workload, "together", snapshot)):
         return None
     from edgek.projects.updates.leaders.group_leader import member_step

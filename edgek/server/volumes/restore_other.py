@@ -12,7 +12,7 @@ from edgek.controllers.claims import replicas
 from edgek.controllers.storage import replica_points
 from edgek.errors import Conflict
 from edgek.projects.project import Project
-from edgek.projects.recovery import fetched_points, takeover
+from edgek.projects.recovery import failover, fetched_points
 from edgek.projects.recovery.fetched_points import BACKUP, Contents, OtherPoint
 from edgek.projects.updates.points import restore_plan
 from edgek.projects.updates.records import versions
@@ -113,7 +113,7 @@ def _bring_back_plan(
         claims = [claim for claim in saved if claim.key.name in other.parts]
     names = [claim.key.name for claim in claims]
     present = versions.present(project.name, snapshot)
-    older = takeover.older_versions(project.name, names, contents.workloads, snapshot)
+    older = failover.older_versions(project.name, names, contents.workloads, snapshot)
     return {
         "project": project.name,
         "point": {**reports.other_item(other, snapshot), "lacks": list(contents.lacks)},

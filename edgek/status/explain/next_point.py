@@ -18,7 +18,7 @@ from edgek.controllers.policies import policy_for
 from edgek.controllers.storage import places
 from edgek.projects.project import compose_name, updatable
 from edgek.projects.updates import history
-from edgek.projects.updates.attempts import contents, coverage
+from edgek.projects.updates.attempts import coverage, data_kinds
 from edgek.projects.updates.records import versions
 from edgek.status.explain.dry_run import AppliedSnapshot
 from edgek.status.explain.unprotected import in_compose
@@ -83,7 +83,7 @@ def _known_images(project: str, snapshot: Snapshot) -> set[str]:
 def _lack(lack: coverage.Lack, snapshot: Snapshot) -> Lack:
     """Describe a place that the point lacks, with the way to cover it if there is one."""
     place = lack.place
-    specs = contents.pod_specs_using(place, snapshot)
+    specs = data_kinds.pod_specs_using(place, snapshot)
     to_cover = ""
     if specs and all(places.is_left(place, spec) for spec in specs):
         to_cover = "apply this change with the images that run now first"
@@ -95,6 +95,6 @@ def _lack(lack: coverage.Lack, snapshot: Snapshot) -> Lack:
         "name": lack.name,
         "text": lack.sentence(),
         "toCover": to_cover,
-        "isMedia": bool(specs) and all(contents.is_media(place, spec) for spec in specs),
-        "isDatabase": contents.is_database(place, snapshot),
+        "isMedia": bool(specs) and all(data_kinds.is_media(place, spec) for spec in specs),
+        "isDatabase": data_kinds.is_database(place, snapshot),
     }

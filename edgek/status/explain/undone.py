@@ -10,14 +10,14 @@ from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.settled import SETTLED, UNSETTLED, Caution, Settled
 from edgek.projects import wording
 from edgek.projects.updates import probation
-from edgek.projects.updates.records import services, undone
+from edgek.projects.updates.records import good_template, undone
 from edgek.status.explain import rewinds
 from edgek.util.classes import evolve
 
 
 def verdict(workload: Workload, own: Settled, snapshot: Snapshot) -> Settled:
     """Return the verdict `own`, or that the workload's file names an undone version."""
-    if snapshot.presence.away and services.awaits_history(workload, snapshot):
+    if snapshot.presence.away and good_template.awaits_history(workload, snapshot):
         reason = "only the hosts with its project's data know its version, and they are unreachable"
         return Settled(UNSETTLED, reason, remedy="bring one back; `edgek members` lists them")
     update = update_of(workload)

@@ -29,7 +29,7 @@ from edgek.controllers.claims import folders, replicas
 from edgek.controllers.storage import move, places, promotion, replica_points, rewinds
 from edgek.projects import wording
 from edgek.projects.project import AnyWorkload, Project
-from edgek.projects.recovery import new_home, takeover
+from edgek.projects.recovery import failover, new_home
 from edgek.projects.updates.attempts import project_attempts
 from edgek.projects.updates.records import versions
 from edgek.status.reports import project_reports
@@ -164,7 +164,7 @@ def _order_item(node: str, order: Order, snapshot: Snapshot) -> ProjectFailover:
             {
                 "name": place.name,
                 "folder": _folder(place),
-                "readOnly": takeover.is_only_read(place, snapshot),
+                "readOnly": failover.is_only_read(place, snapshot),
                 "returns": _has_had_folder(place, node, snapshot),
             }
             for place in taken
@@ -250,7 +250,7 @@ def _version_lines(
     if project_attempts.open_updates(order.project, snapshot):
         yield "its open update is given up"
     present = versions.present(order.project, snapshot)
-    for key, older in takeover.older_versions(order.project, order.volumes, ran, snapshot).items():
+    for key, older in failover.older_versions(order.project, order.volumes, ran, snapshot).items():
         names = ", ".join(image.image for image in older.images)
         is_same_tag = names == ", ".join(image.image for image in present[key].images)
         what = f"the earlier image of {names}" if is_same_tag else names

@@ -15,7 +15,7 @@ from edgek.api.stored.project_record import ProjectRecord
 from edgek.cluster.store.api import Document
 from edgek.controllers.storage import places
 from edgek.projects import stopping
-from edgek.storage.backup import folders, released
+from edgek.storage.backup import folders, old_folders
 from edgek.storage.backup.plan import CLAIM, VOLUME, key_of
 from edgek.util.classes import evolve
 
@@ -117,7 +117,7 @@ def on_surviving_folder(docs: Sequence[Document], data: Data, node: str) -> list
     """Return the objects with the claim unbound, so that it reuses its folder on `node`."""
     claim = next(doc for doc in docs if key_of(doc) == (CLAIM, data.project, data.claim))
     marks = claim["metadata"].get("annotations", {})
-    marks = {key: value for key, value in marks.items() if key not in released.BINDING}
+    marks = {key: value for key, value in marks.items() if key not in old_folders.BINDING}
     spec = dict(claim["spec"])
     added = []
     if pvc.FOLDER in marks:  # A project's claim makes its own volume.
@@ -130,4 +130,4 @@ def on_surviving_folder(docs: Sequence[Document], data: Data, node: str) -> list
         added.append({**volume, "spec": {**volume["spec"], "claimRef": reference}})
     added.append({**claim, "metadata": {**claim["metadata"], "annotations": marks}, "spec": spec})
     uid = claim["metadata"]["uid"]
-    return [doc for doc in docs if doc is not claim and released.claim_uid(doc) != uid] + added
+    return [doc for doc in docs if doc is not claim and old_folders.claim_uid(doc) != uid] + added

@@ -25,7 +25,7 @@ from edgek.cluster.store.api import Document, Write
 from edgek.controllers.nodes import restored
 from edgek.controllers.runtime.writes import delete
 from edgek.errors import BadRequest, Conflict, Unavailable
-from edgek.storage.backup import admit, folders, histories, images, released, volumes
+from edgek.storage.backup import admit, folders, histories, images, old_folders, volumes
 from edgek.storage.backup import plan as planning
 from edgek.storage.backup.context import Context, cluster_of
 from edgek.storage.backup.plan import Plan
@@ -73,7 +73,7 @@ async def objects(
     with reading():
         if not namespace:
             require_empty(context)
-        docs, kept = await released.reuse_folders(
+        docs, kept = await old_folders.reuse_folders(
             docs,
             context.cache.snapshot,
             partial(_has_files, local),

@@ -10,7 +10,7 @@ from pathlib import Path
 from edgek.errors import NoRoom, Unavailable
 from edgek.storage import programs
 from edgek.storage.local import room
-from edgek.storage.offsite import layout, recent, restoring, sender, sizes
+from edgek.storage.offsite import layout, read_cache, restoring, sender, sizes
 from edgek.storage.offsite.sender import Access
 from edgek.storage.offsite.sizes import Size
 from edgek.storage.programs import Start
@@ -127,8 +127,8 @@ async def _has_option(start: Start, access: Access, option: str) -> bool:
 async def _cached(start: Start, access: Access, *args: str) -> bytes:
     """Return the cached output of a restic command whose output never changes."""
     key = access.identity(), args
-    output: bytes | None = recent.recall(key)
+    output: bytes | None = read_cache.recall(key)
     if output is None:
         output = await sender.run(start, access, *args)
-        recent.keep(key, output)
+        read_cache.keep(key, output)
     return output

@@ -15,7 +15,7 @@ from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.errors import EdgekError, RepositoryMissing, Unavailable
 from edgek.storage import programs
-from edgek.storage.offsite import layout, recent, stall
+from edgek.storage.offsite import layout, read_cache, stall
 from edgek.storage.programs import Send, Source, Start
 from edgek.util import progress
 from edgek.util.classes import asdict, field, frozen
@@ -83,11 +83,11 @@ async def listing(start: Start, access: Access, having: str = "") -> list[layout
 
     A caller that only needs the snapshot with the id `having` may get a cached list."""
     key = access.identity(), "snapshots"
-    saved: list[layout.Saved] = recent.recall(key) or []
+    saved: list[layout.Saved] = read_cache.recall(key) or []
     if not any(each.id == having for each in saved):
         with progress.step("Listing the backups"):
             saved = layout.parse(await run(start, access, "snapshots", "--json", "--no-lock"))
-        recent.keep(key, saved)
+        read_cache.keep(key, saved)
     return list(saved)
 
 

@@ -25,7 +25,7 @@ from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import losses, recovery
 from edgek.errors import Conflict
 from edgek.projects.project import Project
-from edgek.projects.recovery import fetched_points, move_plan, takeover
+from edgek.projects.recovery import failover, fetched_points, move_plan
 from edgek.projects.recovery.fetched_points import Contents, OtherPoint
 from edgek.storage.offsite import restoring
 from edgek.storage.operations import recover
@@ -156,7 +156,7 @@ def _switch(
     since = _lost_since(other)
     cause = f"{released_texts.RESTORED_FROM} {other.name} on node {me}"
     now = fetch.context.now()
-    writes = takeover.switch(other.project, successors, ran, since, cause, snapshot, now, me)
+    writes = failover.switch(other.project, successors, ran, since, cause, snapshot, now, me)
     return [*writes, *_switched_off(other, snapshot)]
 
 

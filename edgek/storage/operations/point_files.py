@@ -15,7 +15,7 @@ from edgek.projects.recovery.fetched_points import OtherPoint
 from edgek.storage import programs
 from edgek.storage.context import DIRECTORY
 from edgek.storage.copies.snapshots import copy_name
-from edgek.storage.offsite import layout, reader, recent, sender
+from edgek.storage.offsite import layout, read_cache, reader, sender
 from edgek.storage.offsite.sizes import Size
 from edgek.storage.operations import other_points
 from edgek.storage.operations.context import Context, node_volumes
@@ -88,7 +88,7 @@ async def has_in_backup(context: Context, other: OtherPoint, claim: str, path: s
     access = other_points.access_to(context, other.schedule)
     args = "ls", "--json", "--no-lock", "--recursive", other.parts[claim].snapshot, str(wanted)
     key = access.identity(), args
-    if known := recent.recall(key):
+    if known := read_cache.recall(key):
         return dict(known)
     with progress.step("Looking for the file"):
         await sender.run(context.pod_io.start_as_root, access, *args, *journals, output=count)
@@ -98,7 +98,7 @@ async def has_in_backup(context: Context, other: OtherPoint, claim: str, path: s
     whole = await reader.size(context.pod_io.start_as_root, access, other.parts[claim].snapshot)
     holes_bytes = whole.full_bytes - whole.used_bytes  # They may all be in this path.
     found["roomBytes"] = max(0, found["size"] - holes_bytes)
-    recent.keep(key, found)
+    read_cache.keep(key, found)
     return dict(found)
 
 

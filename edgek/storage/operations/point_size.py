@@ -7,7 +7,7 @@ from pathlib import PurePosixPath
 
 from edgek.api.answers.projects import LargeFolder, PointSize
 from edgek.cluster.cache.snapshot import Snapshot
-from edgek.projects.updates.attempts import contents, coverage
+from edgek.projects.updates.attempts import coverage, data_kinds
 from edgek.projects.updates.attempts.coverage import Covered
 from edgek.storage.volumes.volumes import NodeVolumes
 from edgek.util.classes import frozen
@@ -90,7 +90,7 @@ async def _candidates(volumes: NodeVolumes, claim: Covered, snapshot: Snapshot) 
         path = folder["path"]
         name = str(PurePosixPath(claim.name, path))
         title = str(PurePosixPath(place.path, path)) if place.is_of_project() else name
-        has_database = folder["has_database"] or contents.is_database(place, snapshot, path)
+        has_database = folder["has_database"] or data_kinds.is_database(place, snapshot, path)
         candidates.append(Candidate(name, title, folder["size_bytes"], has_database))
     return candidates
 

@@ -29,7 +29,7 @@ from edgek.controllers.storage import promotion, switch
 from edgek.controllers.storage.replica_points import Part
 from edgek.errors import Conflict, EdgekError
 from edgek.projects.project import Project
-from edgek.projects.recovery import move_plan, moved_workloads, new_home, takeover
+from edgek.projects.recovery import failover, move_plan, moved_workloads, new_home
 from edgek.storage.context import Context
 from edgek.storage.layout import on_disk
 from edgek.storage.local.directories import directory_of
@@ -186,7 +186,7 @@ class Failovers:
         away = snapshot.presence.away.get(lost)
         if away and not away.is_unseen:
             cause += f" ({lost} went silent at {away.when()})"
-        writes += takeover.switch(
+        writes += failover.switch(
             project,
             successors,
             found.ran,

@@ -19,7 +19,7 @@ from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.images.tags import mirrors, registry
 from edgek.images.tags.checks import Checker
 from edgek.images.tags.task import Task
-from edgek.projects.updates.triggers import rounds
+from edgek.projects.updates.triggers import tag_schedule
 from edgek.status.behaviours import registry as behaviours
 from edgek.status.notifications.updates import news
 from edgek.util.http_client import Response
@@ -108,7 +108,7 @@ def site(monkeypatch, tmp_path):
     hosts = Hosts()
     monkeypatch.setattr(registry, "fetch", hosts.fetch)
     monkeypatch.setattr(mirrors, "ETC", tmp_path)
-    monkeypatch.setattr(rounds, "SLEEP_MAX_S", DAY)
+    monkeypatch.setattr(tag_schedule, "SLEEP_MAX_S", DAY)
     monkeypatch.setattr(trio.to_thread, "run_sync", inline)
 
     @asynccontextmanager

@@ -12,7 +12,7 @@ from edgek.api.stored.offers import Offer
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.errors import Conflict
 from edgek.projects.updates.triggers import followed_tags, start_update
-from edgek.projects.updates.triggers.rounds import Rounds
+from edgek.projects.updates.triggers.tag_schedule import Rounds
 from tests.simulation.cluster.stateful_trials import isolate
 from tests.simulation.cluster.trials import _apply, _fair
 from tests.simulation.seeds import seeds

@@ -15,7 +15,8 @@ from edgek.controllers.claims import folder_claims, problems
 from edgek.controllers.scheduler.folders import needs
 from edgek.errors import Conflict, NotFound
 from edgek.host.mounts.folders import Folders, remedy, to_grant
-from edgek.storage.backup import folders, released, volumes
+from edgek.storage.backup import folders, volumes
+from edgek.storage.backup import old_folders as released
 from edgek.storage.backup import plan as planning
 from edgek.storage.operations import backups
 from tests.support.storage.offsitekit import static_claim, writer

@@ -26,7 +26,7 @@ from edgek.controllers.storage import move, places
 from edgek.controllers.workloads import next_images, snapshots
 from edgek.projects import wording
 from edgek.projects.updates import history, probation
-from edgek.projects.updates.attempts import contents, coverage, groups, partial_points
+from edgek.projects.updates.attempts import coverage, data_kinds, groups, partial_points
 from edgek.projects.updates.attempts.groups import Attempt, Part
 
 _MOVE_FIRST = "apply this change with the images that run now first"
@@ -228,7 +228,7 @@ def _unrestorable_data(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
     how = "see `edgek help protecting-data`"
     for lack in coverage.of(attempt.namespace, snapshot).unanswered():
         users = [specs[key] for key in lack.place.users if key in specs]
-        if not all(contents.is_media(lack.place, spec) for spec in users):
+        if not all(data_kinds.is_media(lack.place, spec) for spec in users):
             lacks.append(lack)
             if all(places.is_left(lack.place, spec) for spec in users):
                 how = _MOVE_FIRST
@@ -243,7 +243,7 @@ def _unrestorable_data(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
 def _unrestorable_places(attempt: Attempt, part: Part, snapshot: Snapshot) -> Iterator[Wait]:
     """Yield a Wait for each place that a rollback without restore points could not restore."""
     for place in places.of(snapshot, part.workload):
-        if place.claim is None and not (place.waived or contents.is_media(place, part.new.spec)):
+        if place.claim is None and not (place.waived or data_kinds.is_media(place, part.new.spec)):
             how = "make it a claim (see `edgek help protecting-data`)"
             if places.is_left(place, part.new.spec):
                 how = _MOVE_FIRST

@@ -43,7 +43,7 @@ from edgek.projects import wording
 from edgek.projects.updates import probation
 from edgek.projects.updates.attempts import coverage
 from edgek.projects.updates.history import inherited_entry, is_edited_file, takes_points
-from edgek.projects.updates.records import restored_by_hand, services, undone
+from edgek.projects.updates.records import good_template, restored_by_hand, undone
 from edgek.util.classes import evolve, frozen
 
 COMPOSE_POLICY = "images"  # the name of the policy that makes a Compose project a group
@@ -99,7 +99,7 @@ class Part:
     def is_up(self, snapshot: Snapshot) -> bool:
         """Return whether the member has active pods, and all of them are available. A service that
         was down or stopped counts as up until its first pod, which waits for the update."""
-        if services.is_awaiting_first_pod(self.workload, snapshot):
+        if good_template.is_awaiting_first_pod(self.workload, snapshot):
             return True
         pods = list(filter(podstate.is_active, self.pods(snapshot)))
         return bool(pods) and all(podstate.is_available(pod, 0, 0) for pod in pods)
@@ -345,7 +345,7 @@ def part_of(workload: Workload, snapshot: Snapshot) -> Part:
     good = last_good_template(workload, snapshot) or new
     is_early = not (update and update.group and update.group.runs_new)
     goes_back = is_early and restored_by_hand.wants_restored(workload, snapshot)
-    if goes_back or services.is_plain_edit(workload, snapshot):
+    if goes_back or good_template.is_plain_edit(workload, snapshot):
         good = new
     fault = update.fault if update and probation.is_current(update, workload) else ""
     return Part(workload, template_hash(new), good, good if fault else new, fault)

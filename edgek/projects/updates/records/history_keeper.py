@@ -21,11 +21,11 @@ from edgek.controllers.runtime.writes import edit
 from edgek.projects.project import compose_name, updatable
 from edgek.projects.updates import history
 from edgek.projects.updates.records import (
+    good_template,
     overtaken,
     restored_by_hand,
     saved_config,
     saved_files,
-    services,
     versions,
 )
 from edgek.util.classes import evolve
@@ -100,7 +100,7 @@ def _passed_without_member(
 
 def _records(workload: Workload, update: Update) -> dict[str, str]:
     """Return the records of an update that has switched or was rolled back, as annotations."""
-    is_early = update.group is not None and update.group.phase in services.BEFORE_SWITCH
+    is_early = update.group is not None and update.group.phase in good_template.BEFORE_SWITCH
     if update.state == PASSED or is_early:
         return {}
     return {update_record.PREFIX: update.text(), digests.PREFIX: digests.record_of(workload).text()}

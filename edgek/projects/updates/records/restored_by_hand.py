@@ -18,7 +18,7 @@ from edgek.cluster.store.api import Write
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.projects.project import updatable
 from edgek.projects.updates import history, probation
-from edgek.projects.updates.records import overtaken, services, versions
+from edgek.projects.updates.records import good_template, overtaken, versions
 
 MARK = f"{records.PREFIX}restored-by-hand"  # on a history: the name of the restore point
 
@@ -47,7 +47,7 @@ def accept_rollback(
     back = wanted(workload)
     change = (workload, back, history.running(workload, snapshot))
     marks = versions.mark_undone(workload.key.namespace, [change], snapshot)
-    return *marks, *services.record_good(workload, back, now, me)
+    return *marks, *good_template.record_good(workload, back, now, me)
 
 
 def forget_if_outdated(own: ProjectHistory, snapshot: Snapshot) -> tuple[Write, ...]:

@@ -17,7 +17,7 @@ from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.runtime.writes import with_annotations
 from edgek.projects.project import Project
 from edgek.projects.updates import history
-from edgek.projects.updates.records import imports, pulled, services
+from edgek.projects.updates.records import good_template, imports, pulled
 from edgek.projects.updates.triggers import on_apply
 from edgek.util.classes import evolve
 
@@ -32,7 +32,7 @@ def with_next_images(
     entry = history.inherited_entry(service, snapshot)
     known = service
     if own and entry and entry.uid != service.metadata.uid:
-        known = digests.with_record(service, services.digests_from(entry, own, service), node)
+        known = digests.with_record(service, good_template.digests_from(entry, own, service), node)
     # The controller puts back the stand-ins that are still needed.
     known = digests.with_record(known, evolve(digests.record_of(known), stand_ins={}), node)
     due = {}

@@ -9,7 +9,7 @@ from edgek.api.codec import structure_lenient
 from edgek.api.kinds.persistentvolumeclaim import FOLDER
 from edgek.cluster.cache.index import Index
 from edgek.errors import Invalid
-from edgek.projects.updates.attempts import contents, coverage
+from edgek.projects.updates.attempts import coverage, data_kinds
 from edgek.status.explain import next_point
 from edgek.storage.operations.point_size import Candidate, choices
 from edgek.storage.worker.folders import sub_folders
@@ -69,7 +69,7 @@ def test_the_mounts_of_an_application(tmp_path, mounts, claims, is_media):
     applied = Applied(tmp_path, granted(tmp_path), web=mounts, store=POSTGRES)
     snapshot = with_volumes(applied.docs.values())
     covered = coverage.of("blog", snapshot).claims
-    is_database = {claim.name: contents.is_database(claim.place, snapshot) for claim in covered}
+    is_database = {claim.name: data_kinds.is_database(claim.place, snapshot) for claim in covered}
     assert is_database == {"folder-tables": True, **{f"folder-{name}": False for name in claims}}
     lacks = next_point.describe("blog", snapshot)["lacks"]
     assert {lack["name"]: lack["isMedia"] for lack in lacks} == is_media

@@ -8,7 +8,7 @@ from edgek.api.kinds.restorepoint import WorkloadVersion
 from edgek.api.pod import PodTemplateSpec
 from edgek.api.stored import update_record
 from edgek.api.stored.group_record import PROBATION, ROLLED_BACK, Group
-from edgek.projects.updates.records import services
+from edgek.projects.updates.records import good_template
 
 OPEN = Group(policy="images", phase=PROBATION, leader="one", members=("db",), snapshot="second")
 EARLIER = Group(policy="images", phase=ROLLED_BACK, members=("app",), snapshot="first")
@@ -31,5 +31,5 @@ def test_an_equal_number_alone_makes_no_member(of_app, members):
     history.spec.workloads = entries
     snapshot = Mock(find=lambda key: Mock(metadata=Mock(uid=key.name)))
     snapshot.list.return_value = []
-    group = services._resumed(entries[0], history, snapshot).group
+    group = good_template._resumed(entries[0], history, snapshot).group
     assert (group.members, group.was_down) == (members, True)

@@ -19,7 +19,7 @@ from edgek.controllers.runtime.writes import create, edit, with_annotations
 from edgek.controllers.settled import UNSETTLED
 from edgek.controllers.storage import losses, promotion, superseded, switch
 from edgek.procedures.failover.report import plan_lines
-from edgek.projects.recovery import takeover
+from edgek.projects.recovery import failover
 from edgek.status.behaviours.registry import settled, summary
 from edgek.status.explain.failovers import of_claim
 from edgek.status.reports import failover_reports as reports
@@ -69,7 +69,7 @@ def test_only_a_claim_that_could_have_had_later_writes_reports_a_loss(read_only,
     bench = mounting(read_only=read_only)
     new = switch.successor(current(bench), "n3", bench.snapshot, from_copy="replica-1")
     since = bench.now - 10
-    writes = takeover.switch(
+    writes = failover.switch(
         "default",
         [new],
         (),
@@ -128,7 +128,7 @@ def test_the_word_belongs_to_the_key_and_a_stored_order_stays_readable():
 def fail_over(bench, since):
     new = switch.successor(current(bench), "n3", bench.snapshot, from_copy="replica-1")
     arguments = ("it failed over", bench.snapshot, bench.now, "n3")
-    bench.commit(*takeover.switch("default", [new], (), since, *arguments))
+    bench.commit(*failover.switch("default", [new], (), since, *arguments))
 
 
 @pytest.mark.parametrize(("edited_s", "is_lost"), [(-20, False), (-5, True)])
