@@ -12,8 +12,8 @@ import click
 
 from edgek.cli import complete, options
 from edgek.cli.containers import container_path
-from edgek.cli.containers.choosing import default_of_several
 from edgek.cli.containers.container_path import ContainerPath
+from edgek.cli.pod_arguments import default_of_several
 from edgek.cli.volumes import places
 from edgek.cli.volumes.files import own_name
 from edgek.client import kinds, pods

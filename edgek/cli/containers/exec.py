@@ -21,7 +21,7 @@ import click
 
 from edgek.api import released_texts
 from edgek.cli import complete, options
-from edgek.cli.containers.choosing import or_first
+from edgek.cli.pod_arguments import or_first
 from edgek.client import kinds, pods
 from edgek.client.channels import (
     CLOSE,

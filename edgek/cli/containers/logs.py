@@ -11,7 +11,7 @@ from urllib.parse import urlencode
 import click
 
 from edgek.cli import complete, options
-from edgek.cli.containers.choosing import or_first
+from edgek.cli.pod_arguments import or_first
 from edgek.client import durations, kinds, pods
 from edgek.client.failure import Failure
 from edgek.client.fan_in import merged

@@ -14,10 +14,10 @@ import click
 from click.shell_completion import CompletionItem
 
 from edgek.cli import options
-from edgek.cli.containers.choosing import default_of_several
 from edgek.cli.output import formats as output
 from edgek.cli.output import reports
 from edgek.cli.output.bar import progress_bar
+from edgek.cli.pod_arguments import default_of_several
 from edgek.cli.volumes import places, status
 from edgek.cli.volumes.places import Place, session
 from edgek.client.failure import Failure, escaped
