@@ -170,7 +170,7 @@ class _Adoption:
         with watching.visiting():
             try:
                 take_over.switch(plans, self.docs, copies, self.console)
-                ready_at, warnings = take_over.await_ready(records, timeout_s)
+                ready_at, warnings = take_over.await_ready(records, timeout_s, self.console)
                 warnings += watching.await_answers(timeout_s, self.console)
             except BaseException as error:  # Ctrl-C or a bug must not leave the projects stopped.
                 if not self._needs_consent(group, records):

@@ -10,8 +10,8 @@ from edgek.api.document import Doc
 from edgek.api.stored import project_record
 from edgek.api.stored.project_record import ProjectRecord
 from edgek.cli.adopt import messages
-from edgek.cli.host.image import PATH as IMAGES
 from edgek.client import kinds
+from edgek.client.cluster import BASE
 from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.client.following import poll
@@ -23,6 +23,8 @@ from edgek.procedures.manifests.apply_request import PATH as APPLY
 from edgek.procedures.manifests.compose import local_node
 from edgek.projects.compose.host import Host
 from edgek.projects.membership import compose_project
+
+IMAGES = f"{BASE}/images"
 
 
 def get(path: str) -> Doc:

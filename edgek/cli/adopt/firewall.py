@@ -17,9 +17,7 @@ from edgek.api.grant import DOCKER, UFW, host_command
 from edgek.cli.adopt import cluster, messages
 from edgek.cli.adopt.plan import ProjectPlan
 from edgek.cli.adopt.traefik import replacement
-from edgek.cli.grants import docker as docker_grant
 from edgek.cli.grants import lock
-from edgek.cli.grants import ufw as ufw_grant
 from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.config import Config
@@ -33,6 +31,7 @@ from edgek.network.nftables.expressions import IPV6
 from edgek.network.nftables.nfnl import Netfilter
 from edgek.network.nftables.verdicts import TCP, UDP, Packet
 from edgek.procedures.docker.docker import Container
+from edgek.procedures.hosts import network_grants
 from edgek.procedures.manifests.compose import local_node
 
 _PROTOCOLS = {"tcp": TCP, "udp": UDP}
@@ -63,7 +62,7 @@ def add_to(plan: ProjectPlan) -> None:
     firewall. Raises Failure if the firewall blocks traffic that no grant lets through."""
     try:
         with closing(Netfilter()) as netfilter:
-            _examine(plan, _Rules(netfilter), docker_grant.read_settings())
+            _examine(plan, _Rules(netfilter), network_grants.read_settings())
     except (OSError, NetworkUnavailable) as error:
         plan.doubts.append(f"The firewall's rules could not be read: {error}")
 
@@ -84,7 +83,7 @@ def _examine(plan: ProjectPlan, rules: _Rules, config: Config) -> None:
     moving = {*replacement.services(plan.found), *(c.service for c in plan.source.containers)}
     containers = [each for each in plan.found if each.is_running and each.service in moving]
     ports = list(_published(containers))
-    has_ipv6 = "," in docker_grant.both_families(config, config.pod_cidr)
+    has_ipv6 = "," in network_grants.both_families(config, config.pod_cidr)
     needed = [flow for flow in firewall.flows(config, rules.routes, ipv6=has_ipv6) if flow.needed]
     blocks = rules.blocks(*needed)
     for port in (port for port in ports if not port.ipv6):
@@ -186,7 +185,7 @@ def _add_ufw_grant(plan: ProjectPlan, config: Config, ipv6_ports: Sequence[str])
     words = [word for port in ipv6_ports for word in ("--ipv6-port", port)]
     plan.grants.append(host_command(UFW, f"--for={project}", *words))
     plan.opens_ufw = project not in _granted()
-    grant = ufw_grant.wanted(config, project, ipv6_ports)
+    grant = network_grants.for_ufw(config, project, ipv6_ports)
     for version, name in ufw.FILE_NAMES.items():
         written = ufw.written_rules(version)
         new = "".join(
@@ -233,7 +232,7 @@ def take_back(project: str, console: Console, namespace: str = "") -> None:
     say = partial(messages.say, console, project)
     try:
         if project in _granted():
-            with lock.held():
+            with lock.held(console):
                 _revoke(project, say, namespace)
     except (InstallError, Failure, OSError) as error:
         revoke = host_command("revoke", UFW, project)
@@ -245,7 +244,7 @@ def _revoke(project: str, say: messages.Say, namespace: str) -> None:
     if project not in names:  # It was revoked during the wait for the lock.
         return
     if names == [project] and namespace and ufw.is_enabled() and _has_other_pods(namespace):
-        ledger.give(ufw_grant.wanted(docker_grant.read_settings(), "", ()))
+        ledger.give(network_grants.for_ufw(network_grants.read_settings(), "", ()))
         revoke = host_command("revoke", UFW)
         say(f"other pods need edgek's rules in ufw. To remove them anyway, run: {revoke}")
     elif names == [project]:

@@ -29,12 +29,11 @@ from edgek.api.stored.update_record import as_run
 from edgek.api.workload import Workload
 from edgek.cli.adopt import cluster, links, messages
 from edgek.cli.adopt.messages import Say
-from edgek.cli.volumes import archives, move
-from edgek.cli.volumes.places import BASE, Place
-from edgek.client import kinds
+from edgek.client import kinds, volume_moves
 from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.client.volumes import BASE, Place, exported
 from edgek.client.watching import Deadline, condition_is
 from edgek.host.install.record import remove
 from edgek.host.runtime import image_names
@@ -113,10 +112,10 @@ def _refuse_pods(namespace: str) -> None:
 
 def _refuse_missing_disks(containers: Sequence[Container]) -> None:
     """Raise Failure if Docker would start a container on the empty mount point of a disk."""
-    from edgek.cli.grants.docker import read_settings  # These load only on Linux.
-    from edgek.host.install.grants import ledger
+    from edgek.host.install.grants import ledger  # These load only on Linux.
     from edgek.host.mounts.folders import Folders
     from edgek.host.mounts.seen_disks import SeenDisks
+    from edgek.procedures.hosts.network_grants import read_settings
     from edgek.storage.local.host_disks import missing_disk
 
     granted = Folders(entry.grant for entry in ledger.recorded())
@@ -382,7 +381,7 @@ def _writers(namespace: str) -> list[Doc]:
     return writers
 
 
-def _bring_folders(namespace: str, say: Say, timeout_s: float) -> None:
+def _bring_folders(namespace: str, say: Say, timeout_s: float, console: Console) -> None:
     """Move each of the project's folders back to its original path on this node."""
     node = local_node()
 
@@ -397,8 +396,11 @@ def _bring_folders(namespace: str, say: Say, timeout_s: float) -> None:
             continue  # It came with another claim of its pod.
         say(f"bringing {held.folder} back from node {held.node}")
         with closing(Client()) as client:
-            asked = move.ask(client, "POST", namespace, [held.name], node=node, companions="true")
-            move.finish(client, namespace, asked, Deadline(0))
+            asked = volume_moves.ask(
+                client, "POST", namespace, [held.name], node=node, companions="true"
+            )
+            for line in volume_moves.finish(client, namespace, asked, Deadline(0), console):
+                console.say(line)
     failure = Failure("a folder is not back in its place", f"see `edgek data -n {namespace}`")
     cluster.wait(lambda: not elsewhere(), timeout_s, failure)
 
@@ -409,7 +411,7 @@ def _bring_data(
     """Put the project's folders back in place, and copy its claims into Docker's volumes."""
     namespace = record.namespace
     say = partial(messages.say, console, record.project)
-    _bring_folders(namespace, say, timeout_s)
+    _bring_folders(namespace, say, timeout_s, console)
     for claim in record.claims.keys() & cluster.every("PersistentVolumeClaim", namespace).keys():
         say(f"copying the claim {claim} into Docker's volume")
         directory = _volume_directory(record, claim, containers)
@@ -431,7 +433,7 @@ def _replace_directory(directory: Path, claim: Place, console: Console) -> Path:
             tempfile.TemporaryFile() as log,
             subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=log, stderr=log) as unpacking,
             console.bar() as bar,
-            closing(archives.exported(claim, {"freeze": 0}, {}, bar.show)) as chunks,
+            closing(exported(claim, {"freeze": 0}, {}, bar.show)) as chunks,
         ):
             assert unpacking.stdin is not None
             with suppress(BrokenPipeError), unpacking.stdin:

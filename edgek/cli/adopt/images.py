@@ -15,14 +15,12 @@ import subprocess
 import tarfile
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
-from functools import cache
 from typing import IO, NamedTuple
 from urllib.parse import urlencode
 
 from edgek.api.document import Doc
 from edgek.cli.adopt import cluster, messages
-from edgek.cli.compose.images.pull import PATH as UPDATES
-from edgek.cli.host.image import CHUNK_BYTES, PATH
+from edgek.client.cluster import BASE
 from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.client.http import Client
@@ -36,6 +34,7 @@ from edgek.procedures.docker.record import Record
 from edgek.procedures.manifests.compose import local_node
 from edgek.projects.compose.project import Project
 
+CHUNK_BYTES = 256 << 10
 _SOURCE = "containerd.io/distribution.source."  # followed by a registry's host, without its port
 
 
@@ -54,6 +53,9 @@ class _Archive(NamedTuple):
     id: str  # Podman's
     sources: Sequence[str]  # the repositories that it was pulled from or pushed to
     is_whole: bool  # A pull skips a layer that the store has with another compression.
+
+
+_archives: dict[str, _Archive] = {}  # by Docker's id
 
 
 def describe(containers: Sequence[Container]) -> dict[str, Doc]:
@@ -224,8 +226,14 @@ def _saved(id: str) -> Iterator[IO[bytes]]:
             saving.terminate()
 
 
-@cache
 def _archive(id: str, console: Console) -> _Archive:
+    """Return the tables of an image, which is read only once. Raises Failure."""
+    if id not in _archives:
+        _archives[id] = _read_archive(id, console)
+    return _archives[id]
+
+
+def _read_archive(id: str, console: Console) -> _Archive:
     """Read through an image of containerd's store for its tables. Raises Failure."""
     tables: Doc = {}
     names = set()
@@ -305,7 +313,7 @@ def _bring(image: Image, record: Record, console: Console) -> str:
         "node": local_node(),
     }
     with closing(Client()) as client:
-        answer = client.request("POST", f"{UPDATES}/pull?{urlencode(query)}").json()
+        answer = client.request("POST", f"{BASE}/updates/pull?{urlencode(query)}").json()
     if "problem" in answer:
         raise Failure(f"pull {exact}: {answer['problem']}")
     return f"sha256:{answer['id']}"
@@ -313,7 +321,7 @@ def _bring(image: Image, record: Record, console: Console) -> str:
 
 def _send(image: Image, console: Console) -> str:
     """Import one of Docker's images, and return its id in edgek."""
-    path = f"{PATH}?{urlencode({'name': image_names.full(image.name)})}"
+    path = f"{cluster.IMAGES}?{urlencode({'name': image_names.full(image.name)})}"
     (about,) = docker.inspect("image", [image.id])
     with (
         _saved(image.id) as stream,

@@ -13,7 +13,6 @@ from edgek.api.document import Doc
 from edgek.api.stored.digests import FIRST
 from edgek.cli.adopt import cluster, images, messages, source
 from edgek.cli.adopt.images import Image
-from edgek.cli.output import formats as output
 from edgek.client.failure import Failure
 from edgek.errors import FieldError, Invalid
 from edgek.host.runtime.image_names import BY_DIGEST
@@ -24,7 +23,7 @@ from edgek.projects.compose.draft import Site, dns_name
 from edgek.projects.compose.host import Host, Ungranted
 from edgek.projects.compose.translate import translate
 from edgek.sources.tree import Tree
-from edgek.util.humanize import binary_size
+from edgek.util.humanize import binary_size, table
 
 
 class Volume(NamedTuple):
@@ -135,7 +134,7 @@ def lines(plan: ProjectPlan) -> Iterator[str]:
         copied = f"is copied into the claim {claim}"
         rows.append(("  Volume", volume.name[:40], binary_size(volume.size_bytes), copied))
     if rows:
-        yield output.table(rows).rstrip()
+        yield table(rows).rstrip()
     yield f"  Room needed: {binary_size(room_needed(plan))}"
     yield from (f"  Grant: {command}" for command in plan.grants)
     yield from (f"  Note: {messages.indented(note)}" for note in plan.notes)

@@ -25,11 +25,10 @@ from edgek.api.document import Doc
 from edgek.cli.adopt import cluster
 from edgek.cli.adopt.images import Image
 from edgek.cli.adopt.messages import Say
-from edgek.cli.objects.data.registry_login import DOCKER_HUB, KEY
 from edgek.client.failure import Failure
 from edgek.host.install import system
 from edgek.host.runtime import image_names, registries
-from edgek.host.runtime.credentials import CONFIG_JSON
+from edgek.host.runtime.credentials import CONFIG_JSON, KEYS
 from edgek.procedures.docker import docker
 from edgek.projects.compose.names import dns_name
 from edgek.util import atomic
@@ -124,7 +123,7 @@ def _copy_logins(wanted: Sequence[Login], namespace: str, say: Say) -> None:
     """Store logins in Secrets of the namespace, and have its pods use them. Raises Failure."""
     auths: dict[str, Doc] = {}
     for login in wanted:
-        server = DOCKER_HUB if login.registry == image_names.HUB else login.registry
+        server = image_names.HUB_LOGIN if login.registry == image_names.HUB else login.registry
         try:
             entry = _credentials(login)
         except Failure as failure:
@@ -138,7 +137,7 @@ def _copy_logins(wanted: Sequence[Login], namespace: str, say: Say) -> None:
     names = [*(each["name"] for each in account.get("imagePullSecrets", ())), *auths]
     docs: list[Doc] = [{"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}}]
     for name, entries in auths.items():
-        data = {KEY: json.dumps({"auths": entries})}
+        data = {KEYS[CONFIG_JSON]: json.dumps({"auths": entries})}
         docs.append(_object("Secret", namespace, name, type=CONFIG_JSON, stringData=data))
     references = [{"name": name} for name in dict.fromkeys(names)]
     docs.append(_object("ServiceAccount", namespace, "default", imagePullSecrets=references))

@@ -10,12 +10,11 @@ from contextlib import closing
 from edgek.api.document import Doc
 from edgek.cli.adopt import cluster, images, messages, volumes
 from edgek.cli.adopt.plan import ProjectPlan
-from edgek.cli.cluster.join import UNREACHABLE
 from edgek.cli.inspect.settling import UNSETTLED_EXIT, wait_settled
-from edgek.cli.volumes.places import Place
 from edgek.client.console import Console
-from edgek.client.failure import Failure
+from edgek.client.failure import UNREACHABLE, Failure
 from edgek.client.http import Client
+from edgek.client.volumes import Place
 from edgek.host.install import units
 from edgek.procedures.docker import docker
 from edgek.procedures.docker.record import ADOPTING, TOKEN, Record
@@ -123,7 +122,9 @@ def _require_stopped(record: Record) -> dict[str, str]:
     return {container.id: container.doc["State"]["StartedAt"] for container in containers}
 
 
-def await_ready(records: Sequence[Record], timeout_s: float) -> tuple[float, list[str]]:
+def await_ready(
+    records: Sequence[Record], timeout_s: float, console: Console
+) -> tuple[float, list[str]]:
     """Wait until the projects stay ready without restarts. Return the moment since which they are
     ready, and their warnings. Raises Failure."""
     keys = {
@@ -139,7 +140,7 @@ def await_ready(records: Sequence[Record], timeout_s: float) -> tuple[float, lis
         left_s = max(deadline - time.monotonic(), STEADY_S) if timeout_s else 0
         try:
             with closing(Client()) as client:
-                warnings = wait_settled(client, left_s, keys, fail_fast=True)
+                warnings = wait_settled(client, console, left_s, keys, fail_fast=True)
         except Failure as failure:
             last_restarts = None
             unsettled_s += 1

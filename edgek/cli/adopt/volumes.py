@@ -14,12 +14,11 @@ from edgek.api.document import Doc
 from edgek.api.kinds.persistentvolumeclaim import FOLDER
 from edgek.cli.adopt import cluster
 from edgek.cli.adopt.plan import ProjectPlan, Volume
-from edgek.cli.volumes import snapshots
-from edgek.cli.volumes.places import Place
 from edgek.client import file_sessions
 from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.client.volumes import Place, url
 from edgek.procedures.docker import docker
 from edgek.procedures.manifests.compose import local_node
 from edgek.projects.compose.draft import dns_name
@@ -125,7 +124,7 @@ def _import(
     claim: Place, chunks: Iterator[bytes], size_bytes: int, console: Console, **how: str
 ) -> None:
     """Send a tar archive to a claim on this node, with a progress bar."""
-    path = snapshots.url("import", claim, node=local_node(), archiveBytes=size_bytes, **how)
+    path = url("import", claim, node=local_node(), archiveBytes=size_bytes, **how)
     with closing(Client()) as client, console.bar("Copying", size_bytes) as bar:
 
         def counted() -> Iterator[bytes]:

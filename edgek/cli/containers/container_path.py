@@ -8,8 +8,9 @@ from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import Protocol
 
-from edgek.cli.volumes.places import Place, session
+from edgek.cli.volumes.places import session
 from edgek.client.failure import Failure
+from edgek.client.volumes import Place
 from edgek.procedures.hosts import local_files
 from edgek.storage import file_access
 from edgek.storage.file_access import Owner, Receiver, Record, Records, Refused

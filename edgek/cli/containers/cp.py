@@ -14,9 +14,8 @@ from edgek.cli import complete, options
 from edgek.cli.containers import container_path
 from edgek.cli.containers.container_path import ContainerPath
 from edgek.cli.pod_arguments import default_of_several
-from edgek.cli.volumes import places
 from edgek.cli.volumes.files import own_name
-from edgek.client import kinds, pods
+from edgek.client import kinds, pods, volumes
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.storage.file_access import Record
@@ -85,7 +84,7 @@ def _in_pod(place: Place, container: str) -> ContainerPath:
     with closing(Client()) as client:
         pod = pods.running(client, place.namespace, place.pod)
         container = container or default_of_several(client, place.namespace, pod)
-    return container_path.reach(places.Place("pod", place.namespace, pod, place.path, container))
+    return container_path.reach(volumes.Place("pod", place.namespace, pod, place.path, container))
 
 
 def _upload(source: Path, place: Place, container: str) -> None:

@@ -14,11 +14,11 @@ from typing import IO, cast
 from edgek.api import released_texts
 from edgek.cli.containers.exec import Program, open_in
 from edgek.cli.containers.tar_records import FromTar, ToTar
-from edgek.cli.volumes.places import Place
 from edgek.client.channels import CLOSE, ERROR, STDERR, STDIN, STDOUT, exit_code
 from edgek.client.failure import Failure, escaped
 from edgek.client.file_sessions import report_skipped
 from edgek.client.http import Client
+from edgek.client.volumes import Place
 from edgek.storage.file_access import Records, Refused
 
 CHUNK_BYTES = 32_768

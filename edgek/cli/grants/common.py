@@ -28,7 +28,7 @@ def locked() -> Iterator[None]:
     with ExitStack() as stack:
         if os.geteuid() == 0:
             with as_failure():
-                stack.enter_context(lock.held())
+                stack.enter_context(lock.held(Terminal()))
         yield
 
 

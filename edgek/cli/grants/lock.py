@@ -13,8 +13,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-import click
-
+from edgek.client.console import Console
 from edgek.client.failure import Failure
 
 FILE = Path("/run/lock/edgek-grants.lock")
@@ -23,12 +22,12 @@ POLL_S = 0.1
 
 
 @contextlib.contextmanager
-def held() -> Iterator[None]:
+def held(console: Console) -> Iterator[None]:
     """Hold the lock. Raises Failure if other commands keep it for longer than WAIT_S."""
     fd = os.open(FILE, os.O_WRONLY | os.O_CREAT | os.O_NOFOLLOW, 0o600)
     try:
         if not _try_lock(fd):
-            click.echo("Waiting for another `edgek host` command to end", err=True)
+            console.note("Waiting for another `edgek host` command to end")
             _wait(fd)
         yield
     finally:

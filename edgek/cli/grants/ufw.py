@@ -3,25 +3,12 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
 
 import click
 
-from edgek.api.grant import UFW, Grant
 from edgek.cli import options
-from edgek.cli.grants import common, docker
-from edgek.config import Config
-from edgek.host.install.grants.ufw import IPV6_PORTS, RANGES, SERVICES
-
-
-def wanted(config: Config, project: str, ipv6_ports: Iterable[str]) -> Grant:
-    """Return the grant for this host's ranges. Each port is NUMBER/PROTOCOL."""
-    values = {
-        RANGES: docker.both_families(config, config.pod_cidr),
-        SERVICES: docker.both_families(config, config.service_cidr),
-        IPV6_PORTS: ",".join(sorted(set(ipv6_ports))),
-    }
-    return Grant(type=UFW, name=project, options={key: it for key, it in values.items() if it})
+from edgek.cli.grants import common
+from edgek.procedures.hosts import network_grants
 
 
 def _port(text: str) -> str:
@@ -58,4 +45,4 @@ def ufw(ports: tuple[str, ...], project: str) -> None:
 
     `edgek help firewalls` has more.
     """
-    common.give(wanted(docker.read_settings(), project, map(_port, ports)))
+    common.give(network_grants.for_ufw(network_grants.read_settings(), project, map(_port, ports)))

@@ -6,15 +6,13 @@ With `level=true` the agent first processes the pending changes of the manifests
 
 from __future__ import annotations
 
-import sys
 import threading
 import time
 from collections.abc import Callable
 from contextlib import closing
 
-from edgek.cli import options
 from edgek.cli.output.causes import Entry, cause_lines, named
-from edgek.cli.output.live import Live
+from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.client.watching import Deadline, states
@@ -29,6 +27,7 @@ Key = tuple[str, str, str]  # kind, namespace, name
 
 def wait_settled(
     client: Client,
+    console: Console,
     timeout_s: float,
     keys: set[Key] | None = None,
     level: Callable[[], None] = lambda: None,
@@ -41,7 +40,6 @@ def wait_settled(
     `level` is called once the manifests folder is processed. Raises Failure with the causes at the
     timeout, and with `fail_fast` as soon as something is Unsettled. With `fail_if_final`, it
     also does so as soon as one of `keys` is rolled back or has failed for good."""
-    live, shows = Live(), options.on_terminal(sys.stderr)
     causes: list[Entry] = []
     state, deadline = "", Deadline(timeout_s)
     timer = threading.Timer(deadline.left_s, client.abort)  # The stream may be silent for long.
@@ -61,10 +59,10 @@ def wait_settled(
                 return cause_lines([cause for cause in causes if cause["state"] == "Warning"])
             if (fail_fast and state == "Unsettled") or not deadline.left_s:
                 break
-            if shows:
-                live.show(cause_lines(causes))
+            if console.is_live:
+                console.progress(cause_lines(causes))
             elif keys and time.monotonic() - began >= QUIET_S:
-                _print_new_problems(causes, printed)
+                _print_new_problems(causes, printed, console)
     except Failure as failure:
         if deadline.left_s or failure.reason != "Disconnected":
             raise
@@ -73,7 +71,7 @@ def wait_settled(
             raise Failure(f"follow status: {error}") from error
     finally:
         timer.cancel()
-        live.clear()
+        console.progress(())
     lines = "".join(f"\n  {line}" for line in cause_lines(causes))
     slow = [cause for cause in causes if cause["state"] == state == "Settling" and cause["kind"]]
     hint = f"find out why: edgek why {named(slow[0])}" if slow else ""
@@ -82,12 +80,12 @@ def wait_settled(
     raise Failure(f"not settled after {ago(timeout_s)}{lines}", hint, reason="Timeout")
 
 
-def _print_new_problems(causes: list[Entry], printed: set[str]) -> None:
+def _print_new_problems(causes: list[Entry], printed: set[str], console: Console) -> None:
     """Print the Unsettled causes whose objects are not in `printed`, and add those."""
     for cause in causes:
         if cause["state"] == "Unsettled" and named(cause) not in printed:
             printed.add(named(cause))
-            sys.stderr.writelines(f"{line}\n" for line in cause_lines([cause]))
+            console.note("\n".join(cause_lines([cause])))
 
 
 def _final_failures(status: Entry, keys: set[Key]) -> list[Entry]:

@@ -83,6 +83,7 @@ def wait(
             everywhere=everywhere,
         )
     if settled:
+        from edgek.cli.console import Terminal
         from edgek.cli.inspect.settling import wait_settled
 
         if (args or reader.files) and not wanted:
@@ -97,7 +98,9 @@ def wait(
             for path in missing:
                 Client().get(path)
 
-        warnings = wait_settled(client, timeout_s, keys or None, look_again, fail_fast=fail_fast)
+        warnings = wait_settled(
+            client, Terminal(), timeout_s, keys or None, look_again, fail_fast=fail_fast
+        )
         output.write("Settled\n")
         sys.stderr.writelines(f"{line}\n" for line in warnings)
         return

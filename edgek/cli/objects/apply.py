@@ -76,8 +76,9 @@ def apply(
         sys.stderr.writelines(f"{line}\n" for line in renames.after(client, outcomes))
     sys.stderr.writelines(f"{line}\n" for line in lack_lines(response["lacks"]))
     if wait and not dry_run:
+        from edgek.cli.console import Terminal
         from edgek.cli.inspect.settling import wait_settled
 
         keys = {(done["kind"], done["namespace"], done["name"]) for done in outcomes}
-        warnings = wait_settled(client, timeout_s, keys, fail_if_final=True)
+        warnings = wait_settled(client, Terminal(), timeout_s, keys, fail_if_final=True)
         sys.stderr.writelines(f"{line}\n" for line in ("Settled", *warnings))

@@ -191,6 +191,7 @@ def extend(args: tuple[str, ...], by_s: float, namespace: str) -> None:
 
 def _follow_settling(target: Target, namespace: str, timeout_s: float, *, watch: bool) -> None:
     """For a kind that only a newer agent knows, ask the agent whether it has settled."""
+    from edgek.cli.console import Terminal
     from edgek.cli.inspect.settling import wait_settled
     from edgek.cli.inspect.why import explain
 
@@ -198,7 +199,7 @@ def _follow_settling(target: Target, namespace: str, timeout_s: float, *, watch:
     if not _rolls_out(client.get(target.kind.path(namespace, target.name))):
         raise _no_rollouts(target)
     if watch:
-        wait_settled(client, timeout_s, {(target.kind.name, namespace, target.name)})
+        wait_settled(client, Terminal(), timeout_s, {(target.kind.name, namespace, target.name)})
     output.write(explain(client, target, namespace)[0] + "\n")
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 import sys
-from collections.abc import Sequence
 from typing import Any
 
 from edgek.cli.options import colours
@@ -12,6 +11,7 @@ from edgek.cli.output.documents import Printer, json_text, whole
 from edgek.cli.terminal import Verbatim, escape
 from edgek.client import kinds
 from edgek.client.failure import Failure
+from edgek.util.humanize import table as table
 from edgek.util.safe_text import yaml_text as yaml_text
 
 FORMS = "wide, yaml, json, name, jsonpath=TEMPLATE or custom-columns=NAME:PATH,..."
@@ -92,13 +92,6 @@ def _without_managed_fields(docs: list[dict[str, Any]]) -> list[dict[str, Any]]:
 def documents(docs: list[dict[str, Any]], form: str, *, single: bool) -> str:
     """Format the documents. Several become a List. Raises Failure."""
     return printer(form)(docs, single)
-
-
-def table(rows: Sequence[Sequence[str]]) -> str:
-    """Columns of equal width; the first row is the head."""
-    widths = [max(len(row[n]) for row in rows) for n in range(len(rows[0]))]
-    lines = ("   ".join(cell.ljust(w) for cell, w in zip(row, widths, strict=True)) for row in rows)
-    return "".join(line.rstrip() + "\n" for line in lines)
 
 
 def resource_name(doc: dict[str, Any]) -> str:

@@ -6,7 +6,6 @@ import gzip
 import io
 import os
 import sys
-import time
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, suppress
 from typing import IO, Any
@@ -18,17 +17,14 @@ from edgek.cli.output import formats as output
 from edgek.cli.output.bar import progress_bar
 from edgek.cli.volumes import places, snapshots
 from edgek.cli.volumes.files import parse_owner
-from edgek.cli.volumes.places import Place
 from edgek.client import file_sessions
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.client.records import Show
+from edgek.client.volumes import exported, url
 from edgek.network.bandwidth import bandwidth
 from edgek.procedures.hosts import local_files
 from edgek.storage.file_access import CHUNK_BYTES, Owner, Record
-
-RESUME_S = 120.0  # for which an interrupted export is tried again
-_PASSING = ("Disconnected", "ServiceUnavailable", "Timeout")
 
 
 def _bandwidth(_ctx: click.Context, _param: click.Parameter, text: str) -> int:
@@ -94,36 +90,6 @@ def export(claim: str, file: str, name: str, freeze: int, rate: int, namespace: 
     )
 
 
-def exported(place: Place, query: dict[str, Any], about: Record, show: Show) -> Any:
-    """Yield a volume's archive, resuming it after a lost connection. `about` gets its snapshot."""
-    offset, heard_at, is_temporary = 0, time.monotonic(), "snapshot" not in query
-    try:
-        while True:
-            path = snapshots.url("export", place, **query, offset=offset)
-            try:
-                for record in snapshots.records("GET", path, show):
-                    if record["op"] == "snapshot":
-                        about |= record
-                        query = {**query, "snapshot": record["name"], "node": record["node"]}
-                    elif record["op"] == "data":
-                        yield record["data"]
-                        offset += record["size"]
-                        show("Exporting", offset, about["sizeBytes"])
-                    heard_at = time.monotonic()
-                is_temporary = False  # The agent has removed it.
-                return
-            except Failure as failure:
-                is_late = time.monotonic() - heard_at > RESUME_S
-                if not about or is_late or failure.reason not in _PASSING:
-                    raise
-                show("Reconnecting", offset, about["sizeBytes"])
-                time.sleep(1)
-    finally:
-        if is_temporary and about and place.kind == "claim":
-            with suppress(Failure):  # Otherwise it expires.
-                list(snapshots.records("DELETE", snapshots.url("snapshot", place, **query), show))
-
-
 @click.command(
     "import",
     epilog=options.examples("""
@@ -167,7 +133,7 @@ def import_(
     if file.isatty():
         raise Failure("an archive is not read from a terminal", "name a file, or use a pipe")
     ids = {key: id for key, id in zip(("uid", "gid"), owner or (), strict=False) if id >= 0}
-    path = snapshots.url(
+    path = url(
         "import",
         place,
         replace=str(replace).lower(),

@@ -19,10 +19,11 @@ from edgek.cli.output import reports
 from edgek.cli.output.bar import progress_bar
 from edgek.cli.pod_arguments import default_of_several
 from edgek.cli.volumes import places, status
-from edgek.cli.volumes.places import Place, session
+from edgek.cli.volumes.places import session
 from edgek.client.failure import Failure, escaped
 from edgek.client.file_sessions import is_local
 from edgek.client.http import Client
+from edgek.client.volumes import Place
 from edgek.procedures.hosts import local_files
 from edgek.storage import file_access
 from edgek.storage.file_access import Owner, Record, Refused

@@ -2,24 +2,16 @@
 
 from __future__ import annotations
 
-import sys
-from collections.abc import Sequence
-from functools import partial
-from typing import Any
-from urllib.parse import urlencode
-
 import click
 
 from edgek.cli import options
+from edgek.cli.console import Terminal
 from edgek.cli.output import formats as output
-from edgek.cli.output.live import Live
 from edgek.cli.volumes import places
-from edgek.client.failure import Failure, escaped
-from edgek.client.following import poll
+from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.client.volume_moves import ask, finish, follow, report
 from edgek.client.watching import Deadline
-
-State = dict[str, Any]
 
 bandwidth_option = click.option(
     "--bandwidth", metavar="RATE", default="", help="Copy at most so many bytes a second, as 10Mi."
@@ -71,64 +63,14 @@ def move(
         state = ask(client, "POST", namespace, claims, node=names[-1], **query)
     source, target = state["node"], state["target"]
     if source == target and not state["progress"]:
-        report(state, f"is already on node {target}")
+        lines = report(state, f"is already on node {target}")
     elif dry_run or not wait:
         what = f"is to stay on node {source}" if cancel else f"is to move to node {target}"
-        report(state, what + (" (dry run)" if dry_run else ""))
+        lines = report(state, what + (" (dry run)" if dry_run else ""))
     elif not cancel:
-        finish(client, namespace, state, Deadline(timeout_s))
-    elif _follow(client, namespace, state, Deadline(timeout_s))["node"] == source:
-        report(state, f"stays on node {source}")
+        lines = finish(client, namespace, state, Deadline(timeout_s), Terminal())
+    elif follow(client, namespace, state, Deadline(timeout_s), Terminal())["node"] == source:
+        lines = report(state, f"stays on node {source}")
     else:
         raise Failure(f"too late to cancel: {claims[0]} has moved to node {target}")
-
-
-def ask(
-    client: Client,
-    method: str,
-    namespace: str,
-    claims: Sequence[str],
-    path: str = "move",
-    **more: str,
-) -> State:
-    query = {"namespace": namespace, "claim": ",".join(claims), **more}
-    text = urlencode({name: value for name, value in query.items() if value}, errors="replace")
-    state: State = client.request(method, f"{places.BASE}/{path}?{text}").json()
-    return state
-
-
-def finish(client: Client, namespace: str, asked: State, deadline: Deadline) -> None:
-    """Follow a move to its end. Raises Failure unless the volumes arrive."""
-    state, target = _follow(client, namespace, asked, deadline), asked["target"]
-    if state["node"] != target:
-        raise Failure(
-            f"{', '.join(state['claims'])} did not move to node {target}: "
-            f"{state['failure'] or 'the move was withdrawn'}",
-            f"the data and the pods stay on node {state['node']}",
-        )
-    report(state, f"moved to node {target}")
-    for note in state.get("notes", ()):
-        output.write(f"{escaped(note)}\n")
-
-
-def report(state: State, what: str) -> None:
-    output.write("".join(f"persistentvolumeclaim/{name} {what}\n" for name in state["claims"]))
-
-
-def _follow(client: Client, namespace: str, state: State, deadline: Deadline) -> State:
-    claims, live = state["claims"], Live()
-    hint = (
-        f"the move goes on; see `edgek why pvc/{claims[0]} -n {namespace}`, or end it with "
-        f"`edgek volume move --cancel {namespace}/{claims[0]}`"
-    )
-    try:
-        read = partial(ask, client, "GET", namespace, claims)
-        for now in poll(read, deadline, first=state):
-            if not now["progress"]:
-                live.clear()
-                return now
-            live.show([f"{', '.join(claims)}: {now['progress']}"])
-    except KeyboardInterrupt:
-        sys.stderr.write(f"\n{hint}\n")
-        raise
-    raise Failure("timed out waiting for the move", hint, reason="Timeout")
+    output.write("".join(f"{line}\n" for line in lines))

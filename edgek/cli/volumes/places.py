@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from contextlib import AbstractContextManager
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any
 from urllib.parse import quote, urlencode
 
 import click
@@ -11,27 +11,18 @@ import click
 from edgek.api.document import Doc
 from edgek.cli import complete
 from edgek.client.failure import Failure
+from edgek.client.volumes import BASE, Place
 from edgek.util.humanize import binary_size
 
 if TYPE_CHECKING:
     from edgek.storage.file_access import Records
 
-BASE = "/apis/edgek.dev/v1/volumes"
 POD_FILES = "/apis/edgek.dev/v1/files"
 _PREFIXES = {
     **dict.fromkeys(("pvc", "persistentvolumeclaim", "persistentvolumeclaims"), "claim"),
     **dict.fromkeys(("pv", "persistentvolume", "persistentvolumes"), "volume"),
     **dict.fromkeys(("po", "pod", "pods"), "pod"),
 }
-
-
-class Place(NamedTuple):
-    kind: str  # "claim", "volume" or "pod"
-    namespace: str
-    name: str
-    path: str
-    container: str = ""  # of a pod; "" is its only one
-    user: str = ""  # who uses a container's files; "" is its own
 
 
 def parse(text: str, namespace: str) -> Place:

@@ -13,6 +13,7 @@ from edgek.cli.output import formats as output
 from edgek.cli.volumes import places
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.client.volumes import BASE
 
 
 @click.command(
@@ -66,4 +67,4 @@ def _post(action: str, claim: str, namespace: str, **more: str) -> tuple[str, di
     if place.kind != "claim" or place.path:
         raise Failure(f"expected a claim, got {claim}", "`edgek volume status` lists the claims")
     query = urlencode({"namespace": place.namespace, "claim": place.name, **more}, errors="replace")
-    return place.name, Client().request("POST", f"{places.BASE}/{action}?{query}", b"").json()
+    return place.name, Client().request("POST", f"{BASE}/{action}?{query}", b"").json()

@@ -14,9 +14,10 @@ from edgek.cli.output import formats as output
 from edgek.cli.output import reports
 from edgek.cli.output.bar import progress_bar
 from edgek.cli.volumes import snapshots
-from edgek.cli.volumes.places import Place, warn_of_silent
+from edgek.cli.volumes.places import warn_of_silent
 from edgek.client.failure import Failure, escaped
 from edgek.client.http import Client
+from edgek.client.volumes import Place, records, url
 
 Item = dict[str, Any]
 EMPTY, BACKUP = "empty", "backup"
@@ -80,7 +81,7 @@ def recover(claim: str, source: str, node: str, force: bool, namespace: str, for
         force = True
     query = {"from": chosen["id"], "node": node or chosen["node"], "force": str(force).lower()}
     with progress_bar() as bar:
-        *_, done = snapshots.records("POST", snapshots.url("recover", place, **query), bar.show)
+        *_, done = records("POST", url("recover", place, **query), bar.show)
     del done["op"]
     _report(done, place, form)
     if done["changed"] and done.get("stalled"):
@@ -93,7 +94,7 @@ def recover(claim: str, source: str, node: str, force: bool, namespace: str, for
 def _listing(place: Place, backups: bool) -> Item:
     try:
         with closing(Client()) as client:
-            return client.get(snapshots.url("recover", place, backups=str(backups).lower()))
+            return client.get(url("recover", place, backups=str(backups).lower()))
     except Failure as failure:
         if not failure.is_unknown_route():
             raise

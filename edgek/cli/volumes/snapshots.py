@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator
 from contextlib import closing
 from typing import Any
-from urllib.parse import urlencode
 
 import click
 
@@ -15,10 +13,9 @@ from edgek.cli.output import formats as output
 from edgek.cli.output import reports
 from edgek.cli.output.bar import progress_bar
 from edgek.cli.volumes import places
-from edgek.cli.volumes.places import Place
 from edgek.client.failure import Failure, escaped
 from edgek.client.http import Client
-from edgek.client.records import Show, read_records
+from edgek.client.volumes import Place, records, url
 from edgek.storage.file_access import Record
 
 claim_argument = click.argument("claim", shell_complete=places.claims)
@@ -189,12 +186,6 @@ def trash_note(place: Place, done: Record) -> str:
     return f"{replaced}{note}\n" if note else replaced
 
 
-def url(action: str, place: Place, **query: object) -> str:
-    query = {place.kind: place.name, "namespace": place.namespace, **query}
-    given = {key: value for key, value in query.items() if value != ""}
-    return f"{places.BASE}/{action}?{urlencode(given, errors='replace')}"
-
-
 def locate(place: Place, name: str) -> dict[str, str]:
     """Return the query that names a snapshot. Of several with that name, it is the newest."""
     listing = _listing(place)
@@ -219,8 +210,3 @@ def _run(method: str, action: str, place: Place, **query: object) -> Record:
     with progress_bar() as bar:
         *_, done = records(method, url(action, place, **query), bar.show)
     return {key: value for key, value in done.items() if key != "op"}
-
-
-def records(method: str, path: str, show: Show) -> Iterator[Record]:
-    with closing(Client()) as client:
-        yield from read_records(client, method, path, show)

@@ -13,6 +13,7 @@ from edgek.cli.output import reports
 from edgek.cli.volumes import places
 from edgek.cli.volumes.places import size
 from edgek.client.http import Client
+from edgek.client.volumes import BASE
 from edgek.status.printers.ages import human
 
 
@@ -39,7 +40,7 @@ def show(claim: str, namespace: str, everywhere: bool, form: str) -> None:
     if claim:
         place = places.parse(claim, namespace)
         query = {"namespace": place.namespace, place.kind: place.name}
-    report = Client().get(f"{places.BASE}/status?{urlencode(query, errors='replace')}")
+    report = Client().get(f"{BASE}/status?{urlencode(query, errors='replace')}")
     if form != "text":
         reports.show(report, form)
     elif claim:

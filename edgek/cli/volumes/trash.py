@@ -16,6 +16,7 @@ from edgek.cli.output import reports
 from edgek.cli.volumes import places, snapshots
 from edgek.client.failure import Failure, escaped
 from edgek.client.http import Client
+from edgek.client.volumes import BASE
 from edgek.util.humanize import ago
 
 Entry = dict[str, Any]
@@ -165,9 +166,7 @@ def purge(entry: str, node: str, yes: bool) -> None:
         if not terminal.confirm(question):
             raise Failure("nothing was removed")
     query = {"node": chosen["node"], "entry": chosen["name"], "directory": chosen["directory"]}
-    client.request(
-        "DELETE", f"{places.BASE}/trash?{urlencode(query, errors='replace')}", b""
-    ).json()
+    client.request("DELETE", f"{BASE}/trash?{urlencode(query, errors='replace')}", b"").json()
     output.write(f"{name} purged {where} ({size})\n")
 
 
@@ -196,7 +195,7 @@ def _newest(entries: list[Entry]) -> Entry:
 
 
 def _listing(client: Client) -> dict[str, Any]:
-    listing = client.get(f"{places.BASE}/trash")
+    listing = client.get(f"{BASE}/trash")
     places.warn_of_silent(listing)
     return listing
 
@@ -225,6 +224,6 @@ def _restore(client: Client, entry: Entry, claim: str, namespace: str) -> None:
         "namespace": place.namespace,
         "claim": place.name,
     }
-    path = f"{places.BASE}/restore?{urlencode(query, errors='replace')}"
+    path = f"{BASE}/restore?{urlencode(query, errors='replace')}"
     done = client.request("POST", path, b"").json()
     output.write(f"persistentvolumeclaim/{place.name} restored on node {done['node']}\n")

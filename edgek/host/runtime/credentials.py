@@ -18,7 +18,7 @@ from edgek.api.core import Secret
 from edgek.util.classes import evolve, field, frozen
 
 CONFIG_JSON, CONFIG = "kubernetes.io/dockerconfigjson", "kubernetes.io/dockercfg"
-_KEYS = {CONFIG_JSON: ".dockerconfigjson", CONFIG: ".dockercfg"}
+KEYS = {CONFIG_JSON: ".dockerconfigjson", CONFIG: ".dockercfg"}
 DOCKER_HUB = "index.docker.io"
 _HUB_NAMES = ("docker.io", DOCKER_HUB)
 TRIES_MAX = 8  # credentials tried for one image; each costs a request to the registry
@@ -76,7 +76,7 @@ def _matches(registry: str, host: str, path: str) -> bool:
 
 
 def _entries(secret: Secret) -> Iterator[tuple[str, Credentials]]:
-    raw = secret.data.get(_KEYS.get(secret.type or "", ""))
+    raw = secret.data.get(KEYS.get(secret.type or "", ""))
     try:
         document = json.loads(base64.b64decode(raw or ""))
         auths = document["auths"] if secret.type == CONFIG_JSON else document

@@ -11,6 +11,7 @@ import re
 from collections.abc import Iterable, Sequence
 
 HUB = "docker.io"
+HUB_LOGIN = "https://index.docker.io/v1/"  # as kubectl and `docker login` name it
 LOCAL = "localhost/"  # Podman puts this before the name of what it builds
 BY_DIGEST = "by-digest.invalid/"  # followed by a digest: see `storable`
 NAME_CHARS_MAX = 255

@@ -16,8 +16,8 @@ from edgek.api.meta import ObjectKey
 from edgek.cli.containers import container_path, cp, older_cp, portforward
 from edgek.cli.containers.portforward import Port
 from edgek.cli.containers.tar_records import FromTar, ToTar, relay
-from edgek.cli.volumes.places import Place
 from edgek.client.failure import Failure
+from edgek.client.volumes import Place
 from edgek.client.websocket import WebSocket
 from edgek.cluster.store.api import Bind, Delete, PutStatus
 from edgek.errors import PeerUnavailable

@@ -18,8 +18,8 @@ from edgek.cli.console import Terminal
 from edgek.cli.containers import container_path
 from edgek.cli.manifests import schema
 from edgek.cli.volumes import archives, files
-from edgek.cli.volumes.places import Place
 from edgek.client.failure import Failure
+from edgek.client.volumes import Place
 from edgek.host.facts import grant_file
 from edgek.procedures.backups import age, archive, writing
 from edgek.procedures.kit import kits

@@ -53,7 +53,7 @@ def _docker_subnets() -> dict[IPv4Network, str]:
 @cache
 def _pod_subnets() -> list[IPv4Network]:
     """Return the cluster's range of addresses for pods."""
-    from edgek.cli.grants.docker import read_settings  # It loads only on Linux.
+    from edgek.procedures.hosts.network_grants import read_settings  # It loads only on Linux.
 
     return [IPv4Network(read_settings().pod_cidr)]
 

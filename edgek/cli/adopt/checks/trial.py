@@ -21,8 +21,8 @@ from edgek.api.document import Doc
 from edgek.cli.adopt import cluster, grants
 from edgek.cli.adopt.checks import processes
 from edgek.cli.adopt.checks.processes import User
+from edgek.cli.adopt.cluster import IMAGES
 from edgek.cli.adopt.plan import ProjectPlan
-from edgek.cli.host.image import PATH as IMAGES
 from edgek.client import kinds
 from edgek.client.console import Console
 from edgek.client.failure import Failure

@@ -22,12 +22,12 @@ from attrs import define
 
 from edgek.cli.adopt import cluster
 from edgek.cli.adopt.checks import routes
-from edgek.cli.output import formats as output
 from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.procedures.docker.docker import Container
 from edgek.procedures.manifests.compose import local_node
 from edgek.util import atomic
+from edgek.util.humanize import table
 
 CONNECT_S = 1.0
 ANSWER_S = 10.0
@@ -325,7 +325,7 @@ class Visitor:
             return f"Downtime: {ready_at - self._began:.1f} s. No published port could be asked."
         longest_s = max(seen.downtime_s for seen in self._seen)
         rows = [(f"  {name}", f"{answering[name].downtime_s:.1f} s") for name in sorted(answering)]
-        return f"Downtime, as a visitor saw it: {longest_s:.1f} s\n{output.table(rows).rstrip()}"
+        return f"Downtime, as a visitor saw it: {longest_s:.1f} s\n{table(rows).rstrip()}"
 
 
 def _is_cut_off(seen: _Seen) -> bool:

@@ -26,8 +26,8 @@ from edgek.cli.containers.tar_records import FromTar, ToTar, relay
 from edgek.cli.output.formats import warn
 from edgek.cli.volumes import files as volume_files
 from edgek.cli.volumes.files import own_name
-from edgek.cli.volumes.places import Place
 from edgek.client.failure import Failure
+from edgek.client.volumes import Place
 from edgek.storage.file_access import Record
 
 STREAM = "-"  # in place of the local path: a tar archive on standard input or output

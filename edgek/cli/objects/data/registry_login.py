@@ -9,9 +9,9 @@ import sys
 from edgek.cli.console import Terminal
 from edgek.client.failure import Failure
 from edgek.client.reading import content, standard_input
+from edgek.host.runtime.image_names import HUB_LOGIN
 
 KEY = ".dockerconfigjson"
-DOCKER_HUB = "https://index.docker.io/v1/"  # as kubectl and `docker login` name it
 
 
 def from_options(
@@ -34,7 +34,7 @@ def from_options(
     pair = f"{username}:{password}".encode(errors="surrogateescape")
     login = {"username": username, "password": password, **({"email": email} if email else {})}
     login["auth"] = base64.b64encode(pair).decode()
-    return json.dumps({"auths": {server or DOCKER_HUB: login}}).encode()
+    return json.dumps({"auths": {server or HUB_LOGIN: login}}).encode()
 
 
 def from_file(file: str) -> bytes:

@@ -109,10 +109,10 @@ def docker_grant():
 
 # The grant without its record, which needs an installation. It sees the test's /etc/ufw.
 UFW_GRANT = f"""{sys.executable} - <<'END'
-from edgek.cli.grants.ufw import wanted
+from edgek.procedures.hosts.network_grants import for_ufw
 from edgek.config import Config
 from edgek.host.install.grants import ufw
-ufw.TYPE.apply(wanted(Config(node_name="n1"), "", ()), None)
+ufw.TYPE.apply(for_ufw(Config(node_name="n1"), "", ()), None)
 END"""
 
 

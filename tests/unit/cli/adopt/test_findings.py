@@ -32,7 +32,7 @@ from tests.unit.cli.adopt.docker_project import site  # noqa: F401
 def test_a_variable_with_dockers_addresses_is_named(site, monkeypatch, value, is_named):  # noqa: F811
     monkeypatch.setattr(findings, "_docker_subnets", lambda: {IPv4Network("172.18.0.0/16"): "shop"})
     settings = SimpleNamespace(pod_cidr="10.42.0.0/16")
-    monkeypatch.setattr("edgek.cli.grants.docker.read_settings", lambda: settings)
+    monkeypatch.setattr("edgek.procedures.hosts.network_grants.read_settings", lambda: settings)
     site.runs("web", Env=[f"ALLOW={value}"], running=False)
     said = "".join(findings.notes(site.containers))
     assert ("shop-web-1's ALLOW has an address of Docker's network shop" in said) == is_named

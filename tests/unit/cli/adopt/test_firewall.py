@@ -45,7 +45,7 @@ def names(monkeypatch, tmp_path):
     monkeypatch.setattr(firewall, "ledger", ledger)
     monkeypatch.setattr(firewall, "_has_other_pods", lambda _: True)
     monkeypatch.setattr(firewall.ufw, "is_enabled", lambda: True)
-    monkeypatch.setattr(firewall.docker_grant, "read_settings", lambda: CONFIG)
+    monkeypatch.setattr(firewall.network_grants, "read_settings", lambda: CONFIG)
     monkeypatch.setattr(lock, "FILE", tmp_path / "lock")
     return names
 
@@ -65,6 +65,6 @@ def test_revoking_waits_for_another_command_and_sees_its_change(names, monkeypat
     monkeypatch.setattr(lock.time, "sleep", end_the_other)
     said = []
     with ExitStack() as other_command:
-        other_command.enter_context(lock.held())
+        other_command.enter_context(lock.held(Terminal()))
         firewall.take_back("blog", SimpleNamespace(say=said.append, note=print), "blog")
     assert (names, said) == (["shop"], [])

@@ -49,9 +49,9 @@ def store(monkeypatch):
     monkeypatch.setattr(cluster, "host", lambda _: Host())
     monkeypatch.setattr(cluster, "images", lambda: store.known)
     store.choose = choose
-    images._archive.cache_clear()
+    images._archives.clear()
     yield store
-    images._archive.cache_clear()
+    images._archives.clear()
 
 
 @pytest.mark.parametrize(

@@ -5,6 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from edgek.cli.console import Terminal
 from edgek.cli.inspect import settling
 
 WEB = {"kind": "Deployment", "namespace": "blog", "name": "web"}
@@ -18,5 +19,5 @@ def test_a_long_wait_names_each_problem_once(monkeypatch, capsys, quiet_s, times
     client = SimpleNamespace(stream=lambda _: SimpleNamespace(lines=lambda: lines), abort=None)
     monkeypatch.setattr(settling, "QUIET_S", quiet_s)
 
-    assert settling.wait_settled(client, 0, {tuple(WEB.values())}) == []
+    assert settling.wait_settled(client, Terminal(), 0, {tuple(WEB.values())}) == []
     assert capsys.readouterr().err.count("remedy: restore it") == times

@@ -12,6 +12,7 @@ import pytest
 from click.testing import CliRunner
 
 from edgek.api.grant import Grant
+from edgek.cli.console import Terminal
 from edgek.cli.grants import group, lock
 from edgek.client.failure import Failure
 from edgek.config import Config
@@ -246,7 +247,7 @@ def other_command(etc, monkeypatch):
     monkeypatch.setattr(group, "_of_settings", list)
     monkeypatch.setattr(os, "geteuid", lambda: 0)
     with contextlib.ExitStack() as stack:
-        stack.enter_context(lock.held())
+        stack.enter_context(lock.held(Terminal()))
         yield stack
 
 

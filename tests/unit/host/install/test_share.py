@@ -10,6 +10,7 @@ import pytest
 from click.testing import CliRunner
 
 from edgek.api import share as api
+from edgek.cli.console import Terminal
 from edgek.cli.grants import group, lock
 from edgek.cli.grants import share as command
 from edgek.client.failure import Failure
@@ -107,7 +108,7 @@ def test_the_password_is_asked_for_without_the_locks_and_the_name_is_checked_aga
     recorded = []
 
     def take_the_name_meanwhile(*_, **__):
-        with lock.held(), system.exclusive():
+        with lock.held(Terminal()), system.exclusive():
             recorded.append(SimpleNamespace(grant=share.grant_of("//other/a", "a", (), "")))
         return "hunter2"
 

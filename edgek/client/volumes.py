@@ -1,0 +1,69 @@
+"""The routes of volumes: their addresses, their streams of records, and an export."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Generator, Iterator
+from contextlib import closing, suppress
+from typing import Any, NamedTuple
+from urllib.parse import urlencode
+
+from edgek.api.document import Doc
+from edgek.client.failure import UNREACHABLE, Failure
+from edgek.client.http import Client
+from edgek.client.records import Show, read_records
+
+BASE = "/apis/edgek.dev/v1/volumes"
+RESUME_S = 120.0  # for which an interrupted export is tried again
+
+
+class Place(NamedTuple):
+    kind: str  # "claim", "volume" or "pod"
+    namespace: str
+    name: str
+    path: str
+    container: str = ""  # of a pod; "" is its only one
+    user: str = ""  # who uses a container's files; "" is its own
+
+
+def url(action: str, place: Place, **query: object) -> str:
+    query = {place.kind: place.name, "namespace": place.namespace, **query}
+    given = {key: value for key, value in query.items() if value != ""}
+    return f"{BASE}/{action}?{urlencode(given, errors='replace')}"
+
+
+def records(method: str, path: str, show: Show) -> Iterator[Doc]:
+    with closing(Client()) as client:
+        yield from read_records(client, method, path, show)
+
+
+def exported(
+    place: Place, query: dict[str, Any], about: Doc, show: Show
+) -> Generator[bytes, None, None]:
+    """Yield a volume's archive, resuming it after a lost connection. `about` gets its snapshot."""
+    offset, heard_at, is_temporary = 0, time.monotonic(), "snapshot" not in query
+    try:
+        while True:
+            path = url("export", place, **query, offset=offset)
+            try:
+                for record in records("GET", path, show):
+                    if record["op"] == "snapshot":
+                        about |= record
+                        query = {**query, "snapshot": record["name"], "node": record["node"]}
+                    elif record["op"] == "data":
+                        yield record["data"]
+                        offset += record["size"]
+                        show("Exporting", offset, about["sizeBytes"])
+                    heard_at = time.monotonic()
+                is_temporary = False  # The agent has removed it.
+                return
+            except Failure as failure:
+                is_late = time.monotonic() - heard_at > RESUME_S
+                if not about or is_late or failure.reason not in UNREACHABLE:
+                    raise
+                show("Reconnecting", offset, about["sizeBytes"])
+                time.sleep(1)
+    finally:
+        if is_temporary and about and place.kind == "claim":
+            with suppress(Failure):  # Otherwise it expires.
+                list(records("DELETE", url("snapshot", place, **query), show))
