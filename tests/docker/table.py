@@ -12,9 +12,10 @@ from pathlib import Path
 
 import yaml
 
+from tests.support.paths import ROOT
 from tests.support.pods import archives
 
-FIXTURES = Path(__file__).resolve().parents[2] / "fixtures" / "docker"
+FIXTURES = ROOT / "fixtures" / "docker"
 TABLE = yaml.safe_load((FIXTURES / "table.yaml").read_text())
 PROJECTS: dict[str, dict] = TABLE["projects"]
 SERVICES = {name: s for project in PROJECTS.values() for name, s in project["services"].items()}

@@ -1,0 +1,1 @@
+"""Real agents in network namespaces, with Podman."""

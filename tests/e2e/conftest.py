@@ -15,8 +15,8 @@ from pathlib import Path
 import pytest
 
 from tests.support import isolation, privileges, starvation
+from tests.support.paths import ROOT
 
-ROOT = Path(__file__).resolve().parent.parent.parent
 CLUSTER = ROOT / "scripts" / "cluster"
 # Two runs at once need two names, and so do two workers of one run.
 NAME = f"e2e{isolation.process_number()}"
@@ -196,7 +196,7 @@ def pytest_runtest_makereport(
 
 
 def nodes_of(item: pytest.Item) -> list[Node]:
-    """By their shape: pytest loads this file once as a plugin, tests import it once more."""
+    """Return the hosts among a test's fixtures, which are known by their state directory."""
     values = getattr(item, "funcargs", {}).values()
     some = [node for value in values for node in (value if isinstance(value, tuple) else (value,))]
     return list({node.state_dir: node for node in some if hasattr(node, "state_dir")}.values())

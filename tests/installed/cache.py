@@ -23,8 +23,8 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from tests.support import isolation, privileges, release
+from tests.support.paths import FIXTURES, ROOT
 
-ROOT = Path(__file__).resolve().parents[2]
 CACHE = Path(os.environ.get("EDGEK_RIG_CACHE", "/var/cache/edgek-rig"))
 SUITE, PYTHON = "trixie", "3.13"
 SYSTEM = (
@@ -317,7 +317,7 @@ def dnsmasq() -> Path:
 
 def go_client() -> Path:
     """fixtures/go-client, built with Debian 13's client-go. The compiled libraries are kept too."""
-    source = ROOT / "fixtures" / "go-client"
+    source = FIXTURES / "go-client"
 
     def build(into: Path) -> None:
         root = _cached("go", (SUITE, GO), lambda into: _debian(into, GO))

@@ -8,8 +8,8 @@ from pathlib import Path
 
 from tests.e2e.conftest import NAME, hosts
 from tests.installed import host_facts
-from tests.installed.cache import ROOT
 from tests.installed.host import Host
+from tests.support.paths import ROOT
 
 PAGE = ROOT / "edgek/docs/test-hosts.md"
 

@@ -18,6 +18,7 @@ from edgek.host.install.system import VENV
 from tests.installed import cache
 from tests.installed.host import Host
 from tests.support import release
+from tests.support.paths import ROOT
 
 KEPT_S = 86400
 SITE = Path(f"lib/python{cache.PYTHON}/site-packages")
@@ -69,7 +70,7 @@ def released_environment(commit: str = release.LEVEL_5) -> Path:
 
     def build(into: Path) -> None:
         into.mkdir()
-        cache.sh("git", "-C", cache.ROOT, "archive", "-o", into / "source.tar", commit)
+        cache.sh("git", "-C", ROOT, "archive", "-o", into / "source.tar", commit)
         _build_environment("soak-build-released", into)
 
     return cache._cached("released", (commit, cache.system()), build) / VENV.name
@@ -80,8 +81,8 @@ def current_environment() -> Path:
     """Return the working tree's /opt/edgek/venv, for a rig."""
     digest = hashlib.sha256()
     for name in sorted(cache._tree_files("edgek", "systemd", "pyproject.toml")):
-        if (cache.ROOT / name).is_file():
-            digest.update(name.encode() + (cache.ROOT / name).read_bytes())
+        if (ROOT / name).is_file():
+            digest.update(name.encode() + (ROOT / name).read_bytes())
 
     def build(into: Path) -> None:
         for old in cache.CACHE.glob("current-*"):

@@ -21,6 +21,7 @@ from pathlib import Path
 from tests.installed import bare, cache
 from tests.installed.cache import RigError, sh
 from tests.support import privileges
+from tests.support.paths import ROOT
 from tests.support.storage import disks
 
 RUNNING = cache.CACHE / "running"
@@ -162,7 +163,7 @@ class Rig:
         with (self.folder / f"{name}.log").open("a") as log:
             subprocess.run(
                 [*_joining(self.cgroup), *detached, *argv],
-                cwd=cache.ROOT,
+                cwd=ROOT,
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,

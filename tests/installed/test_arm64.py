@@ -21,6 +21,7 @@ from tests.installed.host import Host, eventually
 from tests.installed.rig import SUBNET
 from tests.machine import image_arm64
 from tests.machine.machine import Arm64Machine
+from tests.support.paths import ROOT
 
 TOOLS = ("qemu-system-aarch64", "qemu-img", "depmod", "docker-registry", "skopeo")
 pytestmark = [
@@ -106,7 +107,7 @@ def page(shelf: Host, service: str) -> list[str]:
 
 def test_the_package_ends_with_a_ready_node(pi, tmp_path):
     file = shutil.copy(cache.one_file("arm64"), tmp_path)
-    package = tmp_path / cache.sh(cache.ROOT / "scripts/lib/deb.sh", file).strip()
+    package = tmp_path / cache.sh(ROOT / "scripts/lib/deb.sh", file).strip()
     pi.run("cat > /tmp/edgek.deb", stdin=package.read_bytes(), timeout_s=SLOW_S)
     pi.run(f"{SETTINGS}\n{PATIENT}\napt-get install -y /tmp/edgek.deb", timeout_s=SLOW_S)
     node = json.loads(pi.out("edgek get node pi -o json", timeout_s=SLOW_S))["status"]

@@ -21,6 +21,7 @@ from tests.installed.cache import sh
 from tests.installed.host import AS_EDGEK, Host, eventually
 from tests.installed.tours import INSTALL, INSTALLING, QUICKSTART, SECOND_HOST, tours
 from tests.support.isolation import machine_network
+from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.long
 CLONE = "/home/pi/edgek"
@@ -43,7 +44,7 @@ def package(file, tmp_path_factory) -> Path:
 
 def pack(content: bytes, folder: Path) -> Path:
     (folder / "file").write_bytes(content)
-    return Path(sh(cache.ROOT / "scripts/lib/deb.sh", folder / "file").strip())
+    return Path(sh(ROOT / "scripts/lib/deb.sh", folder / "file").strip())
 
 
 def on_a_terminal(host: Host, line: str, keys: str = "") -> str:

@@ -11,10 +11,11 @@ import pytest
 
 from tests.installed import cache, environments
 from tests.installed.host import Host, eventually
+from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.long
-PROJECT = cache.ROOT / "fixtures/compose/five/compose.yaml"
-GUIDE = cache.ROOT / "edgek/docs/from-docker.md"
+PROJECT = ROOT / "fixtures/compose/five/compose.yaml"
+GUIDE = ROOT / "edgek/docs/from-docker.md"
 # What each command in the page's table must print, by some of its words.
 SHOWN = {
     "why": "Settled",

@@ -6,6 +6,7 @@ import sys
 import pytest
 
 from tests.installed import cache, rig
+from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.long
 
@@ -23,7 +24,7 @@ def test_the_proxy_works_with_haproxy_3():
     tests = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider"]
     argv = ["unshare", "--mount", "--net", "sh", "-ec", IN_NAMESPACES, cache.haproxy(), *tests]
     done = subprocess.run(
-        [*argv, "tests/integration/network/ingress"], cwd=cache.ROOT, capture_output=True, text=True
+        [*argv, "tests/integration/network/ingress"], cwd=ROOT, capture_output=True, text=True
     )
     assert done.returncode == 0, done.stdout[-20_000:] + done.stderr
     assert done.stdout.startswith("HAProxy version 3.0.")

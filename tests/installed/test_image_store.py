@@ -10,6 +10,7 @@ from tests.installed import cache
 from tests.installed.bare import APT, PYTHONS, assert_serves
 from tests.installed.host import AS_EDGEK, Host, eventually
 from tests.support import release
+from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.long
 STORE = "/var/lib/edgek/.local/share/containers/storage"
@@ -43,7 +44,7 @@ def test_debian_12_gets_overlay_by_a_conversion_or_a_new_installation(boot, tmp_
     host = boot("vfs", debian=12)
     wheels = cache.dependencies(PYTHONS[12])
     cache.sh("cp", "-rT", "--remove-destination", wheels, host.path("/opt/wheels"))
-    cache.sh("git", "-C", cache.ROOT, "archive", "-o", tmp_path / "old.tar", release.LEVEL_4)
+    cache.sh("git", "-C", ROOT, "archive", "-o", tmp_path / "old.tar", release.LEVEL_4)
     host.unpack(tmp_path / "old.tar", "/srv/old")
     host.run(f"{APT} update; {APT} install --no-install-recommends python3-venv")
     host.run("python3 -m venv v && v/bin/pip install --no-compile /srv/old")

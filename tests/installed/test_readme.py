@@ -11,7 +11,6 @@ import subprocess
 import pytest
 
 from tests.installed import differences, environments
-from tests.installed.cache import ROOT
 from tests.installed.host import Host, eventually
 from tests.installed.tours import (
     CLUSTER,
@@ -30,6 +29,7 @@ from tests.installed.tours import (
     tours,
 )
 from tests.support.objects.storagekit import claim_yaml, manifest, pod_spec
+from tests.support.paths import ROOT
 
 KIT = "/home/pi/edgek-kit-offsite.txt"
 

@@ -23,6 +23,7 @@ from tests.installed import cache
 from tests.installed.conftest import RUNNING
 from tests.installed.host import Host, eventually
 from tests.support import release
+from tests.support.paths import ROOT
 
 pytestmark = [
     pytest.mark.long,
@@ -100,7 +101,7 @@ STORED = (
 )
 
 
-class Site(NamedTuple):
+class ReleasedProjects(NamedTuple):
     pi: Host
     attic: Host
     owners: str  # of the files of shop
@@ -164,7 +165,7 @@ def await_backup(host: Host, request: str | None) -> None:
     eventually(has_run, "the off-site backup")
 
 
-def replicate(site: Site, word: str) -> None:
+def replicate(site: ReleasedProjects, word: str) -> None:
     """Have shop write a file, and wait until its replica has it."""
     inside(site.pi, "shop", f"touch /data/{word}")
     search = f"find /var/lib/edgek -name {word}"
@@ -214,7 +215,7 @@ def commit(request) -> Iterator[str]:
 def released(boot, commit, tmp_path_factory) -> tuple[Host, Host]:
     """Two members that run the release, and have this version ready to be installed."""
     archive = tmp_path_factory.mktemp("release") / "release.tar"
-    cache.sh("git", "-C", cache.ROOT, "archive", "-o", archive, commit)
+    cache.sh("git", "-C", ROOT, "archive", "-o", archive, commit)
     pi, attic = boot_with_restic(boot, "pi", docker=True), boot_with_restic(boot, "attic")
     pi.unpack(archive, "/srv/release")
     pi.run("python3 -m venv released && released/bin/pip install --no-compile /srv/release")
@@ -226,7 +227,7 @@ def released(boot, commit, tmp_path_factory) -> tuple[Host, Host]:
 
 
 @pytest.fixture(scope="module")
-def site(released) -> Site:
+def site(released) -> ReleasedProjects:
     pi, attic = released
     pi.path("/root/image.tar").write_bytes(sample.archive())
     write_project(pi, "wiki", SERVE)
@@ -258,7 +259,7 @@ def site(released) -> Site:
         pi.run(f"edgek apply -f /srv/{project}")
     for project in ("good", "bad"):
         await_rows(pi, project, "migrated\n")
-    site = Site(pi, attic, pi.run(OWNERS), in_docker)
+    site = ReleasedProjects(pi, attic, pi.run(OWNERS), in_docker)
     replicate(site, "between-releases")
     return site
 

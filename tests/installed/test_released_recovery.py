@@ -38,7 +38,7 @@ STORED = (
 )
 
 
-class Site(NamedTuple):
+class ReleasedPair(NamedTuple):
     cellar: Host
     attic: Host
     own_points: dict[str, str]  # By project, the point that has only the row "first".
@@ -90,7 +90,7 @@ def points_in(host: Host, project: str, store: str) -> list[dict]:
     return found
 
 
-def replicate(site: Site, project: str, word: str) -> None:
+def replicate(site: ReleasedPair, project: str, word: str) -> None:
     """Have the service write a file, and wait until a pass of the replica has had it."""
     compose(site.home(project), project, f"exec -T app touch /data/{word}")
     keeper = site.other(project)
@@ -108,12 +108,12 @@ def back_up(host: Host, request: str) -> None:
     eventually(has_run, "the backup")
 
 
-def protect(site: Site) -> None:
+def protect(site: ReleasedPair) -> None:
     target = f"sftp:pi@{site.attic.address}:{REPOSITORY}"
     site.cellar.run(f"edgek protect --to {target} --kit {KIT} --yes", timeout_s=600)
 
 
-def lasting(site: Site) -> dict[str, object]:
+def lasting(site: ReleasedPair) -> dict[str, object]:
     """Return what an upgrade alone must not change."""
     objects = site.attic.get(f"{STORED} -A")["items"]
     return {
@@ -177,8 +177,8 @@ def released(boot) -> tuple[Host, Host]:
 
 
 @pytest.fixture(scope="module")
-def site(released) -> Site:
-    site = Site(*released, {}, {})
+def site(released) -> ReleasedPair:
+    site = ReleasedPair(*released, {}, {})
     for project in HOMES:
         host = site.home(project)
         start_project(host, project)

@@ -56,7 +56,7 @@ PINNED = {
 }
 
 
-class Site:
+class ReplaceableHosts:
     def __init__(self, hosts: InstalledHosts) -> None:
         self.hosts = hosts
         self.nodes = {FIRST: FIRST, SPARE: SPARE}
@@ -127,7 +127,7 @@ class Site:
 @pytest.fixture(scope="module")
 def site():
     with InstalledHosts(f"r{os.getpid()}") as hosts:
-        site = Site(hosts)
+        site = ReplaceableHosts(hosts)
         for host in (FIRST, SPARE):
             hosts.path(host, "/root/image.tar").write_bytes(sample.archive())
             site.run(host, "edgek image import image.tar")

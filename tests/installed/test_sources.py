@@ -7,8 +7,9 @@ import shutil
 
 import pytest
 
-from tests.installed.cache import ROOT, one_file
+from tests.installed.cache import one_file
 from tests.installed.host import Host
+from tests.support.paths import ROOT
 
 CHECKOUT = "/opt/edgek"  # where the installation goes, too
 # It gets as far as a port that is closed.

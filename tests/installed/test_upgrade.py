@@ -10,6 +10,7 @@ import pytest
 from tests.installed import cache
 from tests.installed.host import eventually
 from tests.support import release
+from tests.support.paths import ROOT
 
 *OLDER, NEWEST = release.COMMITS
 pytestmark = pytest.mark.skipif(
@@ -50,7 +51,7 @@ def fail_to_upgrade(host):
 )
 def test_an_upgrade_under_traffic_restarts_no_pod_and_loses_no_request(host, commit, tmp_path):
     checkout = f"/srv/{commit}"
-    cache.sh("git", "-C", cache.ROOT, "archive", "-o", tmp_path / "release.tar", commit)
+    cache.sh("git", "-C", ROOT, "archive", "-o", tmp_path / "release.tar", commit)
     host.unpack(tmp_path / "release.tar", checkout)
     host.run(f"{checkout}/scripts/quickstart", timeout_s=600)
     host.run(f"ln -sf {checkout}/.venv/bin/edgek /usr/bin/edgek")  # /usr/local/bin comes first

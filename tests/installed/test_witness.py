@@ -15,10 +15,11 @@ import pytest
 from tests.e2e.harness.backups import NOTES
 from tests.installed import cache
 from tests.installed.host import Host, eventually
+from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.long
 
-MANUAL = (cache.ROOT / "edgek/docs/failures.md").read_text()
+MANUAL = (ROOT / "edgek/docs/failures.md").read_text()
 (COMPOSE,) = re.findall(r"^```yaml\n(services:.*?)^```", MANUAL, re.M | re.S)
 PUBLISHED = "ports: ['7373:7373', '7946:7946', '7946:7946/udp']"
 EDGEK = "docker compose exec -T witness edgek"
@@ -43,7 +44,7 @@ def notes(host: Host) -> list[str]:
 @pytest.fixture(scope="module")
 def site(boot, tmp_path_factory) -> tuple[Host, Host, Host]:
     dist, arch = tmp_path_factory.mktemp("dist"), cache.sh("dpkg", "--print-architecture").strip()
-    cache.sh(cache.ROOT / "scripts/build", arch, "--cached", "--into", dist)
+    cache.sh(ROOT / "scripts/build", arch, "--cached", "--into", dist)
     with ThreadPoolExecutor() as pool:
         one, two, nas = pool.map(lambda n: boot(n, docker=n == "nas"), ("one", "two", "nas"))
     for host in (one, two):

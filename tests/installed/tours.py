@@ -6,7 +6,7 @@ import re
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from tests.installed.cache import ROOT
+from tests.support.paths import ROOT
 
 README, DOCS = ROOT / "README.md", ROOT / "edgek" / "docs"
 # Each tour is a page and a heading.
@@ -18,7 +18,10 @@ SECOND_HOST = README, "Add a second host"
 INSTALLING = 2  # So many of its steps install that host, and are run in test_bare.py.
 PROJECT = DOCS / "tour.md", "A Compose project"
 ONE_HOST = DOCS / "tour.md", "Kubernetes manifests"
-WORKERS = DOCS / "autoscaling.md", "Workers that follow a queue"  # in e2e/test_queue_workers.py
+WORKERS = (
+    DOCS / "autoscaling.md",
+    "Workers that follow a queue",
+)  # in e2e/workloads/test_queue_workers.py
 OVERLAYS = DOCS / "manifests.md", "Overlays"
 TWO_HOSTS = DOCS / "clusters.md", "Add a host"
 CLUSTER = DOCS / "clusters.md", "Three hosts on one machine"

@@ -9,8 +9,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.machine.image import ROOT, build
+from tests.machine.image import build
 from tests.machine.machine import Machine
+from tests.support.paths import ROOT
 
 TOOLS = ("qemu-system-x86_64", "qemu-img", "debootstrap", "ssh", "mkfs.ext4")
 CHECKOUT = "/srv/edgek"

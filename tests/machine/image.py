@@ -15,8 +15,8 @@ import tomllib
 from pathlib import Path
 
 from tests.support import isolation
+from tests.support.paths import ROOT
 
-ROOT = Path(__file__).resolve().parent.parent.parent
 CACHE = Path(os.environ.get("EDGEK_MACHINE_CACHE", "/var/cache/edgek-machine"))
 MIRROR = os.environ.get("EDGEK_DEBIAN_MIRROR", "")  # "": debootstrap's own default
 DISK_MB = 4096

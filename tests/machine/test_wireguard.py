@@ -10,9 +10,10 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.machine.image import ROOT, build
+from tests.machine.image import build
 from tests.machine.machine import Machine
 from tests.machine.wireguard_guest import SCENARIOS
+from tests.support.paths import ROOT
 
 pytestmark = [pytest.mark.machine, pytest.mark.timeout(2400)]
 TOOLS = ("qemu-system-x86_64", "qemu-img", "debootstrap", "ssh", "mkfs.ext4")

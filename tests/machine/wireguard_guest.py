@@ -22,7 +22,7 @@ from tests.support.network import wirecontract
 from tests.support.network.nethosts import (
     NODE_PORT,
     VIP,
-    Host,
+    NetworkHost,
     fits,
     lan,
     meet,
@@ -31,13 +31,13 @@ from tests.support.network.nethosts import (
     web,
 )
 from tests.support.network.netns import Echo, Namespace, Pod, ask, sh
+from tests.support.paths import ROOT
 
 PATIENCE_S = 60.0  # an answer that must come: emulated, and the first handshake may be repeated
 SILENCE_S = 8.0  # an answer that must not come: longer than a handshake's repetition (5 s)
 AGENTS_S = 600.0  # for what whole agents do in the emulator
 MARKER = b"edgek-plaintext-marker"
 PORT = 51871
-ROOT = Path(__file__).resolve().parents[2]
 MODULE = Path("/sys/module/wireguard")
 
 
@@ -283,7 +283,7 @@ SCENARIOS: tuple[Callable[[], None], ...] = (
 @contextlib.contextmanager
 def on_a_lan(
     *names: str, away: tuple[str, ...] = (), mode: str = "off"
-) -> Iterator[dict[str, Host]]:
+) -> Iterator[dict[str, NetworkHost]]:
     """Hosts on one segment, all but `away` introduced to each other with that mode."""
     with lan(*names) as hosts, states(hosts):
         introduce_all({n: h for n, h in hosts.items() if n not in away}, mode)
@@ -294,7 +294,7 @@ STATE: dict[str, str] = {}
 
 
 @contextlib.contextmanager
-def states(hosts: dict[str, Host]) -> Iterator[None]:
+def states(hosts: dict[str, NetworkHost]) -> Iterator[None]:
     with tempfile.TemporaryDirectory() as folder:
         for name in hosts:
             STATE[name] = str(Path(folder) / name)
@@ -302,13 +302,13 @@ def states(hosts: dict[str, Host]) -> Iterator[None]:
         yield
 
 
-def introduce_all(hosts: dict[str, Host], mode: str) -> None:
+def introduce_all(hosts: dict[str, NetworkHost], mode: str) -> None:
     for host in hosts.values():
         start(host, mode)
     meet(hosts)
 
 
-def start(host: Host, mode: str, **more: object) -> None:
+def start(host: NetworkHost, mode: str, **more: object) -> None:
     host.start(network_encryption=mode, state_dir=STATE[host.name], **more)
 
 
@@ -384,7 +384,7 @@ class Ear:
 
 
 @contextlib.contextmanager
-def heard(host: Host) -> Iterator[Ear]:
+def heard(host: NetworkHost) -> Iterator[Ear]:
     ear = Ear(host.space)
     try:
         yield ear

@@ -35,8 +35,9 @@ from pathlib import Path
 import yaml
 
 from tests.reference.sides import LABEL, is_namespaced
+from tests.support.paths import FIXTURES
 
-FOLDER = Path(__file__).parents[2] / "fixtures" / "reference"
+FOLDER = FIXTURES / "reference"
 OBJECTS = {doc["kind"]: doc for doc in yaml.safe_load_all((FOLDER / "objects.yaml").read_text())}
 SCENARIOS = {
     f"{file.stem}-{name}": steps

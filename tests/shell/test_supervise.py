@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from edgek import supervise
+from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.slow
 
@@ -33,7 +34,7 @@ class Supervised:
         self.directory = directory
         self.process = subprocess.Popen(
             [sys.executable, "-m", "edgek.supervise", "--dir", str(directory), "--", *command],
-            cwd=Path(__file__).parents[2],
+            cwd=ROOT,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
             env={**os.environ, **environ},
@@ -62,7 +63,7 @@ def supervised(tmp_path: Path) -> Iterator:
     made: list[Supervised] = []
 
     def start(script: str, *argv: str, **environ: str) -> Supervised:
-        root = str(Path(__file__).parents[2])
+        root = str(ROOT)
         source = CHILD.format(root=root) + textwrap.dedent(script)
         one = Supervised(tmp_path, [sys.executable, "-c", source, *argv], **environ)
         made.append(one)
@@ -255,14 +256,14 @@ def test_a_child_that_is_stopped_before_its_command_begins_ends(tmp_path: Path, 
         sys.exit(supervise.main(["--dir", sys.argv[1], "--", "sleep", "20"]))
     """
     command = [sys.executable, "-c", textwrap.dedent(script), tmp_path]
-    done = subprocess.run(command, cwd=Path(__file__).parents[2], check=False)
+    done = subprocess.run(command, cwd=ROOT, check=False)
     assert done.returncode == 128 + signal.SIGTERM
 
 
 def test_a_wrong_command_line_says_how():
     done = subprocess.run(
         [sys.executable, "-m", "edgek.supervise", "sleep", "1"],
-        cwd=Path(__file__).parents[2],
+        cwd=ROOT,
         capture_output=True,
         check=False,
     )
@@ -290,7 +291,7 @@ while True:
 
 def test_a_stalled_child_is_replaced(tmp_path: Path):
     """Stopped as by a debugger, or by a disk that does not answer: it cannot even hear SIGABRT."""
-    root = str(Path(__file__).parents[2])
+    root = str(ROOT)
     child = CHILD.format(root=root) + textwrap.dedent(PROVES)
     quick = "import sys; from edgek import supervise; supervise.WATCHDOG_S = 1.0"
     call = f"sys.exit(supervise.main(['--dir', {str(tmp_path)!r}, '--', *sys.argv[1:]]))"

@@ -1,0 +1,1 @@
+"""The real cores under virtual time, with seeded faults."""

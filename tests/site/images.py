@@ -11,8 +11,9 @@ from datetime import UTC, datetime
 from tests.installed import cache
 from tests.site import layers
 from tests.site.layers import Layer
+from tests.support.paths import ROOT
 
-FIXTURES = cache.ROOT / "fixtures/site"
+FIXTURES = ROOT / "fixtures/site"
 ENVIRONMENT = ("PATH=/usr/lib/postgresql/17/bin:/usr/sbin:/usr/bin", "LANG=C.UTF-8")
 
 

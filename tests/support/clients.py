@@ -2,11 +2,12 @@
 
 import os
 import shutil
-from pathlib import Path
 
 import pytest
 
-CACHED = Path(__file__).resolve().parents[2] / ".clients" / "bin"
+from tests.support.paths import ROOT
+
+CACHED = ROOT / ".clients" / "bin"
 _PATH = os.pathsep.join((str(CACHED), os.environ.get("PATH", os.defpath)))
 KUBECTL, HELM = shutil.which("kubectl", path=_PATH), shutil.which("helm", path=_PATH)
 PROMETHEUS = shutil.which("prometheus", path=_PATH)

@@ -15,8 +15,8 @@ from edgek.cli.root import run
 from edgek.cli.verbs import FOR_OWNERS, SECTIONS, VERBS
 from edgek.config import Config
 from edgek.projects import updates
+from tests.support.paths import ROOT
 
-ROOT = Path(__file__).parents[2]
 MANUAL = sorted((ROOT / "edgek" / "docs").glob("*.md"))
 PAGES = pytest.mark.parametrize("page", [ROOT / "README.md", *MANUAL], ids=lambda page: page.name)
 # The topics and aliases of all releases. One whose page is merged or renamed becomes an alias.

@@ -16,8 +16,7 @@ import pytest
 
 from tests.conftest import listed_as_long, missing_program
 from tests.support import starvation
-
-ROOT = Path(__file__).parents[2]
+from tests.support.paths import ROOT
 
 
 @pytest.mark.parametrize(
@@ -188,15 +187,18 @@ def test_a_starved_process_gives_evidence_and_a_stopped_one_does_not(tmp_path, m
     ("touched", "chosen"),
     [
         ("", ""),
-        ("edgek/dns/deep/old.py", "tests/shell/network/dns tests/unit/network/dns"),
-        ("edgek/gossip/new.py", "tests/unit/cluster/gossip"),
+        ("edgek/network/dns/deep/old.py", "tests/shell/network/dns tests/unit/network/dns"),
+        ("edgek/network/new.py", "tests/unit/network/test_a.py"),
+        ("edgek/cluster/gossip/new.py", "tests/unit/cluster/gossip"),
+        ("edgek/cluster/store/core.py", "tests/unit/cluster/gossip/test_a.py"),
         ("edgek/config.py", "tests/unit/test_config.py"),
         (
-            "edgek/dns/new.py tests/unit/dns/test_a.py",
+            "edgek/network/dns/new.py tests/unit/network/dns/test_a.py",
             "tests/shell/network/dns tests/unit/network/dns",
         ),
-        ("tests/unit/dns/test_a.py tests/e2e/test_a.py", "tests/unit/dns/test_a.py"),
-        ("tests/support/kit.py", "tests/unit/gossip/test_a.py"),
+        ("tests/unit/network/test_a.py tests/e2e/test_a.py", "tests/unit/network/test_a.py"),
+        ("tests/support/cluster/kit.py", "tests/unit/cluster/gossip/test_a.py"),
+        ("tests/unit/cluster/peers.py", "tests/unit/cluster/gossip/test_a.py"),
     ],
 )
 @pytest.mark.parametrize("committed", [False, True])
@@ -213,9 +215,13 @@ def test_changed_chooses_the_tests_of_touched_packages(tmp_path, touched, chosen
         run("git", "add", ".")
         run("git", "-c", "user.name=t", "-c", "user.email=t@t", "commit", "--allow-empty", "-m.")
 
-    write("edgek/dns/deep/old.py tests/unit/test_config.py", "")
-    write("tests/unit/dns/test_a.py tests/shell/dns/test_a.py tests/integration/dns/test_a.py", "")
-    write("tests/unit/gossip/test_a.py", "from tests.support.kit import a")
+    write("edgek/network/dns/deep/old.py tests/unit/test_config.py", "")
+    write("tests/unit/network/test_a.py tests/unit/network/links/test_a.py", "")
+    for tier in ("unit", "shell", "integration"):
+        write(f"tests/{tier}/network/dns/test_a.py", "")
+    write("tests/unit/cluster/peers.py", "from tests.support.cluster.kit import a")
+    imports = "from edgek.cluster.store import codec, core\nfrom tests.unit.cluster.peers import a"
+    write("tests/unit/cluster/gossip/test_a.py", imports)
     run("git", "init", "-b", "main")
     commit()
     run("git", "switch", "-c", "work")

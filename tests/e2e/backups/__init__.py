@@ -1,0 +1,1 @@
+"""Backups, `edgek protect` and the kit on real hosts."""

@@ -1,0 +1,1 @@
+"""Real hosts that join, fail and come back."""

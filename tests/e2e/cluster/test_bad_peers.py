@@ -20,8 +20,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.conftest import ROOT, Node, cluster, missing
+from tests.e2e.conftest import Node, cluster, missing
 from tests.e2e.harness.three_hosts import Trio, config, data, everywhere, members, until
+from tests.support.paths import ROOT
 from tests.support.storage.disks import mount_disk
 
 sys.path.insert(0, str(ROOT / "scripts" / "lib"))

@@ -17,7 +17,7 @@ import pytest
 import yaml
 
 from edgek.cluster.security import api_certificates, authority
-from tests.e2e.conftest import ROOT, Node, cluster, hosts
+from tests.e2e.conftest import Node, cluster, hosts
 from tests.e2e.harness.three_hosts import (
     FAILOVER_S,
     HELLO,
@@ -34,6 +34,7 @@ from tests.e2e.harness.three_hosts import (
 )
 from tests.support.clients import PROMETHEUS, needs
 from tests.support.network.laptop import EDGEK, KUBECTL, Laptop, plugged_into
+from tests.support.paths import ROOT
 
 NAME = "many"
 GUESTBOOK = str(ROOT / "fixtures" / "apps" / "guestbook.yaml")

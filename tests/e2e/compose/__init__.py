@@ -1,0 +1,1 @@
+"""`edgek compose` on real hosts."""

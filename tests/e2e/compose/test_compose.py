@@ -14,11 +14,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.conftest import ROOT, Node, cluster, hosts
+from tests.e2e.conftest import Node, cluster, hosts
 from tests.e2e.harness.apps import until
 from tests.e2e.harness.postgres import import_image
 from tests.installed import cache
 from tests.support import clients
+from tests.support.paths import ROOT
 from tests.support.services import gitserver
 
 NAME = "compose"

@@ -6,7 +6,8 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-from tests.e2e.conftest import ROOT, Node
+from tests.e2e.conftest import Node
+from tests.support.paths import ROOT
 from tests.support.polling import pause
 
 APPS = ROOT / "fixtures" / "apps"

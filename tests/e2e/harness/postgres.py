@@ -5,8 +5,9 @@ from __future__ import annotations
 from contextlib import suppress
 from pathlib import Path
 
-from tests.e2e.conftest import ROOT, Node
+from tests.e2e.conftest import Node
 from tests.e2e.harness.three_hosts import Trio
+from tests.support.paths import ROOT
 
 APPS = ROOT / "fixtures" / "apps"
 DATABASES = {"postgres": "statefulset", "ledger": "deployment"}

@@ -11,8 +11,9 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from edgek.api.levels import ANNOTATION
-from tests.e2e.conftest import ROOT, Node
+from tests.e2e.conftest import Node
 from tests.support import release
+from tests.support.paths import ROOT
 
 HELLO = ROOT / "fixtures" / "hello" / "hello.yaml"
 IMPORTED = "localhost/ledger:1"

@@ -7,7 +7,8 @@ import time
 from collections import Counter
 from collections.abc import Callable
 
-from tests.e2e.conftest import ROOT, Node
+from tests.e2e.conftest import Node
+from tests.support.paths import ROOT
 from tests.support.polling import pause
 
 HELLO = (ROOT / "fixtures" / "hello" / "hello.yaml").read_text()

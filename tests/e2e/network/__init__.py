@@ -1,0 +1,1 @@
+"""Routes, certificates and names on real hosts."""

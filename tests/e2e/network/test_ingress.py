@@ -14,11 +14,12 @@ import pytest
 from edgek.api.machinery.dualstack import ipv6_of
 from edgek.config import Config
 from edgek.network.ipam import gateway
-from tests.e2e.conftest import ROOT, Node
+from tests.e2e.conftest import Node
 from tests.e2e.harness.waiting import agent_answers, report, wait_until
 from tests.support.objects import gatewaykit
 from tests.support.objects.compose import LOGIN
 from tests.support.objects.ingresses import ingress_yaml, key_pair, secret_yaml
+from tests.support.paths import ROOT
 from tests.unit.status.behaviours.delivered.cases_middlewares import ingressroute, middleware, rule
 
 SHOP = ROOT / "fixtures" / "apps" / "shop.yaml"

@@ -1,0 +1,1 @@
+"""Projects that move or fail over between real hosts."""

@@ -19,12 +19,13 @@ from pathlib import Path
 import pytest
 import yaml
 
-from tests.e2e.conftest import ROOT, missing
+from tests.e2e.conftest import missing
 from tests.e2e.harness.three_hosts import until
 from tests.soak.hosts.base import DATA, run
 from tests.soak.hosts.light import LightHosts
 from tests.soak.laptop import Laptop
 from tests.soak.ledger.images import CRASHING, GOOD
+from tests.support.paths import ROOT
 
 pytestmark = [
     pytest.mark.long,
@@ -80,7 +81,7 @@ def left_on_screen(output: str) -> list[str]:
     return lines
 
 
-class Site(LightHosts):
+class OwnersHosts(LightHosts):
     """Each host has the owner's home and the project's folder, and both see a NAS."""
 
     def project_dir(self, node: str) -> str:
@@ -94,7 +95,7 @@ class Site(LightHosts):
 
 
 class Owner:
-    def __init__(self, site: Site, laptop: Laptop) -> None:
+    def __init__(self, site: OwnersHosts, laptop: Laptop) -> None:
         self.site = site
         self.laptop = laptop
         self.node = "node1"
@@ -153,7 +154,7 @@ class Owner:
 def test_the_commands_of_the_guides_print_what_they_show(tmp_path: Path) -> None:
     if why := missing():
         pytest.skip(f"e2e: {why}")
-    with Site("guides") as site, Laptop(site, tmp_path, lambda _: None) as laptop:
+    with OwnersHosts("guides") as site, Laptop(site, tmp_path, lambda _: None) as laptop:
         owner = Owner(site, laptop)
         for chapter in (start, update, protect, go_back, fail_over, start_again):
             chapter(owner)

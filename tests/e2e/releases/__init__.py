@@ -1,0 +1,1 @@
+"""Earlier releases as members beside this checkout."""

@@ -20,7 +20,7 @@ from edgek.api.levels import LEVEL
 from edgek.api.presentation import present
 from edgek.host.install.sample import root_tar
 from tests.e2e.conftest import NAME as E2E
-from tests.e2e.conftest import ROOT, Node, cluster, hosts
+from tests.e2e.conftest import Node, cluster, hosts
 from tests.e2e.harness.fencing import until
 from tests.e2e.harness.releases import (
     HELLO,
@@ -40,6 +40,7 @@ from tests.e2e.harness.releases import (
 )
 from tests.e2e.harness.volumes import inside, manifest
 from tests.support import release
+from tests.support.paths import ROOT
 from tests.support.pods import archives
 from tests.support.release import LEVEL_1, LEVEL_2
 

@@ -19,7 +19,7 @@ import pytest
 from edgek.api.levels import LEVEL
 from edgek.host.install.sample import root_tar
 from tests.e2e.conftest import NAME as E2E
-from tests.e2e.conftest import ROOT, Node, cluster, hosts
+from tests.e2e.conftest import Node, cluster, hosts
 from tests.e2e.harness.releases import (
     IMPORTED,
     ROUTES,
@@ -41,6 +41,7 @@ from tests.e2e.harness.releases import (
 from tests.e2e.harness.three_hosts import until
 from tests.e2e.harness.volumes import inside, manifest
 from tests.support import release
+from tests.support.paths import ROOT
 from tests.support.pods import archives
 
 NAME = f"r{E2E}"[:8]

@@ -1,0 +1,1 @@
+"""The soak test's seeds, faults and accidents on light hosts."""

@@ -1,0 +1,1 @@
+"""Verdicts, notifications and the dashboard on real hosts."""

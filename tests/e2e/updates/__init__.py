@@ -1,0 +1,1 @@
+"""Updates, restore points and rollbacks on real hosts."""

@@ -27,12 +27,13 @@ import pytest
 
 from edgek.host.facts.disk import SHORT_SHARE
 from tests.e2e import conftest
-from tests.e2e.conftest import ROOT, Node, cluster
+from tests.e2e.conftest import Node, cluster
 from tests.e2e.harness import three_hosts
 from tests.e2e.harness.backups import CLAIM, SLOW_S, backup_arguments, copy_of, copy_time, explained
 from tests.e2e.harness.postgres import APPS, answers, import_image, numbers, servers
 from tests.e2e.harness.three_hosts import Trio, members
 from tests.installed import cache
+from tests.support.paths import ROOT
 
 NAME = "recovery"
 HOME = Path("/var/lib/edgek-clusters") / NAME

@@ -1,0 +1,1 @@
+"""Kubernetes' workloads and their clients on real hosts."""

@@ -28,7 +28,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.conftest import CLUSTER, ROOT, Node, cluster, missing
+from tests.e2e.conftest import CLUSTER, Node, cluster, missing
+from tests.support.paths import ROOT
 from tests.support.polling import pause
 from tests.support.storage.disks import mount_disk
 
@@ -42,7 +43,7 @@ IMAGE = "localhost/edgek-hello:1"
 pytestmark = [pytest.mark.long, pytest.mark.timeout(120)]
 
 
-class Host(Node):
+class SkewedHost(Node):
     may_restart = False  # what a test sets that ends the agent on purpose
 
     def refused(self, *argv: str, code: int = 1, **kw) -> str:
@@ -111,7 +112,7 @@ def clock_file() -> Iterator[Path]:
 
 
 @pytest.fixture(scope="module")
-def host(clock_file: Path) -> Iterator[Host]:
+def host(clock_file: Path) -> Iterator[SkewedHost]:
     why = missing()
     if why:
         pytest.skip(f"e2e: {why}")
@@ -123,7 +124,7 @@ def host(clock_file: Path) -> Iterator[Host]:
         up = subprocess.run([CLUSTER, "up", "--nodes", "1", "--name", NAME], env=env,
                             capture_output=True, text=True)  # fmt: skip
         assert up.returncode == 0, up.stderr
-        yield Host(json.loads(up.stdout)["nodes"][0])
+        yield SkewedHost(json.loads(up.stdout)["nodes"][0])
     finally:
         down()
 
@@ -137,7 +138,7 @@ def down() -> None:
 
 
 @pytest.fixture(autouse=True)
-def agent_lives(host: Host) -> Iterator[None]:
+def agent_lives(host: SkewedHost) -> Iterator[None]:
     """Whatever happened, the same agent answers; also when it was ended on purpose, one does."""
     before, host.may_restart = host.agent_pid, False
     yield
@@ -189,7 +190,7 @@ BAD_FILES: dict[str, tuple[bytes, str]] = {
 
 
 @pytest.mark.parametrize("name", BAD_FILES)
-def test_a_bad_file_is_refused_with_its_place(host: Host, name: str, tmp_path: Path) -> None:
+def test_a_bad_file_is_refused_with_its_place(host: SkewedHost, name: str, tmp_path: Path) -> None:
     content, words = BAD_FILES[name]
     bad, good = tmp_path / name, tmp_path / "good.yaml"
     bad.write_bytes(content)
@@ -209,15 +210,15 @@ def test_a_bad_file_is_refused_with_its_place(host: Host, name: str, tmp_path: P
     [("/dev/zero", "more than the limit"), ("/dev/null", "no objects in /dev/null"),
      ("/nowhere.yaml", "No such file"), ("/proc/self/mem", "read /proc/self/mem")],
 )  # fmt: skip
-def test_what_is_no_manifest_is_refused(host: Host, path: str, words: str) -> None:
+def test_what_is_no_manifest_is_refused(host: SkewedHost, path: str, words: str) -> None:
     assert words in host.refused("apply", "-f", path, timeout=QUICK_S)
 
 
-def dropped(host: Host) -> dict[str, dict]:
+def dropped(host: SkewedHost) -> dict[str, dict]:
     return {f["file"]: f for f in host.status()["filedrop"]}
 
 
-def test_bad_files_are_dropped_beside_a_good_one(host: Host) -> None:
+def test_bad_files_are_dropped_beside_a_good_one(host: SkewedHost) -> None:
     folder = host.manifests_dir
     for name, (content, _) in BAD_FILES.items():
         (folder / name).write_bytes(content)
@@ -249,7 +250,7 @@ def test_bad_files_are_dropped_beside_a_good_one(host: Host) -> None:
     assert not host.json("get", "configmaps")["items"]
 
 
-def test_a_manifest_half_written_by_an_editor_changes_nothing(host: Host) -> None:
+def test_a_manifest_half_written_by_an_editor_changes_nothing(host: SkewedHost) -> None:
     one, two = GOOD.replace("NAME", "one"), GOOD.replace("NAME", "two")
     path = host.manifests_dir / "both.yaml"
 
@@ -277,7 +278,7 @@ def test_a_manifest_half_written_by_an_editor_changes_nothing(host: Host) -> Non
 # --- names -----------------------------------------------------------------------------------
 
 
-def test_names_of_all_kinds_are_refused_where_they_stand(host: Host, tmp_path: Path) -> None:
+def test_names_of_all_kinds_are_refused_where_they_stand(host: SkewedHost, tmp_path: Path) -> None:
     names = ["a" * 300, "a" * 254, "веб", "Web", "a b", "..", "../../etc/passwd", "a/b", "%2e%2e",
              "-a", "a\\0b", "a\\nb", "\\u202eabc", "123", "true", ""]  # fmt: skip
     quoted = [name if name in ("123", "true") else f'"{name}"' for name in names]
@@ -292,7 +293,7 @@ def test_names_of_all_kinds_are_refused_where_they_stand(host: Host, tmp_path: P
     assert "a" * 100 not in said, "long values are cut"
 
 
-def test_names_that_are_paths_reach_no_file(host: Host) -> None:
+def test_names_that_are_paths_reach_no_file(host: SkewedHost) -> None:
     assert host.run("edgek", "get", "pod", "x" * 300, check=False).returncode == 1
     for words in (["get", "pod", "../x"], ["logs", "../x"], ["exec", "../x", "--", "ls"],
                   ["describe", "pod", ".."], ["delete", "configmap", ".."]):  # fmt: skip
@@ -328,7 +329,7 @@ spec:
 """
 
 
-def test_two_deployments_with_one_selector_keep_their_own(host: Host) -> None:
+def test_two_deployments_with_one_selector_keep_their_own(host: SkewedHost) -> None:
     host.apply(
         deployment("left", "", app="twins", replicas=2) + deployment("right", "", app="twins")
     )
@@ -349,7 +350,7 @@ def test_two_deployments_with_one_selector_keep_their_own(host: Host) -> None:
     host.delete("deployment", "left")
 
 
-def test_containers_that_cannot_run_say_why(host: Host) -> None:
+def test_containers_that_cannot_run_say_why(host: SkewedHost) -> None:
     host.apply(
         deployment("steady", "")
         + deployment("noimage", "").replace(IMAGE, "localhost/nosuch:9")
@@ -380,7 +381,7 @@ def test_containers_that_cannot_run_say_why(host: Host) -> None:
     until(lambda: host.status()["settled"]["state"] == "Settled", "and all is well again")
 
 
-def test_a_container_that_ignores_sigterm_is_killed_after_its_grace(host: Host) -> None:
+def test_a_container_that_ignores_sigterm_is_killed_after_its_grace(host: SkewedHost) -> None:
     host.apply(
         deployment("stubborn", ', command: [sh, -c, "trap : TERM; while :; do sleep 1; done"]')
     )
@@ -389,7 +390,7 @@ def test_a_container_that_ignores_sigterm_is_killed_after_its_grace(host: Host) 
     until(lambda: not host.pods("stubborn"), "it is gone")
 
 
-def test_probes_that_hang_are_timed_out_and_told(host: Host) -> None:
+def test_probes_that_hang_are_timed_out_and_told(host: SkewedHost) -> None:
     times = "periodSeconds: 1, timeoutSeconds: 1, failureThreshold: 2"
     hang = ', command: [nc, -ll, -p, "8080", -e, sleep, "1000"]'
     host.apply(
@@ -404,7 +405,7 @@ def test_probes_that_hang_are_timed_out_and_told(host: Host) -> None:
     host.delete("deployment", "unready", "unlively")
 
 
-def test_a_port_that_is_taken(host: Host, tmp_path: Path) -> None:
+def test_a_port_that_is_taken(host: SkewedHost, tmp_path: Path) -> None:
     def service(name: str, number: int) -> str:
         spec = f"  type: NodePort\n  ports: [{{port: 80, nodePort: {number}}}]\n---\n"
         return f"apiVersion: v1\nkind: Service\nmetadata: {{name: {name}}}\nspec:\n{spec}"
@@ -456,7 +457,9 @@ def many_descriptors() -> Iterator[None]:
 @pytest.mark.parametrize(
     "sent", [b"", b"GET /api/v1/po", b"POST /api/v1/nodes HTTP/1.1\r\nhost: x\r\n"]
 )
-def test_a_thousand_connections_that_say_nothing_keep_nobody_out(host: Host, sent: bytes) -> None:
+def test_a_thousand_connections_that_say_nothing_keep_nobody_out(
+    host: SkewedHost, sent: bytes
+) -> None:
     with many_descriptors(), contextlib.ExitStack() as stack:
         for _ in range(1000):
             rude = stack.enter_context(connect(str(host.socket)))
@@ -469,7 +472,7 @@ def test_a_thousand_connections_that_say_nothing_keep_nobody_out(host: Host, sen
     host.delete("configmap", "through")
 
 
-def test_watchers_that_never_read_slow_nobody_down(host: Host) -> None:
+def test_watchers_that_never_read_slow_nobody_down(host: SkewedHost) -> None:
     watch = b"GET /api/v1/configmaps?watch=true HTTP/1.1\r\nhost: x\r\n\r\n"
     with contextlib.ExitStack() as stack:
         for _ in range(20):
@@ -496,7 +499,7 @@ def test_watchers_that_never_read_slow_nobody_down(host: Host) -> None:
     host.delete("configmaps", "--all")
 
 
-def test_a_body_over_the_limit_is_told_so(host: Host, tmp_path: Path) -> None:
+def test_a_body_over_the_limit_is_told_so(host: SkewedHost, tmp_path: Path) -> None:
     path = "/apis/edgek.dev/v1/apply"
     for size in (9 << 20, 50 << 20):
         code, answer = host.http("POST", path, b" " * size)
@@ -543,7 +546,7 @@ def owned(path: Path) -> Path:
     return path
 
 
-def test_what_keeps_an_agent_from_starting_is_one_clear_line(host: Host, place: Path) -> None:
+def test_what_keeps_an_agent_from_starting_is_one_clear_line(host: SkewedHost, place: Path) -> None:
     mine, theirs, open_to_all = owned(place / "mine"), place / "theirs", place / "all"
     theirs.mkdir(mode=0o755)
     open_to_all.mkdir()
@@ -573,7 +576,7 @@ def test_what_keeps_an_agent_from_starting_is_one_clear_line(host: Host, place: 
     assert len(done.stderr.splitlines()) == 2, "every mistake at once"
 
 
-def test_a_socket_left_by_a_crash_is_replaced(host: Host) -> None:
+def test_a_socket_left_by_a_crash_is_replaced(host: SkewedHost) -> None:
     host.may_restart = True
     left, before = host.socket.stat().st_ctime_ns, host.agent_pid
     os.kill(before, signal.SIGKILL)
@@ -586,7 +589,7 @@ def test_a_socket_left_by_a_crash_is_replaced(host: Host) -> None:
 # --- Podman ----------------------------------------------------------------------------------
 
 
-def podman_services(host: Host) -> list[int]:
+def podman_services(host: SkewedHost) -> list[int]:
     found = []
     here = os.stat(f"/run/netns/{host.netns}").st_ino
     for entry in filter(str.isdigit, os.listdir("/proc")):
@@ -599,7 +602,7 @@ def podman_services(host: Host) -> list[int]:
     return found
 
 
-def test_a_podman_that_hangs_is_told_and_waited_for(host: Host) -> None:
+def test_a_podman_that_hangs_is_told_and_waited_for(host: SkewedHost) -> None:
     host.apply(deployment("web", ""))
     host.apply("apiVersion: v1\nkind: Service\nmetadata: {name: web}\n"
                "spec: {selector: {app: web}, ports: [{port: 80, targetPort: 8080}]}\n")  # fmt: skip
@@ -632,14 +635,14 @@ def test_a_podman_that_hangs_is_told_and_waited_for(host: Host) -> None:
 
 
 @pytest.mark.parametrize("podman", ["missing", "garbage"])
-def test_a_podman_that_is_not_one(host: Host, place: Path, podman: str) -> None:
+def test_a_podman_that_is_not_one(host: SkewedHost, place: Path, podman: str) -> None:
     """Another agent, without network: it starts all the same, takes manifests, and says it."""
     state, run = owned(place / "state"), owned(place / "run")
     edgek, fake = ROOT / ".venv" / "bin" / "edgek", run / "podman.sock"
     with contextlib.ExitStack() as stack:
         if podman == "garbage":
-            stack.enter_context(ended(subprocess.Popen(
-                [sys.executable, "-m", "tests.support.services.nonsense", fake], cwd=ROOT)))  # fmt: skip
+            nonsense = [sys.executable, "-m", "tests.support.services.nonsense", fake]
+            stack.enter_context(ended(subprocess.Popen(nonsense, cwd=ROOT)))
             until(fake.exists, "the garbage is served")
         log = stack.enter_context((place / "log").open("wb"))
         agent = stack.enter_context(ended(subprocess.Popen(
@@ -678,7 +681,7 @@ def ended(process: subprocess.Popen) -> Iterator[subprocess.Popen]:
 # --- clock and disk --------------------------------------------------------------------------
 
 
-def test_a_clock_set_back_an_hour_stops_nothing(host: Host, clock_file: Path) -> None:
+def test_a_clock_set_back_an_hour_stops_nothing(host: SkewedHost, clock_file: Path) -> None:
     host.apply(deployment("web", "", replicas=2) + deployment("exits", ', command: ["false"]'))
     host.apply(GOOD.replace("NAME", "kept"))
     until(lambda: len(host.containers("web") - {""}) == 2, "it runs")
@@ -711,7 +714,7 @@ def test_a_clock_set_back_an_hour_stops_nothing(host: Host, clock_file: Path) ->
     host.delete("deployment", "web")
 
 
-def test_a_full_disk_is_told_and_survived(host: Host) -> None:
+def test_a_full_disk_is_told_and_survived(host: SkewedHost) -> None:
     host.may_restart = True
     until(lambda: not host.containers("web"), "the pod of the test before has gone")
     host.apply(deployment("web", "") + deployment("exits", ', command: ["false"]'))

@@ -12,8 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.conftest import CLUSTER, NAME, ROOT, Node
+from tests.e2e.conftest import CLUSTER, NAME, Node
 from tests.e2e.harness.waiting import agent_answers, report, wait_until
+from tests.support.paths import ROOT
 
 HELLO = (ROOT / "fixtures" / "hello" / "hello.yaml").read_text()
 pytestmark = pytest.mark.timeout(300)

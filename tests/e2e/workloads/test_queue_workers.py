@@ -9,11 +9,12 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from edgek.cluster.ownership import owner_node
-from tests.e2e.conftest import ROOT, Node, cluster, hosts
+from tests.e2e.conftest import Node, cluster, hosts
 from tests.e2e.harness.postgres import import_image, pods, ready_on
 from tests.e2e.harness.three_hosts import Trio, members, until
 from tests.installed import cache
 from tests.installed.tours import WORKERS, Step, tours
+from tests.support.paths import ROOT
 
 NAME = "workers"
 EXAMPLE = (ROOT / "fixtures" / "apps" / "workers.yaml").read_text()

@@ -36,7 +36,7 @@ esac
 """
 
 
-class Host:
+class StatefulAgent:
     def __init__(self, root, network, number):
         self.root, self.state, self.etc = root, root / "var/lib/edgek", root / "etc/edgek"
         self.socket = root / "run/edgek.sock"
@@ -119,7 +119,7 @@ class Host:
 def hosts(tmp_path_factory):
     netns.skip_unless_possible()
     with netns.Namespace("backup") as network:
-        made = [Host(tmp_path_factory.mktemp("h"), network, number) for number in (1, 2)]
+        made = [StatefulAgent(tmp_path_factory.mktemp("h"), network, number) for number in (1, 2)]
         yield made
         for host in made:
             host.stop()

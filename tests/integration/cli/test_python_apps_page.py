@@ -2,12 +2,12 @@
 
 import re
 import shlex
-from pathlib import Path
 
 from edgek.api.meta import ObjectKey
+from tests.support.paths import ROOT
 from tests.support.server.command import edgek  # noqa: F401
 
-PAGE = (Path(__file__).parents[3] / "edgek" / "docs" / "python-apps.md").read_text()
+PAGE = (ROOT / "edgek" / "docs" / "python-apps.md").read_text()
 FILE = r"(?:Save this as|This is) `([\w./]+)`.*?^```\w+\n(.*?)^```"
 
 

@@ -1,7 +1,6 @@
 """Compose projects and --prune through the command, against a real API server."""
 
 import shutil
-from pathlib import Path
 
 import yaml
 
@@ -12,11 +11,12 @@ from tests.support.clients import needs
 from tests.support.clients import on_path as on_path
 from tests.support.objects import prunekit
 from tests.support.objects.memberkit import node
+from tests.support.paths import FIXTURES
 from tests.support.server.command import edgek as edgek
 
 __all__ = ["folder"]
 
-SHOP = Path(__file__).parents[3] / "fixtures" / "compose" / "shop"
+SHOP = FIXTURES / "compose" / "shop"
 BLOG = """
 services:
   web: {image: "web:${TAG:-1}", ports: ["8080:80"], volumes: [data:/data]}

@@ -6,7 +6,7 @@ import pty
 import pytest
 
 from tests.integration.cli.helpers import config_map, names
-from tests.integration.cli.writable_projects import Site, app, site
+from tests.integration.cli.writable_projects import InProcessCommands, app, site
 from tests.support.clients import needs, on_path  # noqa: F401
 from tests.support.objects.mounting import mounting_pod
 from tests.support.server.command import edgek as edgek
@@ -167,7 +167,7 @@ async def test_a_claim_on_the_folder_exposes_it_even_when_nothing_else_is_left(s
 @pytest.mark.usefixtures("on_path")
 @pytest.mark.parametrize("recipe", ["kustomization.yaml", "overlay.yaml"])
 async def test_a_base_that_a_pod_can_write_takes_an_agreement(site, edgek, recipe):
-    prod = Site(edgek)
+    prod = InProcessCommands(edgek)
     prod.folder = edgek.home / "prod"
     site.write({"base/a.yaml": config_map("a"), "../pod.yaml": mounting_pod(site.folder)})
     if recipe == "overlay.yaml":

@@ -37,7 +37,7 @@ class Session(LocalSession):
 
 
 @define
-class Host(FakePodIO):
+class RootPodIO(FakePodIO):
     prefix: tuple = ()
 
     async def start_as_root(self, argv):
@@ -80,7 +80,7 @@ async def edgek(tmp_path, root):
     async def node_volumes():
         return edgek.volumes
 
-    async with serving(pod_io=Host(), volumes=node_volumes) as world:
+    async with serving(pod_io=RootPodIO(), volumes=node_volumes) as world:
         await put_volume(world, "v1", await put_claim(world, "data", "v1"), root)
         edgek = Edgek(world, tmp_path)
         edgek.volumes = Volumes(world)

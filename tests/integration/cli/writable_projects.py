@@ -20,7 +20,7 @@ def app(text):
     return f"services: {{app: {{{text}}}}}\n"
 
 
-class Site:
+class InProcessCommands:
     """Runs commands in this process, which is much quicker than starting one for each."""
 
     def __init__(self, edgek):
@@ -54,7 +54,7 @@ class Site:
 
 @pytest.fixture
 def site(edgek, monkeypatch):
-    site, grants = Site(edgek), edgek.home / "grants.json"
+    site, grants = InProcessCommands(edgek), edgek.home / "grants.json"
     grant_file.write(grants, [grant_file.Entry(Grant(type="folder", name=str(site.folder)))])
     write(edgek.home, {"root.env": "KEY=sesame", "other.yaml": app("image: other")})
     monkeypatch.setenv("EDGEK_GRANTS_FILE", str(grants))

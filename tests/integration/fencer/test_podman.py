@@ -6,15 +6,14 @@ import json
 import subprocess
 import sys
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
+from tests.support.paths import ROOT
 from tests.support.pods.podman_host import IMAGE, PodmanHost
 
 pytestmark = pytest.mark.podman
 
-ROOT = Path(__file__).resolve().parents[3]
 WAIT_S = 30.0
 # Arms what it reads (JSON lines of fields), answers each, and says what the fencer says.
 AGENT = """

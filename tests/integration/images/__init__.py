@@ -1,0 +1,1 @@
+"""Images with real Podman and real registries."""

@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.paths import ROOT
 from tests.support.pods import podman_host
 
-ROOT = Path(__file__).resolve().parents[3]
 BASE = Path("/var/lib/edgek-test-images")
 MAKE = "import hostkit, pathlib, sys; hostkit.shared_image_store(pathlib.Path(sys.argv[1]))"
 HOSTS = 4

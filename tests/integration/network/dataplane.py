@@ -34,7 +34,7 @@ READY = EndpointConditions(ready=True, serving=True, terminating=False)
 DRAINING = EndpointConditions(ready=False, serving=True, terminating=True)
 
 
-class World:
+class PlainCache:
     """A cache without a store: what the dataplane's shell needs of one."""
 
     def __init__(self) -> None:
@@ -132,7 +132,7 @@ class Stage:
 
     host: object
     outside: object
-    world: World
+    world: PlainCache
     network: PodNetwork
     plane: object = None
     config: Config = CONFIG
@@ -190,7 +190,7 @@ async def staged(*, run=True, members=None):
 @asynccontextmanager
 async def stage_with(zygote, run, members):
     with topology() as (host, outside), host.entered(), TemporaryDirectory() as state_dir:
-        stage = Stage(host, outside, World(), PodNetwork(detect_ipv6(CONFIG).prefix, zygote))
+        stage = Stage(host, outside, PlainCache(), PodNetwork(detect_ipv6(CONFIG).prefix, zygote))
         stage.config = attrs.evolve(CONFIG, state_dir=Path(state_dir))
         stage.world.put(Node(metadata=ObjectMeta(name="n1"), spec=NodeSpec(pod_cidr=BLOCK)))
         try:

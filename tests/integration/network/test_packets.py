@@ -9,7 +9,6 @@ import subprocess
 import sys
 import time
 from functools import partial
-from pathlib import Path
 
 import attrs
 import pytest
@@ -57,6 +56,7 @@ from tests.integration.network.dataplane import (
 )
 from tests.support.network.netns import Pod as PodSpace
 from tests.support.network.netns import ask
+from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.netns
 
@@ -715,7 +715,7 @@ AGENT = """
 import sys, trio
 sys.path.insert(0, {root!r})
 from tests.integration.network.dataplane import *
-world = World()
+world = PlainCache()
 world.put(Node(metadata=ObjectMeta(name="n1"), spec=NodeSpec(pod_cidr=BLOCK)))
 def fill(generation):
     for n in range(60):
@@ -743,7 +743,7 @@ async def test_after_kill_9_at_random_points_the_next_agent_adopts_and_nothing_i
 
     rng = random.Random(7)
     async with staged(run=False) as s:
-        root = str(Path(__file__).parents[3])
+        root = str(ROOT)
         code = AGENT.format(root=root)
         for _ in range(12):
             with subprocess.Popen(  # noqa: ASYNC220
@@ -787,7 +787,7 @@ import os, sys, trio
 sys.path.insert(0, {root!r})
 from tests.integration.network.dataplane import *
 assert os.getuid() != 0
-world = World()
+world = PlainCache()
 world.put(Node(metadata=ObjectMeta(name="n1"), spec=NodeSpec(pod_cidr=BLOCK)))
 world.put(service("s", "10.43.0.7"), slice_("s", BOTH))
 world.put(service("u", "10.43.0.8", protocol="UDP"), slice_("u", BOTH, protocol="UDP"))
@@ -811,7 +811,7 @@ async def test_cap_net_admin_alone_is_enough():
             f"setpriv --reuid {user.pw_uid} --regid {user.pw_gid} --clear-groups "
             "--inh-caps +net_admin --ambient-caps +net_admin"
         )
-        code = UNPRIVILEGED.format(root=str(Path(__file__).parents[3]))
+        code = UNPRIVILEGED.format(root=str(ROOT))
         done = await trio.to_thread.run_sync(python_in, s.host, prefix, code)
         assert done.returncode == 0, done.stderr[-2000:]
         assert done.stdout == "ok True\n"

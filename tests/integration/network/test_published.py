@@ -5,7 +5,6 @@ from __future__ import annotations
 import shutil
 import socket
 from contextlib import asynccontextmanager
-from pathlib import Path
 
 import attrs
 import pytest
@@ -30,6 +29,7 @@ from tests.integration.network.dataplane import (
     udp_talk,
 )
 from tests.support.network.netns import Echo, family_of
+from tests.support.paths import FIXTURES
 
 pytestmark = pytest.mark.netns
 GATEWAY = "10.42.0.1"
@@ -190,7 +190,7 @@ async def test_an_upgrade_leaves_port_80_to_the_routes_that_have_it():
 
 async def test_the_record_of_format_1_is_read():
     async with staged(run=False) as s:
-        fixture = Path(__file__).parents[3] / "fixtures/ports/v1.json"
+        fixture = FIXTURES / "ports/v1.json"
         shutil.copy(fixture, s.config.state_dir / port_keeper.FILE)
         s.echo(s.host, "0.0.0.0", 8080, "later")
         s.world.put(waiting := publishing("a", A, 22), publishing("b", B, 8080))

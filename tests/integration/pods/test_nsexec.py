@@ -17,6 +17,7 @@ import trio
 from edgek.errors import NotFound, Unavailable
 from edgek.host.runtime.exec import nsexec
 from edgek.host.runtime.exec.nsexec import open_zygote
+from tests.support.paths import ROOT
 
 
 def cannot_unshare():
@@ -159,7 +160,7 @@ async def main():
 trio.run(main)
 """
     agent = await trio.lowlevel.open_process(
-        [sys.executable, "-c", code], stdout=subprocess.PIPE, cwd=Path(__file__).parents[3]
+        [sys.executable, "-c", code], stdout=subprocess.PIPE, cwd=ROOT
     )
     async with agent.stdout:
         line = b""

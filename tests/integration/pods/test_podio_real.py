@@ -14,11 +14,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.pods.podman_host import IMAGE, OTHER_IMAGE, ROOT, PodmanHost
+from tests.support.paths import ROOT
+from tests.support.pods.podman_host import IMAGE, OTHER_IMAGE, PodmanHost
 
 pytestmark = [pytest.mark.podman, pytest.mark.slow]
 
-CHILD = ROOT / "tests" / "support" / "podio_child.py"
+CHILD = ROOT / "tests" / "support" / "pods" / "podio_child.py"
 CAPS = "00000000800405fb"  # Podman's default set for root
 NONE = "0000000000000000"
 

@@ -13,7 +13,7 @@ from edgek.controllers.storage import losses
 from edgek.storage.backup import schedules
 from edgek.storage.offsite import layout
 from tests.support.storage.offsitekit import ONLY_ONE, bound
-from tests.support.storage.schedule_world import DAY, KEY, World
+from tests.support.storage.schedule_world import DAY, KEY, ScheduleLeader
 
 HOUR = 3600
 PROJECTS = "abcde"
@@ -23,7 +23,7 @@ PROJECTS = "abcde"
 async def it(monkeypatch):
     """Five projects, each with one claim of its own name."""
     monkeypatch.setattr(schedules, "RECHECK_S", HOUR)  # Weeks then pass quickly.
-    async with World().agent() as world:
+    async with ScheduleLeader().agent() as world:
         world.repository.volumes = dict.fromkeys(PROJECTS, "n")
         for name in PROJECTS:
             claim, volume = bound(name, namespace=name)

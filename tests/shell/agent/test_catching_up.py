@@ -7,8 +7,9 @@ import pytest
 
 from edgek.agent.catching_up import RETURNING_FILE, CatchingUp
 from edgek.cluster.replication.backlog import Behind
+from tests.support.paths import FIXTURES
 
-SAMPLE = Path(__file__).parents[3] / "fixtures" / "catching-up" / "v1.json"
+SAMPLE = FIXTURES / "catching-up" / "v1.json"
 AWAITED = {"0123456789abcdef": {"0123456789abcdef.1": 57, "fedcba9876543210.3": 8}}
 
 

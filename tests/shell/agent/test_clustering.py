@@ -116,7 +116,7 @@ class Streams:
         self.dropped.append(node_id)
 
 
-class Host:
+class RemovalWatcher:
     """A store with its cache, gossip and streams, as far as `RemovedMembers` uses them."""
 
     def __init__(self, *peers: Peer) -> None:
@@ -142,7 +142,7 @@ class Host:
 
 
 def test_a_removed_member_is_spoken_to_no_more():
-    host = Host(peer("a"), peer("b"))
+    host = RemovalWatcher(peer("a"), peer("b"))
     host.admit("a")
     host.admit("b")
     assert not host.gossip.refused
@@ -152,7 +152,7 @@ def test_a_removed_member_is_spoken_to_no_more():
 
 
 def test_one_that_leaves_but_has_not_given_back_its_addresses_is_gone_already():
-    host = Host(peer("a"), peer("b"))
+    host = RemovalWatcher(peer("a"), peer("b"))
     host.admit("b", "", "edgek.dev/blocks")
     host.remove("b")
     assert host.store.get(ObjectKey("Member", "", "b")) is not None
@@ -160,13 +160,13 @@ def test_one_that_leaves_but_has_not_given_back_its_addresses_is_gone_already():
 
 
 def test_a_host_that_was_admitted_elsewhere_just_now_is_heard():
-    host = Host(peer("a"), peer("new"))
+    host = RemovalWatcher(peer("a"), peer("new"))
     host.admit("a")
     assert not host.gossip.refused
 
 
 def test_a_host_that_joins_again_is_another_and_the_old_one_stays_out():
-    host = Host(peer("a"), peer("b"))
+    host = RemovalWatcher(peer("a"), peer("b"))
     host.admit("b")
     host.remove("b")
     host.admit("b", "again")
@@ -178,7 +178,7 @@ def test_a_host_that_joins_again_is_another_and_the_old_one_stays_out():
 
 
 async def test_a_joining_host_refuses_nobody_for_the_history_that_it_replays(nursery):
-    host = Host(peer("a", "again"), peer("b"))
+    host = RemovalWatcher(peer("a", "again"), peer("b"))
     host.cache.set_behind(Behind.JOINING)
     nursery.start_soon(host.removed.look_once_joined)
     host.admit("a")

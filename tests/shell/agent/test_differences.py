@@ -33,7 +33,7 @@ SETTINGS = ObjectKey("ConfigMap", "default", "settings")
 NOW = 1_790_000_000.0
 
 
-class Host:
+class ComparedAgent:
     def __init__(self, name):
         self.name, self.views, self.health = name, Views(name), HealthRegistry()
         self.store = MemoryStore(cluster_id="c", node_key=name, clock=lambda: NOW)
@@ -67,7 +67,7 @@ class Host:
 
 
 async def test_the_advised_command_merges_the_stores_and_ends_settled(nursery):
-    a, b = hosts = Host("a"), Host("b")
+    a, b = hosts = ComparedAgent("a"), ComparedAgent("b")
     await a.start(nursery, b)
     await b.start(nursery, a)
     for host in hosts:

@@ -16,13 +16,13 @@ from edgek.errors import Invalid
 from edgek.status.behaviours.registry import explain
 from edgek.storage.backup import repository, schedules
 from tests.support.storage.offsitekit import ONLY_ONE, backup_schedule, bound, web, writer
-from tests.support.storage.schedule_world import DAY, KEY, World
+from tests.support.storage.schedule_world import DAY, KEY, ScheduleLeader
 
 
 @pytest.fixture
 async def it(monkeypatch):
     monkeypatch.setattr(schedules, "RECHECK_S", 3600)  # Weeks then pass quickly.
-    async with World().agent() as world:
+    async with ScheduleLeader().agent() as world:
         yield world
 
 
@@ -59,7 +59,7 @@ async def test_a_failure_is_told_removes_nothing_and_ends_by_itself(it, step):
 
 
 async def test_a_restarted_agent_continues_the_run_and_then_rests():
-    world = World()
+    world = ScheduleLeader()
     async with world.agent():
         await world.apply(wait_s=3.5)
     assert world.repository.calls[-2:] == ["pvc-a", "pvc-b"]

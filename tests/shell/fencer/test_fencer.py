@@ -16,9 +16,9 @@ import pytest
 
 from edgek.fencer import deadlines, killer, packets
 from edgek.fencer.serve import CLIENTS_MAX, CLOCK_BOOTTIME, EXIT_TAKEN
+from tests.support.paths import ROOT
 
 DEADLINE_S = 20.0  # for the machine to be slow in; nothing here waits that long when it works
-ROOT = Path(__file__).parents[3]
 UID = "6f1d2c3b-0000-4000-8000-000000000001"
 MEMORY_KB_MAX = 16 * 1024
 # Prints a line once it is ready; says so when it is told to end, and does not.

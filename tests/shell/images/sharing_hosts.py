@@ -31,7 +31,7 @@ APP, PULLED = "docker.io/library/app:1", "reg.example/web:1"
 MEMBER = {"nodeID": "id", "publicKey": "key"}
 
 
-class Host:
+class SharingHost:
     def __init__(self, world, name):
         self.world, self.name, self.free, self.told = world, name, 90, []
         state = world.path / name
@@ -87,7 +87,7 @@ class Host:
             return error.message
 
 
-class World:
+class SharingCluster:
     def __init__(self, path, nursery):
         self.path, self.nursery, self.hosts = path, nursery, {}
         self.store, self.cache = Rig(path).store, Cache()
@@ -110,7 +110,7 @@ class World:
     async def add(self, *names):
         for name in names:
             self.create("Node", name, metadata={"labels": {"name": name}})
-            host = self.hosts[name] = Host(self, name)
+            host = self.hosts[name] = SharingHost(self, name)
             host.put_status()
             await self.nursery.start(host.images.run)
             self.nursery.start_soon(host.collector.run)
@@ -155,6 +155,6 @@ async def world(nursery, tmp_path, autojump_clock, monkeypatch):
 
     running = []
     monkeypatch.setattr(trio.to_thread, "run_sync", run_sync)
-    made = World(tmp_path, nursery)
+    made = SharingCluster(tmp_path, nursery)
     await nursery.start(partial(made.cache.run, made.store))
     return made

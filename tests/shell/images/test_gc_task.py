@@ -17,7 +17,7 @@ from edgek.images.gc_task import LOOK_S, RETRY_S, ImageCollector
 from tests.fakes.podman import FakeRuntime
 
 
-class World:
+class ImageDisk:
     """A disk of 100 bytes: 50 are somebody else's, and an image takes what it says."""
 
     def __init__(self, nursery: trio.Nursery) -> None:
@@ -42,8 +42,8 @@ class World:
 
 
 @pytest.fixture
-async def world(nursery: trio.Nursery) -> AsyncIterator[World]:
-    made = World(nursery)
+async def world(nursery: trio.Nursery) -> AsyncIterator[ImageDisk]:
+    made = ImageDisk(nursery)
     yield made
     nursery.cancel_scope.cancel()
 

@@ -20,7 +20,7 @@ from tests.fakes.podman import FakeRuntime
 HERE = Image("sha256:here")
 
 
-class World:
+class PullingNode:
     def __init__(self, nursery: trio.Nursery, state: Path) -> None:
         self.runtime = FakeRuntime({"reg/here:1": HERE})
         self.images = Images(self.runtime, 2, Imported(state))
@@ -55,8 +55,8 @@ class World:
 
 
 @pytest.fixture
-async def world(nursery: trio.Nursery, tmp_path: Path) -> AsyncIterator[World]:
-    made = World(nursery, tmp_path)
+async def world(nursery: trio.Nursery, tmp_path: Path) -> AsyncIterator[PullingNode]:
+    made = PullingNode(nursery, tmp_path)
     await nursery.start(made.images.run)
     yield made
     nursery.cancel_scope.cancel()
@@ -177,7 +177,7 @@ async def test_who_may_have_an_image_is_asked_each_for_himself(tmp_path, autojum
     """Another pod's pull is no way around the registry."""
     wrong, right = Credentials("u", "wrong"), Credentials("u", "right")
     async with trio.open_nursery() as nursery:
-        world = World(nursery, tmp_path)
+        world = PullingNode(nursery, tmp_path)
         await nursery.start(world.images.run)
         world.offer("reg/locked:1", stalls=True)
         world.runtime.locked["reg/locked:1"] = right

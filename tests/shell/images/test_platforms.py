@@ -2,7 +2,6 @@
 # ruff: noqa: F811
 
 import json
-from pathlib import Path
 
 import pytest
 import trio
@@ -22,6 +21,7 @@ from edgek.images import platforms
 from edgek.images.tags import mirrors, registry
 from tests.shell.images.sharing_hosts import MEMBER, rest, world  # noqa: F401
 from tests.support.benches.tagkit import Hosts
+from tests.support.paths import FIXTURES
 from tests.support.pods.podman_rig import pod_document
 
 WEB = "reg.test/web:latest"
@@ -131,7 +131,7 @@ async def test_an_image_that_its_host_cannot_run_is_explained_and_not_offered(
 
 async def test_a_stored_answer_counts_over_an_earlier_one(world, autojump_clock, hosts):
     pod = await pending(world)
-    stored = json.loads((Path(__file__).parents[3] / "fixtures/platforms/level-4.json").read_text())
+    stored = json.loads((FIXTURES / "platforms/level-4.json").read_text())
     other(world, "arm64", **stored)
     await rest()
     assert refusal(world, pod).endswith("is only for amd64 and s390x")

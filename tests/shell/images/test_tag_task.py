@@ -30,7 +30,7 @@ MIDNIGHT, HOUR = 20_000 * 86400, 3600
 DAY = 24 * HOUR
 
 
-class Site:
+class TagWatchers:
     def __init__(self, hosts, own):
         self.hosts, self.own, self.began = hosts, own, trio.current_time()
         self.store, self.cache = MemoryStore(Config(node_name="n1"), clock=self.wall), Cache()
@@ -113,7 +113,7 @@ def site(monkeypatch, tmp_path):
 
     @asynccontextmanager
     async def running():
-        made = Site(hosts, tmp_path)
+        made = TagWatchers(hosts, tmp_path)
         async with trio.open_nursery() as made.nursery:
             await made.nursery.start(made.cache.run, made.store)
             made.restart()

@@ -2,7 +2,6 @@
 
 import json
 import re
-from pathlib import Path
 
 import pytest
 from attrs import evolve
@@ -18,9 +17,10 @@ from edgek.projects import spared_files
 from edgek.server.context import caught_up
 from edgek.storage.backup import admit, plan
 from tests.shell.server.documents import CLAIM
+from tests.support.paths import FIXTURES
 from tests.support.server.rolekit import NATIVE, binding, cluster, doc, path, pod
 
-SAMPLE = json.loads((Path(__file__).parents[3] / "fixtures/project-files/v1.json").read_text())
+SAMPLE = json.loads((FIXTURES / "project-files/v1.json").read_text())
 RECORD = project_record.read(structure_lenient(SAMPLE))
 KEY = project_record.key_of("shop")
 

@@ -5,11 +5,11 @@ import pytest
 import trio
 
 from edgek.util.http_client import HTTPError, fetch
-from tests.support.services.sensorkit import Site, sends, serve
+from tests.support.services.sensorkit import FixedAnswer, sends, serve
 
 
 async def test_a_post_is_sent_once_and_a_redirect_is_only_returned(nursery):
-    site = Site(b"moved", 307)
+    site = FixedAnswer(b"moved", 307)
     port = await serve(nursery, site)
     answer = await fetch("POST", f"http://127.0.0.1:{port}/hook?a=b", body=b"{}", timeout_s=60)
     assert (answer.status, answer.body) == (307, b"moved")
@@ -31,7 +31,7 @@ async def test_a_body_that_is_cut_short_is_no_answer(nursery):
     "url", ["ftp://{}/secret", "http://me:secret@{}", "http://{}secret", "http://{}/a secret"]
 )
 async def test_a_bad_url_is_refused_without_being_quoted(url, nursery):
-    site = Site()
+    site = FixedAnswer()
     with pytest.raises(HTTPError) as caught:
         await fetch("GET", url.format(f"127.0.0.1:{await serve(nursery, site)}"), timeout_s=60)
     assert "secret" not in str(caught.value)
@@ -54,7 +54,7 @@ async def test_tls_checks_the_authority_and_the_name(nursery, certificate):
     trusting = ssl.create_default_context(cafile=certificate)
 
     async def handler(stream):
-        await Site(b"hello")(trio.SSLStream(stream, context, server_side=True))
+        await FixedAnswer(b"hello")(trio.SSLStream(stream, context, server_side=True))
 
     async def get(host, handler=handler, tls=None):
         port = await serve(nursery, handler, host)

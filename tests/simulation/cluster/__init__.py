@@ -1,0 +1,1 @@
+"""Whole simulated clusters: the harness, which starts at `world.py`, and its own tests."""

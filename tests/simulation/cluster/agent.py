@@ -7,7 +7,7 @@ wires them.
 
 A reconcile takes no time; between turns of an agent a few milliseconds pass, and the seed says how
 much it gets done in one, in which order, so that its cache lags behind its store. A commit takes
-none either, unless the machine's disk is slow (`cluster_disk.py`).
+none either, unless the machine's disk is slow (`disk.py`).
 """
 
 from __future__ import annotations
@@ -113,7 +113,7 @@ class Machine:
 
 
 class NoVoters:
-    """No pod of these worlds needs a lease (`fencing_world.py` is about those)."""
+    """No pod of these worlds needs a lease (`fencing/world.py` is about those)."""
 
     def outlook(self) -> None:
         return None

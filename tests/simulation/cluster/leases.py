@@ -2,7 +2,7 @@
 
 An identity is granted to one pod at a time, by a majority of the machines that the pod's machine
 reaches; a pod that is not renewed is killed at the end of its lease, whatever its agent does.
-(`fencing_world.py` shows that the real cores keep these promises.)
+(`fencing/world.py` shows that the real cores keep these promises.)
 """
 
 from __future__ import annotations

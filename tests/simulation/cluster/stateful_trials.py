@@ -1,6 +1,6 @@
 """Single accidents with StatefulSets, Jobs and volumes, which a storm meets too seldom.
 
-Each raises Broken. Most of the checking is done by `cluster_ledger.py`.
+Each raises Broken. Most of the checking is done by `ledger.py`.
 """
 
 from __future__ import annotations

@@ -24,7 +24,7 @@ from tests.support.services.gitkit import FakeGit, gitsource, maps
 KEY = ObjectKey("GitSource", "", "site")
 
 
-class Site(ClusterWorld):
+class GitWorld(ClusterWorld):
     """Each commit has the ConfigMap `every`, and one of its own."""
 
     def __init__(self, seed):
@@ -91,7 +91,7 @@ class Site(ClusterWorld):
 @pytest.mark.parametrize("accident", ["dies", "is cut off", "applies a commit unseen"])
 def test_another_host_goes_on_and_the_old_one_brings_nothing_back(accident):
     for seed in seeds(2):
-        with Site(seed) as site:
+        with GitWorld(seed) as site:
             home = site.home()
             others = [agent for agent in site.agents if agent is not home.agent]
             site.net.run(site.rng.uniform(0, 2))
@@ -116,7 +116,7 @@ def test_another_host_goes_on_and_the_old_one_brings_nothing_back(accident):
 def test_configuration_in_use_outlasts_the_home_node_and_goes_after_its_user():
     user = ObjectKey("Pod", "default", "user")
     for seed in seeds(2):
-        with Site(seed) as site:
+        with GitWorld(seed) as site:
             home = site.home()
             others = [agent for agent in site.agents if agent is not home.agent]
             doc = pod("user", "only-1")
@@ -141,7 +141,7 @@ def test_configuration_in_use_outlasts_the_home_node_and_goes_after_its_user():
 @pytest.mark.slow
 def test_pushes_during_crashes_and_partitions_end_at_the_newest_commit():
     for seed in seeds(3):
-        with Site(seed) as site:
+        with GitWorld(seed) as site:
             for _ in range(12):
                 machine = site.rng.choice((site.home(), *site.staying))
                 if machine.agent is None:

@@ -10,8 +10,9 @@ import pytest
 
 from tests.simulation.cluster import trials
 from tests.simulation.mutants.cluster import planted
-from tests.simulation.running import ROOT, sim
+from tests.simulation.running import sim
 from tests.simulation.seeds import seeds, share
+from tests.support.paths import ROOT
 
 SEEDS = int(os.environ.get("EDGEK_SIM_SEEDS", share(100)))
 HOURS = "0.02"  # a storm of 70 s and its calm; many short lives meet more than a few long ones

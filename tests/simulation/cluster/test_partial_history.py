@@ -39,7 +39,7 @@ def _whole_logs() -> Iterator[None]:
         yield
 
 
-class Site:
+class BackloggedCluster:
     """The `source` has the whole backlog, and the `others` are off."""
 
     def __init__(self, seed: int, size: int = 3) -> None:
@@ -81,7 +81,7 @@ class Site:
 def test_hosts_with_half_a_backlog_wait_for_the_rest():
     """Some of four hosts get their half only from the others, and any of them may restart."""
     for seed in seeds(4):
-        site = Site(seed, size=3 + seed % 2)
+        site = BackloggedCluster(seed, size=3 + seed % 2)
         world, (first, second, *late) = site.world, site.others
         site.interrupt(first, second)
         for machine in late:
@@ -99,7 +99,7 @@ def test_hosts_with_half_a_backlog_wait_for_the_rest():
 
 
 def test_removing_the_dead_host_ends_the_wait_on_all_hosts():
-    site = Site(0)
+    site = BackloggedCluster(0)
     world, (first, second) = site.world, site.others
     mounts = [{"name": "data", "mountPath": "/data"}]
     spec = {

@@ -1,6 +1,6 @@
 """Whole clusters of real cores under virtual time: see `ClusterWorld`.
 
-Everything is there that an agent is made of (`cluster_agent.py`), but Podman, the network and the
+Everything is there that an agent is made of (`agent.py`), but Podman, the network and the
 clocks. One seed is one history: `run(seed, ...)` replays it.
 
 Checked throughout
@@ -10,7 +10,7 @@ Checked throughout
     twice        of a fenced Deployment no more pods run than it has seats, on all hosts together
     limit        no queue is over its limit
     bug          no reconcile raises, no document is unreadable, nobody meets a clone of himself
-    and what `cluster_ledger.py` lists for StatefulSets, Jobs and volumes, and
+    and what `ledger.py` lists for StatefulSets, Jobs and volumes, and
     `storage/data.py` for the data in those
 After each storm, when the weather has cleared and all are back
     agreed       everybody sees everybody within AGREE_S, and from then on nobody who is there is

@@ -1,0 +1,1 @@
+"""The real controllers of one or several hosts over one store."""

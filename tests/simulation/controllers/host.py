@@ -57,7 +57,7 @@ def _turn_policy(doc: dict) -> None:
     spec["ipFamilyPolicy"] = "PreferDualStack" if single else "SingleStack"
 
 
-class World:
+class SingleHostWorld:
     def __init__(self, seed: int, *, calm: bool = False) -> None:
         """`calm`: nothing crashes and nobody deletes pods, so availability can be held strictly."""
         self.rng = Random(seed)

@@ -78,7 +78,7 @@ CHURN_PODS_MAX = 30  # of one set of at most six: every host makes one whole set
 STEPS_MAX = 60_000  # reconciles without time passing; more is a livelock
 
 
-class Host:
+class ControllerHost:
     """One agent: what it has cached, believes and owns. Its pods belong to the world."""
 
     def __init__(self, world: Hosts, name: str) -> None:
@@ -227,7 +227,7 @@ class Hosts:
         self.quiet = False
         self.log = self.bench.log
         self.bench.commit(*(member(name) for name in self.names))
-        self.hosts = {name: Host(self, name) for name in self.names}
+        self.hosts = {name: ControllerHost(self, name) for name in self.names}
         for host in self.hosts.values():
             for other in self.names:
                 self.tell(host, other, alive=True)
@@ -292,7 +292,7 @@ class Hosts:
         at = self.mono + self.rng.uniform(*span)
         heapq.heappush(self.due, (at, self.sequence, what))
 
-    def tell(self, host: Host, name: str, *, alive: bool) -> None:
+    def tell(self, host: ControllerHost, name: str, *, alive: bool) -> None:
         """`host` learns of it, if it is still so then."""
 
         def hears() -> None:
@@ -304,31 +304,31 @@ class Hosts:
 
     # --- what happens to hosts ---------------------------------------------------------------
 
-    def kill(self, host: Host) -> None:
+    def kill(self, host: ControllerHost) -> None:
         """Agent, Podman and containers together."""
         self.log.append(f"{self.mono:.2f} kill {host.name}")
         host.up = False
         host.watch.close()
         self.spread(host, alive=False)
 
-    def revive(self, host: Host) -> None:
+    def revive(self, host: ControllerHost) -> None:
         self.log.append(f"{self.mono:.2f} revive {host.name}")
         host.up, host.cut, host.dead = True, False, frozenset()
         host.boot()
         self.spread(host, alive=True)
 
-    def cut(self, host: Host) -> None:
+    def cut(self, host: ControllerHost) -> None:
         """It reaches nobody. Its pods run on."""
         self.log.append(f"{self.mono:.2f} cut {host.name}")
         host.cut = True
         self.spread(host, alive=False)
 
-    def heal(self, host: Host) -> None:
+    def heal(self, host: ControllerHost) -> None:
         self.log.append(f"{self.mono:.2f} heal {host.name}")
         host.cut = False
         self.spread(host, alive=True)
 
-    def spread(self, host: Host, *, alive: bool) -> None:
+    def spread(self, host: ControllerHost, *, alive: bool) -> None:
         for other in self.hosts.values():
             if other is host:
                 continue
@@ -353,7 +353,7 @@ class Hosts:
 
     # --- what node agents do -----------------------------------------------------------------
 
-    def agent(self, host: Host) -> None:
+    def agent(self, host: ControllerHost) -> None:
         if not host.up:
             return
         for pod in host.snapshot.on_node(host.name):
@@ -367,7 +367,7 @@ class Hosts:
                     self.later((0.2, 1.0), lambda pod=pod: self.run(host, pod, ready=False))
                 self.later((1.0, 4.0), lambda pod=pod: self.run(host, pod, ready=True))
 
-    def run(self, host: Host, pod: Pod, *, ready: bool) -> None:
+    def run(self, host: ControllerHost, pod: Pod, *, ready: bool) -> None:
         found = host.side.snapshot.get(Pod, "default", pod.metadata.name)
         alive = found is not None and found.metadata.uid == pod.metadata.uid
         if not alive or not host.up or podstate.is_deleting(found):
@@ -383,7 +383,7 @@ class Hosts:
         number = self.addresses.setdefault(pod.metadata.uid or "", len(self.addresses) + 2)
         return f"10.42.{number // 250}.{number % 250 + 2}"
 
-    def end(self, host: Host, pod: Pod) -> None:
+    def end(self, host: ControllerHost, pod: Pod) -> None:
         found = host.side.snapshot.get(Pod, "default", pod.metadata.name)
         if found is None or found.metadata.uid != pod.metadata.uid or not host.up:
             return
@@ -549,7 +549,7 @@ class Hosts:
         if any(n > CHURN_PODS_MAX for n in counts.values()):
             raise Broken(f"churn: {counts} within {CHURN_S} s")
 
-    def check_strength(self, absent: Host) -> None:
+    def check_strength(self, absent: ControllerHost) -> None:
         """The others run what was asked for, and nobody is sent to the absent one."""
         for d in self.bench.snapshot.list(Deployment, "default"):
             there = self.ready_pods(d, besides=absent.name)

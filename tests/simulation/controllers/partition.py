@@ -20,7 +20,7 @@ from edgek.cluster.store import layout
 from edgek.cluster.store.history import Meta
 from tests.fakes.store import MemoryStore, MemoryTxn
 from tests.simulation.controllers.host import Broken
-from tests.simulation.controllers.hosts import REST_S, Host, Hosts
+from tests.simulation.controllers.hosts import REST_S, ControllerHost, Hosts
 from tests.support.benches.controllerkit import Bench
 
 
@@ -49,7 +49,7 @@ class Split(Hosts):
 
     def __init__(self, seed: int, size: int | None = None) -> None:
         super().__init__(seed, size or Random(seed).randint(2, 5))
-        self.far: list[Host] = []
+        self.far: list[ControllerHost] = []
         self.forks = 0
 
     def part(self) -> None:
@@ -89,7 +89,7 @@ class Split(Hosts):
         disk.put(layout.META, b"identity", layout.encode_json(identity))
         return MemoryStore(clock=lambda: self.bench.now, node_key=node_key, disk=disk)
 
-    def attach(self, host: Host, side: Bench) -> None:
+    def attach(self, host: ControllerHost, side: Bench) -> None:
         """Read and write that store from now on: what differs is told, as after a relist."""
         host.watch.close()
         host.side = side
@@ -108,14 +108,14 @@ class Split(Hosts):
                 host.cache._remove(key)
             host.cache._listed[kind] = listing.revision
 
-    def hear(self, *, alive: bool, far: list[Host] | None = None) -> None:
+    def hear(self, *, alive: bool, far: list[ControllerHost] | None = None) -> None:
         far = self.far if far is None else far
         for host in self.hosts.values():
             for other in self.hosts.values():
                 if (host in far) is not (other in far):
                     self.learn(host, other.name, alive=alive)
 
-    def learn(self, host: Host, name: str, *, alive: bool) -> None:
+    def learn(self, host: ControllerHost, name: str, *, alive: bool) -> None:
         def hears() -> None:
             apart = (host in self.far) is not (self.hosts[name] in self.far)
             if apart is not alive:
@@ -164,7 +164,7 @@ class Split(Hosts):
             self.pass_time(REST_S)
             self.check_rest()
 
-    def check_side(self, hosts: list[Host]) -> None:
+    def check_side(self, hosts: list[ControllerHost]) -> None:
         """Each side runs by itself what was asked for."""
         side, names = hosts[0].side, {h.name for h in hosts}
         for d in side.snapshot.list(Deployment, "default"):

@@ -1,8 +1,8 @@
-"""Lives of one host. A failure names its seed: `World(seed).run()` replays it."""
+"""Lives of one host. A failure names its seed: `SingleHostWorld(seed).run()` replays it."""
 
 import pytest
 
-from tests.simulation.controllers.host import World
+from tests.simulation.controllers.host import SingleHostWorld
 from tests.simulation.seeds import seeds
 
 pytestmark = pytest.mark.slow
@@ -24,7 +24,7 @@ def test_calm_hosts_never_fall_below_the_floor(seed):
 def test_a_seed_replays_exactly():
     logs = []
     for _ in range(2):
-        world = World(7)
+        world = SingleHostWorld(7)
         world.run()
         logs.append(world.bench.log)
     assert logs[0] == logs[1]
@@ -32,7 +32,7 @@ def test_a_seed_replays_exactly():
 
 
 def live(seed: int, *, calm: bool = False) -> None:
-    world = World(seed, calm=calm)
+    world = SingleHostWorld(seed, calm=calm)
     try:
         world.run()
     except BaseException as error:

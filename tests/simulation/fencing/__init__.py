@@ -1,0 +1,1 @@
+"""Simulated voters, holders and fencers."""

@@ -1,6 +1,6 @@
 """Fencing without time: messages in a bag, drawn in any order, as often as the seed likes.
 
-The world of `fencing_world.py` is realistic and therefore rarely meets the exact race that a wrong
+The world of `world.py` is realistic and therefore rarely meets the exact race that a wrong
 comparison needs. Here there is one clock for all, which only moves between leases, and every
 message ever sent may be delivered now, later, twice or never; processes restart between any two of
 them. Checked: an identity is never held twice, its token rises with each new holder, and two lists

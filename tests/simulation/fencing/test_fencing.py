@@ -1,5 +1,5 @@
-"""Fencing under storms. A failure names its seed: `fencing_world.run(seed)` replays it (a seed of
-the bag: `fencing_bag.run(seed)`)."""
+"""Fencing under storms. A failure names its seed: `world.run(seed)` replays it (a seed of
+the bag: `bag.run(seed)`)."""
 
 import pytest
 
@@ -57,7 +57,7 @@ def test_no_order_of_messages_makes_it_run_twice():
 def test_a_seed_replays_exactly(game):
     def trace(seed: int) -> object:
         played = game(seed)
-        if isinstance(played, world.World):
+        if isinstance(played, world.FencingWorld):
             return played.trace.digest()
         return played.last, played.owner, played.changes, played.bag.epochs
 

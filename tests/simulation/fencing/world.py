@@ -41,10 +41,10 @@ class Broken(AssertionError):
     """An invariant does not hold."""
 
 
-class Host:
+class FencedHost:
     """One machine: its clock, its disk, its agent's cores, its fencer and what runs on it."""
 
-    def __init__(self, world: World, number: int) -> None:
+    def __init__(self, world: FencingWorld, number: int) -> None:
         self.world = world
         self.name = f"{number:016x}"
         rng = world.rng
@@ -227,7 +227,7 @@ class Host:
         self.booted_at = self.world.now
 
 
-class World:
+class FencingWorld:
     def __init__(self, seed: int) -> None:
         self.rng = rng = Random(seed)
         self.now = 0.0
@@ -239,7 +239,9 @@ class World:
         self.slow = rng.choice((0.01, 0.1, 0.3))  # of messages that are late
         self.blocked: set[tuple[str, str]] = set()
         self.calm = False
-        self.hosts = {h.name: h for h in (Host(self, n) for n in range(1, rng.randint(3, 6) + 1))}
+        self.hosts = {
+            h.name: h for h in (FencedHost(self, n) for n in range(1, rng.randint(3, 6) + 1))
+        }
         self.identities = [f"pod-{n}" for n in range(rng.randint(1, 2))]
         self.epochs: dict[int, Epoch] = {}
         self.tokens: dict[str, tuple[int, str]] = {}  # identity -> (token, host) started last
@@ -282,7 +284,7 @@ class World:
 
     # --- the network -------------------------------------------------------------------------
 
-    def send(self, source: Host, to: str, message: m.Message) -> None:
+    def send(self, source: FencedHost, to: str, message: m.Message) -> None:
         self.sendings += 1
         frame = wire.encode(CLUSTER, message)
         target = self.hosts[to]
@@ -294,7 +296,7 @@ class World:
             if self.calm or self.rng.random() >= self.loss:
                 self.later(self.delay(), lambda: self.deliver(source, target, frame))
 
-    def deliver(self, source: Host, target: Host, frame: bytes) -> None:
+    def deliver(self, source: FencedHost, target: FencedHost, frame: bytes) -> None:
         if (source.name, target.name) not in self.blocked:
             target.do(lambda: target.receive(source.name, frame))
 
@@ -315,7 +317,7 @@ class World:
         )()  # fmt: skip
         self.later(self.rng.expovariate(1.2 / self.lease_s), self.chaos)
 
-    def any_host(self) -> Host:
+    def any_host(self) -> FencedHost:
         """Mostly one that runs something: there it matters."""
         busy = [h for h in self.hosts.values() if h.running]
         return self.rng.choice(busy if busy and self.rng.random() < 0.6 else [*self.hosts.values()])
@@ -345,7 +347,7 @@ class World:
             host.paused = True
             self.later(self.span(), lambda: self.go_on(host))
 
-    def go_on(self, host: Host) -> None:
+    def go_on(self, host: FencedHost) -> None:
         host.paused = False
         host.proceed()
 
@@ -355,7 +357,7 @@ class World:
             host.suspended = True
             self.later(self.span(), lambda: self.wake(host))
 
-    def wake(self, host: Host) -> None:
+    def wake(self, host: FencedHost) -> None:
         host.suspended = False
         host.proceed()
 
@@ -376,7 +378,7 @@ class World:
         host.reboot()
         self.later(self.span(), lambda: self.start(host))
 
-    def start(self, host: Host) -> None:
+    def start(self, host: FencedHost) -> None:
         if not host.up:
             host.start()
 
@@ -387,12 +389,12 @@ class World:
             host.do(lambda: None)
             self.later(self.span(), lambda: self.restart_fencer(host))
 
-    def restart_fencer(self, host: Host) -> None:
+    def restart_fencer(self, host: FencedHost) -> None:
         host.fencer_up = True
         host.fencer_turn()
         host.do(lambda: self.rearm(host))
 
-    def rearm(self, host: Host) -> None:
+    def rearm(self, host: FencedHost) -> None:
         for identity in sorted(host.wanted):
             lease = host.holder.lease(identity, host.now())
             if lease is not None:
@@ -456,7 +458,7 @@ class World:
 
     # --- checks --------------------------------------------------------------------------------
 
-    def check_start(self, host: Host, identity: str, token: int) -> None:
+    def check_start(self, host: FencedHost, identity: str, token: int) -> None:
         self.starts += 1
         self.note("start", host.name, identity, token)
         for other in self.hosts.values():
@@ -474,9 +476,9 @@ class World:
             raise Broken(f"epochs: {known} and {epoch}")
 
 
-def run(seed: int) -> World:
+def run(seed: int) -> FencingWorld:
     """One world, from start to rest. Raises Broken, with the seed."""
-    world = World(seed)
+    world = FencingWorld(seed)
     try:
         world.run()
     except Broken as broken:

@@ -16,7 +16,7 @@ from edgek.cluster.gossip.events import Clone, NameClash
 from edgek.cluster.gossip.messages import Dead, Suspect
 from edgek.cluster.gossip.settings import LAN, WAN, Settings
 from edgek.cluster.membership import State
-from tests.simulation.gossip.world import GossipWorld, Host
+from tests.simulation.gossip.world import GossipHost, GossipWorld
 from tests.simulation.net import SimNetwork, Weather
 from tests.simulation.seeds import seeds
 
@@ -28,11 +28,11 @@ ROUGH = Weather(loss=0.05, duplicate=0.02)
 AWFUL = Weather(loss=0.15, duplicate=0.05, jitter_s=0.01, tail=0.02)
 
 
-def state(of: Host, host: Host) -> State:
+def state(of: GossipHost, host: GossipHost) -> State:
     return of.core.view().peers[host.name].state
 
 
-def incarnation(host: Host) -> int:
+def incarnation(host: GossipHost) -> int:
     return host.core.roster.me.incarnation
 
 
@@ -119,7 +119,7 @@ def test_one_bad_link_between_two_members_harms_neither(seed):
     assert not world.false_deaths(), f"seed {seed}: {world.false_deaths()}"
 
 
-def doubted_in_secret(seed: int) -> tuple[GossipWorld, Host, Host]:
+def doubted_in_secret(seed: int) -> tuple[GossipWorld, GossipHost, GossipHost]:
     """The first doubts the second, which was often accused wrongly, and nobody has heard of it."""
     world = GossipWorld(seed, FAIR)
     doubter, doubted, *_ = world.cluster(20, settle_s=30)
@@ -264,7 +264,9 @@ def test_members_that_only_a_gateway_leads_to_are_left_in_peace(seed, beyond):
     assert world.net.run(60, lambda: near[0].core.view().live == {h.name for h in near})
 
 
-def behind_a_gateway(seed: int, settings: Settings) -> tuple[GossipWorld, Host, list[Host]]:
+def behind_a_gateway(
+    seed: int, settings: Settings
+) -> tuple[GossipWorld, GossipHost, list[GossipHost]]:
     """Returns a host that reaches six others only through a gateway, and those six."""
     world = GossipWorld(seed, FAIR, settings)
     _, far, *near = world.cluster(8)
@@ -274,7 +276,9 @@ def behind_a_gateway(seed: int, settings: Settings) -> tuple[GossipWorld, Host, 
     return world, far, near
 
 
-def miss_its_return(world: GossipWorld, observer: Host, host: Host, *, left: bool) -> None:
+def miss_its_return(
+    world: GossipWorld, observer: GossipHost, host: GossipHost, *, left: bool
+) -> None:
     """The observer holds an outdated verdict on the host, and no update is on its way."""
     verdict = Dead(host.node_id, incarnation(host), host.node_id, left)
     world.act(host, lambda core, now: core.restate(core.roster.me, now))

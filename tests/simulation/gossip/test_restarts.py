@@ -7,7 +7,7 @@ import pytest
 
 from edgek.cluster.gossip.roster import Roster
 from edgek.cluster.membership import State
-from tests.simulation.gossip.world import GossipWorld, Host
+from tests.simulation.gossip.world import GossipHost, GossipWorld
 from tests.simulation.net import Weather
 
 pytestmark = pytest.mark.slow
@@ -16,11 +16,11 @@ FAIR, ROUGH = Weather(), Weather(loss=0.05, duplicate=0.02, tail=0.02)
 AWAY_S = 60.0
 
 
-def sees(of: Host, host: Host) -> State:
+def sees(of: GossipHost, host: GossipHost) -> State:
     return of.core.view().peers[host.name].state
 
 
-def restarting(of: Host, host: Host) -> bool:
+def restarting(of: GossipHost, host: GossipHost) -> bool:
     return of.core.view().peers[host.name].restarting
 
 

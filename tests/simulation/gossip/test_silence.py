@@ -8,7 +8,7 @@ import pytest
 
 from edgek.cluster.cache.node_liveness import START_GRACE_S, LivenessTracker
 from edgek.cluster.gossip.settings import LAN
-from tests.simulation.gossip.world import GossipWorld, Host
+from tests.simulation.gossip.world import GossipHost, GossipWorld
 from tests.simulation.net import Weather
 from tests.simulation.seeds import seeds
 
@@ -24,7 +24,7 @@ ALONE_S = LAN.silence_s + LAN.silence_rounds * LAN.probe_interval_s
 KNOWN_S = ALONE_S + 0.5
 
 
-def lookout(world: GossipWorld, host: Host):
+def lookout(world: GossipWorld, host: GossipHost):
     """Whether controllers on that host take it for cut off."""
     watch = LivenessTracker(host.name, world.net.now - START_GRACE_S)
 
@@ -35,7 +35,7 @@ def lookout(world: GossipWorld, host: Host):
     return cut_off
 
 
-def cut(world: GossipWorld, host: Host, *, hears: bool, heard: bool) -> None:
+def cut(world: GossipWorld, host: GossipHost, *, hears: bool, heard: bool) -> None:
     rest = {h.where for h in world.live if h is not host}
     if not heard:
         world.net.cut({host.where}, rest, both=False)

@@ -6,14 +6,14 @@ import pytest
 from attrs import evolve
 
 from edgek.cluster.gossip.settings import LAN, WAN
-from tests.simulation.gossip.world import GossipWorld, Host
+from tests.simulation.gossip.world import GossipHost, GossipWorld
 from tests.simulation.seeds import seeds
 
 pytestmark = pytest.mark.parametrize("seed", seeds(3))
 QUICK_S = 4.0  # about two seconds, with the worst luck
 
 
-def stall(world: GossipWorld, host: Host, seconds: float, calm_s: float = 90.0) -> int:
+def stall(world: GossipWorld, host: GossipHost, seconds: float, calm_s: float = 90.0) -> int:
     """Returns how often anybody took anybody for dead."""
     before = sum(len(h.deaths) for h in world.live)
     world.net.cut({host.where}, {h.where for h in world.live if h is not host})
@@ -24,7 +24,7 @@ def stall(world: GossipWorld, host: Host, seconds: float, calm_s: float = 90.0) 
     return sum(len(h.deaths) for h in world.live) - before
 
 
-def power_cut(world: GossipWorld, host: Host) -> float:
+def power_cut(world: GossipWorld, host: GossipHost) -> float:
     """Returns how long the others took to notice."""
     world.kill(host)
     start = world.net.now

@@ -29,7 +29,7 @@ CHECK_EVERY = 13  # deliveries; a check costs as much as ten of them
 
 
 @define
-class Host:
+class GossipHost:
     """One machine. `where` is its place on the network; a restart or a move keeps its name."""
 
     name: str
@@ -49,7 +49,7 @@ class GossipWorld:
         self.rng = Random(seed)
         self.net = SimNetwork(Random(self.rng.random()), weather)
         self.settings = settings
-        self.hosts: dict[str, Host] = {}  # by place on the network
+        self.hosts: dict[str, GossipHost] = {}  # by place on the network
         self._steps = 0
 
     # --- hosts -----------------------------------------------------------------------------------
@@ -63,7 +63,7 @@ class GossipWorld:
         where: str = "",
         born_ms: int = 0,
         moved: bool = False,
-    ) -> Host:
+    ) -> GossipHost:
         """A process starts; `seeds` are places. The same place again is a restart."""
         number = len(self.hosts) + 1
         place = where or f"10.0.{number // 250}.{number % 250 + 1}"
@@ -79,13 +79,13 @@ class GossipWorld:
         targets = [(s, PORT) for s in seeds]
         core = Swim(alive, self.settings, Random(self.rng.random()), self.net.now, targets)
         before = self.hosts.get(place)
-        host = Host(name, alive.node_id, place, core, before.life + 1 if before else 0)
+        host = GossipHost(name, alive.node_id, place, core, before.life + 1 if before else 0)
         self.hosts[place] = host
         self.net.down.discard(place)
         self._after(host)
         return host
 
-    def cluster(self, size: int, settle_s: float = 10.0) -> list[Host]:
+    def cluster(self, size: int, settle_s: float = 10.0) -> list[GossipHost]:
         """`size` hosts that all know each other."""
         first = self.boot("n0")
         rest = []
@@ -95,20 +95,20 @@ class GossipWorld:
         assert self.net.run(settle_s, self.agreed), "no agreement after booting"
         return [first, *rest]
 
-    def kill(self, host: Host) -> None:
+    def kill(self, host: GossipHost) -> None:
         self.net.down.add(host.where)
         host.due = None
 
-    def end(self, host: Host, seconds: float) -> None:
+    def end(self, host: GossipHost, seconds: float) -> None:
         """Its agent is stopped in good order, and says that it will be back in that time."""
         self.act(host, lambda core, now: core.pause(seconds, now))
         self.net.run(self.settings.leave_timeout_s, lambda: host.core.told)
         self.kill(host)
 
-    def restart(self, host: Host, seeds: tuple[str, ...] = ()) -> Host:
+    def restart(self, host: GossipHost, seeds: tuple[str, ...] = ()) -> GossipHost:
         return self.boot(host.name, seeds, node_id=host.node_id, where=host.where)
 
-    def move(self, host: Host, where: str, *, tell: bool) -> None:
+    def move(self, host: GossipHost, where: str, *, tell: bool) -> None:
         """Its address changes under the running process, which notices or does not."""
         del self.hosts[host.where]
         self.net.down.add(host.where)
@@ -121,7 +121,7 @@ class GossipWorld:
         self._after(host)
 
     @property
-    def live(self) -> list[Host]:
+    def live(self) -> list[GossipHost]:
         return [h for h in self.hosts.values() if h.where not in self.net.down]
 
     # --- what is asked of it ---------------------------------------------------------------------
@@ -145,17 +145,17 @@ class GossipWorld:
         living = {h.name for h in self.live}
         return [d for h in self.hosts.values() for d in h.deaths if d[1] in living]
 
-    def events(self, host: Host, kind: type[NameClash] | type[Clone]) -> list[Event]:
+    def events(self, host: GossipHost, kind: type[NameClash] | type[Clone]) -> list[Event]:
         return [e for e in host.events if isinstance(e, kind)]
 
     # --- driving ---------------------------------------------------------------------------------
 
-    def act(self, host: Host, call: Callable[[Swim, float], None]) -> None:
+    def act(self, host: GossipHost, call: Callable[[Swim, float], None]) -> None:
         """Something is done to its core, now."""
         call(host.core, self.net.now)
         self._after(host)
 
-    def _after(self, host: Host) -> None:
+    def _after(self, host: GossipHost) -> None:
         """The shell's part: send, take events, re-arm."""
         for item in host.core.to_send():
             if isinstance(item, Datagram):
@@ -176,7 +176,7 @@ class GossipWorld:
             wait = max(0.0, due - self.net.now)
             self.net.after(wait, lambda: self._timer(host, life, due), host.where)
 
-    def _timer(self, host: Host, life: int, set_for: float) -> None:
+    def _timer(self, host: GossipHost, life: int, set_for: float) -> None:
         if host.life != life or host.due != set_for or self.hosts.get(host.where) is not host:
             return  # of an earlier process, or an earlier one was set since
         host.due = None
@@ -185,7 +185,7 @@ class GossipWorld:
             host.core.handle_timer(self.net.now)
         self._after(host)
 
-    def _send(self, host: Host, item: Datagram) -> None:
+    def _send(self, host: GossipHost, item: Datagram) -> None:
         host.packets_sent += 1
         host.bytes_sent += len(item.data) + SEAL_BYTES + 28
         assert len(item.data) + SEAL_BYTES <= self.settings.packet_bytes_max
@@ -205,7 +205,7 @@ class GossipWorld:
 
         self.net.send(source[0], target, deliver)
 
-    def _call(self, host: Host, call: Call) -> None:
+    def _call(self, host: GossipHost, call: Call) -> None:
         place, life, source = call.address[0], host.life, (host.where, PORT)
         host.bytes_sent += len(call.data) + SEAL_BYTES + 7 * 40  # the packets of a connection
 
@@ -237,7 +237,7 @@ class GossipWorld:
         else:
             self.net.after(1.0, failed, host.where)
 
-    def _note_deaths(self, host: Host, event: Changed) -> None:
+    def _note_deaths(self, host: GossipHost, event: Changed) -> None:
         if event.live:
             for member in host.core.roster.members.values():
                 if member.state is State.DEAD and member.since_s == self.net.now:
@@ -249,7 +249,7 @@ def _lan(place: str) -> str:
     return ".".join(place.split(".")[:2])
 
 
-def _check(host: Host) -> None:
+def _check(host: GossipHost) -> None:
     roster = host.core.roster
     assert len(host.core._news) <= QUEUE_MAX
     assert len(host.core._prober._probes) <= PROBES_MAX

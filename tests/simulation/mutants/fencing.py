@@ -89,14 +89,14 @@ def lease_counted_on_the_wall_clock() -> Iterator[None]:
 def fencer_sleeps_with_the_machine() -> Iterator[None]:
     """CLOCK_MONOTONIC in place of CLOCK_BOOTTIME: what a machine slept is not counted. The world
     lets a suspended machine's pods run in its first second awake."""
-    wake = world.World.wake
+    wake = world.FencingWorld.wake
 
     def slow(self, host):
         for identity in host.fenced:
             host.fenced[identity] += 5.0
         wake(self, host)
 
-    with _patch(world.World, "wake", slow):
+    with _patch(world.FencingWorld, "wake", slow):
         yield
 
 
@@ -170,7 +170,7 @@ def lease_given_back_before_the_pod_is_dead() -> Iterator[None]:
         self.wanted.discard(identity)
         self.holder.drop(identity, self.now())
 
-    with _patch(world.Host, "drop", hasty):
+    with _patch(world.FencedHost, "drop", hasty):
         yield
 
 
@@ -281,10 +281,10 @@ def voters_never_let_go() -> Iterator[None]:
 def _saving(change: Callable[[Record], Record]) -> Iterator[None]:
     """What reaches the disk is not what should."""
 
-    def save(self: world.Host | bag.Node) -> None:
+    def save(self: world.FencedHost | bag.Node) -> None:
         self.disk = wire.encode_record(change(self.voter.record))
 
-    with _patch(world.Host, "save", save), _patch(bag.Node, "save", save):
+    with _patch(world.FencedHost, "save", save), _patch(bag.Node, "save", save):
         yield
 
 

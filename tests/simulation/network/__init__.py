@@ -1,0 +1,1 @@
+"""Addresses, ports and certificates in simulated clusters."""

@@ -22,7 +22,7 @@ from tests.support.benches.fake_ca import FakeCa
 from tests.support.objects.certificatekit import acme, ingress
 
 
-class Site:
+class CertificateCluster:
     """Three hosts with a default issuer and a route. An order takes some seconds."""
 
     def __init__(self, seed):
@@ -98,7 +98,7 @@ def home_is_cut_off(site):
 )
 def test_it_is_renewed_in_time_and_as_seldom_as_can_be(accident, orders):
     for seed in seeds(2):
-        site = Site(seed)
+        site = CertificateCluster(seed)
         world, end = site.world, site.world.net.now + 175
         world.net.run(world.rng.uniform(0, 60))
         accident(site)
@@ -114,7 +114,7 @@ def test_it_is_renewed_in_time_and_as_seldom_as_can_be(accident, orders):
 @pytest.mark.slow
 def test_crashes_and_takeovers_do_not_hasten_a_failing_order():
     for seed in seeds(2):
-        site = Site(seed)
+        site = CertificateCluster(seed)
         world, site.ca.failure = site.world, Failure("the CA is down")
         site.await_order()
         for _ in range(6):

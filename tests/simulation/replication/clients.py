@@ -12,7 +12,7 @@ from edgek.cluster.replication.registers import Tombstone, WriteStamp, decode, s
 from edgek.cluster.store.api import Apply, Delete, PutStatus, Replace, Scale
 from edgek.cluster.store.layout import decode_key
 from edgek.errors import EdgekError
-from tests.simulation.replication.replicas import Host, World
+from tests.simulation.replication.replicas import ReplicationWorld, StoreHost
 from tests.support.cluster.replicas import dump
 
 ROUNDS_S = 30.0  # after heal: a few reconnects, patience and stall times
@@ -22,7 +22,7 @@ def deployment(name: str) -> ObjectKey:
     return ObjectKey("Deployment", "default", name)
 
 
-def equal(world: World) -> bool:
+def equal(world: ReplicationWorld) -> bool:
     hosts = list(world.hosts.values())
     positions = [h.store.replica.positions() for h in hosts]
     heads = [{o: (p.seq, p.head) for o, p in at.items()} for at in positions]
@@ -31,7 +31,7 @@ def equal(world: World) -> bool:
     )
 
 
-def converge(world: World, seconds: float = ROUNDS_S) -> float:
+def converge(world: ReplicationWorld, seconds: float = ROUNDS_S) -> float:
     """Runs until all are equal; how long that took."""
     start = world.now
     while world.now < start + seconds:
@@ -48,7 +48,7 @@ def converge(world: World, seconds: float = ROUNDS_S) -> float:
 class Clients:
     """People and machines, on all hosts. Remembers what was acknowledged."""
 
-    def __init__(self, world: World, *, deletes: bool) -> None:
+    def __init__(self, world: ReplicationWorld, *, deletes: bool) -> None:
         self.world = world
         self.rng = world.rng
         self.deletes = deletes
@@ -67,7 +67,7 @@ class Clients:
         with suppress(EdgekError):
             self._act(host, key)
 
-    def _act(self, host: Host, key: ObjectKey) -> None:
+    def _act(self, host: StoreHost, key: ObjectKey) -> None:
         self.count += 1
         roll = self.rng.random()
         if roll < 0.35:
@@ -102,17 +102,17 @@ class Clients:
                 if w.deleted:
                     self._buried(host, meta["uid"])
 
-    def _note(self, host: Host, key: ObjectKey, register: str) -> None:
+    def _note(self, host: StoreHost, key: ObjectKey, register: str) -> None:
         record = host.store.replica.record(key)
         assert record is not None
         stamp = record.registers[register].stamp
         self.stamps.append((key, record.uid, register, stamp, host.id))
 
-    def _buried(self, host: Host, uid: str) -> None:
+    def _buried(self, host: StoreHost, uid: str) -> None:
         at = host.store.replica
         self.dead[uid] = (at.origin, at.position(at.origin).seq)
 
-    def lost_disk(self, host: Host) -> None:
+    def lost_disk(self, host: StoreHost) -> None:
         """Its writes that nobody else has are gone, and nobody claims otherwise."""
         others = [h for h in self.world.hosts.values() if h is not host]
 
@@ -154,7 +154,7 @@ class Clients:
                 assert uid not in live, "something deleted came back"
 
 
-def _ended(host: Host) -> dict[ObjectKey, dict[str, int]]:
+def _ended(host: StoreHost) -> dict[ObjectKey, dict[str, int]]:
     """key -> what the deletions of that name had seen."""
     out: dict[ObjectKey, dict[str, int]] = {}
     items, _ = host.store.replica.snapshot((2, b""), count_max=1 << 30, bytes_max=1 << 40)
@@ -166,7 +166,7 @@ def _ended(host: Host) -> dict[ObjectKey, dict[str, int]]:
     return out
 
 
-def living(world: World) -> list[set[str]]:
+def living(world: ReplicationWorld) -> list[set[str]]:
     return [
         {d["metadata"]["name"] for d in h.store.list("Deployment").docs}
         for h in world.hosts.values()

@@ -1,6 +1,6 @@
 """Many hosts with nothing but gossip and replication, for measuring how both grow.
 
-Every host has a real `Swim`, a real store and a real `Exchange`, as in `cluster_world.py`, but no
+Every host has a real `Swim`, a real store and a real `Exchange`, as in `cluster/world.py`, but no
 cache and no controllers. Its tables begin filled, since it is not booting that is measured. It
 counts, and checks nothing: tests do that, with fewer hosts.
 """

@@ -29,10 +29,10 @@ LIMITS = StoreLimits(log_revisions_kept=100_000)
 
 
 @define(eq=False)
-class Host:
+class StoreHost:
     """One node. `clock_s`: how far its wall clock is off."""
 
-    world: World
+    world: ReplicationWorld
     name: str
     store: MemoryStore = field(init=False)
     exchange: Exchange = field(init=False)
@@ -90,7 +90,7 @@ class Stream:
     held: dict[str, list[tuple[str, bytes]]] = field(factory=dict)  # by receiver: while cut
 
 
-class World:
+class ReplicationWorld:
     """The hosts, the network, the heap of what happens next."""
 
     def __init__(
@@ -99,7 +99,7 @@ class World:
         self.rng = random.Random(seed)
         self.now = 0.0
         self.delay_s = delay_s
-        self.hosts: dict[str, Host] = {}
+        self.hosts: dict[str, StoreHost] = {}
         self.streams: dict[frozenset[str], Stream] = {}
         self.cut: set[frozenset[str]] = set()
         self.broken = 0
@@ -108,7 +108,7 @@ class World:
         self._timers: dict[str, float] = {}
         self._mesh = mesh
         for name in names:
-            host = self.hosts[name] = Host(self, name)
+            host = self.hosts[name] = StoreHost(self, name)
             host.start()
         self._of = {h.id: h for h in self.hosts.values()}
         self._keep_streams()
@@ -148,7 +148,7 @@ class World:
                     self._connect(host, other)
         self.at(0.2 + 0.1 * self.rng.random(), self._keep_streams)
 
-    def _connect(self, a: Host, b: Host) -> None:
+    def _connect(self, a: StoreHost, b: StoreHost) -> None:
         self.streams[frozenset((a.id, b.id))] = Stream((a.id, b.id))
         a.exchange.connect(b.id, self.now)
         b.exchange.connect(a.id, self.now)
@@ -165,7 +165,7 @@ class World:
                 host.exchange.disconnect(peer, self.now)
                 self.drain(host)
 
-    def drain(self, host: Host) -> None:
+    def drain(self, host: StoreHost) -> None:
         """What the shell's writers do."""
         while host.exchange.woken:
             peer = min(host.exchange.woken)
@@ -201,7 +201,7 @@ class World:
         for part in (*stream.held.pop(to, []), (sender, data)):
             self._hear(stream, host, *part)
 
-    def _hear(self, stream: Stream, host: Host, sender: str, data: bytes) -> None:
+    def _hear(self, stream: Stream, host: StoreHost, sender: str, data: bytes) -> None:
         pair = frozenset(stream.ends)
         if self.streams.get(pair) is not stream:
             return
@@ -214,14 +214,14 @@ class World:
             return
         self.drain(host)
 
-    def _arm(self, host: Host) -> None:
+    def _arm(self, host: StoreHost) -> None:
         due = host.exchange.next_timer()
         if due is None or self._timers.get(host.name, float("inf")) <= due:
             return
         self._timers[host.name] = due
         self.at(max(0.0, due - self.now), lambda: self._timer(host, due))
 
-    def _timer(self, host: Host, due: float) -> None:
+    def _timer(self, host: StoreHost, due: float) -> None:
         if self._timers.get(host.name) == due:
             del self._timers[host.name]
             if host.up:
@@ -231,7 +231,7 @@ class World:
 
     # --- faults --------------------------------------------------------------------------
 
-    def partition(self, side: Iterable[Host]) -> None:
+    def partition(self, side: Iterable[StoreHost]) -> None:
         inside = {h.id for h in side}
         self.cut = {frozenset((a, b)) for a in inside for b in self._of if b not in inside}
 
@@ -242,12 +242,12 @@ class World:
             if not host.up:
                 self.restart(host, disk=host.store.disk)
 
-    def crash(self, host: Host) -> None:
+    def crash(self, host: StoreHost) -> None:
         host.up = False
         for pair in [p for p in self.streams if host.id in p]:
             self.disconnect(pair)
 
-    def restart(self, host: Host, disk: MemoryTxn | None) -> None:
+    def restart(self, host: StoreHost, disk: MemoryTxn | None) -> None:
         host.start(disk)
         self._timers.pop(host.name, None)
 

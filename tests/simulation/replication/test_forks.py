@@ -12,7 +12,7 @@ from edgek.cluster.store import core, history
 from edgek.cluster.store.api import Create, Delete, Scale
 from tests.fakes.store import MemoryTxn
 from tests.simulation.replication.clients import Clients, converge, deployment, living
-from tests.simulation.replication.replicas import Host, World
+from tests.simulation.replication.replicas import ReplicationWorld, StoreHost
 from tests.simulation.seeds import seeds
 
 KEPT = 16  # entries of a log: a few seconds of absence end in a snapshot
@@ -33,7 +33,7 @@ def logs(request: pytest.FixtureRequest) -> None:
         request.getfixturevalue("short_logs")
 
 
-def put_back(world: World, host: Host, disk: MemoryTxn | None) -> None:
+def put_back(world: ReplicationWorld, host: StoreHost, disk: MemoryTxn | None) -> None:
     world.crash(host)
     world.restart(host, disk)
 
@@ -44,9 +44,9 @@ def work(clients: Clients, acts_max: int) -> None:
         clients.world.run(clients.rng.expovariate(10))
 
 
-def fork(seed: int) -> World:
+def fork(seed: int) -> ReplicationWorld:
     """One host goes back, a second with it, and the two work on by themselves."""
-    world = World(seed, [f"n{i}" for i in range(3 + seed % 3)])
+    world = ReplicationWorld(seed, [f"n{i}" for i in range(3 + seed % 3)])
     rng, clients = world.rng, Clients(world, deletes=True)
     writer, witness = rng.sample(list(world.hosts.values()), 2)
     for name in ("deleted-before", "deleted-meanwhile", "contested"):
@@ -74,9 +74,9 @@ def fork(seed: int) -> World:
     return world
 
 
-def storm(seed: int) -> World:
+def storm(seed: int) -> ReplicationWorld:
     """Anybody goes back, at any time, also while an earlier fork is being mended."""
-    world = World(seed, [f"n{i}" for i in range(3 + seed % 3)])
+    world = ReplicationWorld(seed, [f"n{i}" for i in range(3 + seed % 3)])
     rng, clients, hosts = world.rng, Clients(world, deletes=True), list(world.hosts.values())
     copies: dict[str, MemoryTxn] = {}
     for _ in range(30):
@@ -121,7 +121,7 @@ def test_all_become_equal_whoever_goes_back_when(logs, seed):
 @pytest.mark.slow
 def test_more_strays_than_one_write_holds_reach_everybody(short_logs):
     """Their writer never returns to say them again, and nobody's hashes reach back to the fork."""
-    world = World(2, ["writer", "witness", "third"])
+    world = ReplicationWorld(2, ["writer", "witness", "third"])
     writer, witness, third = world.hosts.values()
     writer.commit(Create(deployment("first"), {"spec": {}}))
     old = copy.deepcopy(writer.store.disk)
@@ -143,7 +143,7 @@ def test_more_strays_than_one_write_holds_reach_everybody(short_logs):
 @pytest.mark.slow
 def test_a_snapshot_where_no_log_was_forked_repeats_nothing(short_logs):
     """Else every host would write anew what its side did in a long partition."""
-    world = World(1, ["a", "b", "c", "d"])
+    world = ReplicationWorld(1, ["a", "b", "c", "d"])
     clients, hosts = Clients(world, deletes=False), list(world.hosts.values())
     work(clients, 100)
     world.partition(hosts[:2])

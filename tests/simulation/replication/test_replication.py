@@ -8,14 +8,14 @@ import pytest
 
 from edgek.cluster.store.api import Create, Delete, PutStatus, Replace, Scale
 from tests.simulation.replication.clients import Clients, converge, deployment, living
-from tests.simulation.replication.replicas import Host, World
+from tests.simulation.replication.replicas import ReplicationWorld, StoreHost
 from tests.simulation.seeds import seeds
 
 pytestmark = pytest.mark.slow
 
 
-def storm(seed: int, count: int, seconds: float, *, deletes: bool = True) -> World:
-    world = World(seed, [f"n{i}" for i in range(count)])
+def storm(seed: int, count: int, seconds: float, *, deletes: bool = True) -> ReplicationWorld:
+    world = ReplicationWorld(seed, [f"n{i}" for i in range(count)])
     rng = world.rng
     clients = Clients(world, deletes=deletes)
     hosts = list(world.hosts.values())
@@ -50,7 +50,7 @@ def storm(seed: int, count: int, seconds: float, *, deletes: bool = True) -> Wor
 NOW_1970 = 1_790_000_000.0
 
 
-def _back(world: World, host: Host) -> None:
+def _back(world: ReplicationWorld, host: StoreHost) -> None:
     if not host.up:
         world.restart(host, disk=host.store.disk)
 
@@ -64,7 +64,7 @@ def test_a_storm_ends_in_equality_and_nothing_is_lost(seed):
 
 
 def test_a_mesh_of_five_gets_each_entry_about_once():
-    world = World(1, [f"n{i}" for i in range(5)])
+    world = ReplicationWorld(1, [f"n{i}" for i in range(5)])
     world.run(2)
     for n in range(300):
         host = world.rng.choice(list(world.hosts.values()))
@@ -76,7 +76,7 @@ def test_a_mesh_of_five_gets_each_entry_about_once():
 
 @pytest.mark.long
 def test_a_sparse_graph_of_twenty_gets_each_entry_about_once():
-    world = World(2, [f"n{i}" for i in range(20)])
+    world = ReplicationWorld(2, [f"n{i}" for i in range(20)])
     world.run(2)
     assert max(len(h.exchange.sessions) for h in world.hosts.values()) <= 6
     for n in range(300):
@@ -88,7 +88,7 @@ def test_a_sparse_graph_of_twenty_gets_each_entry_about_once():
 
 
 def test_a_status_reaches_everybody_without_a_disk_and_survives_the_writers_restart():
-    world = World(3, [f"n{i}" for i in range(12)])
+    world = ReplicationWorld(3, [f"n{i}" for i in range(12)])
     world.run(2)
     hosts = list(world.hosts.values())
     hosts[0].commit(Create(deployment("d"), {"spec": {}}))
@@ -110,7 +110,7 @@ def test_a_status_reaches_everybody_without_a_disk_and_survives_the_writers_rest
 
 
 def test_a_status_does_not_go_back_when_its_writer_returns_from_a_power_cut():
-    world, key = World(3, ["a", "b", "c"]), deployment("d")
+    world, key = ReplicationWorld(3, ["a", "b", "c"]), deployment("d")
     world.run(2)
     writer = world.hosts["a"]
     writer.commit(Create(key, {"spec": {}}))
@@ -126,7 +126,7 @@ def test_a_status_does_not_go_back_when_its_writer_returns_from_a_power_cut():
 
 
 def test_a_restored_disk_opens_a_new_epoch_by_itself():
-    world = World(4, ["a", "b", "c"])
+    world = ReplicationWorld(4, ["a", "b", "c"])
     world.run(1)
     a, b, _ = world.hosts.values()
     a.commit(Create(deployment("old"), {"spec": {}}))
@@ -152,7 +152,7 @@ def test_a_disk_from_before_all_that_others_keep_of_its_log_revives_nothing(monk
 
     monkeypatch.setattr(core, "COMPACT_EVERY", 64)
     monkeypatch.setattr(history, "REPLICATION_LOG_KEPT", 16)
-    world = World(8, ["a", "b", "c"])
+    world = ReplicationWorld(8, ["a", "b", "c"])
     world.run(1)
     a, b, _ = world.hosts.values()
     for name in ("old", "gone", "edited"):
@@ -184,7 +184,7 @@ def test_a_disk_from_before_all_that_others_keep_of_its_log_revives_nothing(monk
 
 
 def test_two_clusters_never_merge():
-    world = World(5, ["a", "b"])
+    world = ReplicationWorld(5, ["a", "b"])
     a, b = world.hosts.values()
     b.exchange.cluster = "other"
     a.commit(Create(deployment("x"), {"spec": {}}))
@@ -198,7 +198,7 @@ def test_a_newcomer_of_a_compacted_cluster_gets_a_snapshot(monkeypatch):
 
     monkeypatch.setattr(history, "REPLICATION_LOG_KEPT", 16)
     monkeypatch.setattr(history, "FOREIGN_LOG_KEPT_MIN", 16)
-    world = World(6, ["a", "b", "c"])
+    world = ReplicationWorld(6, ["a", "b", "c"])
     a, _, c = world.hosts.values()
     world.crash(c)
     for n in range(400):
@@ -230,7 +230,7 @@ def forget_soon(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_who_was_away_longer_than_tombstones_are_kept_reseeds(monkeypatch):
     forget_soon(monkeypatch)
-    world = World(7, ["a", "b", "c"])
+    world = ReplicationWorld(7, ["a", "b", "c"])
     a, b, c = world.hosts.values()
     world.run(1)
     for name in ("gone", "edited", "stays"):
@@ -262,7 +262,7 @@ def test_a_reseed_that_breaks_off_is_one_with_the_next_peer_as_well(monkeypatch)
 
     forget_soon(monkeypatch)
     monkeypatch.setattr(history, "TOMBSTONES_KEPT_MAX", 10)
-    world = World(9, ["a", "b", "c"])
+    world = ReplicationWorld(9, ["a", "b", "c"])
     a, b, c = world.hosts.values()
     world.run(1)
     many = {f"stays{n}" for n in range(1000)}  # so that it takes a while
@@ -289,10 +289,10 @@ def test_a_reseed_that_breaks_off_is_one_with_the_next_peer_as_well(monkeypatch)
     assert {d["metadata"]["name"] for d in c.store.list("Deployment").docs} == many
 
 
-def forgetful(monkeypatch: pytest.MonkeyPatch) -> World:
+def forgetful(monkeypatch: pytest.MonkeyPatch) -> ReplicationWorld:
     """`a` has forgotten that there was a Deployment x; `b` has not."""
     forget_soon(monkeypatch)
-    world = World(8, ["a", "b", "c"])
+    world = ReplicationWorld(8, ["a", "b", "c"])
     a, b, c = world.hosts.values()
     world.run(1)
     for name in ["x", *(f"d{n}" for n in range(60))]:
@@ -332,7 +332,7 @@ def test_what_a_wiped_host_makes_before_it_meets_anybody_lives_everywhere(monkey
 
 def test_an_edit_of_what_was_deleted_long_ago_is_kept_aside_nowhere(monkeypatch):
     forget_soon(monkeypatch)
-    world = World(9, ["a", "b", "c"])
+    world = ReplicationWorld(9, ["a", "b", "c"])
     a, b, c = world.hosts.values()
     a.commit(Create(deployment("x"), {"spec": {}}))
     world.run(5)
@@ -352,7 +352,7 @@ def test_an_edit_of_what_was_deleted_long_ago_is_kept_aside_nowhere(monkeypatch)
 
 
 def test_statuses_in_memory_are_shown_again_after_a_new_epoch():
-    world = World(10, ["a", "b", "c"])
+    world = ReplicationWorld(10, ["a", "b", "c"])
     a, b, _ = world.hosts.values()
     world.run(1)
     a.commit(Create(deployment("d"), {"spec": {}}))

@@ -1,0 +1,1 @@
+"""Where and when pods run in simulated clusters."""

@@ -1,0 +1,1 @@
+"""Volumes, their copies and backups in simulated clusters."""

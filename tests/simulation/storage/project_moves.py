@@ -18,7 +18,7 @@ from tests.simulation.cluster.agent import Agent, Machine
 from tests.simulation.cluster.stateful_trials import SEEN_S, expect
 from tests.simulation.storage import drive, terminal
 from tests.simulation.storage.restores import APP, Step, Trial
-from tests.simulation.storage.site import Site
+from tests.simulation.storage.site import StorageWorld
 from tests.simulation.storage.trials import PASS_S, _do
 from tests.simulation.updates.trials import blackout, power_cut
 
@@ -26,7 +26,7 @@ SECOND = "shop"  # has an ordinary volume, and is pinned to the project's host
 MOVE = "edgek project move default {} --yes --timeout 60s"
 
 
-def to_another_host(world: Site, accident: Callable | None = None, at: Step = 0) -> int:
+def to_another_host(world: StorageWorld, accident: Callable | None = None, at: Step = 0) -> int:
     trial = Trial(world)
     _add_second(trial)
     target = trial.other
@@ -52,7 +52,7 @@ def to_another_host(world: Site, accident: Callable | None = None, at: Step = 0)
     return count
 
 
-def after_a_failover(world: Site, accident: Callable | None = None, at: Step = 0) -> int:
+def after_a_failover(world: StorageWorld, accident: Callable | None = None, at: Step = 0) -> int:
     """The data is already on the host, whose predecessor is still dead."""
     trial = Trial(world, replicated=True)
     world.net.run(PASS_S)
@@ -74,7 +74,7 @@ def after_a_failover(world: Site, accident: Callable | None = None, at: Step = 0
     return count
 
 
-def planned_before_the_measurement(world: Site) -> None:
+def planned_before_the_measurement(world: StorageWorld) -> None:
     """A plan that follows a failover at once has the same sizes as a later one."""
     trial = Trial(world, replicated=True)
     world.net.run(PASS_S)
@@ -96,7 +96,7 @@ def planned_before_the_measurement(world: Site) -> None:
     world.calm()
 
 
-def into_other_files(world: Site) -> None:
+def into_other_files(world: StorageWorld) -> None:
     """The target's agent refuses by itself, before any pod stops."""
     trial = Trial(world)
     (box,) = trial.host.containers.values()
@@ -120,7 +120,7 @@ def _add_second(trial: Trial) -> None:
     expect(len(trial.host.containers) == 2, "the second service does not run")
 
 
-def _forbid_starts_on_a_part(world: Site) -> None:
+def _forbid_starts_on_a_part(world: StorageWorld) -> None:
     mounted = world.data.mounted
 
     def checked(agent: Agent, *more: object) -> None:

@@ -20,7 +20,7 @@ from tests.simulation.cluster.world import small_limits
 from tests.simulation.controllers.host import Broken
 from tests.simulation.storage import drive, terminal
 from tests.simulation.storage.data import WRITING
-from tests.simulation.storage.site import SCHEDULE, Site
+from tests.simulation.storage.site import SCHEDULE, StorageWorld
 from tests.simulation.storage.trials import FORCE, PASS_S, _do, _write
 
 APP = "notes"
@@ -32,7 +32,7 @@ Step = int | str  # its number, or how its line of the trace ends
 class Trial:
     """An application with a snapshot and a backup, and with later writes that neither has."""
 
-    def __init__(self, world: Site, *, replicated: bool = False) -> None:
+    def __init__(self, world: StorageWorld, *, replicated: bool = False) -> None:
         self.world, owners = world, world.operators
         owners.apps = [APP]
         docs = [d for d in owners._manifests(APP) if replicated or d["kind"] != "VolumeReplica"]
@@ -129,19 +129,19 @@ class Trial:
         expect(self.volume().is_folder() == self.world.operators.in_folder, "it has left its place")
 
 
-def nothing(world: Site, machine: Machine) -> None:
+def nothing(world: StorageWorld, machine: Machine) -> None:
     """With it, a trial leaves all checks to `data.py`."""
 
 
-def power_off(world: Site, machine: Machine) -> None:
+def power_off(world: StorageWorld, machine: Machine) -> None:
     world.stop(machine, power=True)
 
 
-def full_disk(world: Site, machine: Machine) -> None:
+def full_disk(world: StorageWorld, machine: Machine) -> None:
     world.operators.keepers.fill(machine, 0)
 
 
-def from_a_backup(world: Site, accident: Callable | None = None, at: Step = 0) -> int:
+def from_a_backup(world: StorageWorld, accident: Callable | None = None, at: Step = 0) -> int:
     trial = Trial(world)
     count = trial.steps(trial.from_backup, accident, at)
     if accident is None:
@@ -151,7 +151,7 @@ def from_a_backup(world: Site, accident: Callable | None = None, at: Step = 0) -
     return count
 
 
-def from_a_snapshot(world: Site, accident: Callable | None = None, at: Step = 0) -> int:
+def from_a_snapshot(world: StorageWorld, accident: Callable | None = None, at: Step = 0) -> int:
     trial = Trial(world)
     count = trial.steps(trial.from_snapshot, accident, at)
     expect(bool(accident) or not trial.later & trial.content(), "it is not the snapshot")
@@ -159,7 +159,9 @@ def from_a_snapshot(world: Site, accident: Callable | None = None, at: Step = 0)
     return count
 
 
-def back_after_a_failover(world: Site, accident: Callable | None = None, at: Step = 0) -> int:
+def back_after_a_failover(
+    world: StorageWorld, accident: Callable | None = None, at: Step = 0
+) -> int:
     """The folder stays as it was, until a person moves the claim back into it."""
     trial = Trial(world, replicated=True)
     left = trial.fail_over()
@@ -181,7 +183,7 @@ def back_after_a_failover(world: Site, accident: Callable | None = None, at: Ste
     return count
 
 
-def dead_disk(world: Site) -> None:
+def dead_disk(world: StorageWorld) -> None:
     """The backup is all that is left, and people follow the advice."""
     trial = Trial(world)
     world.operators.keepers.kill_disk(trial.host)
@@ -190,7 +192,7 @@ def dead_disk(world: Site) -> None:
     expect(0 in trial.content(), "the claim lacks what the backup has")
 
 
-def dead_host(world: Site) -> None:
+def dead_host(world: StorageWorld) -> None:
     """The claim goes on from the backup on another host, and then the first one returns."""
     trial = Trial(world)
     world.stop(trial.host, power=True)
@@ -204,7 +206,7 @@ def dead_host(world: Site) -> None:
     world.calm()
 
 
-def deleted_project(world: Site) -> None:
+def deleted_project(world: StorageWorld) -> None:
     """The folder outlives its claim, and the next one finds the files."""
     trial = Trial(world)
     _do(trial.host, f"edgek delete deployment/{APP} pvc/{APP} --wait=false")
@@ -215,7 +217,7 @@ def deleted_project(world: Site) -> None:
     expect(trial.later <= trial.content(), "the folder has lost its files")
 
 
-def deleted_while_writing(world: Site) -> None:
+def deleted_while_writing(world: StorageWorld) -> None:
     """People give up a restore that a power cut has interrupted, and apply the project again."""
     trial = Trial(world)
     trial.steps(trial.from_snapshot, power_off, WRITING)
@@ -235,7 +237,7 @@ def deleted_while_writing(world: Site) -> None:
     world.calm()
 
 
-def failover_while_writing(world: Site) -> None:
+def failover_while_writing(world: StorageWorld) -> None:
     """The host dies with half a folder, and the claim goes on elsewhere until it is moved back."""
     trial = Trial(world, replicated=True)
     world.net.run(PASS_S)
@@ -255,7 +257,7 @@ def failover_while_writing(world: Site) -> None:
     world.calm()
 
 
-def stalled_repository(world: Site) -> None:
+def stalled_repository(world: StorageWorld) -> None:
     """It stalls once the run has begun. Every host says so in time, and the run goes on later."""
     trial = Trial(world)
     repository = world.repository
@@ -269,7 +271,7 @@ def stalled_repository(world: Site) -> None:
     _await_backup_of_present(trial)
 
 
-def full_repository(world: Site) -> None:
+def full_repository(world: StorageWorld) -> None:
     """Not even a lock fits. Nothing is removed until the owner keeps less."""
     trial = Trial(world)
     repository = world.repository
@@ -305,14 +307,14 @@ def _await_backup_of_present(trial: Trial) -> None:
     expect(is_saved(), f"there is no new backup: {_problems(world.agents[0])}")
 
 
-def storm(world: Site) -> None:
+def storm(world: StorageWorld) -> None:
     world.live(STORM_HOURS)
 
 
 def run(seed: int, place: str, trial: Callable, *arguments: object) -> str:
     """Return the violation and the end of the trace, or "" if there is none."""
     with small_limits():
-        world = Site(seed, in_folder=place == "folder")
+        world = StorageWorld(seed, in_folder=place == "folder")
         try:
             trial(world, *arguments)
         except Broken as error:

@@ -1,6 +1,6 @@
 """A simulated cluster with a BackupSchedule, whose application may keep its data in a folder.
 
-All checks of `cluster_world.py` and `data.py` apply.
+All checks of `cluster/world.py` and `data.py` apply.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ CLUSTER = SimpleNamespace(
 class Owners(Operators):
     """They run one application, and in a storm mostly make backups and go back to copies."""
 
-    def __init__(self, world: Site, *, in_folder: bool) -> None:
+    def __init__(self, world: StorageWorld, *, in_folder: bool) -> None:
         super().__init__(world)
         self.apps, self.in_folder = self.apps[:1], in_folder
         self.node = self.rng.choice(world.staying).name  # has the folder
@@ -107,7 +107,7 @@ class WithBackups(ClusterWorld):
         super().calm()
 
 
-class Site(WithBackups):
+class StorageWorld(WithBackups):
     def __init__(self, seed: int | str, *, in_folder: bool) -> None:
         self.on_step: Callable[[str], None] | None = None  # It gets each line of the trace.
         super().__init__(seed, 3, stateful=True)

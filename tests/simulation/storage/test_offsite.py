@@ -33,7 +33,7 @@ from tests.support.storage.offsitekit import (
 KEY = ObjectKey("BackupSchedule", "", "nightly")
 
 
-class Site(ClusterWorld):
+class BackupWorld(ClusterWorld):
     """A project has two volumes on each host. One point is kept, so a wrong removal leaves none."""
 
     def __init__(self, seed):
@@ -119,7 +119,7 @@ class Site(ClusterWorld):
 @pytest.mark.slow
 def test_another_host_leads_the_runs_and_says_whose_volume_is_missing():
     for seed in seeds(2):
-        with Site(seed) as site:
+        with BackupWorld(seed) as site:
             site.net.run(site.rng.uniform(0, 60))
             home = site.home()
             words = f"on node {home.agent.config.node_name}: it is unreachable"
@@ -133,7 +133,7 @@ def test_another_host_leads_the_runs_and_says_whose_volume_is_missing():
 @pytest.mark.slow
 def test_crashes_and_partitions_and_updates_leave_a_complete_point_and_mix_no_instants():
     for seed in seeds(3):
-        with Site(seed) as site:
+        with BackupWorld(seed) as site:
             for _ in range(12):
                 machine = site.rng.choice((site.home(), *site.staying))
                 site.heal_links()

@@ -1,0 +1,1 @@
+"""Updates, restore points and failovers in simulated clusters."""

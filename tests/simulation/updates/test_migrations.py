@@ -42,7 +42,7 @@ class Members(group.Members):
         super()._finish_later(box)
 
 
-class World(group.GroupWorld):
+class MigrationWorld(group.GroupWorld):
     PODS, migrated = Members, 0
 
     def _manifests(self, image):
@@ -60,7 +60,7 @@ class World(group.GroupWorld):
 @pytest.mark.parametrize("program", ["sound", "crashes"])
 @pytest.mark.parametrize("accident", [trials.power_cut, trials.partition])
 def test_a_migration_survives_an_accident_at_any_step(program, accident, monkeypatch):
-    monkeypatch.setattr(group, "GroupWorld", World)
+    monkeypatch.setattr(group, "GroupWorld", MigrationWorld)
     monkeypatch.setattr(pods, "FAILING", 0.0)
     monkeypatch.setattr(pods, "JOB_S", (3.0,))
     counts = []

@@ -25,7 +25,7 @@ def version(number):
     return f"sha256:{number:064x}"
 
 
-class Site:
+class TagCluster:
     """Three projects. Each agent runs its rounds every second. The registry is a number."""
 
     def __init__(self, seed, size):
@@ -85,7 +85,7 @@ class Site:
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(1))
 def test_one_node_asks_and_another_goes_on_when_it_dies(seed):
-    site = Site(seed, 3)
+    site = TagCluster(seed, 3)
     site.latest = 2
     site.run(PERIOD_S)
     (leader,) = site.asked
@@ -108,7 +108,7 @@ def test_one_node_asks_and_another_goes_on_when_it_dies(seed):
 @pytest.mark.parametrize("size", [2, 3])
 @pytest.mark.parametrize("seed", seeds(1))
 def test_only_one_side_of_a_partition_updates(seed, size):
-    site = Site(seed, size)
+    site = TagCluster(seed, size)
     alone = site.world.rng.choice(site.world.agents)
     isolate(site.world, alone)
     site.latest = 2

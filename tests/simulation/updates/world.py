@@ -10,7 +10,7 @@
     undone      at rest after a rollback, all pods run the good version, the spec is the person's,
                 and every node says so
 
-All checks of `cluster_world.py` apply too. So a broken version that is never rolled back breaks
+All checks of `cluster/world.py` apply too. So a broken version that is never rolled back breaks
 "rest", and a restore that drops what clients wrote without a report breaks "silent".
 """
 

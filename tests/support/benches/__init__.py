@@ -1,0 +1,1 @@
+"""The real controllers over a store in memory, stepped by hand."""

@@ -1,17 +1,16 @@
 """Runs `edgek export` against a store in which the controllers have done their work."""
 
-from pathlib import Path
-
 import trio
 import yaml
 
 from edgek.procedures.manifests.files import stated
 from tests.support.objects.quotakit import obj
+from tests.support.paths import FIXTURES
 from tests.support.readers import reader_of
 from tests.support.server.command import COMMAND, Edgek
 from tests.support.server.serverkit import serving
 
-APPS = sorted((Path(__file__).parents[3] / "fixtures" / "apps").glob("*.yaml"))
+APPS = sorted((FIXTURES / "apps").glob("*.yaml"))
 
 
 async def run_export(world, home, *flags):

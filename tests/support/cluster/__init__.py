@@ -1,0 +1,1 @@
+"""Peers, good and bad, and what their stores must agree on."""

@@ -93,7 +93,7 @@ BLOCKS = AddressBlocks(
 
 
 @define(slots=False)
-class Host:
+class PeerHost:
     state_dir: Path
     config: Config
     who: identity.Identity
@@ -134,7 +134,7 @@ class Host:
             spec=MemberSpec(node_id=self.trust.node_id, public_key=self.trust.key.public),
         )
 
-    async def knows(self, *others: Host) -> None:
+    async def knows(self, *others: PeerHost) -> None:
         """Their Member objects come through, and gossip hears of them."""
         for other in others:
             key = ObjectKey("Member", "", other.who.node_name)
@@ -142,13 +142,13 @@ class Host:
                 await self.store.commit([Create(key, codec.unstructure(other.member()))])
             self.members.show(other.peer())
 
-    def lost(self, other: Host) -> None:
+    def lost(self, other: PeerHost) -> None:
         self.members.show(other.peer(state=State.DEAD))
 
 
 def make_host(
     state_dir: Path, name: str, *, disk=None, now=None, interfaces=(), caught_up=None, **config
-) -> Host:
+) -> PeerHost:
     """A node from what its state directory says, a fresh one if that is empty. It is joining until
     the event `caught_up` is set."""
     made = Config(node_name=name, state_dir=state_dir, peer_port=0, **config)
@@ -163,11 +163,11 @@ def make_host(
         joined=trio.lowlevel.checkpoint if caught_up is None else caught_up.wait,
         is_joining=lambda: caught_up is not None and not caught_up.is_set(),
     )  # fmt: skip
-    return Host(state_dir, made, who, trust, store, members, peers, clock)
+    return PeerHost(state_dir, made, who, trust, store, members, peers, clock)
 
 
 @asynccontextmanager
-async def running(*hosts: Host, blocks=BLOCKS, handlers=None, found=True):
+async def running(*hosts: PeerHost, blocks=BLOCKS, handlers=None, found=True):
     """Their listeners, and (if `found`) each one's own Member."""
     for host in hosts if found else ():
         key = ObjectKey("Member", "", host.who.node_name)
@@ -182,7 +182,7 @@ async def running(*hosts: Host, blocks=BLOCKS, handlers=None, found=True):
         nursery.cancel_scope.cancel()
 
 
-def _echo(host: Host):
+def _echo(host: PeerHost):
     async def serve(stream, peer):
         host.served.append(peer)
         async for data in stream:
@@ -191,7 +191,7 @@ def _echo(host: Host):
     return serve
 
 
-def line(host: Host, **fields) -> str:
+def line(host: PeerHost, **fields) -> str:
     """A fresh token of that host."""
     return host.cluster.create_token(fields.get("ttl_s", 3600), fields.get("uses", 1))["token"]
 

@@ -1,0 +1,1 @@
+"""Network namespaces, and the proxy and firewalls that run in them."""

@@ -42,7 +42,7 @@ DEADLINE_S = 90.0  # of a whole test, on a loaded machine
 GATEWAY = "127.81.0.1"
 
 
-class World:
+class ProxiedObjects:
     """Objects, as a cache has them."""
 
     def __init__(self, directory: Path) -> None:
@@ -85,8 +85,8 @@ class World:
 
 
 @pytest.fixture
-def world(tmp_path: Path) -> Iterator[World]:
-    made = World(tmp_path)
+def world(tmp_path: Path) -> Iterator[ProxiedObjects]:
+    made = ProxiedObjects(tmp_path)
     yield made
     pid = trio.run(made.proxy.pid)
     if pid is not None:
@@ -155,7 +155,7 @@ async def read_head(stream: trio.abc.Stream) -> bytes:
 class Client:
     """Keeps its connection as long as it may, and never asks twice."""
 
-    def __init__(self, world: World, *, tls: bool, pause_s: float = 0.0) -> None:
+    def __init__(self, world: ProxiedObjects, *, tls: bool, pause_s: float = 0.0) -> None:
         self.port = world.config.https_port if tls else world.config.http_port
         self.tls, self.pause_s = tls, pause_s
         self.stream: trio.abc.Stream | None = None
@@ -209,7 +209,7 @@ class Client:
                 await trio.aclose_forcefully(self.stream)
 
 
-async def certificate(world: World, host: str = "web.test") -> bytes:
+async def certificate(world: ProxiedObjects, host: str = "web.test") -> bytes:
     client = Client(world, tls=True)
     await client.get(host=host)
     await client.close()
@@ -229,7 +229,7 @@ async def until_gone(path: Path) -> None:
     await until(gone)
 
 
-async def answers(world: World, path: str, wanted: tuple[int, str]) -> None:
+async def answers(world: ProxiedObjects, path: str, wanted: tuple[int, str]) -> None:
     async def now() -> bool:
         client = Client(world, tls=False)
         try:

@@ -36,7 +36,7 @@ from tests.support.network.netns import enter
 from tests.support.network.wirefake import FakeWire
 
 
-class World:
+class ToldCache:
     """A cache without a store, as far as the shell looks at one."""
 
     def __init__(self) -> None:
@@ -145,7 +145,7 @@ async def main(commands: TextIO, answers: TextIO, name: str, changes: dict) -> N
     config = Config(node_name=name, state_dir=state, **changes)
     offered = AdvertisedKey()
     wires = make_wires(config, offered, FakeWire() if fake else WireGuardNetlink())
-    world, told, board = World(), Told(name), Board()
+    world, told, board = ToldCache(), Told(name), Board()
     async with open_zygote() as zygote, trio.open_nursery() as nursery:
         plane = await nursery.start(
             run_dataplane, config, world, board, told, wires, None, None, catch_up
@@ -200,7 +200,7 @@ def state_of(plane, board: Board, config: Config, offered: AdvertisedKey) -> dic
     }
 
 
-async def settled(world: World, plane) -> None:
+async def settled(world: ToldCache, plane) -> None:
     with trio.fail_after(60):
         while world.event.is_set() or plane.health.pending:  # noqa: ASYNC110
             await trio.sleep(0.002)

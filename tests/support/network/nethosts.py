@@ -18,7 +18,7 @@ SHELLS = multiprocessing.get_context("forkserver")  # which imports once what ta
 SHELLS.set_forkserver_preload([CHILD])
 
 
-class Host:
+class NetworkHost:
     """A namespace, the shell in it, and its pods."""
 
     def __init__(self, space: Namespace, name: str, block: str, address: str) -> None:
@@ -85,7 +85,7 @@ class Host:
 
 
 @contextlib.contextmanager
-def lan(*names: str) -> Iterator[dict[str, Host]]:
+def lan(*names: str) -> Iterator[dict[str, NetworkHost]]:
     """Hosts n on one Ethernet segment, 192.0.2.0/24."""
     with contextlib.ExitStack() as stack:
         switch = stack.enter_context(Namespace("switch"))
@@ -100,13 +100,13 @@ def lan(*names: str) -> Iterator[dict[str, Host]]:
             switch.sh(f"ip link set p{n} master br0 up")
             space.sh(f"ip addr add 192.0.2.{n}/24 dev up0")
             space.sh("ip link set up0 up")
-            hosts[name] = Host(space, name, f"10.42.{n}.0/24", f"192.0.2.{n}")
+            hosts[name] = NetworkHost(space, name, f"10.42.{n}.0/24", f"192.0.2.{n}")
             stack.callback(hosts[name].close)
         yield hosts
 
 
 @contextlib.contextmanager
-def routed(*names: str) -> Iterator[dict[str, Host]]:
+def routed(*names: str) -> Iterator[dict[str, NetworkHost]]:
     """Hosts each on a segment of its own, 198.51.N.0/24, with one router between all."""
     with contextlib.ExitStack() as stack:
         router = stack.enter_context(Namespace("router"))
@@ -122,7 +122,7 @@ def routed(*names: str) -> Iterator[dict[str, Host]]:
             space.sh(f"ip addr add 198.51.{n}.1/24 dev up0")
             space.sh("ip link set up0 up")
             space.sh(f"ip route add default via 198.51.{n}.254")
-            hosts[name] = Host(space, name, f"10.42.{n}.0/24", f"198.51.{n}.1")
+            hosts[name] = NetworkHost(space, name, f"10.42.{n}.0/24", f"198.51.{n}.1")
             stack.callback(hosts[name].close)
         yield hosts
 
@@ -131,7 +131,7 @@ def _quiet(space: Namespace) -> None:
     space.sh("sysctl -qw net.bridge.bridge-nf-call-iptables=0", check=False)
 
 
-def member(host: Host) -> list[dict]:
+def member(host: NetworkHost) -> list[dict]:
     """The Member and the Node of a host, as documents."""
     return [
         {
@@ -155,14 +155,14 @@ def member(host: Host) -> list[dict]:
     ]
 
 
-def introduce(hosts: dict[str, Host], **config: object) -> None:
+def introduce(hosts: dict[str, NetworkHost], **config: object) -> None:
     """Every host runs, and knows every other by its objects and as live."""
     for host in hosts.values():
         host.start(**config)
     meet(hosts)
 
 
-def meet(hosts: dict[str, Host]) -> None:
+def meet(hosts: dict[str, NetworkHost]) -> None:
     """Every host learns what every host says of itself now. Twice: a host offers its encrypted
     link when it has a block, so after the first telling."""
     for _ in range(2):

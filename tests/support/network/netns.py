@@ -17,12 +17,12 @@ import subprocess
 import sys
 import threading
 from collections.abc import Iterator
-from pathlib import Path
 
 import trio
 
 from tests.support import privileges
 from tests.support.isolation import set_network
+from tests.support.paths import ROOT
 
 THREADS_HOME_S = 10.0
 _numbers = itertools.count()
@@ -276,6 +276,6 @@ def python_in(where: Namespace, prefix: str, code: str) -> subprocess.CompletedP
         capture_output=True,
         text=True,
         check=False,
-        cwd=Path(__file__).parents[3],
+        cwd=ROOT,
         timeout=60,
     )

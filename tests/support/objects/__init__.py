@@ -1,0 +1,1 @@
+"""Manifests and objects that tests start from."""

@@ -1,0 +1,1 @@
+"""Pods on real Podman or on a fake runtime, and their images."""

@@ -13,7 +13,8 @@ from typing import Any
 
 import trio
 
-from tests.support.pods.podman_host import ROOT, PodmanHost
+from tests.support.paths import ROOT
+from tests.support.pods.podman_host import PodmanHost
 
 CHILD = Path(__file__).with_name("podman_child.py")
 WAIT_S = 60.0  # for one thing to happen, on a machine that others use too

@@ -18,8 +18,8 @@ import pytest
 
 from edgek.host.install import storage_driver
 from tests.support import privileges
+from tests.support.paths import ROOT
 
-ROOT = Path(__file__).resolve().parents[3]
 LAUNCHER = ROOT / "edgek/host/install/rootless-env"
 USER = "edgek"
 IMAGE = "localhost/edgek-test:1"

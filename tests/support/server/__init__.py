@@ -1,0 +1,1 @@
+"""API servers for tests, and their clients."""

@@ -13,17 +13,17 @@ from edgek.cluster.security.trust import Trust
 from edgek.host.facts.health import HealthRegistry
 from edgek.server.port import Port
 from edgek.util.keypair import load_key_pair
-from tests.support.server.serverkit import Answer, Client, World, serving
+from tests.support.server.serverkit import Answer, ApiServer, Client, serving
 
 CREDENTIALS = "/apis/edgek.dev/v1/credentials"
 
 
 @define
-class Site:
+class TlsServer:
     port: Port
     health: HealthRegistry
     addresses: list[str]
-    world: World = field(init=False)
+    world: ApiServer = field(init=False)
 
     async def admin(self, method, path, document=None) -> Answer:
         return await (await self.world.client()).ask(method, path, document)
@@ -59,6 +59,6 @@ class Site:
 async def serving_tls(state_dir, *, api_port=0, **options):
     health, addresses = HealthRegistry(), ["127.0.0.1"]
     trust = Trust(state_dir, identity.ensure(state_dir, "n1"))
-    site = Site(Port(trust, health, lambda: tuple(addresses)), health, addresses)
+    site = TlsServer(Port(trust, health, lambda: tuple(addresses)), health, addresses)
     async with serving(port=site.port, api_port=api_port, **options) as site.world:
         yield site

@@ -8,9 +8,10 @@ together with the lists and mappings that its OpenAPI document marks (see
 from __future__ import annotations
 
 import json
-from pathlib import Path
 
-RECORDING = Path(__file__).parents[3] / "fixtures" / "apply" / "kubernetes.json"
+from tests.support.paths import FIXTURES
+
+RECORDING = FIXTURES / "apply" / "kubernetes.json"
 TYPES = {"apply": "apply-patch+yaml", "patch": "strategic-merge-patch+json"}
 TYPES |= {"merge": "merge-patch+json", "json": "json-patch+json"}
 HEADS = {

@@ -295,7 +295,7 @@ class BusyboxPodIO(FakePodIO):
 
 
 @define
-class World:
+class ApiServer:
     config: Config
     store: MemoryStore
     cache: Cache
@@ -374,7 +374,7 @@ async def serving(
                 volumes=volumes, port=port, tags=tags,
             )  # fmt: skip
             server = await nursery.start(task.run, context)
-            world = World(made, store, cache, pod_io, server, nursery)
+            world = ApiServer(made, store, cache, pod_io, server, nursery)
             try:
                 yield world
             finally:

@@ -1,0 +1,1 @@
+"""Servers outside edgek that it talks to: CAs, git, sensors and webhooks."""

@@ -27,7 +27,7 @@ def key(name, namespace="default"):
     return ObjectKey("ConfigMap", namespace, name)
 
 
-class World:
+class GitFollower:
     def __init__(self):
         self.config, self.git = Config(node_name="n"), FakeGit()
         self.store = MemoryStore(self.config)
@@ -86,7 +86,7 @@ class World:
 
 @asynccontextmanager
 async def following(text, **spec):
-    async with World().agent() as it:
+    async with GitFollower().agent() as it:
         it.first = it.git.push(text)
         await it.apply(gitsource(**spec))
         yield it

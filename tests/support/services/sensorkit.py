@@ -61,7 +61,7 @@ def sends(first, forever=b"", pause_s=0.0):
     return handler
 
 
-class Site:
+class FixedAnswer:
     """An HTTP server with one answer."""
 
     def __init__(self, body=b"", status=200):

@@ -1,0 +1,1 @@
+"""Disks, copies and backup repositories for tests."""

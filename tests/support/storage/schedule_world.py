@@ -21,7 +21,7 @@ from tests.support.storage.offsitekit import FakeHosts, Repository, backup_sched
 KEY, DAY = ObjectKey("BackupSchedule", "", "nightly"), 86400
 
 
-class World:
+class ScheduleLeader:
     def __init__(self):
         self.config, self.repository = Config(node_name="n"), Repository({"a": "n", "b": "far"})
         self.store, self.offset = MemoryStore(self.config), 1_800_000_000

@@ -9,7 +9,6 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 from hypothesis import given
@@ -22,8 +21,9 @@ from edgek.api.manifest import load
 from edgek.api.meta import ObjectKey
 from edgek.errors import BadRequest, FieldError, Invalid
 from tests.support.objects.apikit import JSON
+from tests.support.paths import ROOT
 
-FIXTURES = Path(__file__).parents[3] / "fixtures" / "manifests"
+FIXTURES = ROOT / "fixtures" / "manifests"
 BAD = sorted(p for p in (FIXTURES / "bad").iterdir() if p.suffix in (".yaml", ".json"))
 
 

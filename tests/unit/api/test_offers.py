@@ -1,13 +1,12 @@
 """The record of offers: its stored form, and when an entry is an offer."""
 
-from pathlib import Path
-
 from edgek.api.codec import structure_lenient
 from edgek.api.stored import digests, offers
 from edgek.controllers.runtime.writes import with_annotations
 from tests.support.benches.tagkit import deployment
+from tests.support.paths import FIXTURES
 
-STORED = (Path(__file__).parents[3] / "fixtures/offers/level-4.json").read_text().strip()
+STORED = (FIXTURES / "offers/level-4.json").read_text().strip()
 IMAGE = "reg.test/web"
 
 

@@ -5,7 +5,6 @@ import random
 import subprocess
 import sys
 import types
-from pathlib import Path
 
 import pytest
 
@@ -14,8 +13,9 @@ from edgek.api.files.documents import read_all
 from edgek.cli.manifests.python_layout import INDENT, Layout, Text
 from edgek.cli.manifests.python_source import application
 from edgek.manifests._documents import to_document
+from tests.support.paths import ROOT
 
-APPS = Path(__file__).parents[3] / "fixtures" / "apps"
+APPS = ROOT / "fixtures" / "apps"
 FIXTURES = sorted(APPS.glob("*.yaml"))
 ODD = [
     *"\"'\\\n\n\n\t\r\0\x0c\x1b\x7f\x85\xa0\u2028\u202e\ufeffé😀{}#  ",

@@ -13,8 +13,9 @@ import pytest
 import edgek
 from edgek.client.failure import Failure
 from edgek.procedures.kit import kits
+from tests.support.paths import FIXTURES
 
-FIXTURE = Path(__file__).parents[3] / "fixtures" / "kit" / "v1.txt"
+FIXTURE = FIXTURES / "kit" / "v1.txt"
 TEXT = FIXTURE.read_text()
 # Each reads the text from the file sys.argv[1]. A process of its own can be ended if it hangs.
 READERS = {

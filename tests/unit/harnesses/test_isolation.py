@@ -4,13 +4,12 @@ import os
 import socket
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
 from tests.support import isolation, privileges
+from tests.support.paths import ROOT
 
-ROOT = Path(__file__).parents[3]
 # Each file waits at collection for the other process, so that both tests start together.
 TOGETHER = """
 import os, pathlib, socket, time

@@ -11,8 +11,8 @@ import pytest
 
 from edgek import manifests
 from edgek.api.registry import KINDS
+from tests.support.paths import FIXTURES, ROOT
 
-ROOT = Path(__file__).parents[3]
 NAMES = Path(__file__).with_name("public_names.txt")
 BAD = """\
 from edgek.manifests import *
@@ -61,7 +61,7 @@ def test_the_stub_is_current():
 
 
 def test_the_manual_shows_the_nginx_application():
-    application = (ROOT / "fixtures" / "apps-python" / "nginx.py").read_text()
+    application = (FIXTURES / "apps-python" / "nginx.py").read_text()
     assert application in (ROOT / "edgek" / "docs" / "python-apps.md").read_text()
 
 
@@ -72,7 +72,7 @@ def test_mypy_accepts_the_examples_and_finds_each_mistake(tmp_path):
     for n, block in enumerate(re.findall(r"^```python\n(.*?)^```", page, re.M | re.S)):
         if "def manifests" in block:
             (tmp_path / f"example{n}.py").write_text(block)
-    files = [*tmp_path.glob("*.py"), ROOT / "fixtures" / "apps-python" / "nginx.py"]
+    files = [*tmp_path.glob("*.py"), FIXTURES / "apps-python" / "nginx.py"]
     command = [sys.executable, "-m", "mypy", "--no-pretty", "--follow-imports=silent", *files]
     command += ["--cache-dir", tmp_path / "cache"]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True)

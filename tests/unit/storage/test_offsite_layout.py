@@ -1,13 +1,13 @@
 """What edgek reads from the snapshots of a restic repository."""
 
 import json
-from pathlib import Path
 
 from edgek.storage.offsite import layout
+from tests.support.paths import FIXTURES
 
 
 def test_a_stored_point_tells_a_projects_instant_and_versions():
-    stored = json.loads((Path(__file__).parents[3] / "fixtures/backup/projects.json").read_text())
+    stored = json.loads((FIXTURES / "backup/projects.json").read_text())
     saved = layout.parse(json.dumps(stored["snapshots"]).encode())
     (point,) = layout.project_points(saved, "blog")
     spec = layout.projects_of(stored["firstLine"])["blog"]

@@ -9,15 +9,15 @@ import sys
 import threading
 import time
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
 from tests.support.network import netns
+from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.netns
 
-MEMBER = Path(__file__).parents[4] / "scripts" / "lib" / "gossip_member.py"
+MEMBER = ROOT / "scripts" / "lib" / "gossip_member.py"
 PORT = 7946
 PATIENT_S = 40.0  # a bound for a loaded machine; every wait ends with its event
 

@@ -18,9 +18,10 @@ from edgek.cluster.store.api import Create, EventType, PutEvent, Revision, Scale
 from edgek.cluster.store.disk.lmdb import open_store
 from edgek.cluster.store.history import REVISION_BLOCK, Meta
 from edgek.config import Config
+from tests.support.paths import ROOT
 from tests.support.storefixture import highest_level
 
-FIXTURES = Path(__file__).parents[4] / "fixtures" / "store"
+FIXTURES = ROOT / "fixtures" / "store"
 VERSIONS = sorted(p.name for p in FIXTURES.iterdir() if p.is_dir())
 
 

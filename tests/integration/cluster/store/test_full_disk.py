@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
 from tests.support import privileges
+from tests.support.paths import ROOT
 
 SCRIPT = r"""
 import subprocess, sys
@@ -219,7 +219,7 @@ def run(script: str, *argv: str) -> str:
         capture_output=True,
         text=True,
         timeout=150,
-        cwd=Path(__file__).parents[4],
+        cwd=ROOT,
     )
     assert done.returncode == 0, done.stderr
     return done.stdout

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import pytest
 import trio
 
@@ -13,6 +11,7 @@ from edgek.host.facts.address import device_addresses, node_address, node_addres
 from edgek.host.facts.addresswatch import AddressWatch
 from edgek.util.files import write_private
 from tests.support.network.netns import Namespace, skip_unless_possible
+from tests.support.paths import FIXTURES
 
 pytestmark = pytest.mark.netns
 
@@ -120,7 +119,7 @@ def test_an_address_of_a_vpn_is_kept_while_its_device_is_missing(host: Namespace
 @pytest.mark.parametrize(("name", "vpn"), [("address-1.json", ""), ("address-1-vpn.json", "wg0")])
 def test_a_saved_choice_is_read(tmp_path, name: str, vpn: str) -> None:
     (tmp_path / FOLDER).mkdir()
-    saved = Path(__file__).parents[4] / "fixtures" / "join" / name
+    saved = FIXTURES / "join" / name
     write_private(tmp_path / FOLDER / ADDRESS_FILE, saved.read_bytes())
     assert chosen_network(tmp_path) == ("100.64.0.1", vpn)
 

@@ -22,8 +22,8 @@ from edgek.host.facts.ipv6 import ipv6_missing
 from edgek.util.inotify import IN_MOVED_TO, parse
 from tests.support.isolation import free_port
 from tests.support.network.netns import family_of
+from tests.support.paths import ROOT
 
-ROOT = Path(__file__).parents[4]
 NAME = "web.default.svc.cluster.local"
 KILLS = 5
 REPLY_TIMEOUT_S = 10.0  # a slow machine's start of Python, with room

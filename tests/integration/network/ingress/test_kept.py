@@ -46,7 +46,7 @@ VIP, ONE, TWO, NOBODY = (f"127.81.7.{n}" for n in range(1, 5))
 WEB = service("web", VIP)
 
 
-class Site:
+class KeptBackends:
     """The dataplane's ports and the servers. `seen` has (address, connection, request line)."""
 
     def __init__(self, world):
@@ -111,7 +111,7 @@ class Site:
 
 @asynccontextmanager
 async def serving(world, *ready, to=WEB, tls=None, http2=False):
-    site = Site(world)
+    site = KeptBackends(world)
     handle = site.handle_http2 if http2 else site.handle
     for obj in (to, endpoints("web", *ready), ingress(root="web")):
         world.put(obj)

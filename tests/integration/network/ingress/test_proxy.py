@@ -20,7 +20,7 @@ from tests.support.network.haproxy import (
     DEADLINE_S,
     GATEWAY,
     Client,
-    World,
+    ProxiedObjects,
     answers,
     certificate,
     ingress,
@@ -34,13 +34,14 @@ from tests.support.network.haproxy import (
     world,
 )
 from tests.support.objects.ingresses import key_pair
+from tests.support.paths import ROOT
 
 __all__ = ["pytestmark", "world"]
 
 RELOADS = 20
 
 
-async def test_no_request_is_lost_to_any_change(world: World):
+async def test_no_request_is_lost_to_any_change(world: ProxiedObjects):
     world.put(service("web", "127.81.1.1"))
     world.put(service("other", "127.81.1.2"))
     world.put(secret(key_pair()))
@@ -86,7 +87,7 @@ async def test_no_request_is_lost_to_any_change(world: World):
             nursery.cancel_scope.cancel()
 
 
-async def test_a_master_that_reloads_is_never_taken_for_gone(world: World):
+async def test_a_master_that_reloads_is_never_taken_for_gone(world: ProxiedObjects):
     """Who took it for gone would start a second one, or leave this one behind."""
     world.put(service("web", "127.81.1.9"))
     world.put(ingress(root="web"))
@@ -113,7 +114,7 @@ async def test_a_master_that_reloads_is_never_taken_for_gone(world: World):
         assert await world.proxy.pid() == master
 
 
-async def test_secrets_are_private_and_go_with_the_last_ingress(world: World):
+async def test_secrets_are_private_and_go_with_the_last_ingress(world: ProxiedObjects):
     data = key_pair()
     world.put(service("web", "127.81.1.3"))
     world.put(secret(data))
@@ -150,7 +151,7 @@ async def test_secrets_are_private_and_go_with_the_last_ingress(world: World):
             nursery.cancel_scope.cancel()
 
 
-async def test_an_open_tunnel_does_not_keep_it_from_ending(world: World, monkeypatch):
+async def test_an_open_tunnel_does_not_keep_it_from_ending(world: ProxiedObjects, monkeypatch):
     monkeypatch.setattr(proxy, "STOP_S", 0.2)
 
     async def tunnel(*, task_status: trio.TaskStatus[None]) -> None:
@@ -180,7 +181,9 @@ async def test_an_open_tunnel_does_not_keep_it_from_ending(world: World, monkeyp
             nursery.cancel_scope.cancel()
 
 
-async def test_only_a_lack_of_memory_lets_a_change_cut_a_connection(world: World, monkeypatch):
+async def test_only_a_lack_of_memory_lets_a_change_cut_a_connection(
+    world: ProxiedObjects, monkeypatch
+):
     tunnel = b"Upgrade: t\r\nConnection: Upgrade\r\n"
     more = trio.Event()
 
@@ -242,9 +245,9 @@ async def test_only_a_lack_of_memory_lets_a_change_cut_a_connection(world: World
             nursery.cancel_scope.cancel()
 
 
-async def test_systemd_starts_it_when_there_is_a_configuration(world: World):
+async def test_systemd_starts_it_when_there_is_a_configuration(world: ProxiedObjects):
     """The test plays the path unit, with the command of the service unit."""
-    unit = (Path(__file__).parents[4] / "systemd" / "edgek-ingress.service").read_text()
+    unit = (ROOT / "systemd" / "edgek-ingress.service").read_text()
     command = unit.partition("ExecStart=")[2].partition("\n\n")[0].partition("\nUser=")[0]
     world.config = attrs.evolve(world.config, podman_spawn=False)
     folder = world.proxy.directory
@@ -274,7 +277,7 @@ async def test_systemd_starts_it_when_there_is_a_configuration(world: World):
             nursery.cancel_scope.cancel()
 
 
-async def test_a_proxy_that_dies_is_started_again(world: World):
+async def test_a_proxy_that_dies_is_started_again(world: ProxiedObjects):
     world.put(service("web", "127.81.1.4"))
     world.put(ingress(root="web"))
     with trio.fail_after(DEADLINE_S):
@@ -294,7 +297,7 @@ async def test_a_proxy_that_dies_is_started_again(world: World):
             nursery.cancel_scope.cancel()
 
 
-async def test_no_room_for_its_files_is_said_and_tried_again(world: World, monkeypatch):
+async def test_no_room_for_its_files_is_said_and_tried_again(world: ProxiedObjects, monkeypatch):
     def full(path: Path, text: str) -> None:
         raise OSError(28, "No space left on device")
 
@@ -317,7 +320,7 @@ async def test_no_room_for_its_files_is_said_and_tried_again(world: World, monke
 
 
 async def test_without_haproxy_it_says_what_to_install_and_notices_when_it_is(
-    world: World, tmp_path: Path, monkeypatch
+    world: ProxiedObjects, tmp_path: Path, monkeypatch
 ):
     programs = tmp_path / "sbin"
     programs.mkdir()

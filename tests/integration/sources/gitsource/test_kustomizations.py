@@ -9,7 +9,7 @@ from edgek.api.kinds.gitsource import SYNC
 from edgek.sources.gitsource.repository import Repositories
 from tests.support.clients import needs
 from tests.support.clients import on_path as on_path
-from tests.support.services.git_follower import SITE, World, key
+from tests.support.services.git_follower import SITE, GitFollower, key
 from tests.support.services.gitkit import gitsource, maps
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("on_path"), pytest.mark.real_clock]
@@ -41,7 +41,7 @@ async def test_the_parts_are_refused_until_they_are_renamed(repo, tmp_path, file
         (doc,) = it.store.list("ConfigMap", "kube-system").docs
         return doc
 
-    it = World()
+    it = GitFollower()
     it.config = evolve(it.config, state_dir=tmp_path)
     it.git = Repositories(it.config)
     repo.commit(files)

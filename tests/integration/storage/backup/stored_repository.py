@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from pathlib import Path
+from tests.support.paths import FIXTURES
 
-FIXTURE = Path(__file__).parents[4] / "fixtures" / "backup" / "repository"
+FIXTURE = FIXTURES / "backup" / "repository"
 PASSWORD = "correct horse"
 VOLUME, POINT = "5ce1e573", "2c4be562"  # two snapshots of the fixture

@@ -1,0 +1,1 @@
+"""Snapshots, replicas and restores with the real workers."""

@@ -17,10 +17,11 @@ from edgek.storage.copies.node import worker_command
 from edgek.storage.worker import listing
 from tests.integration.storage.copies.copying import MIB, disk, put, tree
 from tests.support import privileges, release
+from tests.support.paths import FIXTURES
 from tests.support.storage.copy_workers import NAME, Broken, Replica, frames, mounted
 
 pytestmark = pytest.mark.skipif(bool(privileges.lacking()), reason=privileges.lacking())
-SAMPLE = Path(__file__).parents[4] / "fixtures/copies"
+SAMPLE = FIXTURES / "copies"
 # The receiver runs `{then}` in place of its write number `{count}`.
 AT_WRITE = """
 import itertools, os

@@ -35,7 +35,7 @@ ALL = {*OWN, *DATA, "app.conf"}
 WRITTEN, READ = {}, {"readOnly": True}
 
 
-class Site:
+class FolderClaim:
     """A claim on a folder. Each of its files says "here", and each that arrives says "sent"."""
 
     def __init__(self, side, folder):
@@ -101,7 +101,9 @@ class Site:
 async def site(tmp_path, monkeypatch, nursery):
     monkeypatch.setattr(Mover, "run", staticmethod(trio.sleep_forever))  # Tests take its steps.
     async with open_zygote() as zygote, volume_rig(tmp_path / "node", monkeypatch) as rig:
-        yield Site(await Side().open(rig, zygote, nursery, 100000, NODE), tmp_path / "folder")
+        yield FolderClaim(
+            await Side().open(rig, zygote, nursery, 100000, NODE), tmp_path / "folder"
+        )
 
 
 @pytest.mark.parametrize(

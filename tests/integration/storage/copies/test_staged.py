@@ -3,7 +3,6 @@
 import json
 import shutil
 from contextlib import nullcontext
-from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -17,9 +16,10 @@ from edgek.storage.copies.interface import Stage
 from edgek.storage.copies.staged import StagedCopies
 from edgek.storage.layout import on_disk
 from tests.integration.storage.copies.copying import FAR, pair, pytestmark  # noqa: F401
+from tests.support.paths import FIXTURES
 
 NAMES = ("replica-db", "replica-uploads")
-SAMPLE = Path(__file__).parents[4] / "fixtures/copies/staged.json"
+SAMPLE = FIXTURES / "copies/staged.json"
 MIB = 1 << 20
 # A child keeps the worker's locked descriptor open, as a worker does that is slow to exit.
 SLOW_EXIT = """

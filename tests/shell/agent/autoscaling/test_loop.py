@@ -37,7 +37,7 @@ def now():
     return 1_800_000_000 + trio.current_time()
 
 
-class World:
+class ScaledWorkload:
     def __init__(self):
         self.store, self.cache, self.depth = MemoryStore(clock=now), Cache(), 0
         agent = SimpleNamespace(config=config(), cache=self.cache)
@@ -79,7 +79,7 @@ class World:
 
 @asynccontextmanager
 async def running(monkeypatch, **spec):
-    world = World()
+    world = ScaledWorkload()
     module = SimpleNamespace(reader=lambda spec, environment: world)
     monkeypatch.setitem(sys.modules, "edgek.agent.autoscaling.sensors.redis", module)
     labels, pod = {"app": "web"}, {"containers": [{"name": "web", "image": "web"}]}

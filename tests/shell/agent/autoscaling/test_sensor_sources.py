@@ -15,7 +15,7 @@ from edgek.api.quantity import Quantity
 from tests.support.services.sensorkit import (
     KEY,
     PASSWORD,
-    Site,
+    FixedAnswer,
     Surroundings,
     deadline,
     failure,
@@ -126,7 +126,7 @@ async def test_what_redis_says_is_not_trusted(answer, message, nursery):
 
 
 async def test_a_document_is_read_over_one_connection_until_the_server_closes_it(nursery):
-    site = Site(b'{"pending": 12}')
+    site = FixedAnswer(b'{"pending": 12}')
     reader = document(await serve(nursery, site), secret="token\n", bearer_token=KEY)
     async with contextlib.aclosing(reader):
         assert [await reader.read(), await reader.read()] == [Reading(12)] * 2
@@ -137,7 +137,7 @@ async def test_a_document_is_read_over_one_connection_until_the_server_closes_it
 
 
 async def test_a_token_cannot_add_a_header(nursery):
-    site = Site()
+    site = FixedAnswer()
     reader = document(await serve(nursery, site), secret=f"{PASSWORD}\r\nA: b", bearer_token=KEY)
     assert "HTTP forbids" in await failure(reader)
     assert not site.requests
@@ -152,22 +152,22 @@ async def test_a_token_cannot_add_a_header(nursery):
     ],
 )
 async def test_a_pointer_finds_its_number(body, field, value, nursery):
-    assert await once(document(await serve(nursery, Site(body)), field)) == Reading(value)
+    assert await once(document(await serve(nursery, FixedAnswer(body)), field)) == Reading(value)
 
 
 @pytest.mark.parametrize(
     ("site", "message"),
     [
-        (Site(b"{}"), "no field '/pending'"),
-        (Site(b"[1]"), "no field '/pending'"),
-        (Site(b'{"pending": true}'), "a boolean, not a number"),
-        (Site(b'{"pending": null}'), "null, not a number"),
-        (Site(b'{"pending": "1,000"}'), "text, not a number"),
-        (Site(b'{"pending": -1}'), "is -1"),
-        (Site(b'{"pending": NaN}'), "not JSON"),
-        (Site(b"[" * 100_000), "not JSON"),
-        (Site(b'{"pending": 1}', 401), "check bearerToken"),
-        (Site(b'{"pending": 1}', 302), "redirects are not followed"),
+        (FixedAnswer(b"{}"), "no field '/pending'"),
+        (FixedAnswer(b"[1]"), "no field '/pending'"),
+        (FixedAnswer(b'{"pending": true}'), "a boolean, not a number"),
+        (FixedAnswer(b'{"pending": null}'), "null, not a number"),
+        (FixedAnswer(b'{"pending": "1,000"}'), "text, not a number"),
+        (FixedAnswer(b'{"pending": -1}'), "is -1"),
+        (FixedAnswer(b'{"pending": NaN}'), "not JSON"),
+        (FixedAnswer(b"[" * 100_000), "not JSON"),
+        (FixedAnswer(b'{"pending": 1}', 401), "check bearerToken"),
+        (FixedAnswer(b'{"pending": 1}', 302), "redirects are not followed"),
     ],
 )
 async def test_a_document_without_a_depth(site, message, nursery):
@@ -175,8 +175,10 @@ async def test_a_document_without_a_depth(site, message, nursery):
 
 
 async def test_a_gauge_is_summed_over_the_pods_that_answer(nursery):
-    first = Site(b'jobs{q="a",x="1"} 2\r\njobs{x="},",q="a"} 3e0 17\njobs{q="b"} 50\njobs_x 70\n')
-    second = Site(b'# TYPE jobs gauge\njobs{q="a"} 4 # {trace="1"} 0.5\n')
+    first = FixedAnswer(
+        b'jobs{q="a",x="1"} 2\r\njobs{x="},",q="a"} 3e0 17\njobs{q="b"} 50\njobs_x 70\n'
+    )
+    second = FixedAnswer(b'# TYPE jobs gauge\njobs{q="a"} 4 # {trace="1"} 0.5\n')
     port = await serve(nursery, first)
     await serve(nursery, second, "127.0.0.2", port)
     environment = pods("a", "b")
@@ -191,7 +193,7 @@ async def test_a_gauge_is_summed_over_the_pods_that_answer(nursery):
 
 
 async def test_a_silent_pod_does_not_keep_the_others_from_being_read(nursery, mock_clock):
-    port, site = await serve(nursery, sends(b"")), Site(b"jobs 4\n")
+    port, site = await serve(nursery, sends(b"")), FixedAnswer(b"jobs 4\n")
     await serve(nursery, site, "127.0.0.2", port)
 
     async def run_out_of_time():
@@ -223,13 +225,15 @@ async def test_a_silent_pod_does_not_keep_the_others_from_being_read(nursery, mo
     ids=lambda value: str(value)[:24],
 )
 async def test_metrics_without_a_value(body, message, nursery):
-    assert message in await failure(exported(await serve(nursery, Site(body))))
+    assert message in await failure(exported(await serve(nursery, FixedAnswer(body))))
 
 
 async def test_a_counter_is_read_as_its_rate(nursery, mock_clock):
-    site, environment = Site(b"# TYPE jobs counter\njobs 1000\n"), pods("a", "b")
+    site, environment = FixedAnswer(b"# TYPE jobs counter\njobs 1000\n"), pods("a", "b")
     port = await serve(nursery, site)
-    await serve(nursery, Site(b"other 1\n"), "127.0.0.2", port)  # It has counted nothing yet.
+    await serve(
+        nursery, FixedAnswer(b"other 1\n"), "127.0.0.2", port
+    )  # It has counted nothing yet.
     async with contextlib.aclosing(exported(port, environment, "counter")) as reader:
         assert await reader.read() is None
         mock_clock.jump(2)
@@ -256,7 +260,7 @@ async def test_a_histogram_of_the_real_client_library(nursery, mock_clock):
         spec = sensors.ResponseLatencySensor(histogram=source, below=Duration.parse(below))
         return histogram.reader(spec, pods("a"))
 
-    site = Site()
+    site = FixedAnswer()
     source = sensors.PodMetric(name="seconds", port=await serve(nursery, site))
     rate = histogram.reader(sensors.RequestRateSensor(histogram=source, per_replica=ONE), pods("a"))
     slow, blind = latency("200ms"), latency("1s")

@@ -28,8 +28,8 @@ from edgek.cluster.fencing.record import Record
 from edgek.cluster.fencing.task import Fenced, Fencing
 from edgek.cluster.fencing.times import LEASE_S_MAX
 from edgek.errors import BadRequest, Invalid, StoreUnavailable, Unavailable
+from tests.support.paths import ROOT
 
-ROOT = Path(__file__).parents[4]
 CLUSTER = "00000000-0000-4000-8000-00000000fe2c"
 LEASE_S = 3.0
 # Where the pod must outlive something: a fencer that starts on a loaded machine takes seconds, and

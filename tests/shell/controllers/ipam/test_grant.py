@@ -36,7 +36,7 @@ class Slow(MemoryStore):
         return self.commit_now(writes)
 
 
-class World:
+class GrantingNode:
     def __init__(self) -> None:
         self.store = Slow(clock=lambda: 1_800_000_000 + trio.current_time())
         self.cache, self.pending = Cache(), PendingAllocations()
@@ -48,7 +48,7 @@ class World:
 
 @pytest.fixture
 async def world(nursery):
-    made = World()
+    made = GrantingNode()
     await nursery.start(made.cache.run, made.store)
     each = (member.make(CONFIG, ME, made.pending), service.make(CONFIG, ME, made.pending))
 

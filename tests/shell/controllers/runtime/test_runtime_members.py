@@ -31,7 +31,7 @@ async def store():
     return made
 
 
-class Host:
+class MemberRuntime:
     """The runtime of one node over a store that all share."""
 
     def __init__(self, name, *others):
@@ -73,7 +73,7 @@ def owners(store):
 
 
 async def test_two_members_share_the_keys_and_do_none_twice(store, nursery, autojump_clock):
-    one, two = Host("n1", "n2"), Host("n2", "n1")
+    one, two = MemberRuntime("n1", "n2"), MemberRuntime("n2", "n1")
     for host in (one, two):
         await host.start(nursery, store)
     store.commit_now(config_maps(*NAMES))
@@ -86,7 +86,7 @@ async def test_two_members_share_the_keys_and_do_none_twice(store, nursery, auto
 async def test_what_a_dead_member_owned_is_taken_up_once_the_view_is_still(
     store, nursery, autojump_clock
 ):
-    one = Host("n1", "n2")
+    one = MemberRuntime("n1", "n2")
     await one.start(nursery, store)
     await trio.sleep(START_GRACE_S + 1)
     store.commit_now(config_maps(*NAMES))
@@ -101,7 +101,7 @@ async def test_what_a_dead_member_owned_is_taken_up_once_the_view_is_still(
 
 
 async def test_a_member_that_cannot_write_decides_nothing(store, nursery, autojump_clock):
-    one = Host("n1", "n2")
+    one = MemberRuntime("n1", "n2")
     await one.start(nursery, store)
     store.commit_now(config_maps(*NAMES))
     await trio.sleep(START_GRACE_S + 10)
@@ -116,7 +116,7 @@ async def test_a_member_that_cannot_write_decides_nothing(store, nursery, autoju
 
 
 async def test_what_a_newcomer_owns_is_let_go_of_at_once(store, nursery, autojump_clock):
-    one = Host("n1", "n2")
+    one = MemberRuntime("n1", "n2")
     await one.start(nursery, store)
     await trio.sleep(START_GRACE_S + 1)
     one.fleet.add("n3")
@@ -129,7 +129,7 @@ async def test_what_a_newcomer_owns_is_let_go_of_at_once(store, nursery, autojum
 
 async def test_a_lone_node_does_everything_at_once(nursery, autojump_clock):
     store = MemoryStore(clock=wall)
-    one = Host("n1")
+    one = MemberRuntime("n1")
     await one.start(nursery, store)
     store.commit_now(config_maps(*NAMES))
     await trio.testing.wait_all_tasks_blocked()
@@ -139,7 +139,7 @@ async def test_a_lone_node_does_everything_at_once(nursery, autojump_clock):
 
 
 async def test_keys_of_a_local_controller_are_everybodys(store, nursery, autojump_clock):
-    one = Host("n1", "n2")
+    one = MemberRuntime("n1", "n2")
     await one.start(nursery, store, local=True)
     store.commit_now(config_maps(*NAMES))
     await trio.sleep(0.1)
@@ -152,7 +152,7 @@ def ready(cache, name="n2"):
 
 
 async def test_the_cache_tells_who_went_and_who_came_back(store, nursery, autojump_clock):
-    one = Host("n1", "n2")
+    one = MemberRuntime("n1", "n2")
     await one.start(nursery, store)
     told, attended = [], []
     one.cache.observe(lambda obj, prev: told.append((obj.metadata.name, prev is not None)))
@@ -175,7 +175,7 @@ async def test_the_cache_tells_who_went_and_who_came_back(store, nursery, autoju
 async def test_members_nobody_ever_heard_of_and_members_that_are_removed(
     store, nursery, autojump_clock
 ):
-    one = Host("n1")  # gossip has not found n2 yet
+    one = MemberRuntime("n1")  # gossip has not found n2 yet
     await one.start(nursery, store)
     await trio.sleep(START_GRACE_S - 0.1)
     assert ready(one.cache).status == "True"
@@ -190,7 +190,7 @@ async def test_members_nobody_ever_heard_of_and_members_that_are_removed(
 async def test_a_node_written_while_its_host_is_away_is_presented_too(
     store, nursery, autojump_clock
 ):
-    one = Host("n1", "n2")
+    one = MemberRuntime("n1", "n2")
     await one.start(nursery, store)
     one.fleet.kill("n2")
     await trio.testing.wait_all_tasks_blocked()
@@ -211,7 +211,7 @@ async def test_a_clock_that_is_set_is_heard_of_at_once(store, nursery, autojump_
         await trio.sleep_forever()
 
     monkeypatch.setattr("edgek.util.clock_jump.run", listen)
-    one = Host("n1", "n2", "n3")
+    one = MemberRuntime("n1", "n2", "n3")
     await one.start(nursery, store)
     one.fleet.kill("n2")
     await trio.sleep(60)

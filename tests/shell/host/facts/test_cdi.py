@@ -19,7 +19,7 @@ from tests.support.pods.podman_rig import IMAGE, pod_document, running_rig
 FIRST, SECOND = f"{GPU}=0", f"{GPU}=1"
 
 
-class Host:
+class SpecFolders:
     def __init__(self, root):
         self.root, self.spec = root, cdi.spec(root, root)
         for name in ("nvidia0", "nvidia1", "nvidiactl", "libcuda.so.1"):
@@ -36,7 +36,7 @@ def host(tmp_path, monkeypatch):
     for name in ("run", "etc"):
         (tmp_path / name).mkdir()
     monkeypatch.setattr(module, "CDI", (f"{tmp_path}/run/cdi", f"{tmp_path}/etc/cdi"))
-    return Host(tmp_path)
+    return SpecFolders(tmp_path)
 
 
 def counts(devices):

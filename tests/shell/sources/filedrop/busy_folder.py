@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 
 from edgek.sources.filedrop import watching
-from tests.shell.sources.filedrop.watched_folder import World
+from tests.shell.sources.filedrop.watched_folder import WatchedFolder
 
 
 @pytest.fixture
 async def world(directory):
-    made = World(directory)
+    made = WatchedFolder(directory)
     await made.prepare()
     return made
 

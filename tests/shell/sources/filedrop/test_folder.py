@@ -15,7 +15,7 @@ from edgek.api.meta import ObjectKey
 from edgek.sources.filedrop import watching
 from tests.shell.sources.filedrop.busy_folder import busy, world
 from tests.shell.sources.filedrop.watched_folder import (  # noqa: F401
-    World,
+    WatchedFolder,
     directory,
     key,
     manifest,
@@ -371,7 +371,7 @@ async def test_a_linked_folder_that_is_not_mounted_deletes_nothing(world, outsid
 async def test_the_folder_itself_may_be_a_link(tmp_path, outside):
     link = tmp_path / "current"
     link.symlink_to(tmp_path / "later")
-    world = World(link)
+    world = WatchedFolder(link)
     await world.prepare()
     async with world.agent():
         await world.state_is("", "ManifestsUnavailable")

@@ -15,7 +15,7 @@ from edgek.errors import StoreUnavailable
 from edgek.sources.filedrop import core, records, task, watching
 from edgek.sources.filedrop.status import FileStatus
 from tests.shell.sources.filedrop.watched_folder import (
-    World,
+    WatchedFolder,
     directory,
     key,
     manifest,
@@ -32,7 +32,7 @@ __all__ = ["directory", "quick", "world"]
 pytestmark = pytest.mark.slow
 
 
-async def test_adding_applies_and_editing_updates(world: World):
+async def test_adding_applies_and_editing_updates(world: WatchedFolder):
     async with world.agent():
         world.write("a.yaml", manifest("x"))
         await world.value_is("x", "1")
@@ -41,7 +41,7 @@ async def test_adding_applies_and_editing_updates(world: World):
         assert await world.state_is("a.yaml", "Applied") == FileStatus("a.yaml", "Applied", 1)
 
 
-async def test_what_lies_there_at_the_start_is_applied(world: World):
+async def test_what_lies_there_at_the_start_is_applied(world: WatchedFolder):
     world.write("a.yaml", manifest("x"))
     world.write(
         "b.json",
@@ -52,7 +52,7 @@ async def test_what_lies_there_at_the_start_is_applied(world: World):
         await world.value_is("y", "7")
 
 
-async def test_an_object_taken_out_of_a_file_is_deleted(world: World):
+async def test_an_object_taken_out_of_a_file_is_deleted(world: WatchedFolder):
     async with world.agent():
         world.write("a.yaml", manifest("x", "y"))
         await world.value_is("y", "1")
@@ -61,7 +61,7 @@ async def test_an_object_taken_out_of_a_file_is_deleted(world: World):
         assert world.value("x") == "1"
 
 
-async def test_deleting_the_file_deletes_its_objects(world: World):
+async def test_deleting_the_file_deletes_its_objects(world: WatchedFolder):
     await world.store.commit(
         [
             Create(
@@ -87,7 +87,7 @@ async def test_deleting_the_file_deletes_its_objects(world: World):
         assert world.state("a.yaml").state == ""
 
 
-async def test_a_file_deleted_while_the_agent_is_down(world: World):
+async def test_a_file_deleted_while_the_agent_is_down(world: WatchedFolder):
     async with world.agent():
         world.write("a.yaml", manifest("x"))
         await world.value_is("x", "1")
@@ -97,7 +97,7 @@ async def test_a_file_deleted_while_the_agent_is_down(world: World):
         await world.value_is("x", None)
 
 
-async def test_a_file_edited_while_the_agent_is_down(world: World):
+async def test_a_file_edited_while_the_agent_is_down(world: WatchedFolder):
     async with world.agent():
         world.write("a.yaml", manifest("x", "y"))
         await world.value_is("y", "1")
@@ -107,7 +107,7 @@ async def test_a_file_edited_while_the_agent_is_down(world: World):
         await world.value_is("y", None)
 
 
-async def test_a_restart_changes_nothing(world: World):
+async def test_a_restart_changes_nothing(world: WatchedFolder):
     async with world.agent():
         world.write("a.yaml", manifest("x", "y"))
         await world.value_is("y", "1")
@@ -133,7 +133,7 @@ async def test_a_restart_changes_nothing(world: World):
     assert world.value("x") == "by hand"
 
 
-async def test_saving_again_is_a_new_intent(world: World):
+async def test_saving_again_is_a_new_intent(world: WatchedFolder):
     async with world.agent():
         world.write("a.yaml", manifest("x"))
         await world.value_is("x", "1")
@@ -143,7 +143,7 @@ async def test_saving_again_is_a_new_intent(world: World):
         await world.value_is("x", "1")
 
 
-async def test_what_people_deleted_since_is_told_with_the_way_back(world: World):
+async def test_what_people_deleted_since_is_told_with_the_way_back(world: WatchedFolder):
     async with world.agent():
         world.write("a.yaml", manifest("x", "y"))
         await world.value_is("y", "1")
@@ -161,7 +161,7 @@ async def test_what_people_deleted_since_is_told_with_the_way_back(world: World)
         assert world.state("a.yaml") == FileStatus("a.yaml", "Applied", 2)
 
 
-async def test_level_means_all_that_was_done_before_the_question_is_in_force(world: World):
+async def test_level_means_all_that_was_done_before_the_question_is_in_force(world: WatchedFolder):
     async with world.agent() as told:
         for n in range(5):
             world.write("a.yaml", manifest("x", value=str(n)))
@@ -181,7 +181,7 @@ async def test_level_means_all_that_was_done_before_the_question_is_in_force(wor
         assert world.value("y") == "1", "while the directory is first looked at"
 
 
-async def test_renaming_is_safe(world: World):
+async def test_renaming_is_safe(world: WatchedFolder):
     async with world.agent():
         world.write("a.yaml", manifest("x"))
         await world.value_is("x", "1")
@@ -196,7 +196,7 @@ async def test_renaming_is_safe(world: World):
         await world.value_is("x", None)
 
 
-async def test_renaming_while_the_agent_is_down_is_safe(world: World):
+async def test_renaming_while_the_agent_is_down_is_safe(world: WatchedFolder):
     async with world.agent():
         world.write("a.yaml", manifest("x"))
         await world.value_is("x", "1")
@@ -209,7 +209,7 @@ async def test_renaming_while_the_agent_is_down_is_safe(world: World):
         assert world.uid("x") == uid
 
 
-async def test_an_editor_that_saves_by_removing_deletes_nothing(world: World, monkeypatch):
+async def test_an_editor_that_saves_by_removing_deletes_nothing(world: WatchedFolder, monkeypatch):
     monkeypatch.setattr(watching, "SETTLE_S", 5.0)
     async with world.agent():
         world.write("a.yaml", manifest("x"))
@@ -222,7 +222,7 @@ async def test_an_editor_that_saves_by_removing_deletes_nothing(world: World, mo
         assert world.uid("x") == uid
 
 
-async def test_an_invalid_file_is_told_and_changes_nothing(world: World):
+async def test_an_invalid_file_is_told_and_changes_nothing(world: WatchedFolder):
     async with world.agent():
         world.write("a.yaml", manifest("x"))
         await world.value_is("x", "1")
@@ -237,7 +237,7 @@ async def test_an_invalid_file_is_told_and_changes_nothing(world: World):
         await world.state_is("a.yaml", "Applied")
 
 
-async def test_a_file_is_all_or_nothing(world: World):
+async def test_a_file_is_all_or_nothing(world: WatchedFolder):
     async with world.agent():
         world.write("a.yaml", manifest("x") + "---\n" + manifest("y").replace("\ndata:", "\ndta:"))
         await world.state_is("a.yaml", "ManifestInvalid")
@@ -245,7 +245,7 @@ async def test_a_file_is_all_or_nothing(world: World):
         assert world.value("x") is None
 
 
-async def test_a_half_written_file_is_not_applied(world: World):
+async def test_a_half_written_file_is_not_applied(world: WatchedFolder):
     async with world.agent():
         world.write("a.yaml", manifest("x", "y"))
         await world.value_is("y", "1")
@@ -258,7 +258,9 @@ async def test_a_half_written_file_is_not_applied(world: World):
         await world.value_is("y", "2")
 
 
-async def test_a_half_written_file_found_at_the_start_is_waited_for(world: World, monkeypatch):
+async def test_a_half_written_file_found_at_the_start_is_waited_for(
+    world: WatchedFolder, monkeypatch
+):
     async with world.agent():
         world.write("a.yaml", manifest("x", "y"))
         await world.value_is("y", "1")
@@ -275,7 +277,7 @@ async def test_a_half_written_file_found_at_the_start_is_waited_for(world: World
             await world.value_is("y", "2")
 
 
-async def test_the_same_object_in_two_files(world: World):
+async def test_the_same_object_in_two_files(world: WatchedFolder):
     async with world.agent():
         world.write("a.yaml", manifest("x"))
         await world.value_is("x", "1")
@@ -289,7 +291,7 @@ async def test_the_same_object_in_two_files(world: World):
         await world.value_is("y", "2")
 
 
-async def test_a_missing_directory_deletes_nothing_and_is_awaited(world: World):
+async def test_a_missing_directory_deletes_nothing_and_is_awaited(world: WatchedFolder):
     async with world.agent():
         world.write("a.yaml", manifest("x"))
         await world.value_is("x", "1")
@@ -307,7 +309,7 @@ async def test_a_missing_directory_deletes_nothing_and_is_awaited(world: World):
 
 
 async def test_a_directory_that_comes_later(directory: Path):
-    world = World(directory / "deep" / "er")
+    world = WatchedFolder(directory / "deep" / "er")
     await world.prepare()
     async with world.agent():
         await world.state_is("", "ManifestsUnavailable")
@@ -316,7 +318,7 @@ async def test_a_directory_that_comes_later(directory: Path):
         await world.value_is("x", "1")
 
 
-async def test_an_empty_directory_in_the_place_of_ours_deletes_nothing(world: World):
+async def test_an_empty_directory_in_the_place_of_ours_deletes_nothing(world: WatchedFolder):
     async with world.agent():
         world.write("a.yaml", manifest("x"))
         await world.value_is("x", "1")
@@ -335,7 +337,7 @@ async def test_an_empty_directory_in_the_place_of_ours_deletes_nothing(world: Wo
         await world.value_is("x", None)
 
 
-async def test_removing_the_whole_directory_deletes_nothing(world: World):
+async def test_removing_the_whole_directory_deletes_nothing(world: WatchedFolder):
     async with world.agent():
         world.write("a.yaml", manifest("x"))
         await world.value_is("x", "1")
@@ -347,7 +349,7 @@ async def test_removing_the_whole_directory_deletes_nothing(world: World):
         assert world.value("x") == "1"
 
 
-async def test_an_object_made_anew_by_hand_is_not_the_files(world: World):
+async def test_an_object_made_anew_by_hand_is_not_the_files(world: WatchedFolder):
     async with world.agent():
         world.write("a.yaml", manifest("x"))
         await world.value_is("x", "1")
@@ -363,7 +365,7 @@ async def test_an_object_made_anew_by_hand_is_not_the_files(world: World):
         assert world.value("x") == "hand"
 
 
-async def test_hidden_and_temporary_files_are_ignored(world: World):
+async def test_hidden_and_temporary_files_are_ignored(world: WatchedFolder):
     async with world.agent():
         for name in (".a.yaml", "a.yaml~", "#a.yaml#", ".a.yaml.swp", "a.txt", "a.toml"):
             (world.directory / name).write_text(manifest("x"))
@@ -374,7 +376,7 @@ async def test_hidden_and_temporary_files_are_ignored(world: World):
         assert [s.file for s in world.drop.status()] == ["b.yaml"]
 
 
-async def test_a_namespace_that_comes_later(world: World):
+async def test_a_namespace_that_comes_later(world: WatchedFolder):
     async with world.agent():
         world.write("a.yaml", manifest("x", namespace="shop"))
         status = await world.state_is("a.yaml", "ManifestRefused")
@@ -387,14 +389,14 @@ async def test_a_namespace_that_comes_later(world: World):
 
 async def test_the_first_start_ever(directory: Path):
     """Namespace default is made by a controller, perhaps a moment after the files are read."""
-    world = World(directory)
+    world = WatchedFolder(directory)
     world.write("a.yaml", manifest("x"))
     async with world.agent():
         await world.value_is("x", "1")
         assert world.state("a.yaml").state in ("Applied", "Pending")
 
 
-async def test_a_namespace_in_the_same_file(world: World):
+async def test_a_namespace_in_the_same_file(world: WatchedFolder):
     async with world.agent():
         text = manifest("x", namespace="shop")
         world.write(
@@ -403,7 +405,9 @@ async def test_a_namespace_in_the_same_file(world: World):
         await world.until(lambda: world.value("x", "shop") == "1")
 
 
-async def test_a_file_put_back_while_its_namespace_is_being_deleted(world: World, monkeypatch):
+async def test_a_file_put_back_while_its_namespace_is_being_deleted(
+    world: WatchedFolder, monkeypatch
+):
     """What it brings would be deleted with what is still there."""
     monkeypatch.setattr(task, "RETRY_S", 3600)  # the namespace's end is what it waits for
     monkeypatch.setattr(task, "RETRY_MAX_S", 3600)
@@ -421,7 +425,7 @@ async def test_a_file_put_back_while_its_namespace_is_being_deleted(world: World
         assert not world.store.get(shop)["metadata"].get("deletionTimestamp")
 
 
-async def test_a_pod_that_its_namespace_forbids(world: World):
+async def test_a_pod_that_its_namespace_forbids(world: WatchedFolder):
     space = (
         "apiVersion: v1\nkind: Namespace\nmetadata:\n  name: safe\n  labels:\n"
         "    pod-security.kubernetes.io/enforce: restricted\n"
@@ -436,7 +440,7 @@ async def test_a_pod_that_its_namespace_forbids(world: World):
         assert 'violates PodSecurity "restricted:latest"' in status.message
 
 
-async def test_a_node_port_that_is_taken_is_refused_until_it_is_free(world: World):
+async def test_a_node_port_that_is_taken_is_refused_until_it_is_free(world: WatchedFolder):
     service = (
         "apiVersion: v1\nkind: Service\nmetadata: {name: NAME}\nspec:\n  type: NodePort\n"
         "  ports: [{port: 80, nodePort: 30080}]\n"
@@ -452,7 +456,7 @@ async def test_a_node_port_that_is_taken_is_refused_until_it_is_free(world: Worl
         await world.state_is("b.yaml", "Applied")
 
 
-async def test_a_renamed_service_keeps_its_port(world: World):
+async def test_a_renamed_service_keeps_its_port(world: WatchedFolder):
     service = (
         "apiVersion: v1\nkind: Service\nmetadata: {name: NAME}\nspec:\n  type: NodePort\n"
         "  ports: [{port: 80, nodePort: 30080}]\n"
@@ -467,7 +471,7 @@ async def test_a_renamed_service_keeps_its_port(world: World):
         assert "ManifestRefused" not in dict(world.events())
 
 
-async def test_what_may_not_change_is_refused_with_its_place(world: World):
+async def test_what_may_not_change_is_refused_with_its_place(world: WatchedFolder):
     deployment = (
         "apiVersion: apps/v1\nkind: Deployment\nmetadata: {name: d}\nspec:\n"
         "  selector: {matchLabels: {app: LABEL}}\n"
@@ -495,14 +499,14 @@ async def test_what_may_not_change_is_refused_with_its_place(world: World):
         (b"kind: Pod\n", "apiVersion"),
     ],
 )
-async def test_bad_content_is_told(world: World, content: bytes, said: str):
+async def test_bad_content_is_told(world: WatchedFolder, content: bytes, said: str):
     (world.directory / "a.yaml").write_bytes(content)
     async with world.agent():
         status = await world.state_is("a.yaml", "ManifestInvalid")
         assert said in status.message
 
 
-async def test_folders_are_not_read_and_that_is_told_once(world: World, caplog):
+async def test_folders_are_not_read_and_that_is_told_once(world: WatchedFolder, caplog):
     for name in ("old", ".git", "lost+found"):
         (world.directory / name).mkdir()
     (world.directory / "old" / "a.yaml").write_text(manifest("x"))
@@ -519,7 +523,7 @@ async def test_folders_are_not_read_and_that_is_told_once(world: World, caplog):
     assert len([r for r in caplog.records if "(first: new)" in r.getMessage()]) == 1
 
 
-async def test_things_that_are_no_files(world: World):
+async def test_things_that_are_no_files(world: WatchedFolder):
     (world.directory / "dir.yaml").mkdir()
     os.mkfifo(world.directory / "pipe.yaml")
     (world.directory / "gone.yaml").symlink_to("nowhere")
@@ -533,14 +537,14 @@ async def test_things_that_are_no_files(world: World):
         )
 
 
-async def test_a_link_made_while_running_is_seen(world: World):
+async def test_a_link_made_while_running_is_seen(world: WatchedFolder):
     (world.directory / ".target").write_text(manifest("linked"))
     async with world.agent():
         (world.directory / "link.yaml").symlink_to(".target")
         await world.value_is("linked", "1")
 
 
-async def test_names_that_are_not_utf8_are_told(world: World):
+async def test_names_that_are_not_utf8_are_told(world: WatchedFolder):
     fd = os.open(os.fsencode(world.directory) + b"/\xff.yaml", os.O_CREAT | os.O_WRONLY)
     os.write(fd, manifest("x").encode())
     os.close(fd)
@@ -553,7 +557,7 @@ async def test_names_that_are_not_utf8_are_told(world: World):
         await world.until(lambda: not world.drop.status())
 
 
-async def test_a_file_without_objects_comes_and_goes(world: World):
+async def test_a_file_without_objects_comes_and_goes(world: WatchedFolder):
     async with world.agent():
         world.write("a.yaml", "# nothing yet\n")
         await world.state_is("a.yaml", "Applied")
@@ -561,7 +565,7 @@ async def test_a_file_without_objects_comes_and_goes(world: World):
         await world.until(lambda: not world.drop.status())
 
 
-async def test_files_are_limited(world: World, monkeypatch):
+async def test_files_are_limited(world: WatchedFolder, monkeypatch):
     for name in ("a", "b", "c"):
         world.write(f"{name}.yaml", manifest(name))
     async with world.agent():
@@ -585,7 +589,7 @@ async def test_files_are_limited(world: World, monkeypatch):
         assert world.value("c") == "1"
 
 
-async def test_a_store_that_cannot_write_is_tried_again(world: World, monkeypatch):
+async def test_a_store_that_cannot_write_is_tried_again(world: WatchedFolder, monkeypatch):
     real, failing = world.store.commit, [3]
 
     async def commit(writes):
@@ -628,7 +632,7 @@ async def test_a_manifest_waits_weeks_for_a_full_disk(world, monkeypatch, caplog
     assert len([record for record in caplog.records if record.levelname == "WARNING"]) <= 2
 
 
-async def test_a_crash_before_uids_were_recorded(world: World, monkeypatch):
+async def test_a_crash_before_uids_were_recorded(world: WatchedFolder, monkeypatch):
     """The record says which objects; who they are is learnt at the next start."""
     real = world.store.commit
 
@@ -652,7 +656,7 @@ async def test_a_crash_before_uids_were_recorded(world: World, monkeypatch):
         await world.value_is("x", None)
 
 
-async def test_lost_events_mean_looking_at_everything(world: World):
+async def test_lost_events_mean_looking_at_everything(world: WatchedFolder):
     async with world.agent():
         world.write("a.yaml", manifest("x"))
         await world.value_is("x", "1")
@@ -671,7 +675,7 @@ async def test_lost_events_mean_looking_at_everything(world: World):
 # --- files of other hosts -------------------------------------------------------------------
 
 
-async def test_hosts_that_let_go_of_one_object_at_once_leave_nothing(world: World):
+async def test_hosts_that_let_go_of_one_object_at_once_leave_nothing(world: WatchedFolder):
     """Each saw it in the other's hands. What the other did is told by its record alone."""
     async with world.agent():
         world.write("a.yaml", manifest("x"))
@@ -687,7 +691,7 @@ async def test_hosts_that_let_go_of_one_object_at_once_leave_nothing(world: Worl
         await world.until(lambda: not world.store.list("ConfigMap", RECORDS_NAMESPACE).docs)
 
 
-async def test_the_files_of_a_host_that_was_removed_hold_nothing(world: World):
+async def test_the_files_of_a_host_that_was_removed_hold_nothing(world: WatchedFolder):
     attic = ObjectKey("Member", "", "attic")
     await world.store.commit([Create(attic, {"metadata": {"name": "attic"}, "spec": {}})])
     async with world.agent():
@@ -702,7 +706,7 @@ async def test_the_files_of_a_host_that_was_removed_hold_nothing(world: World):
 
 
 async def test_an_object_that_another_host_deletes_a_moment_before_is_no_trouble(
-    world: World, monkeypatch
+    world: WatchedFolder, monkeypatch
 ):
     real = world.store.commit
 
@@ -722,7 +726,9 @@ async def test_an_object_that_another_host_deletes_a_moment_before_is_no_trouble
         assert "ManifestPending" not in dict(world.events())
 
 
-async def test_a_file_put_back_while_another_host_holds_its_objects_is_in_force_again(world: World):
+async def test_a_file_put_back_while_another_host_holds_its_objects_is_in_force_again(
+    world: WatchedFolder,
+):
     """Also when that happened while the agent was down."""
     await of_another_host(world, "x", "1")
     world.write("a.yaml", manifest("x"))
@@ -741,7 +747,7 @@ async def test_a_file_put_back_while_another_host_holds_its_objects_is_in_force_
         assert world.value("x") == "1"
 
 
-async def of_another_host(world: World, name: str, value: str) -> None:
+async def of_another_host(world: WatchedFolder, name: str, value: str) -> None:
     """As replication brings it: the object, and the record of the file there."""
     doc = {
         "apiVersion": "v1", "kind": "ConfigMap", "data": {"value": value},
@@ -765,7 +771,7 @@ async def test_another_file_of_another_host_for_one_object_is_a_shown_conflict(w
     assert "node attic also defines" in told
 
 
-async def test_the_file_that_is_left_of_a_shown_conflict_is_in_force_again(world: World):
+async def test_the_file_that_is_left_of_a_shown_conflict_is_in_force_again(world: WatchedFolder):
     await of_another_host(world, "a", "theirs")
     async with world.agent():
         world.write("mine.yaml", manifest("a", value="mine"))
@@ -801,7 +807,7 @@ async def test_a_job_that_its_ttl_removed_is_not_created_again_at_the_next_start
         assert world.store.get(job) is None
 
 
-async def test_a_file_leaves_the_replicas_of_an_autoscaled_workload_alone(world: World):
+async def test_a_file_leaves_the_replicas_of_an_autoscaled_workload_alone(world: WatchedFolder):
     web = ObjectKey("Deployment", "default", "web")
     autoscaler = """---
 apiVersion: autoscaling/v2

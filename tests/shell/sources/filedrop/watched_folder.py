@@ -58,7 +58,7 @@ def key(name: str, namespace: str = "default") -> ObjectKey:
     return ObjectKey("ConfigMap", namespace, name)
 
 
-class World:
+class WatchedFolder:
     """One node's store and directory; the agent may come and go."""
 
     def __init__(self, directory: Path) -> None:
@@ -130,7 +130,7 @@ class World:
 
 
 @pytest.fixture
-async def world(directory: Path) -> World:
-    made = World(directory)
+async def world(directory: Path) -> WatchedFolder:
+    made = WatchedFolder(directory)
     await made.prepare()
     return made

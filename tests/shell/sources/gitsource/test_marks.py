@@ -10,7 +10,7 @@ from edgek.api.kinds.persistentvolumeclaim import SELECTED_NODE
 from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import Delete, PutStatus
 from tests.support.objects.jobkit import job_doc
-from tests.support.services.git_follower import POLL_S, SITE, World, following, key
+from tests.support.services.git_follower import POLL_S, SITE, GitFollower, following, key
 from tests.support.services.gitkit import gitsource, maps
 
 FLUX, ARGO = "kustomize.toolkit.fluxcd.io/", "argocd.argoproj.io/"
@@ -151,7 +151,7 @@ async def finish(it, how="Complete"):
 
 
 async def test_a_finished_sync_hook_runs_once_for_each_commit_that_changes_something():
-    hook, world = job("one", {f"{ARGO}hook": "PostSync"}), World()
+    hook, world = job("one", {f"{ARGO}hook": "PostSync"}), GitFollower()
     async with world.agent() as it:
         it.git.push(hook + maps("a", "b"))
         await it.apply(gitsource(selfHeal=True))

@@ -9,7 +9,7 @@ from edgek.cluster.store.api import Apply, Delete
 from edgek.projects.compose.host import Host
 from edgek.sources import objects
 from edgek.sources.tree import Tree
-from tests.support.services.git_follower import POLL_S, SITE, World
+from tests.support.services.git_follower import POLL_S, SITE, GitFollower
 from tests.support.services.gitkit import gitsource
 
 
@@ -23,7 +23,7 @@ def project(folder, service):
 
 async def test_a_renamed_service_waits_for_an_old_one_that_is_not_pruned(tmp_path, autojump_clock):
     new = ObjectKey("Deployment", "shop", "new")
-    async with World().agent() as world:
+    async with GitFollower().agent() as world:
         await world.apply(project(tmp_path, "old"))
         world.git.push(project(tmp_path, "new"))
         await world.apply(gitsource(prune=True))
@@ -35,7 +35,7 @@ async def test_a_renamed_service_waits_for_an_old_one_that_is_not_pruned(tmp_pat
 
 
 async def test_an_older_member_is_named(tmp_path, autojump_clock):
-    async with World().agent() as world:
+    async with GitFollower().agent() as world:
         world.git.push(project(tmp_path, "app"))
         await world.apply(gitsource())
         assert not world.store.get(SITE)["status"].get("warnings")

@@ -24,7 +24,7 @@ from tests.support.objects.gatewaykit import gateway_class
 from tests.support.objects.jobkit import job_doc
 from tests.support.objects.prunekit import MARKED, deployment, gateway, pod, record, secret
 from tests.support.objects.prunekit import text as text_of
-from tests.support.services.git_follower import POLL_S, SITE, WEB, World, following, key
+from tests.support.services.git_follower import POLL_S, SITE, WEB, GitFollower, following, key
 from tests.support.services.gitkit import gitsource, maps
 
 SHOP = "---\n{apiVersion: v1, kind: Namespace, metadata: {name: shop}}\n"
@@ -424,7 +424,7 @@ async def test_a_commit_from_before_compose_file_was_followed_is_read_as_it_was(
 
 
 async def test_a_commit_records_a_projects_files_but_an_upgrade_does_not():
-    world, record_key = World(), project_record.key_of("shop")
+    world, record_key = GitFollower(), project_record.key_of("shop")
     files = {"compose.yaml": b"services: {}"}
     own_files = project_record.ProjectRecord("shop", "/checkout", files, {}, (), {}, {})
     read = world.git.read

@@ -43,7 +43,7 @@ def pod(name, **status):
     )
 
 
-class World:
+class MonitoredNode:
     async def start(self, nursery, name="a"):
         self.store, cache = MemoryStore(clock=clock), Cache()
         await self.store.commit([node("a"), node("b")])
@@ -77,7 +77,7 @@ def judged(monkeypatch):
 async def test_every_node_tells_of_an_oscillation_and_one_records_events(
     nursery, autojump_clock, name, events
 ):
-    world = await World().start(nursery, name)
+    world = await MonitoredNode().start(nursery, name)
     await world.fight()
     assert world.states() == [UNSETTLED]
     late = []
@@ -90,7 +90,7 @@ async def test_every_node_tells_of_an_oscillation_and_one_records_events(
 
 
 async def test_the_end_of_patience_is_noticed_and_so_is_a_deletion(nursery, autojump_clock):
-    world = await World().start(nursery)
+    world = await MonitoredNode().start(nursery)
     await world.store.commit([pod("slow")])
     await trio.sleep(PATIENCE_S - 5)
     assert world.states() == []
@@ -104,7 +104,7 @@ async def test_the_end_of_patience_is_noticed_and_so_is_a_deletion(nursery, auto
 
 @pytest.mark.slow
 async def test_it_judges_only_what_changed_and_nothing_at_rest(nursery, autojump_clock, judged):
-    world = await World().start(nursery)
+    world = await MonitoredNode().start(nursery)
     await world.store.commit([pod(f"p{n}", phase="Succeeded") for n in range(1000)])
     await world.store.commit([pod("failed", phase="Failed")])
     await trio.sleep(5)
@@ -117,7 +117,7 @@ async def test_it_judges_only_what_changed_and_nothing_at_rest(nursery, autojump
 
 
 async def test_a_node_and_a_member_without_status_are_judged(nursery, autojump_clock, caplog):
-    world = await World().start(nursery)
+    world = await MonitoredNode().start(nursery)
     keys = [ObjectKey(kind, "", "c") for kind in ("Member", "Node")]
     await world.store.commit([Create(key, {"metadata": {"name": "c"}}) for key in keys])
     await trio.sleep(5)
@@ -130,7 +130,7 @@ async def test_a_node_and_a_member_without_status_are_judged(nursery, autojump_c
 
 
 async def test_a_cause_is_told_beside_another_and_a_further_pod_is_no_news(nursery, autojump_clock):
-    world = await World().start(nursery)
+    world = await MonitoredNode().start(nursery)
     first = ObjectKey("Pod", "default", "first")
     for write in (
         *(pod(n, phase="Failed") for n in ("first", "second")),
@@ -153,7 +153,7 @@ async def test_time_alone_raises_a_warning(nursery, autojump_clock, monkeypatch)
         return Settled(SETTLED, warnings=(Caution("it expires soon"),))
 
     monkeypatch.setattr(registry, "judge", judge)
-    world = await World().start(nursery)
+    world = await MonitoredNode().start(nursery)
     await trio.sleep_until(86399)
     assert world.told == []
     await trio.sleep(4)

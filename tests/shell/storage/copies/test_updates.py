@@ -58,7 +58,7 @@ CONTROLLERS = {
 }
 
 
-class Site:
+class UpdatingNode:
     """It is also the node's `Copies`, which outlast the agent."""
 
     def __init__(self, rig, kind, monkeypatch):
@@ -241,7 +241,7 @@ def opened(node, monkeypatch):  # noqa: F811
     @asynccontextmanager
     async def opened(kind="StatefulSet", **policy):
         async with node() as rig:
-            site = Site(rig, kind, monkeypatch)
+            site = UpdatingNode(rig, kind, monkeypatch)
             for name in CLAIMS:
                 rig.claim(name)
             site.apply(yaml.safe_load(rollback_policy(data="Restore", **policy)))

@@ -46,7 +46,7 @@ def meta(name: str) -> ObjectMeta:
     return ObjectMeta(name=name, namespace="default")
 
 
-class Site:
+class FolderNode:
     """A node whose claim `data` is a folder."""
 
     def __init__(self, rig, top: Path) -> None:
@@ -124,7 +124,7 @@ async def site(node, tmp_path, monkeypatch, autojump_clock):
         write(tmp_path / "data/file.bin", 22)
         rig.claim(hostPath={"path": str(tmp_path / "data")})
         await trio.sleep(1)
-        made = Site(rig, tmp_path)
+        made = FolderNode(rig, tmp_path)
         if made.snapshot.get(Namespace, "", "default") is None:
             await made.commit(create(Namespace(metadata=ObjectMeta(name="default"))))
         yield made

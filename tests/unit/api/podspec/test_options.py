@@ -1,7 +1,5 @@
 """The annotations for Docker's options and names are checked, and need feature level 3."""
 
-from pathlib import Path
-
 import pytest
 
 from edgek.api import levels
@@ -10,6 +8,7 @@ from edgek.api.manifest import load
 from edgek.api.podspec import options
 from edgek.api.podspec.options import FORMS
 from tests.support.objects.apikit import container, deployment, one_refusal, pod, service
+from tests.support.paths import FIXTURES
 
 
 def marked(doc, key, value):
@@ -59,7 +58,7 @@ def test_the_names_of_a_service_are_checked(key):
 
 
 def test_the_options_that_level_4_stored_keep_their_meaning():
-    (stored,) = load((Path(__file__).parents[4] / "fixtures/compose/options-4.yaml").read_bytes())
+    (stored,) = load((FIXTURES / "compose/options-4.yaml").read_bytes())
     marks = stored.doc["metadata"]["annotations"]
     assert [options.restart_rule(marks, name) for name in ("web", "seed")] == ["on-failure:3", "no"]
     ((_, *numbers),) = options.entries(marks, options.HEALTHCHECK)

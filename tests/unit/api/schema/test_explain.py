@@ -1,7 +1,6 @@
 """What edgek says of its own types: explanations, the editors' schema, the table of fields."""
 
 import re
-from pathlib import Path
 
 import pytest
 from jsonschema import Draft7Validator
@@ -14,8 +13,9 @@ from edgek.api.schema.explain import explain, says
 from edgek.api.schema.facts import Fact, held, of_classes, of_type, types_in
 from edgek.api.schema.jsonschema import manifest_schema
 from edgek.errors import NotFound
+from tests.support.paths import ROOT
 
-FIXTURES = Path(__file__).parents[4] / "fixtures" / "manifests"
+FIXTURES = ROOT / "fixtures" / "manifests"
 
 
 def fact(path):

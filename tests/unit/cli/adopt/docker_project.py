@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -13,12 +12,13 @@ from edgek.cli.console import Terminal
 from edgek.procedures.docker import docker
 from edgek.procedures.docker.docker import LABEL, Container
 from edgek.projects.compose.host import Host
+from tests.support.paths import FIXTURES
 
-FIXTURE = Path(__file__).parents[4] / "fixtures" / "adopted"
+FIXTURE = FIXTURES / "adopted"
 OLD, NEW = f"sha256:{'1' * 64}", f"sha256:{'2' * 64}"
 
 
-class Site:
+class DockerProject:
     """A folder with a project, and a Docker and an agent that answer from these attributes."""
 
     def __init__(self, folder):
@@ -72,7 +72,7 @@ class Site:
 
 @pytest.fixture
 def site(tmp_path, monkeypatch):
-    site = Site(tmp_path / "shop")
+    site = DockerProject(tmp_path / "shop")
     site.folder.mkdir()
     monkeypatch.setattr(docker, "inspect", site.inspect)
     monkeypatch.setattr(cluster, "every", lambda *_: {})

@@ -32,7 +32,7 @@ def failed_in(run, plan):
     return set()
 
 
-class Host:
+class GroupedProjects:
     """The projects blog and proxy share a network, and solo has its own. It logs each step."""
 
     def __init__(self, site):  # noqa: F811
@@ -86,7 +86,7 @@ class Host:
 
 @pytest.fixture
 def host(site, monkeypatch, tmp_path):  # noqa: F811
-    host = Host(site)
+    host = GroupedProjects(site)
     log = host.steps.append
     replaced = {
         (record, "FOLDER"): tmp_path,

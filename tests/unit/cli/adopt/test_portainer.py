@@ -16,7 +16,7 @@ from tests.unit.cli.adopt.containers import container
 PLAIN = "services: {app: {image: app}}"
 
 
-class Host:
+class PortainerHost:
     """A host with Portainer's container, whose volume has the stack 7."""
 
     def __init__(self, top):
@@ -54,7 +54,7 @@ def host(tmp_path, monkeypatch):
     monkeypatch.setattr(docker, "PORTAINER_DATA", tmp_path / "data")
     monkeypatch.setattr(docker, "run", lambda *_: "")
     monkeypatch.setattr(images, "describe", lambda _: {"sha256:1": {"Config": {}}})
-    return Host(tmp_path)
+    return PortainerHost(tmp_path)
 
 
 @pytest.mark.parametrize(("inner", "named"), [("", "docker-compose.yml"), ("", ""), ("v3", "")])

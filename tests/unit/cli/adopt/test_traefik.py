@@ -54,7 +54,7 @@ def container(project, image, labels=(), command=(), ports=()):
     return Container(doc)
 
 
-class Site:
+class TraefikProjects:
     """A Traefik in the project `door`, and the projects behind it."""
 
     def __init__(self):
@@ -88,7 +88,7 @@ class Site:
 
 @pytest.fixture
 def site(monkeypatch):
-    it = Site()
+    it = TraefikProjects()
 
     def files(_container, path):
         return {path: it.files[path]} if path in it.files else {}

@@ -1,7 +1,6 @@
 """Discovery's two datagrams: the bytes, what is not answered, and that we never send more."""
 
 from ipaddress import IPv4Network
-from pathlib import Path
 
 import pytest
 from hypothesis import example, given
@@ -10,8 +9,9 @@ from hypothesis import strategies as st
 from edgek.cluster.discovery import task, wire
 from edgek.cluster.discovery.task import DiscoveryResponder
 from edgek.cluster.discovery.wire import Found
+from tests.support.paths import FIXTURES
 
-FIXTURE = Path(__file__).parents[4] / "fixtures" / "discovery" / "datagrams-v1.hex"
+FIXTURE = FIXTURES / "discovery" / "datagrams-v1.hex"
 NONCE = bytes(range(8))
 NODE1 = Found("node1", wire.cluster_hash("c"), 7373)
 ASKED = wire.question(NONCE)

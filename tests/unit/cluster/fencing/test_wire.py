@@ -1,7 +1,6 @@
 """The wire and the record: what goes in comes out, and nothing else is let in."""
 
 import struct
-from pathlib import Path
 
 import pytest
 from hypothesis import example, given
@@ -24,8 +23,9 @@ from edgek.cluster.fencing.epochs import (
 from edgek.cluster.fencing.messages import Verdict
 from edgek.cluster.fencing.record import Record
 from edgek.errors import BadRequest
+from tests.support.paths import ROOT
 
-FIXTURES = Path(__file__).parents[4] / "fixtures" / "fencing"
+FIXTURES = ROOT / "fixtures" / "fencing"
 CLUSTER = "00000000-0000-4000-8000-00000000fe2c"
 A, B, C, D = (f"{n:016x}" for n in (0xA, 0xB, 0xC, 0xD))
 OLD = first([A, B, C], 15.0)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-from pathlib import Path
 
 import pytest
 from attrs import evolve
@@ -14,8 +13,9 @@ from edgek.cluster.gossip import messages as m
 from edgek.cluster.membership import State
 from edgek.errors import BadRequest
 from tests.support.cluster.gossipkit import encode_packet
+from tests.support.paths import FIXTURES
 
-FIXTURE = Path(__file__).parents[4] / "fixtures" / "gossip" / "packet-v1.hex"
+FIXTURE = FIXTURES / "gossip" / "packet-v1.hex"
 
 ids = st.binary(min_size=8, max_size=8).map(bytes.hex)
 u16, u32, u64 = (st.integers(0, (1 << bits) - 1) for bits in (16, 32, 64))

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-from pathlib import Path
 
 import pytest
 from hypothesis import given
@@ -14,8 +13,9 @@ from edgek.cluster.gossip import seal
 from edgek.cluster.gossip.messages import SEAL_BYTES
 from edgek.cluster.gossip.seal import Channel, KeyRing, Sealer
 from edgek.errors import Forbidden
+from tests.support.paths import FIXTURES
 
-FIXTURE = Path(__file__).parents[4] / "fixtures" / "gossip" / "sealed-v1.hex"
+FIXTURE = FIXTURES / "gossip" / "sealed-v1.hex"
 
 OLD, NEW, OTHER = (bytes((n,)) * 32 for n in (1, 2, 3))
 

@@ -12,7 +12,7 @@ from edgek.cluster.replication.foreign import Absorb, Forget, SnapshotItem
 from edgek.cluster.replication.registers import Register, Tombstone, WriteStamp, encode
 from edgek.cluster.store import layout
 from edgek.cluster.store.api import Create, Delete, PutEvent, PutStatus, Replace, Scale
-from tests.simulation.replication.replicas import World
+from tests.simulation.replication.replicas import ReplicationWorld
 
 REPORTED_S = FIRST_S + RECHECK_S + 10
 STRAY = WriteStamp(1_790_000_000_000, 0, "f" * 16, 1, 1)  # a write that is in no log
@@ -26,7 +26,7 @@ def key(name):
 def world(monkeypatch):
     """Three equal stores, whose objects fill several pages."""
     monkeypatch.setattr(comparisons, "SNAPSHOT_ITEMS", 3)
-    world = World(1, "abc")
+    world = ReplicationWorld(1, "abc")
     world.hosts["a"].commit(*(Create(key(f"d{n}"), {"spec": {"n": n}}) for n in range(10)))
     world.run(2)
     return world
@@ -144,7 +144,7 @@ def test_among_writes_statuses_and_events_only_the_real_difference_is_reported(w
 
 
 def test_an_older_member_is_sent_no_comparison(monkeypatch):
-    world = World(1, "ab")
+    world = ReplicationWorld(1, "ab")
     asked = []
     for host in world.hosts.values():
         hello = host.exchange._hello

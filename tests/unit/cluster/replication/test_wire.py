@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 from base64 import b64decode
 from contextlib import suppress
-from pathlib import Path
 
 import pytest
 from hypothesis import given, settings
@@ -38,8 +37,9 @@ from edgek.cluster.replication.wire import (
     encode,
 )
 from edgek.errors import PeerError
+from tests.support.paths import ROOT
 
-FIXTURES = Path(__file__).parents[4] / "fixtures" / "sync"
+FIXTURES = ROOT / "fixtures" / "sync"
 seqs = st.integers(0, (1 << 63) - 1)
 texts = st.text(st.characters(codec="utf-8"), max_size=20)
 origins = st.from_regex(r"[0-9a-f]{16}\.[1-9][0-9]{0,9}", fullmatch=True)

@@ -1,7 +1,6 @@
 """The conversation of a join as bytes: fixtures of version 1, and whatever a network brings."""
 
 from contextlib import suppress
-from pathlib import Path
 
 import pytest
 from hypothesis import given
@@ -11,8 +10,9 @@ from edgek.cluster.security import joining, keyring, tokens
 from edgek.cluster.security.joining import HEAD, VERSION, Ask, Hello, Seed, Welcome
 from edgek.errors import BadRequest, EdgekError, Forbidden, TokenRefused
 from edgek.util import files
+from tests.support.paths import ROOT
 
-FIXTURES = Path(__file__).parents[4] / "fixtures" / "join"
+FIXTURES = ROOT / "fixtures" / "join"
 RING = keyring.KeyRing(3, (bytes(32), bytes([1]) * 32))
 HELLO = Hello(
     b"-----BEGIN CERTIFICATE-----\nAA==\n-----END CERTIFICATE-----\n", bytes(32), "2026.11.0"

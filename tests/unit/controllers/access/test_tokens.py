@@ -18,7 +18,7 @@ MEMBER, HOME = ObjectKey("Member", "", "n2"), ObjectKey("Namespace", "", "shop")
 ACCOUNT, POD = ObjectKey("ServiceAccount", "shop", "robot"), ObjectKey("Pod", "shop", "web")
 
 
-class Site:
+class TokenNodes:
     """Node n1 verifies what node n2 signs."""
 
     def __init__(self):
@@ -53,7 +53,7 @@ def encoded(value):
 
 
 def test_a_token_of_another_member_names_its_account_and_groups():
-    site = Site()
+    site = TokenNodes()
     who = site.authenticate(site.issue())
     assert who.name == "system:serviceaccount:shop:robot"
     assert who.groups == (
@@ -68,7 +68,7 @@ def test_a_token_of_another_member_names_its_account_and_groups():
     [(POD, "Pod shop/web was deleted"), (ACCOUNT, "robot was deleted"), (MEMBER, "current member")],
 )
 def test_a_token_ends_with_its_pod_its_account_and_its_signer(key, why):
-    site = Site()
+    site = TokenNodes()
     token = site.issue()
     who = site.authenticate(token)
     site.store.commit_now([Delete(key, grace_s=0)])
@@ -81,7 +81,7 @@ def test_a_token_ends_with_its_pod_its_account_and_its_signer(key, why):
 
 
 def test_a_terminating_pod_keeps_its_token_until_just_after_its_grace_period():
-    site = Site()
+    site = TokenNodes()
     site.store.commit_now([Delete(POD, grace_s=30)])
     site.now = times.from_wire(site.store.get(POD)["metadata"]["deletionTimestamp"]).timestamp()
     who = site.authenticate(site.issue())
@@ -90,7 +90,7 @@ def test_a_terminating_pod_keeps_its_token_until_just_after_its_grace_period():
 
 
 def test_the_default_account_lasts_as_long_as_its_namespace():
-    site = Site()
+    site = TokenNodes()
     token = site.issue(ObjectKey("ServiceAccount", "shop", "default"))
     site.create(ObjectKey("ServiceAccount", "shop", "default"))
     assert site.authenticate(token).name == "system:serviceaccount:shop:default"
@@ -100,7 +100,7 @@ def test_the_default_account_lasts_as_long_as_its_namespace():
 
 
 def test_clocks_may_differ_a_little_but_a_node_in_1970_accepts_only_its_own_tokens():
-    site = Site()
+    site = TokenNodes()
     token = site.issue()
     who = site.authenticate(token)
     site.now -= tokens.SKEW_S
@@ -114,7 +114,7 @@ def test_clocks_may_differ_a_little_but_a_node_in_1970_accepts_only_its_own_toke
 
 
 def test_a_token_for_another_audience_does_not_open_the_api():
-    site = Site()
+    site = TokenNodes()
     token = site.issue(audiences=["vault"])
     site.refuses(token, "another audience")
     found = tokens.verify(token, site.store, lambda: site.now, ["db", "vault"])
@@ -122,7 +122,7 @@ def test_a_token_for_another_audience_does_not_open_the_api():
 
 
 def test_foreign_and_altered_tokens_are_refused():
-    site = Site()
+    site = TokenNodes()
     site.refuses(site.issue(signer=tokens.Signer("n2", nodekey.make())), "not signed")
     head, claims, signature = site.issue().split(".")
     longer = site.issue(lifetime_s=9999).split(".")[1]

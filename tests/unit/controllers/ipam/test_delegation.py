@@ -356,7 +356,7 @@ SMALL = config(
 )
 
 
-class Host:
+class DelegatingNode:
     """What one node knows, and the writes of delegation applied to it. Registers with their
     number of changes: the higher one is the later, as each has one writer."""
 
@@ -414,7 +414,7 @@ class Host:
         self.ended.add(name)
         self.members.pop(name, None)
 
-    def hear(self, other: Host, *, blocks: bool = True, rest: bool = True) -> None:
+    def hear(self, other: DelegatingNode, *, blocks: bool = True, rest: bool = True) -> None:
         """What the other knows reaches us: all of it, or without what members did to their own
         blocks, or without Services and Nodes (logs of different origins overtake each other)."""
         for name in other.ended:
@@ -460,7 +460,7 @@ class Partitions:
     def __init__(self, seed: int) -> None:
         self.rng = random.Random(seed)
         self.count, self.made = 1, 0
-        self.hosts = {"n0": Host("n0")}
+        self.hosts = {"n0": DelegatingNode("n0")}
         self.hosts["n0"].work()
         self.holders: dict[str, str] = {}
         self.log: list[str] = []
@@ -489,7 +489,7 @@ class Partitions:
         self.log.append(f"{donor.name} admits {name}")
         self.count += 1
         donor.apply(writes)
-        self.hosts[name] = Host(name)
+        self.hosts[name] = DelegatingNode(name)
         self.hosts[name].hear(donor, rest=False)
 
     def take_pod_block(self) -> None:
@@ -558,7 +558,7 @@ class Partitions:
                 a.work()
         self.no_two_own_the_same()
 
-    def _make_service(self, host: Host) -> None:
+    def _make_service(self, host: DelegatingNode) -> None:
         self.made += 1
         key = f"s{self.made}"
         spec = ServiceSpec(type="NodePort", ports=(ServicePort(port=80),))
@@ -577,10 +577,10 @@ class Partitions:
         assert what not in self.holders, f"{what} of {self.holders[what]} handed out to {who}"
         self.holders[what] = who
 
-    def _one(self) -> Host:
+    def _one(self) -> DelegatingNode:
         return self.hosts[self.rng.choice(sorted(self.hosts))]
 
-    def _two(self) -> tuple[Host, Host]:
+    def _two(self) -> tuple[DelegatingNode, DelegatingNode]:
         one = self._one()
         others = sorted(set(self.hosts) - {one.name}) or [one.name]
         return one, self.hosts[self.rng.choice(others)]
@@ -602,18 +602,18 @@ def test_no_history_hands_out_one_address_twice(seed, monkeypatch):
 # --- transfers ------------------------------------------------------------------------------------
 
 
-def admitted(donor: Host, name: str) -> Host:
+def admitted(donor: DelegatingNode, name: str) -> DelegatingNode:
     who = {"name": name, "node_id": name, "public_key": ""}
     _, writes = admission(donor.snapshot(), SMALL, donor.me, donor.pending, **who)
     donor.apply(writes)
-    made = Host(name)
+    made = DelegatingNode(name)
     made.hear(donor)
     return made
 
 
-def exhausted() -> tuple[Host, Host]:
+def exhausted() -> tuple[DelegatingNode, DelegatingNode]:
     """n0 has admitted until it had nothing left; n1 was the first and is the richest."""
-    n0 = Host("n0")
+    n0 = DelegatingNode("n0")
     n0.work()
     made = Node(metadata=ObjectMeta(name="n0"))
     n0.nodes["n0"] = evolve(made, spec=evolve(made.spec, pod_cidr="10.0.0.0/28"))
@@ -628,7 +628,7 @@ def exhausted() -> tuple[Host, Host]:
     return n0, n1
 
 
-def own(host: Host) -> Member:
+def own(host: DelegatingNode) -> Member:
     return host.members[host.name][1]
 
 

@@ -49,7 +49,7 @@ def cluster(*manifests, names=("data",)):
     return bench
 
 
-class World:
+class MovingPod:
     """A pod on n2 counts up in two volumes, which move to n3. `faults` maps steps to functions."""
 
     def __init__(self, faults=None, bench=None):
@@ -191,11 +191,11 @@ async def _nothing():
 
 @pytest.mark.parametrize("node", ["n2", "n3"])
 async def test_a_power_cut_at_any_step_loses_no_write(node, autojump_clock):
-    calm = World()
+    calm = MovingPod()
     await calm.run()
     assert calm.outcome() == "n3"
     for step in range(1, calm.steps + 1):
-        world = World({step: lambda w: w.power_cut(node)})
+        world = MovingPod({step: lambda w: w.power_cut(node)})
         await world.run()
         assert world.outcome() == "n3", step
 
@@ -203,8 +203,8 @@ async def test_a_power_cut_at_any_step_loses_no_write(node, autojump_clock):
 @pytest.mark.parametrize("seed", range(20))
 async def test_cuts_and_a_cancellation_leave_one_good_copy(seed, autojump_clock):
     rng = random.Random(seed)
-    faults = [World.cancel, lambda w: w.power_cut("n2", 5), lambda w: w.power_cut("n3", 15)]
-    world = World({rng.randrange(1, 40): rng.choice(faults) for _ in range(4)})
+    faults = [MovingPod.cancel, lambda w: w.power_cut("n2", 5), lambda w: w.power_cut("n3", 15)]
+    world = MovingPod({rng.randrange(1, 40): rng.choice(faults) for _ in range(4)})
     await world.run()
     assert world.outcome() == "n3" or "it was cancelled" in why(world.bench, claim(world.bench))
 
@@ -214,7 +214,7 @@ async def test_the_pod_runs_again_while_the_target_is_gone(autojump_clock):
         if move.is_held(bound(world.bench, "data")[0]):
             world.power_cut("n3", down_s=1000)
 
-    world = World(dict.fromkeys(range(100), cut_if_held))
+    world = MovingPod(dict.fromkeys(range(100), cut_if_held))
     await world.run(seconds=2)
     assert world.runs_on() == ["n2"]
     assert state(world.bench, claim(world.bench)) == (
@@ -223,7 +223,7 @@ async def test_the_pod_runs_again_while_the_target_is_gone(autojump_clock):
 
 
 async def test_a_move_that_keeps_failing_is_given_up(autojump_clock):
-    world = World()
+    world = MovingPod()
     world.broken = "the disk is full"
     await world.run()
     assert (world.outcome(), world.holds) == ("n2", FAILURES_MAX)
@@ -234,13 +234,13 @@ async def test_a_target_that_was_cordoned_meanwhile_gets_nothing(autojump_clock)
     def cordon(world):
         world.bench.edit(Node, "n3", lambda d: d.update(spec={"unschedulable": True}), "")
 
-    world = World({18: cordon})
+    world = MovingPod({18: cordon})
     await world.run()
     assert world.outcome() == "n2"
 
 
 async def test_a_request_that_reaches_its_volumes_one_by_one_is_carried_out(autojump_clock):
-    world = World()
+    world = MovingPod()
     first, second = bound(world.bench, *NAMES)
     world.bench.commit(*move.request(world.move, [first]))
     async with trio.open_nursery() as world.nursery:
@@ -254,7 +254,7 @@ async def test_a_request_that_reaches_its_volumes_one_by_one_is_carried_out(auto
 
 
 async def test_a_claim_that_is_deleted_ends_its_move(autojump_clock):
-    world = World({8: lambda w: w.bench.delete(PersistentVolumeClaim, "logs")})
+    world = MovingPod({8: lambda w: w.bench.delete(PersistentVolumeClaim, "logs")})
     await world.run()
     assert world.outcome() == "n2"
 
@@ -318,7 +318,7 @@ async def test_a_folder_records_the_second_in_which_its_pods_stopped(monkeypatch
     folder = volume_yaml(on=["n2"]), claim_yaml(volumeName="disk")
     bench.apply(*folder, claim_yaml("logs"), workload_yaml(claims=NAMES))
     bench.run_all()
-    world = World(bench=bench)
+    world = MovingPod(bench=bench)
     send, final_passes = world.send, []
 
     async def slow_send(*args, pause, **more):
@@ -340,7 +340,7 @@ async def test_the_status_gives_the_progress_in_bytes(autojump_clock):
         progress(Progress(phase="Copying", done_bytes=GI, total_bytes=2 * GI))
         await trio.sleep_forever()
 
-    world = World()
+    world = MovingPod()
     world.send = stall
     await world.run(seconds=3)
     item = volume_status(world.bench.snapshot)["items"][0]

@@ -23,8 +23,9 @@ from edgek.host.install.grants.folder import refuse_home
 from edgek.host.install.system import InstallError
 from edgek.procedures.homes import as_root
 from edgek.util import atomic
+from tests.support.paths import FIXTURES
 
-FIXTURE = Path(__file__).parents[4] / "fixtures/grants/v1.json"
+FIXTURE = FIXTURES / "grants/v1.json"
 ODD = "/srv/a b/\"c'%h$HOME\\n;ü-.x"
 
 

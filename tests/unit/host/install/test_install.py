@@ -13,8 +13,7 @@ from edgek.host.install import environment, host, packages, record, units
 from edgek.host.install.record import Record
 from edgek.host.install.system import VENV, InstallError
 from tests.support import privileges
-
-ROOT = Path(__file__).parents[4]
+from tests.support.paths import FIXTURES, ROOT
 
 
 def listing(root):
@@ -36,9 +35,7 @@ def test_root_writes_a_working_program_and_removal_leaves_other_files(tmp_path):
     assert str(venv) in subprocess.check_output([venv / "bin/python", "-Ic", loads], text=True)
     assert (venv / "bin/edgek").read_text().startswith("#!/opt/edgek/venv/bin/python\n")
     assert (venv / "share/docs/install.md").stat().st_mode & 0o777 == 0o644
-    assert (venv / "share/hello.yaml").read_text() == (
-        ROOT / "fixtures/hello/hello.yaml"
-    ).read_text()
+    assert (venv / "share/hello.yaml").read_text() == (FIXTURES / "hello/hello.yaml").read_text()
     assert len(units.files()) == sum(path.is_file() for path in (ROOT / "systemd").rglob("*"))
     for path, content in units.files().items():
         assert Record(tmp_path).at(path).read_bytes() == content

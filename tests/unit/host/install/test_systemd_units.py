@@ -8,8 +8,9 @@ from pathlib import Path
 import pytest
 
 from edgek import supervise
+from tests.support.paths import ROOT
 
-SYSTEMD = Path(__file__).parents[4] / "systemd"
+SYSTEMD = ROOT / "systemd"
 UNIT = (SYSTEMD / "edgek.service").read_text()
 README = SYSTEMD.parent / "edgek/docs/security.md"
 EXPOSURE_MAX = 3.0

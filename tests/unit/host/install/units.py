@@ -8,7 +8,9 @@ from pathlib import Path
 
 import pytest
 
-SYSTEMD = Path(__file__).parents[4] / "systemd"
+from tests.support.paths import ROOT
+
+SYSTEMD = ROOT / "systemd"
 
 needs_analyze = pytest.mark.skipif(
     shutil.which("systemd-analyze") is None, reason="systemd-analyze is not installed"

@@ -34,10 +34,10 @@ from edgek.host.mounts.prepare import LEASE_PLACE, TOKEN_FILE, prepare, write_to
 
 @pytest.fixture
 def world(tmp_path):
-    return World(tmp_path)
+    return MountSources(tmp_path)
 
 
-class World:
+class MountSources:
     def __init__(self, path):
         self.path = path
         self.config = Config(node_name="node-a", state_dir=path / "state", run_dir=path / "run")

@@ -2,7 +2,6 @@
 
 import json
 import re
-from pathlib import Path
 
 import pytest
 import yaml
@@ -17,6 +16,7 @@ from edgek.network.routes.powers import APPROVED
 from edgek.status.behaviours.middleware import MIDDLEWARE
 from edgek.status.behaviours.registry import explain
 from edgek.status.printers.describe_pods import Page
+from tests.support import paths
 from tests.support.benches.controllerkit import service_yaml
 from tests.support.objects.annotations import (
     BASIC,
@@ -343,6 +343,6 @@ def test_traefiks_other_routes_are_refused_with_what_to_write(kind):
 
 
 def test_the_manuals_manifests_are_valid():
-    page = (Path(__file__).parents[4] / "edgek" / "docs" / "annotations.md").read_text()
+    page = (paths.ROOT / "edgek" / "docs" / "annotations.md").read_text()
     found = [admitted(b) for b in re.findall(r"```yaml\n(.*?)```", page, re.S)]
     assert read(found[0]["metadata"]["annotations"]).given == {"rewrite-target": "/$2"}

@@ -58,7 +58,7 @@ def policy(name: str = "p", app: str | None = "web", **spec: object):
     return structure(admit(document, create=True))
 
 
-class Host:
+class GuardedTable:
     """A table under a guard, kept in step by the book's own changes."""
 
     def __init__(self, *policies, pods=PODS):
@@ -116,7 +116,7 @@ def pods_like(**labels: str) -> dict[str, object]:
 
 
 def test_without_policies_everybody_talks_and_the_maps_are_empty():
-    host = Host()
+    host = GuardedTable()
     assert host.ask(DB, WEB)
     assert host.ask(STRANGER, WEB)
     assert host.ask(WEB, STRANGER)
@@ -124,7 +124,7 @@ def test_without_policies_everybody_talks_and_the_maps_are_empty():
 
 
 def test_default_deny_of_ingress_stops_newcomers_only():
-    host = Host(policy())
+    host = GuardedTable(policy())
     assert not host.ask(DB, WEB)
     assert not host.ask(FAR, WEB)
     assert not host.ask(STRANGER, WEB)
@@ -137,7 +137,7 @@ def test_default_deny_of_ingress_stops_newcomers_only():
 
 
 def test_an_isolated_pod_that_is_refused_is_told_and_a_stray_packet_is_not_answered():
-    host = Host(policy())
+    host = GuardedTable(policy())
     packet = Packet(source=DB, destination=WEB, port=8080)
     assert host.table.walk(packet).verdict == "reset"
     stray = Packet(source=DB, destination=WEB, port=8080, state=1)
@@ -163,9 +163,9 @@ def test_an_isolated_pod_that_is_refused_is_told_and_a_stray_packet_is_not_answe
     ],
 )
 def test_peers(peer, who):
-    inward = Host(policy(ingress=[{"from": [peer]}]))
+    inward = GuardedTable(policy(ingress=[{"from": [peer]}]))
     assert {a for a in (DB, FAR, OTHER, STRANGER) if inward.ask(a, WEB)} == who
-    outward = Host(policy(policyTypes=["Egress"], egress=[{"to": [peer]}]))
+    outward = GuardedTable(policy(policyTypes=["Egress"], egress=[{"to": [peer]}]))
     assert {a for a in (DB, FAR, OTHER, STRANGER) if outward.ask(WEB, a)} == who
 
 
@@ -181,25 +181,25 @@ def test_peers(peer, who):
 )
 def test_a_block_of_ipv6_is_for_ipv6_and_one_of_ipv4_is_not(blocks, who):
     peer = {"ipBlock": {"cidr": blocks[0], "except": blocks[1:]}}
-    inward = Host(policy(ingress=[{"from": [peer]}]))
+    inward = GuardedTable(policy(ingress=[{"from": [peer]}]))
     assert {a for a in (DB, FAR, OTHER, STRANGER) if inward.ask6(a, WEB)} == who
-    outward = Host(policy(policyTypes=["Egress"], egress=[{"to": [peer]}]))
+    outward = GuardedTable(policy(policyTypes=["Egress"], egress=[{"to": [peer]}]))
     assert {a for a in (DB, FAR, OTHER, STRANGER) if outward.ask6(WEB, a)} == who
 
 
 def test_a_stranger_whose_address_ends_as_a_pods_is_no_pod():
-    host = Host(policy(ingress=[{"from": [pods_like(app="db")]}]))
+    host = GuardedTable(policy(ingress=[{"from": [pods_like(app="db")]}]))
     assert host.ask(DB, WEB)
     for end in (DB, WEB):
         stranger = ipv6_of("2001:db8::/96", end)
         assert not host.ask6(stranger, WEB)
-    out = Host(policy(policyTypes=["Egress"], egress=[{"to": [pods_like(app="db")]}]))
+    out = GuardedTable(policy(policyTypes=["Egress"], egress=[{"to": [pods_like(app="db")]}]))
     assert out.ask(WEB, DB)
     assert not out.ask6(WEB, ipv6_of("2001:db8::/96", DB))
 
 
 def test_what_a_pod_sends_by_ipv6_under_anothers_address_is_dropped():
-    host = Host()
+    host = GuardedTable()
     for to in (WEB, GATEWAY):
         assert host.ask6(DB, to)
         assert not host.ask6(DB, to, forged=True)
@@ -224,8 +224,8 @@ def test_what_a_pod_sends_by_ipv6_under_anothers_address_is_dropped():
 @pytest.mark.parametrize("peers", [[], [pods_like(app="db")]])
 def test_ports(ports, tcp, udp, peers):
     all_ports = (1, 80, 8080, 9000)
-    inward = Host(policy(ingress=[{"from": peers, "ports": ports}]))
-    outward = Host(policy(policyTypes=["Egress"], egress=[{"to": peers, "ports": ports}]))
+    inward = GuardedTable(policy(ingress=[{"from": peers, "ports": ports}]))
+    outward = GuardedTable(policy(policyTypes=["Egress"], egress=[{"to": peers, "ports": ports}]))
     for host, source, to in ((inward, DB, WEB), (outward, WEB, DB)):
         assert {p for p in all_ports if host.ask(source, to, p)} == tcp
         assert {p for p in all_ports if host.ask(source, to, p, UDP)} == udp
@@ -235,7 +235,7 @@ def test_ports(ports, tcp, udp, peers):
 def test_policies_add_up():
     one = policy("one", ingress=[{"from": [pods_like(app="db")], "ports": [{"port": 80}]}])
     two = policy("two", app=None, ingress=[{"from": [pods_like(app="far")]}])
-    host = Host(one, two)
+    host = GuardedTable(one, two)
     assert host.ask(DB, WEB, 80)
     assert not host.ask(DB, WEB, 81)
     assert host.ask(FAR, WEB, 80)
@@ -246,7 +246,7 @@ def test_policies_add_up():
 
 def test_both_ends_must_allow_it():
     out = policy("out", policyTypes=["Egress"], egress=[{"to": [pods_like(app="db")]}])
-    host = Host(out, policy("in", app="db"))
+    host = GuardedTable(out, policy("in", app="db"))
     assert not host.ask(WEB, DB)
     host.say(out, policy("in", app="db", ingress=[{}]))
     assert host.ask(WEB, DB)
@@ -275,7 +275,7 @@ DNS_POD = {
     ],
 )
 def test_names_are_asked_for_as_of_kubernetes_own_dns(egress, udp, tcp):
-    host = Host(policy(policyTypes=["Egress"], egress=egress))
+    host = GuardedTable(policy(policyTypes=["Egress"], egress=egress))
     assert (host.ask(WEB, DNS, 53, UDP), host.ask(WEB, DNS, 53, TCP)) == (udp, tcp)
     assert host.ask(WEB, HOST, 22), "its host is always reached"
     assert host.ask(WEB, GATEWAY, 9100), "its host is always reached"
@@ -283,7 +283,7 @@ def test_names_are_asked_for_as_of_kubernetes_own_dns(egress, udp, tcp):
 
 
 def test_pods_come_change_and_go():
-    host = Host(policy(ingress=[{"from": [pods_like(tier="front")]}]))
+    host = GuardedTable(policy(ingress=[{"from": [pods_like(tier="front")]}]))
     assert not host.ask(DB, WEB)
     host.put(pod("db", DB, tier="front"))
     assert host.ask(DB, WEB)
@@ -305,7 +305,7 @@ def test_elements_grow_with_what_policies_tell_apart_and_not_with_pods():
     peers = [pod(f"p{n}", f"10.42.9.{n}", node="n2", tier="front") for n in range(200)]
     mine = [pod(f"w{n}", f"10.42.0.{n}", app="web") for n in range(10, 60)]
     rule = {"from": [pods_like(tier="front")], "ports": [{"port": 80}, {"port": 443}]}
-    host = Host(policy(ingress=[rule]), pods=(*mine, *peers))
+    host = GuardedTable(policy(ingress=[rule]), pods=(*mine, *peers))
     elements = host.desired.elements()
     assert len(elements["isolated"]) == 50
     assert len(elements["peers"]) == 201  # and the DNS server
@@ -318,7 +318,7 @@ FROM_STRANGER = {"from": [{"ipBlock": {"cidr": f"{STRANGER}/32"}}], "ports": [{"
 
 
 def test_a_client_is_checked_for_another_host_only_while_its_pod_has_an_ip_block():
-    host = Host(policy(app="far", ingress=[FROM_STRANGER]))
+    host = GuardedTable(policy(app="far", ingress=[FROM_STRANGER]))
 
     def seen(client):
         done = host.table.walk(
@@ -338,7 +338,7 @@ def test_a_client_is_checked_for_another_host_only_while_its_pod_has_an_ip_block
 
 
 def test_a_relay_address_gets_only_the_ports_that_an_ip_block_opens():
-    host = Host(policy(ingress=[FROM_STRANGER]), policy("closed", app="db"))
+    host = GuardedTable(policy(ingress=[FROM_STRANGER]), policy("closed", app="db"))
     host.guard.set_hosts(BLOCKS, {"n1", "n2"})
     host.keep()
     assert host.ask("10.42.7.255", WEB)

@@ -5,7 +5,6 @@ import json
 import os
 import shutil
 import tarfile
-from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
@@ -16,9 +15,10 @@ from edgek.procedures.backups import age, archive, omissions, writing
 from edgek.storage.offsite import layout
 from edgek.util.atomic import draft
 from tests.support.objects.files import tar
+from tests.support.paths import ROOT
 
 needs_age = pytest.mark.skipif(not shutil.which("age"), reason="needs the program age")
-FIXTURES = Path(__file__).parents[4] / "fixtures" / "backup"
+FIXTURES = ROOT / "fixtures" / "backup"
 LISTING = {"warnings": [], "volumeWarnings": []}
 SAMPLE, PASSPHRASE = FIXTURES / "v1.age", b"correct horse battery staple"
 

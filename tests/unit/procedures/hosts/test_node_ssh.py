@@ -45,7 +45,7 @@ PROGRAMS = {
 }
 
 
-class Site:
+class SshHosts:
     def __init__(self, folder):
         self.folder, self.members, self.asked, self.causes = folder, [], [], list
 
@@ -89,7 +89,7 @@ def site(tmp_path, monkeypatch):
     for name, text in PROGRAMS.items():
         (tmp_path / "bin" / name).write_text(f"#!/bin/sh\n{text}\n")
         (tmp_path / "bin" / name).chmod(0o755)
-    site = Site(tmp_path)
+    site = SshHosts(tmp_path)
     monkeypatch.chdir(site.host("first", OLD, {}))
     monkeypatch.setenv("PATH", f"{tmp_path}/bin:{os.environ['PATH']}")
     monkeypatch.setenv("SITE", str(tmp_path))

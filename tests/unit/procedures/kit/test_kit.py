@@ -2,7 +2,6 @@
 
 import os
 import textwrap
-from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -16,9 +15,10 @@ from edgek.storage.backup import new_host
 from edgek.storage.backup import plan as planning
 from edgek.storage.backup.new_host import Data
 from edgek.storage.layout.on_disk import COPIES
+from tests.support.paths import FIXTURES
 from tests.support.storage.offsitekit import static_claim
 
-FIXTURE = Path(__file__).parents[4] / "fixtures" / "kit" / "v1.txt"
+FIXTURE = FIXTURES / "kit" / "v1.txt"
 TEXT = FIXTURE.read_text()
 TAKEN_AT = 1_000_000
 

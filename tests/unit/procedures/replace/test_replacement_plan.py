@@ -2,15 +2,15 @@
 
 import json
 from datetime import UTC, datetime
-from pathlib import Path
 
 import pytest
 
 from edgek.client.failure import Failure
 from edgek.procedures.replace import copies, handover
+from tests.support.paths import FIXTURES
 
 AT = datetime(2026, 12, 1, 12, tzinfo=UTC).timestamp()
-NOTE = json.loads((Path(__file__).parents[4] / "fixtures/replace/v1.json").read_text())
+NOTE = json.loads((FIXTURES / "replace/v1.json").read_text())
 
 
 def point(store, *claims, hour=12):

@@ -1,7 +1,6 @@
 """What a failover takes, what it leaves, and which losses it reports."""
 
 import json
-from pathlib import Path
 
 import pytest
 
@@ -34,8 +33,9 @@ from tests.support.objects.storagekit import (
     volume,
     workload_yaml,
 )
+from tests.support.paths import FIXTURES
 
-FIXTURE = Path(__file__).parents[4] / "fixtures/failover/member-annotations.json"
+FIXTURE = FIXTURES / "failover/member-annotations.json"
 
 
 def mounting(*, read_only=False, media=False):

@@ -2,7 +2,6 @@
 
 import json
 from datetime import UTC, datetime
-from pathlib import Path
 
 import pytest
 
@@ -13,8 +12,9 @@ from edgek.procedures import points
 from edgek.procedures.restore import choice
 from edgek.projects.project import Project
 from edgek.status.reports import project_reports
+from tests.support.paths import FIXTURES
 
-FIXTURE = Path(__file__).parents[4] / "fixtures/history/fetched.json"
+FIXTURE = FIXTURES / "history/fetched.json"
 
 
 def test_a_stored_point_of_another_cluster_is_marked_and_passed_over():

@@ -1,7 +1,6 @@
 """Workloads that update as one, with the real controllers and verdicts."""
 
 import json
-from pathlib import Path
 
 import pytest
 from attrs import evolve
@@ -18,6 +17,7 @@ from edgek.controllers.storage.move_checks import why_immovable
 from edgek.projects.updates.triggers import start_update
 from tests.support.benches.groupkit import Project, database, group_policy, member
 from tests.support.benches.rollbackkit import DEADLINE_S, PROBATION_S
+from tests.support.paths import FIXTURES
 from tests.unit.projects.updates.grouped import OLD, on_probation, take, taken, web
 
 pytestmark = pytest.mark.slow
@@ -263,7 +263,7 @@ def test_a_member_that_has_completed_counts_as_ready():
 
 
 def test_a_stored_record_is_read_and_written_as_it_was():
-    text = (Path(__file__).parents[4] / "fixtures/groups/v1.json").read_text()
+    text = (FIXTURES / "groups/v1.json").read_text()
     update = merged({f"{PREFIX}n1": text})
     assert (update.group.phase, update.group.claims) == ("Probation", ("tables",))
     assert [t.spec.containers[0].image for t in update.templates()] == ["web:1", "web:2"]

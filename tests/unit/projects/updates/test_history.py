@@ -2,7 +2,6 @@
 
 import json
 from base64 import b64decode
-from pathlib import Path
 
 import pytest
 
@@ -23,13 +22,14 @@ from edgek.projects.updates.triggers import on_apply
 from tests.support.benches.controllerkit import NODE
 from tests.support.benches.groupkit import database, group_policy
 from tests.support.objects.storagekit import manifest
+from tests.support.paths import FIXTURES
 from tests.unit.projects.updates.versions import (
     CONFIG,
     LABELS,
     MOVED,
     NEW,
     OLD,
-    Site,
+    VersionedProject,
     as_writes,
     service,
 )
@@ -38,14 +38,14 @@ pytestmark = pytest.mark.slow
 
 
 def undone(**how):
-    site = Site(**how)
+    site = VersionedProject(**how)
     site.up(service("web", 2, "b"))
     site.fail()
     return site
 
 
 def test_the_apply_that_begins_the_history_updates_an_edited_tag_and_can_undo_it():
-    site = Site()
+    site = VersionedProject()
     site.up(service("web", 2, "b"))
     assert (site.state().phase, site.running(), site.value()) == ("Probation", NEW, "b")
     assert history.is_edited_file(site.deployment("web"), site.snapshot)
@@ -54,12 +54,12 @@ def test_the_apply_that_begins_the_history_updates_an_edited_tag_and_can_undo_it
 
 
 def test_a_source_begins_no_history_for_a_project_that_runs():
-    site = Site()
+    site = VersionedProject()
     assert on_apply.writes(as_writes(service("web")), site.snapshot, CONFIG, by_hand=False) == []
 
 
 def test_the_history_restarts_nothing_and_then_writes_nothing():
-    site = Site()
+    site = VersionedProject()
     site.up(service("web"))
     assert (site.started, site.summary().causes) == ([], ())
     site.log.clear()
@@ -69,7 +69,7 @@ def test_the_history_restarts_nothing_and_then_writes_nothing():
 
 
 def test_an_edit_that_changes_no_image_is_no_update():
-    site = Site()
+    site = VersionedProject()
     site.up(service("web", 1, "b"))
     assert (site.started, site.value(), site.state()) == (["web:1"], "b", None)
     assert site.verdict(site.deployment("web")).state == "Settled"
@@ -116,7 +116,7 @@ def test_an_edit_beside_an_undone_tag_ends_the_wait_once_it_runs():
 
 @pytest.mark.parametrize("is_down", [False, True])
 def test_an_apply_says_that_its_settings_stay_undone(is_down):
-    site = Site(ruled=True)
+    site = VersionedProject(ruled=True)
     site.up(service("web", 1, "b"))
     site.fail()
     same = Apply(site.deployment("web").key, unstructure(site.deployment("web")))
@@ -147,7 +147,7 @@ def test_the_old_tag_settles_it_without_a_restart(value):
 
 
 def test_an_undone_digest_stays_undone_until_a_retry():
-    site = Site()
+    site = VersionedProject()
     site.up(service("web"))
     first = site.digest()
     old = site.deployment("web")
@@ -163,7 +163,7 @@ def test_an_undone_digest_stays_undone_until_a_retry():
 
 
 def test_a_tag_that_is_edited_while_the_project_is_down_is_an_update():
-    site = Site()
+    site = VersionedProject()
     site.up(service("web"))
     site.down()
     site.up(service("db"), service("web", 2, "b", needs="db=healthy"))
@@ -175,7 +175,7 @@ def test_a_tag_that_is_edited_while_the_project_is_down_is_an_update():
 @pytest.mark.parametrize("ruled", [False, True])
 @pytest.mark.parametrize("number", [1, 2])
 def test_a_stopped_project_starts_only_the_version_in_its_file(number, ruled):
-    site = Site(service("db"), service("web", needs="db=healthy"), ruled=ruled)
+    site = VersionedProject(service("db"), service("web", needs="db=healthy"), ruled=ruled)
     site.up(service("db"))
     for name in ("web", "db"):
         site.scale(name, 0)
@@ -186,7 +186,7 @@ def test_a_stopped_project_starts_only_the_version_in_its_file(number, ruled):
 
 
 def test_a_probation_outlasts_down_and_up():
-    site = Site()
+    site = VersionedProject()
     site.up(service("web", 2, "b"))
     point = update_of(site.deployment("web")).group.snapshot
     for _ in range(2):
@@ -201,7 +201,7 @@ def test_a_probation_outlasts_down_and_up():
 
 def test_edits_pass_an_update_that_waits_but_not_the_one_that_came_with_it():
     place = {"volume": {"hostPath": {"path": "/srv/state"}}}
-    site = Site(service("db"), service("web", **place), ruled=True)
+    site = VersionedProject(service("db"), service("web", **place), ruled=True)
     site.up(service("web", 2, "b", **place))
     assert (site.state().phase, site.started, site.value()) == ("Waiting", [], "a")
     site.up(service("db", 1, "c"))
@@ -214,7 +214,7 @@ def test_edits_pass_an_update_that_waits_but_not_the_one_that_came_with_it():
 
 
 def test_values_are_saved_although_the_service_is_deleted_at_once():
-    site = Site()
+    site = VersionedProject()
     site.up(service("web"))
     site.apply(service("web", 1, "b"))
     site.settle()
@@ -225,14 +225,14 @@ def test_values_are_saved_although_the_service_is_deleted_at_once():
 
 
 def test_a_secret_that_is_edited_by_hand_reaches_the_next_pod():
-    site = Site()
+    site = VersionedProject()
     site.up(service("web"))
     site.apply(manifest("Secret", "web", meta={"labels": LABELS}, stringData={"a": "mine"}))
     assert site.value() == "mine"
 
 
 def test_a_point_has_the_values_that_run_although_their_secret_was_deleted():
-    site = Site()
+    site = VersionedProject()
     site.up(service("web"))
     site.delete(Secret, "web")
     site.work(200)
@@ -243,7 +243,7 @@ def test_a_point_has_the_values_that_run_although_their_secret_was_deleted():
 
 def test_a_project_whose_data_is_deleted_starts_afresh():
     volume = {"persistentVolumeClaim": {"claimName": "tables"}}
-    site = Site(database()[0], service("db", volume=volume), service("web"))
+    site = VersionedProject(database()[0], service("db", volume=volume), service("web"))
     site.up(service("web"))
     site.down()
     site.delete(PersistentVolumeClaim, "tables")
@@ -254,8 +254,8 @@ def test_a_project_whose_data_is_deleted_starts_afresh():
 
 
 def test_the_first_format_of_a_history_keeps_its_image_undone():
-    site = Site(service("db"))
-    doc = json.loads((Path(__file__).parents[4] / "fixtures/history/v1.json").read_text())
+    site = VersionedProject(service("db"))
+    doc = json.loads((FIXTURES / "history/v1.json").read_text())
     site.commit(Create(ObjectKey(doc["kind"], "default", doc["metadata"]["name"]), doc))
     site.up(service("web", 2, "c"))
     assert site.started == ["web:1"]
@@ -263,7 +263,7 @@ def test_the_first_format_of_a_history_keeps_its_image_undone():
 
 @pytest.mark.parametrize(("number", "is_held"), [(1, False), (2, True)])
 def test_a_late_pod_of_a_former_image_is_held_even_after_an_edit(number, is_held):
-    site = Site()
+    site = VersionedProject()
     late = unstructure(site.pod_of("web"))
     site.up(service("web", number))
     site.advance(120)
@@ -279,7 +279,7 @@ def test_a_late_pod_of_a_former_image_is_held_even_after_an_edit(number, is_held
 
 @pytest.mark.parametrize("is_adopted", [False, True])
 def test_only_the_images_that_docker_ran_start_on_a_filled_claim_without_a_point(is_adopted):
-    site = Site()
+    site = VersionedProject()
     spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
     claim = {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "data"}}
     site.apply(json.dumps({**claim, "spec": spec}))

@@ -20,12 +20,12 @@ from edgek.util.classes import evolve
 from tests.support.benches.controllerkit import NODE
 from tests.support.benches.historykit import HistoryBench
 from tests.unit.projects.updates.grouped import WithPoints
-from tests.unit.projects.updates.versions import MOVED, NEW, OLD, Host, db, service
+from tests.unit.projects.updates.versions import MOVED, NEW, OLD, ProjectWithHistory, db, service
 
 pytestmark = pytest.mark.slow
 
 
-class Gated(Host, WithPoints):
+class Gated(ProjectWithHistory, WithPoints):
     """A Compose project whose node records what it starts, and cannot pull web:99."""
 
     def why_held(self, pod):
@@ -76,7 +76,9 @@ class OnProbation(Gated):
         return listing._project_row(item | listing._last_copies([]))[1]
 
 
-@pytest.mark.parametrize(("value", "meanwhile"), [("a", Host.restart), ("b", Host.work)])
+@pytest.mark.parametrize(
+    ("value", "meanwhile"), [("a", ProjectWithHistory.restart), ("b", ProjectWithHistory.work)]
+)
 def test_the_old_tag_never_starts_on_the_data_of_a_version_on_probation(value, meanwhile):
     site = OnProbation()
     meanwhile(site)

@@ -10,13 +10,13 @@ from edgek.projects.updates import history
 from edgek.projects.updates.records import pulled
 from edgek.projects.updates.triggers import on_up
 from tests.support.benches.controllerkit import NODE
-from tests.unit.projects.updates.versions import MOVED, Site, service
+from tests.unit.projects.updates.versions import MOVED, VersionedProject, service
 
 pytestmark = pytest.mark.slow
 LATER = "sha256:" + "c" * 64
 
 
-class Pulling(Site):
+class Pulling(VersionedProject):
     def __init__(self):
         super().__init__()
         self.up(service("web"))

@@ -15,7 +15,14 @@ from tests.support.benches.controllerkit import Bench
 from tests.support.benches.groupkit import database
 from tests.support.objects.storagekit import claim_yaml
 from tests.unit.projects.updates.grouped import WithPoints
-from tests.unit.projects.updates.versions import CONFIG, LABELS, OLD, Site, as_writes, service
+from tests.unit.projects.updates.versions import (
+    CONFIG,
+    LABELS,
+    OLD,
+    VersionedProject,
+    as_writes,
+    service,
+)
 
 pytestmark = pytest.mark.slow
 
@@ -28,7 +35,7 @@ EDITED = image("web:2")
 BUILT = ImageVersion(image="web:1", ids=("built",))
 
 
-class Migrated(Site, WithPoints):
+class Migrated(VersionedProject, WithPoints):
     """A project in which a one-off container has run a new image, after the point `before`."""
 
     def __init__(self, new=EDITED, name="web"):

@@ -14,8 +14,8 @@ from tests.unit.projects.updates.versions import (
     MOVED,
     NEW,
     OLD,
-    Host,
-    Site,
+    ProjectWithHistory,
+    VersionedProject,
     answers,
     db,
     service,
@@ -25,7 +25,7 @@ pytestmark = pytest.mark.slow
 
 
 def test_an_edit_goes_ahead_with_a_warning_and_is_not_rewound():
-    host = Host(volume=DOCUMENTS)
+    host = ProjectWithHistory(volume=DOCUMENTS)
     host.edit_tag()
     assert (host.running(), host.lacked()) == (NEW, [("/home/pi/Documents",)])
     (caution,) = host.cautions()
@@ -40,7 +40,7 @@ def test_an_edit_goes_ahead_with_a_warning_and_is_not_rewound():
 
 
 def test_an_edit_of_a_project_without_claims_is_not_rolled_back_onto_its_folder():
-    host = Site(service("web", volume=DOCUMENTS))
+    host = VersionedProject(service("web", volume=DOCUMENTS))
     host.up(service("web", 2, volume=DOCUMENTS))
     host.advance(10)
     host.crash("web")
@@ -49,7 +49,7 @@ def test_an_edit_of_a_project_without_claims_is_not_rolled_back_onto_its_folder(
 
 
 def test_with_a_kept_answer_a_crash_rewinds():
-    host = Host(volume=DOCUMENTS)
+    host = ProjectWithHistory(volume=DOCUMENTS)
     host.apply(answers(leaveOut=["/home/pi/Documents"]))
     host.edit_tag()
     host.advance(10)
@@ -59,7 +59,7 @@ def test_with_a_kept_answer_a_crash_rewinds():
 
 @pytest.mark.parametrize("ruled", [False, True])
 def test_any_other_update_waits_for_an_answer_while_edits_pass(ruled):
-    host = Host(volume=DOCUMENTS, ruled=ruled)
+    host = ProjectWithHistory(volume=DOCUMENTS, ruled=ruled)
     old = host.deployment("web")
     host.commit(*edit(old, digests.taken(old, {"web:1": MOVED}, NODE)))
     host.work()
@@ -75,7 +75,7 @@ def test_any_other_update_waits_for_an_answer_while_edits_pass(ruled):
 
 
 def test_a_media_folder_holds_no_unattended_update():
-    host = Host(volume={"hostPath": {"path": "/mnt/movies"}}, ruled=True)
+    host = ProjectWithHistory(volume={"hostPath": {"path": "/mnt/movies"}}, ruled=True)
     host.edit_tag()
     assert (host.running(), host.lacked()) == (NEW, [("/mnt/movies",)])
 
@@ -89,7 +89,7 @@ def test_a_media_folder_holds_no_unattended_update():
     ],
 )
 def test_an_edit_goes_ahead_after_a_failed_snapshot(failure, name, lacked):
-    host = Host()
+    host = ProjectWithHistory()
     host.failure = failure
     host.edit_tag()
     assert (host.running(), host.lacked()) == (NEW, [lacked])
@@ -97,7 +97,7 @@ def test_an_edit_goes_ahead_after_a_failed_snapshot(failure, name, lacked):
 
 
 def test_the_last_whole_point_does_not_give_way_to_partial_ones():
-    host = Host()
+    host = ProjectWithHistory()
     for number in (2, 3, 4):
         host.up(service("web", number))
         host.work(600)
@@ -108,7 +108,7 @@ def test_the_last_whole_point_does_not_give_way_to_partial_ones():
 
 
 def test_a_lack_of_room_needs_an_answer_each_time():
-    host = Host(ruled=True)
+    host = ProjectWithHistory(ruled=True)
     host.failure = {"lacks_room": True, "fits_without": ["tables"]}
     host.edit_tag()
     assert (host.running(), host.why_held(host.pod_of("db"))) == (OLD, "")
@@ -124,7 +124,7 @@ def test_a_lack_of_room_needs_an_answer_each_time():
 
 @pytest.mark.parametrize("trouble", ["stopped", "unhealthy", "no job"])
 def test_an_edit_waits_for_no_other_service(trouble):
-    host = Host(needs="db=healthy")
+    host = ProjectWithHistory(needs="db=healthy")
     if trouble == "stopped":
         host.edit(Deployment, "db", lambda doc: doc["spec"].update(replicas=0))
     elif trouble == "unhealthy":
@@ -136,7 +136,7 @@ def test_an_edit_waits_for_no_other_service(trouble):
 
 
 def test_a_project_that_is_down_keeps_its_claims_and_lacks():
-    host = Host(volume=DOCUMENTS)
+    host = ProjectWithHistory(volume=DOCUMENTS)
     host.down()
     covered = coverage.of("default", host.snapshot)
     assert [claim.name for claim in covered.claims] == ["tables"]

@@ -6,7 +6,7 @@ from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.controllers.settled import UNSETTLED
 from tests.support.benches.groupkit import database
 from tests.support.benches.rollbackkit import PROBATION_S
-from tests.unit.projects.updates.versions import NEW, Site, db, service
+from tests.unit.projects.updates.versions import NEW, VersionedProject, db, service
 
 pytestmark = pytest.mark.slow
 
@@ -17,7 +17,7 @@ def web(number):
 
 def test_a_new_volume_does_not_hold_up_the_update():
     tables = database()[0]
-    site = Site(tables, tables.replace("tables", "files"), db(), web(1))
+    site = VersionedProject(tables, tables.replace("tables", "files"), db(), web(1))
     site.up(db())
     site.up(web(2))
     site.down()

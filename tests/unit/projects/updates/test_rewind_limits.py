@@ -26,8 +26,8 @@ from tests.unit.projects.updates.versions import (
     CLOSED,
     DOCUMENTS,
     MOVED,
-    Site,
     Updated,
+    VersionedProject,
     db,
     service,
     web,
@@ -98,7 +98,7 @@ def test_the_deadline_rewinds_a_moved_tag_but_no_import(is_import):
 
 @pytest.mark.parametrize("has_history", [False, True])
 def test_status_names_the_undo_long_before_the_deadline_of_a_moved_tag(has_history):
-    site = Site(database()[0], db(), web(1))
+    site = VersionedProject(database()[0], db(), web(1))
     if has_history:
         site.up(db())
     site.sick.add("web:1")

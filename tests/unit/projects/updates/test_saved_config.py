@@ -2,7 +2,6 @@
 
 import json
 from base64 import b64decode
-from pathlib import Path
 
 import pytest
 import yaml
@@ -28,13 +27,14 @@ from edgek.storage.backup import admit, plan
 from tests.support.benches.controllerkit import Bench
 from tests.support.benches.restarts import policy, rest, secret, settings, web
 from tests.support.objects.storagekit import manifest
+from tests.support.paths import FIXTURES
 
 pytestmark = pytest.mark.slow
 
 PROBATION_S = 60
 RULE = {"rollback": {"probation": f"{PROBATION_S}s"}, "restartOnChange": False}
 TOGETHER = policy(together=True, **RULE)
-FIXTURE = Path(__file__).parents[4] / "fixtures/saved/v1.json"
+FIXTURE = FIXTURES / "saved/v1.json"
 
 
 def service(value, kind="Deployment"):
@@ -47,7 +47,7 @@ def service(value, kind="Deployment"):
     return manifest("Secret", "tls", meta=meta, stringData={"a": value}), yaml.safe_dump(doc)
 
 
-class Site(Bench):
+class ConfigBench(Bench):
     def __init__(self, *manifests, kind="Deployment"):
         super().__init__()
         self.key = ObjectKey(kind, "default", "web")
@@ -92,7 +92,7 @@ class Site(Bench):
 
 
 def failed(kind="Deployment"):
-    site = Site(TOGETHER, settings(), *service("old", kind), kind=kind)
+    site = ConfigBench(TOGETHER, settings(), *service("old", kind), kind=kind)
     site.change(*service("new", kind))
     assert site.gets() == {"new"}
     site.fail()
@@ -147,12 +147,12 @@ def test_a_rollback_and_its_values_outlast_the_policy():
 
 @pytest.mark.parametrize("rules", [policy(**RULE), policy(together=True)])
 def test_nothing_is_saved_without_both_fields(rules):
-    site = Site(rules, settings(), *service("old"))
+    site = ConfigBench(rules, settings(), *service("old"))
     assert (site.copies(), PREFIX in str(site.web)) == ([], False)
 
 
 def test_values_that_come_with_the_policy_are_not_taken_for_the_old_ones():
-    site = Site(settings(), *service("old"))
+    site = ConfigBench(settings(), *service("old"))
     changed, template = service("new")
     site.apply(changed, TOGETHER)
     site.advance(1)
@@ -164,7 +164,7 @@ def test_values_that_come_with_the_policy_are_not_taken_for_the_old_ones():
 
 
 def test_values_that_the_pods_do_not_run_on_are_not_saved():
-    site = Site(TOGETHER, settings("old"), secret("old"), web())
+    site = ConfigBench(TOGETHER, settings("old"), secret("old"), web())
     site.apply(settings("new"), secret("renewed"))
     for pod in site.live():
         message = "container c runs on older values of ConfigMap settings than are stored"
@@ -181,7 +181,7 @@ def test_values_that_the_pods_do_not_run_on_are_not_saved():
 
 
 def test_a_change_shortly_before_the_template_belongs_to_it():
-    site = Site(TOGETHER, settings(), secret("old"), web())
+    site = ConfigBench(TOGETHER, settings(), secret("old"), web())
     site.change(secret("new"))
     site.advance(PROBATION_S / 2)
     assert site.gets() == {"new"}
@@ -193,7 +193,7 @@ def test_a_change_shortly_before_the_template_belongs_to_it():
 
 def test_a_restart_for_a_bad_value_is_undone_also_while_it_is_held_back():
     rules = policy(together=True, rollback=RULE["rollback"])
-    site = Site(rules, settings("old"), secret(), web())
+    site = ConfigBench(rules, settings("old"), secret(), web())
     site.edit(type(site.web), "web", lambda doc: doc["spec"].update(paused=True))
     site.apply(settings("new"))
     assert site.gets("ConfigMap", "settings") == {"old"}
@@ -211,7 +211,9 @@ def test_a_restart_for_a_bad_value_is_undone_also_while_it_is_held_back():
 
 @pytest.mark.parametrize("together", [True, False])
 def test_the_good_template_gets_the_restored_data_only_with_its_saved_values(together):
-    site = Site(policy(together=together, rollback=RULE["rollback"]), settings(), secret(), web())
+    site = ConfigBench(
+        policy(together=together, rollback=RULE["rollback"]), settings(), secret(), web()
+    )
     site.change(settings("bad"))
     site.fail()
     pod, update = site.live()[0], evolve(update_of(site.web), data=True, was_ready=False)
@@ -220,7 +222,7 @@ def test_the_good_template_gets_the_restored_data_only_with_its_saved_values(tog
 
 
 def test_a_missing_object_stays_missing_and_a_certificate_is_renewed():
-    site = Site(TOGETHER, secret("old", **{ISSUED_FOR: "web"}), web(optional=True))
+    site = ConfigBench(TOGETHER, secret("old", **{ISSUED_FOR: "web"}), web(optional=True))
     site.change(settings("new"), web(image="img:2", optional=True))
     site.fail()
     site.change(secret("renewed", **{ISSUED_FOR: "web"}))
@@ -229,14 +231,14 @@ def test_a_missing_object_stays_missing_and_a_certificate_is_renewed():
 
 def test_a_full_quota_holds_no_update_up():
     quota = manifest("ResourceQuota", "few", spec={"hard": {"secrets": "1"}})
-    site = Site(quota, TOGETHER, settings(), *service("old"))
+    site = ConfigBench(quota, TOGETHER, settings(), *service("old"))
     site.change(*service("new"))
     assert (site.copies(), site.gets()) == ([], {"new"})
     assert "its earlier values were not saved" in site.why()
 
 
 async def test_they_come_back_with_a_backup():
-    old, new = failed(), Site()
+    old, new = failed(), ConfigBench()
     docs = [doc for kind in KINDS.kinds for doc in old.store.list(kind.name).docs]
     made = plan.make(
         docs, node="n1", namespace="", existing=new.store.get, token="t", with_data=(),

@@ -9,7 +9,7 @@ from edgek.projects import wording
 from edgek.projects.compose.host import SOURCE
 from tests.support.benches.groupkit import database
 from tests.support.objects.storagekit import manifest
-from tests.unit.projects.updates.versions import LABELS, Site, Updated, service
+from tests.unit.projects.updates.versions import LABELS, Updated, VersionedProject, service
 
 pytestmark = pytest.mark.slow
 
@@ -24,7 +24,7 @@ def my_app(number):
 
 
 def test_a_crash_advises_the_log_of_the_service():
-    site = Site(my_app(1))
+    site = VersionedProject(my_app(1))
     site.crash("my-app")
     (cause,) = site.summary().causes
     assert cause.remedy == "read why it exits: edgek compose -p default logs my_app"
@@ -32,7 +32,7 @@ def test_a_crash_advises_the_log_of_the_service():
 
 
 def test_a_rollback_names_the_service_and_its_file():
-    site = Site(my_app(1), ruled=True)
+    site = VersionedProject(my_app(1), ruled=True)
     site.up(my_app(2))
     site.advance(10)
     site.crash("my-app")
@@ -45,7 +45,7 @@ def test_a_rollback_names_the_service_and_its_file():
 def test_a_folder_is_named_by_its_path():
     claim = yaml.safe_load(database()[0])
     claim["metadata"] |= {"labels": LABELS, "annotations": {SOURCE: "data"}}
-    site = Site(yaml.safe_dump(claim))
+    site = VersionedProject(yaml.safe_dump(claim))
     assert wording.claim_title("default", "tables", site.snapshot) == "the folder ./data"
 
 

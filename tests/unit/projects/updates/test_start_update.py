@@ -40,7 +40,7 @@ def service(name, project="blog", claims=(), spec=None, **pod):
     return yaml.safe_dump(doc)
 
 
-class Site(HistoryBench):
+class StartBench(HistoryBench):
     crash = Rollouts.crash
 
     def __init__(self, *texts):
@@ -84,7 +84,7 @@ def undo(site):
 
 
 def test_an_update_needs_no_policy_and_ends_after_its_probation():
-    site = Site(service("web"))
+    site = StartBench(service("web"))
     site.offer()
     site.advance(90)
     (image,) = site.said()["images"]
@@ -100,7 +100,7 @@ def test_an_update_needs_no_policy_and_ends_after_its_probation():
 
 
 def test_a_failed_image_is_no_offer_until_the_tag_moves():
-    site = Site(service("web"))
+    site = StartBench(service("web"))
     site.offer()
     site.take()
     site.crash(site.new_pod())
@@ -117,7 +117,7 @@ def test_a_failed_image_is_no_offer_until_the_tag_moves():
 
 @pytest.mark.parametrize("then", ["edit", "undo"])
 def test_a_failed_image_is_remembered_until_its_workload_is_named(then):
-    site = Site(service("web"))
+    site = StartBench(service("web"))
     site.offer()
     site.take()
     site.crash(site.new_pod())
@@ -142,7 +142,7 @@ def test_a_failed_image_is_remembered_until_its_workload_is_named(then):
 
 
 def test_the_running_image_is_shown_by_its_version_label():
-    site = Site(service("web"))
+    site = StartBench(service("web"))
     site.offer()
     web = site.deployment()
     web = digests.with_record(web, evolve(digests.record_of(web), count=1), "n1")
@@ -153,7 +153,7 @@ def test_the_running_image_is_shown_by_its_version_label():
 
 
 def test_a_project_has_one_update_at_a_time():
-    site = Site(service("web"), service("db"), service("other", "shop"))
+    site = StartBench(service("web"), service("db"), service("other", "shop"))
     for name in ("web", "db", "other"):
         site.offer(name)
     site.take()
@@ -166,7 +166,7 @@ def test_a_project_has_one_update_at_a_time():
 
 
 def test_nothing_is_taken_beside_an_older_member():
-    site = Site(service("web"))
+    site = StartBench(service("web"))
     site.offer()
     site.commit(
         create(Member(metadata=ObjectMeta(name="n2", annotations={levels.ANNOTATION: "3"})))
@@ -183,7 +183,7 @@ def test_nothing_is_taken_beside_an_older_member():
     ],
 )
 def test_what_could_not_be_undone_is_left_out(spec, why):
-    site = Site(claim_yaml(), service("web"), service("db", claims=["data"], spec=spec))
+    site = StartBench(claim_yaml(), service("web"), service("db", claims=["data"], spec=spec))
     site.offer("db")
     assert why in site.take("db").refusal
     site.offer()
@@ -192,7 +192,7 @@ def test_what_could_not_be_undone_is_left_out(spec, why):
 
 
 def test_data_without_a_good_version_is_updated_only_with_keep():
-    site = Site(claim_yaml(), service("web", claims=["data"]))
+    site = StartBench(claim_yaml(), service("web", claims=["data"]))
     site.offer()
     assert site.said()["state"] == "Offered"
     site.run_pod(site.live()[0], ready=False)
@@ -204,7 +204,7 @@ def test_data_without_a_good_version_is_updated_only_with_keep():
 
 @pytest.mark.parametrize("opens", [True, False])
 def test_published_ports_stand_in_for_a_health_check(opens):
-    site = Site(service("web", containers=PUBLISHED, spec={"progressDeadlineSeconds": 200}))
+    site = StartBench(service("web", containers=PUBLISHED, spec={"progressDeadlineSeconds": 200}))
     site.offer()
     assert "published TCP ports" in site.said()["notes"][0]
     site.take()

@@ -51,7 +51,7 @@ def as_writes(*texts):
     return [Apply(ObjectKey(d["kind"], "default", d["metadata"]["name"]), d) for d in docs]
 
 
-class Site(Project):
+class VersionedProject(Project):
     """A project that runs as a release left it, until `up` gives it a history."""
 
     def __init__(self, *services, ruled=False):
@@ -128,7 +128,7 @@ def answers(**points):
     return manifest("WorkloadPolicy", "restore-points", "edgek.dev/v1", spec=spec)
 
 
-class Host(Site):
+class ProjectWithHistory(VersionedProject):
     """A project with a history. Its node's snapshots fail with the marks in `failure`."""
 
     failure = None
@@ -174,7 +174,7 @@ def web(number, value="a"):
     return yaml.safe_dump_all([secret, doc])
 
 
-class Updated(Site):
+class Updated(VersionedProject):
     """A project in which web:2 is on probation, and does not listen where web:1 did."""
 
     def __init__(self, *, ruled=False, before=lambda site: None):

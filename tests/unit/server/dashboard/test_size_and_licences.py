@@ -1,9 +1,10 @@
 """The dashboard's files stay small, and each library comes with its licence."""
 
 import gzip
-from pathlib import Path
 
-STATIC = Path(__file__).resolve().parents[4] / "edgek/server/dashboard/static"
+from tests.support.paths import ROOT
+
+STATIC = ROOT / "edgek/server/dashboard/static"
 PART_OF = {"hooks": "preact"}
 
 

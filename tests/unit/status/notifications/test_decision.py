@@ -61,7 +61,7 @@ def released():
     return modules
 
 
-class World:
+class NotifyingNodes:
     """Nodes with one copy of the annotations each. The first live node of a side is its owner.
 
     The nodes in `older` run the code of 2026.12.1. The receiver drops duplicates, as advised.
@@ -164,7 +164,7 @@ def _read(texts, older):
 
 
 def unsettled(reasons=BAD):
-    world = World()
+    world = NotifyingNodes()
     world.verdict(reasons)
     world.run(2)
     assert world.said == "U"
@@ -172,7 +172,7 @@ def unsettled(reasons=BAD):
 
 
 def test_a_settled_cluster_sends_and_writes_nothing():
-    world = World()
+    world = NotifyingNodes()
     world.run(100)
     assert (world.attempts, world.writes) == (0, 0)
     assert all(node.due() == math.inf for node in world.nodes.values())
@@ -213,7 +213,7 @@ def test_a_restarted_agent_does_not_take_its_lost_history_for_calm(first):
 
 
 def test_a_message_on_its_way_is_not_repeated_by_a_new_owner_at_once():
-    world = World()
+    world = NotifyingNodes()
     world.outcome = lambda: "crash"
     world.verdict(BAD)
     world.run(1)
@@ -227,7 +227,7 @@ def test_a_message_on_its_way_is_not_repeated_by_a_new_owner_at_once():
 
 @pytest.mark.parametrize("half_s", [2, 10, 60, 300, 800])
 def test_an_alternating_cluster_sends_few_messages_and_the_last_is_true(half_s):
-    world = World()
+    world = NotifyingNodes()
     for _ in range(3600 // half_s):
         for reasons in (BAD, ()):
             world.verdict(reasons)
@@ -238,7 +238,7 @@ def test_an_alternating_cluster_sends_few_messages_and_the_last_is_true(half_s):
 
 
 def test_the_wait_is_short_again_after_a_calm_hour():
-    world = World()
+    world = NotifyingNodes()
     for calm_s in (40, 200, 5000, 40):
         world.verdict(BAD)
         world.run(2)
@@ -248,7 +248,7 @@ def test_the_wait_is_short_again_after_a_calm_hour():
 
 
 def test_a_dead_receiver_costs_few_attempts_and_no_further_writes():
-    world = World()
+    world = NotifyingNodes()
     world.outcome = lambda: "refused"
     world.verdict(BAD)
     world.run(3600, 2)
@@ -271,7 +271,7 @@ def test_a_pause_that_the_receiver_asks_for_is_obeyed_within_bounds():
 
 
 def test_a_full_disk_holds_no_message_back_and_repeats_none():
-    world = World()
+    world = NotifyingNodes()
     world.full = True
     world.verdict(BAD)
     world.run(100)
@@ -283,7 +283,7 @@ def test_a_full_disk_holds_no_message_back_and_repeats_none():
 
 
 def test_each_side_of_a_partition_reports_and_one_message_ends_it():
-    world = World()
+    world = NotifyingNodes()
     world.sides = ["a", "bc"]
     world.verdict(BAD)
     world.run(100)
@@ -294,7 +294,7 @@ def test_each_side_of_a_partition_reports_and_one_message_ends_it():
 
 
 def test_sides_that_said_different_things_say_the_truth_once_more():
-    world = World()
+    world = NotifyingNodes()
     world.sides = ["a", "bc"]
     world.verdict(BAD)
     world.run(10)
@@ -308,7 +308,7 @@ def test_sides_that_said_different_things_say_the_truth_once_more():
 
 
 def test_notifiers_and_what_is_only_settling_are_not_sent():
-    world = World()
+    world = NotifyingNodes()
     world.verdict((cause("phone", kind="Notifier"), cause("web", state="Settling")))
     world.run(30)
     assert (world.attempts, world.writes) == (0, 0)
@@ -316,7 +316,7 @@ def test_notifiers_and_what_is_only_settling_are_not_sent():
 
 @pytest.mark.parametrize("pause_s", [1, 7, 45])
 def test_each_of_ten_causes_arrives_once_within_a_minute_and_they_are_grouped(pause_s):
-    world, appeared = World(), {}
+    world, appeared = NotifyingNodes(), {}
     for n in range(10):
         appeared[cause(f"app{n}")] = world.now
         world.verdict(tuple(appeared))
@@ -363,7 +363,7 @@ def test_a_cause_is_not_lost_with_a_sender_that_dies_before_it_sends():
 
 
 def test_a_new_cause_does_not_wait_for_a_long_pause_between_retries():
-    world = World()
+    world = NotifyingNodes()
     world.outcome = lambda: "refused"
     world.verdict(BAD)
     world.run(600, 5)
@@ -374,7 +374,7 @@ def test_a_new_cause_does_not_wait_for_a_long_pause_between_retries():
 
 
 def test_a_warning_is_sent_and_does_not_hold_back_the_all_clear():
-    world = World()
+    world = NotifyingNodes()
     for causes in ((EXPIRING,), (*BAD, EXPIRING), (EXPIRING,), ()):
         world.verdict(causes)
         world.run(30)
@@ -393,7 +393,7 @@ def test_a_warning_gives_no_all_clear_for_a_cause_that_is_briefly_away():
 
 @pytest.mark.parametrize(("every", "count"), [(None, 2), ("6h", 8), ("0s", 0)])
 def test_reminders_come_at_their_interval_and_write_nothing(every, count):
-    world = World(remind_every=every and Duration.parse(every))
+    world = NotifyingNodes(remind_every=every and Duration.parse(every))
     world.verdict(BAD)
     world.run(49 * 3600, 900)
     assert [m.is_reminder for m in world.messages] == [False] + [True] * count
@@ -402,7 +402,7 @@ def test_reminders_come_at_their_interval_and_write_nothing(every, count):
 
 
 def test_a_reminder_outlives_its_sender_and_a_failure():
-    world = World(remind_every=Duration.parse("1h"))
+    world = NotifyingNodes(remind_every=Duration.parse("1h"))
     world.verdict(BAD)
     world.run(3000, 100)
     world.outcome = lambda: "refused"
@@ -415,7 +415,7 @@ def test_a_reminder_outlives_its_sender_and_a_failure():
 
 
 def test_namespaces_select_their_own_causes_and_those_that_affect_them():
-    world, own = World(namespaces=("shop",)), cause("cart", namespace="shop")
+    world, own = NotifyingNodes(namespaces=("shop",)), cause("cart", namespace="shop")
     world.verdict((*BAD, HOST))
     world.run(30)
     assert world.said == ""
@@ -440,7 +440,7 @@ def test_a_thousand_causes_fit_the_record_and_hide_no_other():
 
 @MIXED
 def test_an_older_member_takes_over_without_repeating_and_ends_it():
-    world = World(older="bc")
+    world = NotifyingNodes(older="bc")
     world.verdict((*BAD, EXPIRING))
     world.run(2)
     del world.nodes["a"]
@@ -457,7 +457,7 @@ def test_an_older_member_takes_over_without_repeating_and_ends_it():
 @MIXED
 @pytest.mark.parametrize(("causes", "said"), [((*BAD, HOST), "UU"), ((), "UR")])
 def test_an_upgraded_owner_goes_on_from_what_the_release_said(causes, said):
-    world = World(older="abc")
+    world = NotifyingNodes(older="abc")
     world.verdict(BAD)
     world.run(2)
     world.older = "bc"
@@ -475,7 +475,7 @@ def test_an_upgraded_owner_goes_on_from_what_the_release_said(causes, said):
 )
 @pytest.mark.parametrize("seed", seeds(60))
 def test_after_any_storm_the_receiver_knows_the_truth_and_all_is_quiet(seed, older):
-    world = World(seed, older)
+    world = NotifyingNodes(seed, older)
     rng = world.rng
     world.outcome = lambda: rng.choice(["ok", "ok", "ok", "refused", "unanswered", "crash"])
 
@@ -526,7 +526,7 @@ def test_a_cause_is_not_resolved_while_its_pods_are_replaced(outcome, said, star
 
 @pytest.mark.parametrize(("others", "said"), [((), "Updated"), (BAD, "Unsettled")])
 def test_an_update_is_told_once_and_is_never_resolved(others, said):
-    world = World()
+    world = NotifyingNodes()
     world.verdict(others)
     world.run(60)
     before, done = len(world.messages), cause("images", "web (1 to 2)", state="Updated")

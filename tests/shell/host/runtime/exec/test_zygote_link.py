@@ -15,8 +15,7 @@ import trio
 from edgek.errors import Unavailable
 from edgek.host.install.environment import _ZYGOTE
 from edgek.host.runtime.exec.nsexec import open_zygote
-
-ROOT = Path(__file__).parents[5]
+from tests.support.paths import ROOT
 
 
 class Manager:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from pathlib import Path
 
 import pytest
 
@@ -13,6 +12,7 @@ from edgek.cluster.store.api import EventType
 from edgek.cluster.store.disk.encryption import SEALED, Seal, SealedReader, SealedTxn, reseal
 from edgek.errors import StoreUnavailable
 from tests.fakes.store import MemoryTxn
+from tests.support.paths import FIXTURES
 
 A, B = b"a" * 32, b"b" * 32
 SECRET, OTHER = b"Secret\0default\0db", b"SecretSanta\0default\0db"
@@ -49,7 +49,7 @@ def test_every_row_of_a_secret_is_sealed_and_comes_back():
 
 
 def test_rows_of_every_form_that_ever_was_open():
-    fixtures = Path(__file__).parents[5] / "fixtures" / "store"
+    fixtures = FIXTURES / "store"
     for path in (found := list(fixtures.glob("sealed-*.json"))):
         vector = json.loads(path.read_text())
         seal = Seal([bytes.fromhex(vector["key"])])

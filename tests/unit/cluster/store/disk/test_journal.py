@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from base64 import b64decode
-from pathlib import Path
 
 import pytest
 from hypothesis import given
@@ -25,8 +24,9 @@ from edgek.cluster.store.disk.journal import (
 )
 from edgek.cluster.store.layout import DATABASES
 from edgek.errors import StoreUnavailable
+from tests.support.paths import ROOT
 
-FIXTURES = Path(__file__).parents[5] / "fixtures" / "journal"
+FIXTURES = ROOT / "fixtures" / "journal"
 GENERATION, OTHER = b"thisone!", b"another!"
 SECTOR_BYTES = 512
 
