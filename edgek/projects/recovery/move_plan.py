@@ -259,7 +259,7 @@ def _why_no_fit(plan: Plan, snapshot: Snapshot) -> str:
     for workload in project.workloads():
         spec = new_home.template_of(workload).spec
         is_pinned = new_home.pinned_node(spec) in change.former_nodes
-        if not new_home.paths_left_behind(workload, change, leaving):
+        if not new_home.stranded_paths(workload, change, leaving):
             pods += (
                 evolve(pod, spec=_with_placement_of(pod.spec, new_home.moved_spec(spec, change)))
                 for pod in filter(podstate.is_active, project.pods(workload))

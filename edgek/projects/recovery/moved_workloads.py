@@ -18,7 +18,7 @@ from edgek.controllers.runtime.naming import template_hash
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import places
 from edgek.projects.project import Project
-from edgek.projects.recovery.new_home import Change, moved_spec, paths_left_behind, template_of
+from edgek.projects.recovery.new_home import Change, moved_spec, stranded_paths, template_of
 from edgek.projects.updates import history
 from edgek.projects.updates.records import saved_config
 from edgek.util.classes import evolve
@@ -35,9 +35,7 @@ def follow(
         if isinstance(workload, Workload):
             new = _with_moved_records(workload, new, change)
             yield from _saved_values(workload, change, snapshot, room)
-        lacking = [
-            p for p in paths_left_behind(workload, change, leaving) if not places.is_system(p)
-        ]
+        lacking = [p for p in stranded_paths(workload, change, leaving) if not places.is_system(p)]
         if lacking:
             earlier = workload.metadata.annotations.get(RESTORED_WITHOUT, "").splitlines()
             lines = dict.fromkeys(map(change.relocated, (*earlier, *lacking)))

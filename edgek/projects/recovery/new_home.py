@@ -118,7 +118,7 @@ def _moved_volume(volume: Volume, change: Change) -> Volume:
     return evolve(volume, host_path=evolve(volume.host_path, path=path))
 
 
-def paths_left_behind(workload: AnyWorkload, change: Change, leaving: Collection[str]) -> list[str]:
+def stranded_paths(workload: AnyWorkload, change: Change, leaving: Collection[str]) -> list[str]:
     """Return the workload's host paths whose files or devices do not follow it. `leaving` names
     the claims that go to another node."""
     spec = template_of(workload).spec

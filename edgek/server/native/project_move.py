@@ -164,7 +164,7 @@ def _staying(plan: Plan, snapshot: Snapshot) -> Iterator[answers.StayingPlace]:
             yield {"kind": "claim", "name": name, "why": part.why_it_stays, "workloads": users}
     by_path = dict[str, list[str]]()
     for workload in workloads:
-        for path in new_home.paths_left_behind(workload, plan.change, plan.leaving()):
+        for path in new_home.stranded_paths(workload, plan.change, plan.leaving()):
             by_path.setdefault(path, []).append(workload.key.name)
     for path, users in sorted(by_path.items()):
         if is_device(path) or not places.is_system(path):

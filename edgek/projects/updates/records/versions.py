@@ -277,8 +277,7 @@ def last_run(entry: WorkloadVersion) -> WorkloadVersion:
 
 
 def _with_started_images(version: WorkloadVersion, own: ProjectHistory | None) -> WorkloadVersion:
-    """Return the version with each image that has no digest replaced by the one that nodes
-    started."""
+    """Return the version with each image that has no digest replaced by the one that started."""
     started = {image.image: image for image in history.started(own)} if own else {}
     images = (i if i.digests else started.get(i.image, i) for i in version.images)
     return evolve(version, images=tuple(images))
