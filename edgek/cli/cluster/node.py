@@ -136,7 +136,7 @@ def upgrade(
     ssh tries each member's name and then its address, so name only the logins that differ. It stops
     when the cluster does not settle after a host. It is safe to repeat, and never downgrades.
     """
-    from edgek.cli.output.causes import cause_lines
+    from edgek.client.causes import cause_lines
     from edgek.procedures.hosts import builds, node_upgrade
 
     found = builds.Builds(file)

@@ -11,8 +11,8 @@ import click
 
 from edgek.api.grant import Grant
 from edgek.cli.console import Terminal
-from edgek.cli.grants import lock
 from edgek.host.install.grants import ledger
+from edgek.procedures.hosts import grants_lock
 from edgek.procedures.hosts.install_errors import as_failure as as_failure
 
 Confirm = Callable[[str], bool]
@@ -28,7 +28,7 @@ def locked() -> Iterator[None]:
     with ExitStack() as stack:
         if os.geteuid() == 0:
             with as_failure():
-                stack.enter_context(lock.held(Terminal()))
+                stack.enter_context(grants_lock.held(Terminal()))
         yield
 
 

@@ -153,7 +153,7 @@ def _damaged_images(report: Doc) -> list[Finding]:
 
 def _verdict(report: Doc) -> list[Finding]:
     """Return the agent's verdict as a finding, if it is Unsettled."""
-    from edgek.cli.output.causes import named
+    from edgek.client.causes import named
 
     if report["settled"]["state"] != "Unsettled":
         return []

@@ -84,7 +84,7 @@ def wait(
         )
     if settled:
         from edgek.cli.console import Terminal
-        from edgek.cli.inspect.settling import wait_settled
+        from edgek.client.settling import wait_settled
 
         if (args or reader.files) and not wanted:
             raise Failure(

@@ -10,8 +10,8 @@ import click
 
 from edgek.cli import complete, options
 from edgek.cli.output import formats as output
-from edgek.cli.output.causes import age, named
 from edgek.client import pods
+from edgek.client.causes import age, named
 from edgek.client.failure import one_line
 from edgek.client.http import Client
 from edgek.client.targets import Target

@@ -77,7 +77,7 @@ def apply(
     sys.stderr.writelines(f"{line}\n" for line in lack_lines(response["lacks"]))
     if wait and not dry_run:
         from edgek.cli.console import Terminal
-        from edgek.cli.inspect.settling import wait_settled
+        from edgek.client.settling import wait_settled
 
         keys = {(done["kind"], done["namespace"], done["name"]) for done in outcomes}
         warnings = wait_settled(client, Terminal(), timeout_s, keys, fail_if_final=True)

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from edgek.api import released_texts
 from edgek.api.document import Doc
-from edgek.cli.output.causes import cause_lines
+from edgek.client.causes import cause_lines
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 

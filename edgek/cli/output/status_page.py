@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Any
 
-from edgek.cli.output.causes import cause_lines, object_lines
+from edgek.client.causes import cause_lines, object_lines
 from edgek.util.humanize import binary_size, counted
 
 Part = Any

@@ -9,9 +9,9 @@ from attrs import evolve
 
 from edgek.api.kinds.restorepoint import ProjectHistory
 from edgek.api.stored.point_requests import DONE, requests_of
-from edgek.cli.adopt import go_back
 from edgek.cli.console import Terminal
 from edgek.client.failure import Failure
+from edgek.procedures.adopt.steps import go_back
 from edgek.procedures.docker.record import GOING_BACK, IN_DOCKER, Record
 from edgek.projects.updates.points import point_requests
 from edgek.server.context import caught_up

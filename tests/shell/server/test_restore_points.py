@@ -14,7 +14,7 @@ from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.api.registry import KINDS
 from edgek.api.stored import project_record, saved_config
 from edgek.api.stored.point_requests import requests_of
-from edgek.cli.inspect import settling
+from edgek.client import settling
 from edgek.cluster.security import pending
 from edgek.cluster.store.api import Delete, PutStatus
 from edgek.controllers.runtime.writes import delete, edit

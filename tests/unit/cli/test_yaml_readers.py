@@ -24,7 +24,7 @@ READERS = {
 from edgek.client import kubeconfig
 kubeconfig._find({path: kubeconfig._parse(path)}, "context", "lab")""",
     "traefik": """
-from edgek.cli.adopt.traefik import configuration
+from edgek.procedures.adopt.traefik import configuration
 repr(configuration._parse("traefik.yml", path.read_text())).encode()""",
     "set": """
 from edgek.sources.applications.parameters import assignments

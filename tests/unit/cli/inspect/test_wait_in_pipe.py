@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from edgek.cli.console import Terminal
-from edgek.cli.inspect import settling
+from edgek.client import settling
 
 WEB = {"kind": "Deployment", "namespace": "blog", "name": "web"}
 PROBLEM = WEB | {"state": "Unsettled", "reason": "it does not work", "remedy": "restore it"}

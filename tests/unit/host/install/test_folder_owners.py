@@ -16,12 +16,13 @@ from click.testing import CliRunner
 
 from edgek.agent.doctor import checks, facts
 from edgek.cli.grants import folder as cli
-from edgek.cli.grants import group, lock
+from edgek.cli.grants import group
 from edgek.config import Config
 from edgek.host.install.grants import folder, folder_files, idmap, ledger
 from edgek.host.install.system import InstallError
 from edgek.host.mounts.folders import Folder
 from edgek.host.mounts.table import Entry
+from edgek.procedures.hosts import grants_lock
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="files of several owners need root")
 
@@ -43,7 +44,7 @@ def top(tmp_path, monkeypatch):
         idmap: {"private_clone": lambda *_: contextlib.nullcontext()},
         ledger: {"FILE": tmp_path / "grants", "TYPES": [kind], "exclusive": contextlib.nullcontext},
         cli: {"exclusive": contextlib.nullcontext},
-        lock: {"FILE": tmp_path / "lock", "WAIT_S": 0},
+        grants_lock: {"FILE": tmp_path / "lock", "WAIT_S": 0},
     }.items():  # fmt: skip
         for name, value in values.items():
             monkeypatch.setattr(module, name, value)

@@ -13,7 +13,7 @@ from click.testing import CliRunner
 
 from edgek.api.grant import Grant
 from edgek.cli.console import Terminal
-from edgek.cli.grants import group, lock
+from edgek.cli.grants import group
 from edgek.client.failure import Failure
 from edgek.config import Config
 from edgek.host.facts import grant_file
@@ -22,6 +22,7 @@ from edgek.host.install.grants.base import GrantType, file_name
 from edgek.host.install.grants.folder import refuse_home
 from edgek.host.install.system import InstallError
 from edgek.procedures.homes import as_root
+from edgek.procedures.hosts import grants_lock
 from edgek.util import atomic
 from tests.support.paths import FIXTURES
 
@@ -43,7 +44,7 @@ def etc(tmp_path, monkeypatch):
     monkeypatch.setattr(ledger, "FILE", tmp_path / "grants.json")
     monkeypatch.setattr(ledger, "TYPES", (*ledger.TYPES, GrantType(name="rule", apply=apply)))
     monkeypatch.setattr(ledger, "exclusive", contextlib.nullcontext)
-    monkeypatch.setattr(lock, "FILE", tmp_path / "lock")
+    monkeypatch.setattr(grants_lock, "FILE", tmp_path / "lock")
     return etc
 
 
@@ -248,7 +249,7 @@ def other_command(etc, monkeypatch):
     monkeypatch.setattr(group, "_of_settings", list)
     monkeypatch.setattr(os, "geteuid", lambda: 0)
     with contextlib.ExitStack() as stack:
-        stack.enter_context(lock.held(Terminal()))
+        stack.enter_context(grants_lock.held(Terminal()))
         yield stack
 
 
@@ -259,14 +260,14 @@ def test_a_command_waits_for_another_to_end(other_command, monkeypatch):
         meanwhile.append(published())
         other_command.close()
 
-    monkeypatch.setattr(lock.time, "sleep", end_the_other)
+    monkeypatch.setattr(grants_lock.time, "sleep", end_the_other)
     done = CliRunner().invoke(group.host, ["revoke", "rule", "a"], catch_exceptions=False)
     assert "Waiting for another" in done.output
     assert (meanwhile, published()) == ([[rule("a")]], [])
 
 
 def test_a_command_that_waits_too_long_changes_nothing(other_command, monkeypatch):
-    monkeypatch.setattr(lock, "WAIT_S", 0)
+    monkeypatch.setattr(grants_lock, "WAIT_S", 0)
     with pytest.raises(Failure, match="still running"):
         CliRunner().invoke(group.host, ["revoke", "rule", "a"], catch_exceptions=False)
     assert "granted" in CliRunner().invoke(group.host, ["list"]).output
@@ -277,7 +278,7 @@ def test_a_command_that_waits_too_long_changes_nothing(other_command, monkeypatc
 
 @pytest.mark.parametrize(("option", "code"), [("--help", 0), ("--no-such-option", 2)])
 def test_help_and_usage_errors_do_not_wait(other_command, monkeypatch, option, code):
-    monkeypatch.setattr(lock, "WAIT_S", 0)
+    monkeypatch.setattr(grants_lock, "WAIT_S", 0)
     for name in group.host.commands:
         done = CliRunner().invoke(group.host, [name, option], catch_exceptions=False)
         assert done.exit_code == code
@@ -285,7 +286,7 @@ def test_help_and_usage_errors_do_not_wait(other_command, monkeypatch, option, c
 
 
 def test_the_steps_for_a_projects_home_do_not_wait(other_command, monkeypatch):
-    monkeypatch.setattr(lock, "WAIT_S", 0)
+    monkeypatch.setattr(grants_lock, "WAIT_S", 0)
     monkeypatch.setattr(as_root, "carry_out", lambda step, request: {"step": step})
     request = json.dumps({**dict.fromkeys(as_root.Request._fields), "files": {}})
     done = CliRunner().invoke(group.host, ["home", "survey"], request, catch_exceptions=False)

@@ -11,12 +11,13 @@ from click.testing import CliRunner
 
 from edgek.api import share as api
 from edgek.cli.console import Terminal
-from edgek.cli.grants import group, lock
+from edgek.cli.grants import group
 from edgek.cli.grants import share as command
 from edgek.client.failure import Failure
 from edgek.host.install import system
 from edgek.host.install.grants import ledger, share
 from edgek.host.install.system import InstallError
+from edgek.procedures.hosts import grants_lock
 
 
 @pytest.mark.parametrize(
@@ -108,12 +109,12 @@ def test_the_password_is_asked_for_without_the_locks_and_the_name_is_checked_aga
     recorded = []
 
     def take_the_name_meanwhile(*_, **__):
-        with lock.held(Terminal()), system.exclusive():
+        with grants_lock.held(Terminal()), system.exclusive():
             recorded.append(SimpleNamespace(grant=share.grant_of("//other/a", "a", (), "")))
         return "hunter2"
 
     for module, values in {
-        lock: {"FILE": tmp_path / "grants.lock", "WAIT_S": 0},
+        grants_lock: {"FILE": tmp_path / "grants.lock", "WAIT_S": 0},
         system: {"_LOCK": tmp_path / "install.lock"},
         os: {"geteuid": lambda: 0, "umask": lambda _: 0, "environ": dict(os.environ)},
         ledger: {"recorded": lambda: recorded, "give": Mock(side_effect=AssertionError)},

@@ -8,7 +8,8 @@ import pytest
 from edgek.api.core import Node
 from edgek.api.kinds.restorepoint import RestorePoint
 from edgek.api.stored.group_record import REVERTING, STOPPING
-from edgek.cli.output import causes, status_page
+from edgek.cli.output import status_page
+from edgek.client import causes
 from edgek.errors import Conflict
 from edgek.procedures.restore import choice, rewind
 from edgek.projects.project import Project

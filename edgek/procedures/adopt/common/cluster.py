@@ -1,0 +1,121 @@
+"""What a take-over and its undoing ask of the agent."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing
+
+from edgek.api.document import Doc
+from edgek.api.stored import project_record
+from edgek.api.stored.project_record import ProjectRecord
+from edgek.client import kinds
+from edgek.client.cluster import BASE
+from edgek.client.console import Console
+from edgek.client.failure import Failure
+from edgek.client.following import poll
+from edgek.client.http import Client
+from edgek.client.watching import Deadline
+from edgek.procedures.adopt.common import messages
+from edgek.procedures.docker.record import ADOPTING, TOKEN, Record
+from edgek.procedures.manifests import survey
+from edgek.procedures.manifests.apply_request import PATH as APPLY
+from edgek.procedures.manifests.compose import local_node
+from edgek.projects.compose.host import Host
+from edgek.projects.membership import compose_project
+
+IMAGES = f"{BASE}/images"
+
+
+def get(path: str) -> Doc:
+    """Return the agent's answer to a GET request.
+
+    Each request has its own connection, since some steps run in threads."""
+    with closing(Client()) as client:
+        return client.get(path)
+
+
+def every(kind: str, namespace: str = "") -> dict[str, Doc]:
+    """Return all objects of a kind, by name."""
+    return {doc["metadata"]["name"]: doc for doc in get(kinds.find(kind).path(namespace))["items"]}
+
+
+def workloads(namespace: str) -> list[Doc]:
+    """Return the Deployments and Jobs of a Compose project."""
+    found = (doc for kind in ("Deployment", "Job") for doc in every(kind, namespace).values())
+    return [doc for doc in found if compose_project(doc)]
+
+
+def containers_of(docs: Sequence[Doc]) -> Iterator[tuple[Doc, Doc]]:
+    """Yield each container of the workloads among `docs`, with the spec of its pod."""
+    for doc in docs:
+        if doc["kind"] in ("Deployment", "Job"):
+            pod = doc["spec"]["template"]["spec"]
+            yield from ((container, pod) for container in pod["containers"])
+
+
+def images() -> list[Doc]:
+    """Return the images that edgek has."""
+    return list(get(IMAGES)["items"])
+
+
+def host(namespace: str) -> Host:
+    """Return what a project already has in the cluster."""
+    with closing(Client()) as client:
+        return survey.host(client, local_node(), namespace, pulls=None)
+
+
+def apply(docs: Sequence[Doc], *own_files: ProjectRecord, **how: bool) -> Doc:
+    """Send objects to the agent to be applied, and return its answer."""
+    records = list(map(project_record.encode, own_files))
+    body = json.dumps(
+        {"items": docs, "projectFiles": records, **how, "source": "edgek adopt"}
+    ).encode()
+    with closing(Client()) as client:
+        return client.request("POST", APPLY, body).json()
+
+
+def delete(docs: Sequence[Doc]) -> None:
+    """Delete these objects from the cluster, ignoring those that are already gone."""
+    with closing(Client()) as client:
+        for doc in docs:
+            meta = doc["metadata"]
+            kind = kinds.find(doc["kind"])
+            body = {"propagationPolicy": "Foreground"} if kind.name in ("Deployment", "Job") else {}
+            try:
+                path = kind.path(meta.get("namespace", ""), meta["name"])
+                client.request("DELETE", path, json.dumps(body).encode()).body()
+            except Failure as failure:
+                if failure.reason != "NotFound":
+                    raise
+
+
+def show_state(record: Record, console: Console) -> None:
+    """Have `edgek status` name the command that finishes a project's move, or no longer do so.
+
+    The move goes on if the agent does not answer."""
+    undo = "" if record.state == ADOPTING else "--undo "
+    try:
+        value = f"{local_node()} {undo}{record.project}" if record.is_moving else None
+        patch = json.dumps({"metadata": {"annotations": {project_record.MOVING: value}}}).encode()
+        with closing(Client()) as client:
+            path = f"/api/v1/namespaces/{record.namespace}"
+            client.request("PATCH", path, patch, kind="application/merge-patch+json").body()
+    except Failure as failure:
+        if not record.is_moving and failure.reason != "NotFound":
+            clear = f"edgek annotate namespace {record.namespace} {project_record.MOVING}-"
+            messages.say(
+                console, record.project, f"if `edgek status` says that it still moves, run: {clear}"
+            )
+
+
+def was_applied(record: Record) -> bool:
+    """Return whether the objects of this very take-over have reached the cluster."""
+    namespace = every("Namespace").get(record.namespace, {"metadata": {}})
+    return bool((namespace["metadata"].get("annotations") or {}).get(TOKEN) == record.token)
+
+
+def wait(is_done: Callable[[], object], timeout_s: float, failure: Failure) -> None:
+    """Wait until `is_done`. Raise `failure` after the timeout, unless that is 0."""
+    if not any(poll(is_done, Deadline(timeout_s))):
+        raise failure
