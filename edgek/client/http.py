@@ -384,10 +384,6 @@ class Client:
         )
 
 
-def warn(warning: str) -> None:
-    caller.current.warn(warning)
-
-
 def _warning_text(header: str) -> str:
     """Return the text of an HTTP Warning header, which reads: 299 - "text"."""
     return header.partition(" - ")[2].strip('"') or header

@@ -3,10 +3,7 @@
 from __future__ import annotations
 
 import json
-import sys
 from collections.abc import Iterator
-
-import click
 
 from edgek.api.document import Doc
 from edgek.api.podspec.options import COMPOSE_PROJECT
@@ -181,6 +178,7 @@ def _claims(group: Group) -> str:
 
 
 def _ask(warning: str) -> None:
-    sys.stderr.write(f"Warning: {warning}.\n")
-    if options.on_terminal(sys.stdin) and options.on_terminal():
-        click.confirm("Go on?", abort=True)
+    output.warn(f"{warning}.")
+    terminal = Terminal(asks_on_stdout=True)
+    if terminal.can_ask and options.on_terminal():
+        terminal.confirm_or_abort("Go on?")

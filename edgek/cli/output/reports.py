@@ -1,4 +1,4 @@
-"""Requests and options that the cluster verbs share."""
+"""The option -o of commands that print a report, and that report as JSON or YAML."""
 
 from __future__ import annotations
 
@@ -10,9 +10,6 @@ import click
 
 from edgek.cli import options
 from edgek.cli.output import formats as output
-from edgek.client.cluster import BASE as BASE
-from edgek.client.cluster import get as get
-from edgek.client.cluster import post as post
 
 
 def form_option(command: Any, *forms: str) -> Any:

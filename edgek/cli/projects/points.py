@@ -9,7 +9,7 @@ import click
 from edgek.api.answers.projects import History, Point
 from edgek.cli import options
 from edgek.cli.inspect.dismiss import accept_losses, lost_spans
-from edgek.cli.output import reports as cluster
+from edgek.cli.output import reports
 from edgek.cli.projects import common, naming
 from edgek.client import kinds, projects
 from edgek.client.console import require_consent
@@ -26,7 +26,7 @@ INBOX = "edgek.dev/inbox"
 @naming.project_argument
 @common.dry_run_option
 @options.timeout_option("0")
-@cluster.form_option
+@reports.form_option
 def snapshot(
     name: str | None, namespace: str | None, dry_run: bool, timeout_s: float, form: str
 ) -> None:
@@ -65,7 +65,7 @@ def snapshot(
 @naming.namespace_option
 @common.yes_option
 @common.dry_run_option
-@cluster.form_option
+@reports.form_option
 def delete_point(
     words: tuple[str, ...], namespace: str | None, yes: bool, dry_run: bool, form: str
 ) -> None:
@@ -130,7 +130,7 @@ edgek project dismiss paperless --inbox consume    this folder may become empty 
     help="Never again report that this claim has lost its files. `edgek data` lists the claims.",
 )
 @common.dry_run_option
-@cluster.form_option
+@reports.form_option
 def dismiss(
     name: str | None, namespace: str | None, inboxes: tuple[str, ...], dry_run: bool, form: str
 ) -> None:
@@ -154,7 +154,7 @@ def dismiss(
     if form != "text":
         items = [{"claim": name, "losses": spans[name]} for name in names]
         marked = {"inboxes": list(inboxes)} if inboxes else {}
-        cluster.show({"project": project, "items": items, **marked}, form)
+        reports.show({"project": project, "items": items, **marked}, form)
         return
     verb = "would accept" if dry_run else "accepted"
     for claim in names:
