@@ -27,7 +27,7 @@ class Terminal:
 
     @property
     def can_ask(self) -> bool:
-        return options.on_terminal(sys.stdin)
+        return bool(sys.stdin) and options.on_terminal(sys.stdin)  # It is None if closed.
 
     @property
     def is_live(self) -> bool:

@@ -9,7 +9,7 @@ import click
 
 from edgek.cli.console import Terminal
 from edgek.cli.output import reports
-from edgek.client.console import require_consent, say_lines
+from edgek.client.console import say_lines
 
 dry_run_option = click.option("--dry-run", is_flag=True, help="Only say what would happen.")
 yes_option = click.option("-y", "--yes", is_flag=True, help="Do not ask.")
@@ -48,7 +48,3 @@ def show_result(lines: Iterable[str], document: Mapping[str, object], form: str)
     if form == "text":
         say(lines)
     show(document, form)
-
-
-def confirm(*, yes: bool) -> None:
-    require_consent(Terminal(), yes=yes)
