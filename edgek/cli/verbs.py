@@ -4,7 +4,7 @@ FOR_OWNERS = "Run and protect your projects"
 # Each verb has the place of its command below edgek.cli, and a summary.
 SECTIONS = {
     FOR_OWNERS: {
-        "adopt": ("adopt.command:adopt", "Take over the Compose projects that Docker runs"),
+        "adopt": ("host.adopt:adopt", "Take over the Compose projects that Docker runs"),
         "compose": ("compose.group:compose", "Run a project with the commands of Docker Compose"),
         "status": ("inspect.status:status", "Show what is wrong, and what to do about it"),
         "dashboard": ("host.dashboard:dashboard", "Open the projects' live pages in a browser"),

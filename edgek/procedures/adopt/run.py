@@ -17,7 +17,7 @@ from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.errors import EdgekError
 from edgek.host.install import units
-from edgek.procedures.adopt import undo as returning
+from edgek.procedures.adopt import undo
 from edgek.procedures.adopt.checks import visitor
 from edgek.procedures.adopt.checks.visitor import Check, Visitor
 from edgek.procedures.adopt.common import cluster, messages
@@ -45,8 +45,8 @@ def raise_failures(failed: Collection[str], records: Mapping[str, Record]) -> No
     those that have failed half-way run again."""
     if failed:
         stopped = [p for p in sorted(failed) if p in records and records[p].state == ADOPTING]
-        undo = messages.command("--undo", *stopped)
-        hint = f"{', '.join(stopped)} may be stopped; to go back: {undo}" if stopped else ""
+        command = messages.command("--undo", *stopped)
+        hint = f"{', '.join(stopped)} may be stopped; to go back: {command}" if stopped else ""
         raise Failure(f"not adopted: {', '.join(sorted(failed))}", hint)
 
 
@@ -221,7 +221,7 @@ class _Adoption:
                 ", ".join(saved.project for saved in begun),
                 str(error) or "interrupted",
             )
-            returning.give_back(begun, watching, self.plan.options.timeout_s, self.console)
+            undo.give_back(begun, watching, self.plan.options.timeout_s, self.console)
             if isinstance(error, Failure | EdgekError | OSError):
                 raise Failure("not adopted, for the reason above") from None
 

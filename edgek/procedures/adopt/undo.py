@@ -8,7 +8,7 @@ from collections.abc import Collection, Mapping, Sequence
 from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.host.install import units
-from edgek.procedures.adopt import shared_networks as groups
+from edgek.procedures.adopt import shared_networks
 from edgek.procedures.adopt.checks import visitor
 from edgek.procedures.adopt.checks.visitor import Visitor
 from edgek.procedures.adopt.choosing import Options
@@ -41,19 +41,19 @@ def plan(
     console: Console,
 ) -> Plan:
     """Work out what giving back the projects involves, and show each part once it is known."""
-    tied = groups.ties(containers)
+    tied = shared_networks.ties(containers)
     adopted = [name for name, saved in records.items() if saved.state != IN_DOCKER]
     movable = []
     doubts = {}
     refused = set[str]()
-    for group in groups.choose(options.projects, () if options.alone else adopted, tied):
+    for group in shared_networks.choose(options.projects, () if options.alone else adopted, tied):
         namespaces = {records[project].namespace for project in group}
         for project in group:
             with messages.reporting(console, refused, project):
                 doubts[project] = _plan_project(records[project], containers, namespaces, console)
         if not messages.is_held_back(console, group, refused, "--undo"):
             movable.append(group)
-            for line in groups.describe(group, _staying(group, containers, records), tied):
+            for line in shared_networks.describe(group, _staying(group, containers, records), tied):
                 console.say(line)
     return Plan(containers, records, options.timeout_s, movable, doubts, frozenset(refused))
 
@@ -76,7 +76,7 @@ def _staying(
 ) -> list[Container]:
     """Return the containers of the adopted projects that share a network with the group."""
     adopted = {name for name, saved in records.items() if saved.state == ADOPTED}
-    return [c for c in groups.neighbours(group, containers) if c.project in adopted]
+    return [c for c in shared_networks.neighbours(group, containers) if c.project in adopted]
 
 
 def run(plan: Plan, console: Console) -> None:

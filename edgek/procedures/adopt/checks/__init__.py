@@ -1,0 +1,1 @@
+"""What `edgek adopt` looks at before a move, and asks as a visitor during it."""

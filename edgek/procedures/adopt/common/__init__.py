@@ -1,0 +1,1 @@
+"""What every part of `edgek adopt` uses: its requests to the agent, and its messages."""

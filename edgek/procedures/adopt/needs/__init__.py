@@ -1,0 +1,1 @@
+"""What a project needs of this host: grants, open ports, volumes, registries, and a trial."""

@@ -1,1 +1,0 @@
-"""`edgek adopt`: takes Compose projects over from Docker, and gives them back."""

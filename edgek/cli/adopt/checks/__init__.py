@@ -1,1 +1,0 @@
-"""What `edgek adopt` looks at and tries before a move, and asks during it."""
