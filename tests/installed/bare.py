@@ -12,7 +12,6 @@ from pathlib import Path
 
 from tests.installed import cache
 from tests.installed.cache import sh
-from tests.installed.host import Host, eventually
 
 SUITES = {12: "bookworm", 13: "trixie"}
 INSTALLED = "systemd systemd-sysv sudo openssh-server"
@@ -66,14 +65,3 @@ def _repository(root: Path, suite: str) -> None:
                 f"SHA256: {hashlib.sha256(data).hexdigest()}\n"
             )
     (folder / "Packages").write_text("\n".join(entries))
-
-
-APT = "DEBIAN_FRONTEND=noninteractive apt-get -y"
-PYTHONS = {12: "3.11", 13: "3.13"}
-
-
-def assert_serves(host: Host) -> None:
-    eventually(lambda: host.attempt("edgek get service hello").returncode == 0, "the Service")
-    ask = f"exec 3<>/dev/tcp/{host.service_address('hello')}/80"
-    ask += r"; printf 'GET / HTTP/1.0\r\n\r\n' >&3; cat <&3"
-    eventually(lambda: "hello-" in host.attempt(f'timeout 3 bash -c "{ask}"').stdout, "the sample")

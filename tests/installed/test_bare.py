@@ -16,8 +16,8 @@ import pytest
 
 from scripts.lib import runtime
 from tests.installed import bare, cache
-from tests.installed.bare import APT, PYTHONS, assert_serves
 from tests.installed.cache import sh
+from tests.installed.first_install import APT, PYTHONS, assert_serves
 from tests.installed.host import AS_EDGEK, Host, eventually
 from tests.installed.tours import INSTALL, INSTALLING, QUICKSTART, SECOND_HOST, tours
 from tests.support.isolation import machine_network

@@ -7,7 +7,7 @@ import json
 import pytest
 
 from tests.installed import cache
-from tests.installed.bare import APT, PYTHONS, assert_serves
+from tests.installed.first_install import APT, PYTHONS, assert_serves
 from tests.installed.host import AS_EDGEK, Host, eventually
 from tests.support import release
 from tests.support.paths import ROOT
