@@ -1,21 +1,66 @@
-"""Chooses a container when a pod has several and the user named none.
+"""Finds the pod and the container that a verb acts on: `web` is a pod, and `deploy/web` its pods.
 
-As in Kubernetes, the API refuses to choose and the client does it. The pod is fetched only after a
-refusal, so a pod with one container costs one request.
+As in kubectl, a bare name always means a pod, because a program run in a guessed pod could not be
+undone. If a workload or Service has that name instead, the error suggests the corrected command.
+
+As in Kubernetes, the API refuses to choose among several containers, and the client does it. The
+pod is fetched only after a refusal, so a pod with one container costs one request.
 """
 
 from __future__ import annotations
 
+import shlex
 import sys
 from collections.abc import Callable
 from typing import TypeVar
 
-from edgek.client import kinds
+from edgek.api.document import Doc
+from edgek.client import kinds, pods, targets
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.client.targets import Target
 
 T = TypeVar("T")
 DEFAULT = "kubectl.kubernetes.io/default-container"  # an annotation
+_BEFORE_OTHER_NAMES = ("-c", "--container", "--target", "-n", "--namespace")
+
+
+def target(client: Client, namespace: str, *args: str) -> Target:
+    """Parse one object, where a bare name means a pod. Raises Failure if that pod is missing."""
+    if len(args) > 1 or "/" in args[0]:
+        return targets.one(args)
+    pod = Target(kinds.find("pods"), args[0])
+    try:
+        client.request("GET", pod.kind.path(namespace, pod.name))
+    except Failure as failure:
+        if failure.reason == "NotFound":
+            failure.hint = failure.hint or _suggestion(client, namespace, pod.name)
+        raise
+    return pod
+
+
+def running(client: Client, namespace: str, word: str) -> str:
+    """The name of the pod, or of the best running pod that the named object selects."""
+    found = target(client, namespace, word)
+    if found.kind.name == "Pod":
+        return found.name
+    live = [pod for pod in pods.of(client, namespace, found) if _runs(pod)]
+    if not live:
+        raise Failure(
+            f"{found} has no running pod", f"find out why: edgek why {found.at(namespace)}"
+        )
+    return str(min(live, key=_rank)["metadata"]["name"])
+
+
+def _runs(pod: Doc) -> bool:
+    return bool((pod.get("status") or {}).get("phase") == "Running")
+
+
+def _rank(pod: Doc) -> tuple[bool, bool]:
+    """A sort key that prefers pods that are not terminating, and then pods that are ready."""
+    conditions = pod["status"].get("conditions") or ()
+    ready = any(c["type"] == "Ready" and c["status"] == "True" for c in conditions)
+    return "deletionTimestamp" in pod["metadata"], not ready
 
 
 def or_first(client: Client, namespace: str, pod: str, container: str, do: Callable[[str], T]) -> T:
@@ -42,3 +87,26 @@ def default_of_several(client: Client, namespace: str, pod: str) -> str:
         return default
     sys.stderr.write(f'Defaulted container "{names[0]}" out of: {", ".join(names)}\n')
     return names[0]
+
+
+def _suggestion(client: Client, namespace: str, name: str) -> str:
+    owners = [kind for kind in kinds.served() if kind.in_all and kind.name != "Pod"]
+    for kind in sorted(owners, key=lambda kind: kind.name == "Service"):  # workloads first
+        short = (*kind.short, kind.singular)[0]
+        try:
+            client.get(kind.path(namespace, name))
+        except Failure:
+            continue
+        return f"there is a {kind.singular} {name}: {_retyped(name, f'{short}/{name}')}"
+    return ""
+
+
+def _retyped(name: str, instead: str) -> str:
+    """The command line with the pod's name replaced, also in the `web:/srv` of cp."""
+    args = ["edgek", *sys.argv[1:]]
+    for at in range(2, len(args)):  # behind the verb
+        head, colon, rest = args[at].partition(":")
+        if head == name and args[at - 1] not in _BEFORE_OTHER_NAMES:
+            args[at] = instead + colon + rest
+            return shlex.join(args)
+    return instead

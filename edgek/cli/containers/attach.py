@@ -8,9 +8,9 @@ from functools import partial
 import click
 
 from edgek.api import released_texts
-from edgek.cli import complete, options
+from edgek.cli import complete, options, pod_arguments
 from edgek.cli.containers.exec import Printer, has_terminal, open_in, pump, raw_terminal, resizes
-from edgek.client import kinds, pods
+from edgek.client import kinds
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 
@@ -32,7 +32,7 @@ def attach(stdin: bool, tty: bool, container: str, namespace: str, pod: str) -> 
     To start another program in the container, use `edgek exec`.
     """
     client = Client()
-    name = pods.running(client, namespace, pod)
+    name = pod_arguments.running(client, namespace, pod)
     sys.exit(attach_to(client, namespace, name, container, stdin=stdin, tty=tty))
 
 

@@ -10,12 +10,11 @@ from typing import NamedTuple
 
 import click
 
-from edgek.cli import complete, options
+from edgek.cli import complete, options, pod_arguments
 from edgek.cli.containers import container_path
 from edgek.cli.containers.container_path import ContainerPath
-from edgek.cli.pod_arguments import default_of_several
 from edgek.cli.volumes.files import own_name
-from edgek.client import kinds, pods, volumes
+from edgek.client import kinds, volumes
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.storage.file_access import Record
@@ -82,8 +81,8 @@ def _is_kind(prefix: str) -> bool:
 def _in_pod(place: Place, container: str) -> ContainerPath:
     """Find the pod and the container. Raises Failure."""
     with closing(Client()) as client:
-        pod = pods.running(client, place.namespace, place.pod)
-        container = container or default_of_several(client, place.namespace, pod)
+        pod = pod_arguments.running(client, place.namespace, place.pod)
+        container = container or pod_arguments.default_of_several(client, place.namespace, pod)
     return container_path.reach(volumes.Place("pod", place.namespace, pod, place.path, container))
 
 

@@ -9,10 +9,10 @@ from typing import Any
 
 import click
 
-from edgek.cli import complete, options
+from edgek.cli import complete, options, pod_arguments
 from edgek.cli.containers.attach import attach_from_start
 from edgek.cli.output import formats as output
-from edgek.client import kinds, pods, targets
+from edgek.client import kinds, targets
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.client.watching import Deadline, timed_out, until
@@ -51,7 +51,7 @@ def debug(
     runs PROGRAM once, or the image's default command. `edgek logs` shows its output.
     """
     client = Client()
-    name = pods.running(client, namespace, pod)
+    name = pod_arguments.running(client, namespace, pod)
     container = container or f"debugger-{secrets.token_hex(3)}"
     spec: dict[str, Any] = {"name": container, "image": image, "stdin": stdin, "tty": tty}
     spec |= {"targetContainerName": target} if target else {}

@@ -20,9 +20,8 @@ from urllib.parse import urlencode
 import click
 
 from edgek.api import released_texts
-from edgek.cli import complete, options
-from edgek.cli.pod_arguments import or_first
-from edgek.client import kinds, pods
+from edgek.cli import complete, options, pod_arguments
+from edgek.client import kinds
 from edgek.client.channels import (
     CLOSE,
     ERROR,
@@ -150,7 +149,7 @@ def exec_(
         raise Failure("specify a program to run", f"edgek exec {pod} -- PROGRAM")
     tty = tty and has_terminal()
     client = Client()
-    name = pods.running(client, namespace, pod)
+    name = pod_arguments.running(client, namespace, pod)
     program = Program(argv, stdin=stdin, tty=tty, user=user, workdir=workdir, env=env)
     code = run_program(client, namespace, name, container, program)
     if not stdin and _has_unread_input():  # By now, a pipe's writer has had time to write.
@@ -214,7 +213,7 @@ def open_in(
         params = [*query, ("container", name)] if name else query
         return open_socket(client, f"{path}?{urlencode(params)}")
 
-    return or_first(client, namespace, pod, container, ask)
+    return pod_arguments.or_first(client, namespace, pod, container, ask)
 
 
 class Printer:

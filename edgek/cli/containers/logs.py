@@ -10,8 +10,7 @@ from urllib.parse import urlencode
 
 import click
 
-from edgek.cli import complete, options
-from edgek.cli.pod_arguments import or_first
+from edgek.cli import complete, options, pod_arguments
 from edgek.client import durations, kinds, pods
 from edgek.client.failure import Failure
 from edgek.client.fan_in import merged
@@ -103,7 +102,7 @@ def _sources(
 ) -> list[Source]:
     """The (pod, container) pairs to print. An empty container means the default one."""
     if args:
-        target = pods.target(client, namespace, *args)
+        target = pod_arguments.target(client, namespace, *args)
         if target.kind.name == "Pod" and not all_containers:
             return [(target.name, container)]
         if target.kind.name == "Pod":
@@ -137,7 +136,7 @@ def _texts(
         params = {k: v for k, v in {**query, "container": name}.items() if v}
         return client.stream(path + (f"?{urlencode(params)}" if params else ""), "text/plain")
 
-    answer = or_first(client, namespace, pod, container, ask)
+    answer = pod_arguments.or_first(client, namespace, pod, container, ask)
     if not named:
         yield from answer.chunks()
         return

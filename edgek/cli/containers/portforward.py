@@ -14,8 +14,8 @@ from typing import Any, NamedTuple
 import click
 
 from edgek.api import released_texts
-from edgek.cli import complete, options
-from edgek.client import kinds, pods
+from edgek.cli import complete, options, pod_arguments
+from edgek.client import kinds
 from edgek.client.channels import open_socket
 from edgek.client.failure import Failure
 from edgek.client.http import Client
@@ -58,7 +58,7 @@ def port_forward(pod: str, ports: tuple[str, ...], address: str, namespace: str)
     import trio
 
     wanted = [parse(port) for port in ports]
-    destination = _Destination(namespace, pods.target(Client(), namespace, pod))
+    destination = _Destination(namespace, pod_arguments.target(Client(), namespace, pod))
     numbers = [destination.port(port.remote) for port in wanted]
     destination.check()
     addresses = [
@@ -103,7 +103,7 @@ class _Destination:
         return opened.raw, opened.ahead
 
     def _find(self, client: Client, subresource: str = "") -> str:
-        name = pods.running(client, self._namespace, str(self._target))
+        name = pod_arguments.running(client, self._namespace, str(self._target))
         return kinds.find("pods").path(self._namespace, name, subresource)
 
     def check(self) -> None:

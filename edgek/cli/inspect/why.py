@@ -8,9 +8,8 @@ from urllib.parse import quote
 
 import click
 
-from edgek.cli import complete, options
+from edgek.cli import complete, options, pod_arguments
 from edgek.cli.output import formats as output
-from edgek.client import pods
 from edgek.client.causes import age, named
 from edgek.client.failure import one_line
 from edgek.client.http import Client
@@ -35,7 +34,7 @@ edgek why node attic
 def why(args: tuple[str, ...], namespace: str) -> None:
     """Explain the state of an object: what it is waiting for, and why it runs where it does."""
     client = Client()
-    target = pods.target(client, namespace, *args)
+    target = pod_arguments.target(client, namespace, *args)
     output.write("\n".join(explain(client, target, namespace)) + "\n")
 
 

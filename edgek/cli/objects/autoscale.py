@@ -7,9 +7,8 @@ from urllib.parse import quote
 
 import click
 
-from edgek.cli import complete, options
+from edgek.cli import complete, options, pod_arguments
 from edgek.cli.output import formats as output
-from edgek.client import pods
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 
@@ -47,7 +46,7 @@ def autoscale(
 ) -> None:
     """Scale a workload by its cpu or memory use. For other sensors, apply an Autoscaler."""
     client = Client()
-    target = pods.target(client, namespace, *args)
+    target = pod_arguments.target(client, namespace, *args)
     if not target.kind.scale:
         raise Failure(f"a {target.kind.name} has no replicas", "name a workload such as deploy/web")
     found = client.get(target.kind.path(namespace, target.name))

@@ -16,6 +16,7 @@ import click
 from edgek.api import revisions
 from edgek.api.document import Doc
 from edgek.cli import complete, options, reading
+from edgek.cli.console import Terminal
 from edgek.cli.objects.rollout_progress import (
     READERS,
     ROLLED_BACK,
@@ -149,7 +150,7 @@ def undo_open(target: Target, doc: Doc) -> None:
     if not (group and group.claims):  # Otherwise `undo` asks, and says what is rewound.
         if update and group and update.new is None:
             raise Failure(f"{target} has no new template to undo")
-        click.confirm(f"Undo the update of {target}?", abort=True, err=True)
+        Terminal().confirm_or_abort(f"Undo the update of {target}?")
     with_data = bool(group.claims if group else update and update.data)
     _undo(Client(), target, doc["metadata"]["namespace"], 0, with_data=with_data)
 

@@ -3,6 +3,7 @@
 import json
 import sys
 import tempfile
+from contextlib import closing
 from functools import partial
 from pathlib import Path
 from unittest.mock import Mock
@@ -132,6 +133,16 @@ async def test_a_connection_that_was_idle_too_long_is_replaced(tmp_path, monkeyp
 async def test_until_outlasts_a_restart(agent, client, nursery):
     nursery.start_soon(agent.restart_and_create, "awaited")
     assert await run_sync(until_created, client)
+
+
+async def test_a_stream_of_states_is_opened_again(agent, client):
+    states = watching.states(client, f"{MAPS}?watch=true", Deadline(30))
+    with closing(Client(str(agent.socket))) as other:
+        await run_sync(create, other, "kept")
+    assert (await run_sync(next, states))["object"]["metadata"]["name"] == "kept"
+    await agent.stop()
+    await agent.start()
+    assert (await run_sync(next, states))["object"]["metadata"]["name"] == "kept"
 
 
 async def test_follow_outlasts_a_restart(agent, client, nursery):
