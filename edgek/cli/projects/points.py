@@ -8,13 +8,14 @@ import click
 
 from edgek.api.answers.projects import History, Point
 from edgek.cli import options
-from edgek.cli.inspect.dismiss import accept_losses, lost_spans
+from edgek.cli.inspect.dismiss import accept_losses
 from edgek.cli.output import reports
 from edgek.cli.projects import common, naming
 from edgek.client import kinds, projects
 from edgek.client.console import require_consent
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.client.losses import lost_spans
 from edgek.client.watching import Deadline
 from edgek.procedures import point_question, points
 from edgek.util.humanize import binary_size
