@@ -1,9 +1,11 @@
 """Projects that share a network move together, after all that needs no downtime."""
 
 import errno
+from contextlib import nullcontext
 from types import SimpleNamespace
 
 import pytest
+from click.testing import CliRunner
 
 from edgek.cli.console import Terminal
 from edgek.cli.host import adopt as command
@@ -244,3 +246,22 @@ def test_a_move_goes_on_when_its_terminal_is_gone(host, monkeypatch):
     monkeypatch.setattr("click.echo", gone)
     adopting.run(plan, console)
     assert host.adopted() == {"blog", "proxy"}
+
+
+def test_the_command_shows_the_plan_and_moves_only_after_a_yes(host, monkeypatch):
+    def adopt(*words, answer=""):
+        return CliRunner().invoke(command.adopt, words, input=answer)
+
+    monkeypatch.setattr(command.Client, "require_socket", lambda *_: None)
+    monkeypatch.setattr(record, "locked", nullcontext)
+    monkeypatch.setattr(command.signal, "signal", lambda *_: None)
+    monkeypatch.setattr(docker, "check", lambda: None)
+    monkeypatch.setattr(docker, "containers", lambda *_: host.site.containers)
+    assert "A pod resolves a name." in adopt("solo", "--dry-run").stdout
+    assert adopt("solo").exception.message == "Nothing was changed."
+    assert not host.steps
+    assert "Take over solo? [y/N]\n" in adopt("solo", answer="y\n").stdout
+    assert adopt("--undo", "solo", "--dry-run").exit_code == 0
+    assert host.adopted() == {"solo"}
+    assert adopt("--undo", "solo", "--yes").exit_code == 0
+    assert not host.adopted()
