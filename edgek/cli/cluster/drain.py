@@ -17,9 +17,10 @@ import click
 from edgek.api.document import Doc
 from edgek.cli import options
 from edgek.cli.cluster.cordon import node_names, nodes_argument, nodes_selector, set_cordoned
+from edgek.cli.console import Terminal
 from edgek.cli.output import formats as output
 from edgek.cli.volumes import move
-from edgek.client import kinds
+from edgek.client import kinds, volume_moves
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.client.watching import Deadline, until
@@ -90,7 +91,8 @@ def drain(
     stated = click.get_current_context().get_parameter_source("timeout_s") is not DEFAULT
     for planned in moves:
         if dry_run:
-            move.report(planned.state, f"is to move to node {planned.state['target']} (dry run)")
+            what = f"is to move to node {planned.state['target']} (dry run)"
+            _write(volume_moves.report(planned.state, what))
         elif stated:
             _move(client, steps, planned, deadline, deadline)
         else:  # A copy takes as long as it takes.
@@ -106,7 +108,7 @@ def drain(
 
 class _Move(NamedTuple):
     namespace: str
-    state: move.State
+    state: volume_moves.State
     bandwidth: str
     pods: list[Doc]
 
@@ -135,7 +137,7 @@ def _planned_moves(
         known = any(m.namespace == namespace and name in m.state["claims"] for m in moves)
         if not (ends or known) and (users(namespace, [name]) or not only_used):
             query = {"companions": "true", "bandwidth": bandwidth, "dryRun": "All"}
-            state = move.ask(client, "POST", namespace, [name], **query)
+            state = volume_moves.ask(client, "POST", namespace, [name], **query)
             moves.append(_Move(namespace, state, bandwidth, users(namespace, state["claims"])))
     return moves
 
@@ -149,8 +151,12 @@ def _move(
             hint = "relax the budget, or override it with: edgek volume move CLAIM NODE"
             raise Failure(f"cannot move the volume of {blocker}", hint, reason="TooManyRequests")
     namespace, claims = planned.namespace, planned.state["claims"]
-    state = move.ask(client, "POST", namespace, claims, bandwidth=planned.bandwidth)
-    move.finish(client, namespace, state, copying)
+    state = volume_moves.ask(client, "POST", namespace, claims, bandwidth=planned.bandwidth)
+    _write(volume_moves.finish(client, namespace, state, copying, Terminal()))
+
+
+def _write(lines: list[str]) -> None:
+    output.write("".join(f"{line}\n" for line in lines))
 
 
 def _movable(node: str, pods: list[Doc], *, force: bool, ignore_daemonsets: bool) -> list[Doc]:
