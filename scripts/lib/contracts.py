@@ -1,6 +1,8 @@
 """Contracts for import-linter, which pyproject.toml configures."""
 
+from collections import defaultdict
 from graphlib import CycleError, TopologicalSorter
+from itertools import accumulate
 
 from importlinter import Contract, ContractCheck, fields, output
 
@@ -23,13 +25,34 @@ class PureCores(Contract):
             output.print_error(f"{module} imports an I/O library or a shell, but is not a shell.")
 
 
+def between_folders(imports):
+    """Return which folders import which, among those that have the same parent."""
+    folders = {module.rpartition(".")[0] for module in imports}
+    found = defaultdict(set)
+    for importer, modules in imports.items():
+        for module in modules:
+            for ours, theirs in zip(lineage(importer), lineage(module), strict=False):
+                if ours != theirs:
+                    if {ours, theirs} <= folders:
+                        found[ours].add(theirs)
+                    break
+    return found
+
+
+def lineage(module):
+    """For a.b.c, yield a, a.b and a.b.c."""
+    return accumulate(module.split("."), "{}.{}".format)
+
+
 class NoCircles(Contract):
-    """No module imports itself through others. Imports in functions and for types count too."""
+    """No module or folder imports itself through others. Imports in functions and for types count
+    too."""
 
     def check(self, graph, verbose):
         imports = {name: graph.find_modules_directly_imported_by(name) for name in graph.modules}
         try:
             TopologicalSorter(imports).prepare()
+            TopologicalSorter(between_folders(imports)).prepare()
         except CycleError as error:
             return ContractCheck(kept=False, metadata={"circle": error.args[1][::-1]})
         return ContractCheck(kept=True)
