@@ -5,6 +5,7 @@ import json
 import pstats
 
 import attrs
+import pytest
 
 from edgek.api.core import Node, Service
 from edgek.api.kinds.node import NodeAddress, NodeVolume, is_storage_news
@@ -41,6 +42,7 @@ def reconciles(it, *names):
     return sum(it.loops[name].statistics().reconciles for name in names)
 
 
+@pytest.mark.slow
 def test_the_work_for_each_application_does_not_grow_with_their_number():
     def work(count):
         it = site(count)
@@ -56,6 +58,7 @@ def test_the_work_for_each_application_does_not_grow_with_their_number():
     } == {}
 
 
+@pytest.mark.slow
 def test_a_change_of_a_service_or_a_volume_does_not_reconcile_every_route():
     it = site(3)
     it.settle()

@@ -56,6 +56,7 @@ def test_examples_are_accepted(page):
         assert tomllib.loads(block).keys() <= attrs.fields_dict(Config).keys()
 
 
+@pytest.mark.slow
 def test_the_tests_that_cover_the_test_hosts_differences_exist():
     page = (ROOT / "edgek" / "docs" / "test-hosts.md").read_text()
     named = re.findall(r"`([\w/]+/test_\w+\.py)(?:::(\w+))?`", page)

@@ -232,6 +232,7 @@ def test_changed_chooses_the_tests_of_touched_packages(tmp_path, touched, chosen
     assert listed.split() == chosen.split()
 
 
+@pytest.mark.slow
 def test_every_folder_of_tests_is_a_package():
     """Otherwise pytest takes two files of one name for the same module."""
     folders = {file.parent for file in (ROOT / "tests").glob("*/*/**/test_*.py")}

@@ -51,6 +51,7 @@ async def until_sending(it, volume):
     assert it.repository.calls[-1] == volume
 
 
+@pytest.mark.slow
 async def test_a_stall_is_told_within_minutes_and_is_waited_for_only_once(it):
     await it.apply(wait_s=60)
     await until_sending(it, "pvc-a")
@@ -64,6 +65,7 @@ async def test_a_stall_is_told_within_minutes_and_is_waited_for_only_once(it):
     assert (it.verdict().state, it.complete()) == ("Settled", [True, True])
 
 
+@pytest.mark.slow
 async def test_a_silent_member_costs_one_wait_and_the_other_hosts_are_saved(it):
     it.repository.volumes |= dict.fromkeys("abcd", "far")
     await it.apply(wait_s=60)
@@ -81,6 +83,7 @@ async def test_a_failure_is_told_while_a_later_project_is_still_being_sent(it):
     assert (it.verdict().state, "its disk is gone" in it.verdict().reason) == ("Unsettled", True)
 
 
+@pytest.mark.slow
 async def test_an_upload_of_days_lets_the_other_projects_go_first_and_is_not_pruned(it):
     it.repository.takes_s["pvc-a"] = 3.5 * DAY
     await it.apply(keep=ONLY_ONE, wait_s=2 * HOUR)
@@ -94,6 +97,7 @@ async def test_an_upload_of_days_lets_the_other_projects_go_first_and_is_not_pru
     assert (it.verdict().state, it.complete(), it.repository.unpruned) == ("Settled", [True], 0)
 
 
+@pytest.mark.slow
 async def test_a_missing_disk_costs_its_project_no_backup_and_the_others_still_expire(it):
     await it.apply(keep=ONLY_ONE | {"daily": 3}, wait_s=5 * DAY)
     before = whole(it, "a")
@@ -104,6 +108,7 @@ async def test_a_missing_disk_costs_its_project_no_backup_and_the_others_still_e
     assert it.repository.unpruned == 0
 
 
+@pytest.mark.slow
 async def test_nothing_is_removed_after_a_partial_run_unless_the_check_passes(it):
     await it.apply(keep=ONLY_ONE, wait_s=60)
     it.repository.failing = {"pvc-a": "its disk is gone", "check": "it is damaged"}
@@ -125,6 +130,7 @@ async def fill(it, lacks_room_for=()):
     return json.loads(re.search("-p '(.*)'", it.verdict().remedy)[1])["spec"]["keep"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lacks_room_for", [(), ("check", "forget", "prune")])
 async def test_the_lower_keep_that_is_advised_frees_a_full_repository(it, lacks_room_for):
     keep = await fill(it, lacks_room_for)
@@ -135,6 +141,7 @@ async def test_the_lower_keep_that_is_advised_frees_a_full_repository(it, lacks_
     assert (it.verdict().state, it.complete()) == ("Settled", [True, True])
 
 
+@pytest.mark.slow
 async def test_an_index_that_was_not_written_is_rebuilt_before_anything_is_sent(it):
     keep = await fill(it, ["prune"])
     it.repository.failing["prune in place"] = "the connection is lost"
@@ -147,6 +154,7 @@ async def test_an_index_that_was_not_written_is_rebuilt_before_anything_is_sent(
     assert it.verdict().state == "Settled"
 
 
+@pytest.mark.slow
 async def test_a_full_repository_with_one_backup_is_not_promised_room(it):
     await it.apply(wait_s=60)
     it.repository.capacity = it.repository.parts()
@@ -163,6 +171,7 @@ async def roll_back(it):
     await it.store.commit(losses.report(claim, loss))
 
 
+@pytest.mark.slow
 async def test_each_rollback_starts_a_run_that_pushes_out_no_backup(it):
     await it.apply(keep=ONLY_ONE, wait_s=60)
     for count in (2, 3):
@@ -175,6 +184,7 @@ async def test_each_rollback_starts_a_run_that_pushes_out_no_backup(it):
     assert it.complete() == [True]
 
 
+@pytest.mark.slow
 async def test_a_rollback_during_a_run_is_followed_by_another(it):
     await it.apply(wait_s=60)
     await until_sending(it, "pvc-b")

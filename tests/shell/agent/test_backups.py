@@ -80,6 +80,7 @@ async def test_only_the_helper_outside_the_agents_unit_runs_a_backup(tmp_path):
     assert "exec.sock" in problem
 
 
+@pytest.mark.slow
 async def test_a_failure_is_reported_and_retried(tmp_path, monkeypatch, autojump_clock):
     health, runs = HealthRegistry(), []
     results = iter([(False, "the disk is full"), (True, ""), (True, "")])

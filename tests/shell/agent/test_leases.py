@@ -250,6 +250,7 @@ async def test_a_person_changes_the_list_on_any_member(tmp_path):
         assert not net.nodes["n2"].leases.is_voter("n4")
 
 
+@pytest.mark.slow
 async def test_a_dead_only_voter_is_removed_and_another_takes_over(tmp_path, monkeypatch):
     monkeypatch.setattr(shell, "DIAL_S", 0.2)
     monkeypatch.setattr(shell, "needs_lease", lambda *_: True)

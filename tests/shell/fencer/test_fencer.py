@@ -199,6 +199,7 @@ def test_killed_and_started_again_it_goes_on(fencer, child):
         assert "restored the deadlines of 2 pods" in again.end()
 
 
+@pytest.mark.slow
 def test_what_it_does_not_know_it_says(fencer, child):
     with fencer.connect() as client:
         soon = packets.format_seconds(now() + 5)
@@ -248,6 +249,7 @@ def test_garbage_closes_the_connection_and_nothing_else(fencer, child, packet):
         assert say(good, "list").endswith("armed")
 
 
+@pytest.mark.slow
 def test_connections_are_bounded(fencer):
     with contextlib.ExitStack() as stack:
         for _ in range(CLIENTS_MAX):
@@ -263,6 +265,7 @@ def test_two_fencers_never_share_a_directory(fencer):
     assert "another fencer" in second.end()
 
 
+@pytest.mark.slow
 def test_files_of_another_boot_or_of_nobody_are_removed(tmp_path):
     armed = tmp_path / "fencer" / "armed"
     armed.mkdir(parents=True)

@@ -45,6 +45,7 @@ async def test_an_import_succeeds_while_another_hosts_import_arrives(
     assert [image.spec.id for image in world.cache.snapshot.list(ImageObject)] == [id]
 
 
+@pytest.mark.slow
 async def test_an_import_is_published_only_once_every_member_knows_images(world, autojump_clock):
     (a,) = await world.add("a")
     id = await a.load()
@@ -73,6 +74,7 @@ async def test_a_damaged_copy_counts_for_no_other_host(world, autojump_clock):
     assert await b.gets(APP) == id
 
 
+@pytest.mark.slow
 async def test_a_name_is_replaced_and_removed_everywhere(world, autojump_clock):
     hosts = await world.add("a", "b", "c")
     for mark, importer in (("one", hosts[0]), ("two", hosts[2])):
@@ -86,6 +88,7 @@ async def test_a_name_is_replaced_and_removed_everywhere(world, autojump_clock):
     assert not [call for host in hosts for call in host.runtime.calls if call.startswith("pull")]
 
 
+@pytest.mark.slow
 async def test_a_removed_name_is_no_longer_lost_on_any_host(world, autojump_clock):
     a, b = await world.add("a", "b")
     await b.load()
@@ -97,6 +100,7 @@ async def test_a_removed_name_is_no_longer_lost_on_any_host(world, autojump_cloc
     assert b.images.lost.names == ()
 
 
+@pytest.mark.slow
 async def test_a_short_name_means_the_image_that_was_imported_last(world, autojump_clock):
     a, b = await world.add("a", "b")
     for mark, name in enumerate(("localhost/app:1", "app:1", "localhost/app:1")):
@@ -105,6 +109,7 @@ async def test_a_short_name_means_the_image_that_was_imported_last(world, autoju
         assert await b.gets("app:1") == id
 
 
+@pytest.mark.slow
 async def test_earlier_imports_that_clash_are_both_kept(world, autojump_clock):
     world.create("Member", "old", "edgek.dev/v1", spec=MEMBER)
     a, b = await world.add("a", "b")
@@ -116,6 +121,7 @@ async def test_earlier_imports_that_clash_are_both_kept(world, autojump_clock):
     assert any(line.startswith("ImageNameTaken") for line in a.told + b.told)
 
 
+@pytest.mark.slow
 async def test_an_image_for_another_architecture_is_neither_scheduled_nor_started(
     world, autojump_clock
 ):
@@ -133,6 +139,7 @@ async def test_an_image_for_another_architecture_is_neither_scheduled_nor_starte
     assert await a.gets("app:1") == id
 
 
+@pytest.mark.slow
 async def test_a_peer_is_asked_before_the_registry_unless_the_policy_is_always(
     world, autojump_clock
 ):
@@ -185,6 +192,7 @@ async def test_a_failed_pull_does_not_close_a_later_public_image(world, autojump
     assert await a.gets(PULLED, "Never") == WEB.id
 
 
+@pytest.mark.slow
 async def test_one_more_host_that_could_run_a_pod_and_has_space_keeps_its_image(
     world, autojump_clock
 ):
@@ -206,6 +214,7 @@ async def test_one_more_host_that_could_run_a_pod_and_has_space_keeps_its_image(
     assert d not in world.holders(PULLED)
 
 
+@pytest.mark.slow
 async def test_the_host_of_a_volume_replica_keeps_the_image_too(world, autojump_clock):
     a, *others = await world.add("a", "b", "c", "d")
     a.runtime.local[PULLED] = WEB
@@ -232,6 +241,7 @@ async def test_the_target_of_a_move_copies_the_images_of_that_project(world, aut
     assert world.holders(PULLED) == [a, b]
 
 
+@pytest.mark.slow
 async def test_full_disks_leave_two_copies_of_an_imported_image(world, autojump_clock):
     hosts = await world.add("a", "b", "c", "d")
     await hosts[0].load()
@@ -255,6 +265,7 @@ async def test_full_disks_leave_two_copies_of_an_imported_image(world, autojump_
     )
 
 
+@pytest.mark.slow
 async def test_the_earlier_import_runs_while_the_newer_is_out_of_reach(world, autojump_clock):
     a, b = await world.add("a", "b")
     earlier = await a.load(mark="one")

@@ -23,6 +23,7 @@ def runs(rig: Rig, name: str = "main") -> bool:
     return any(c.phase is Phase.RUNNING for c in mine)
 
 
+@pytest.mark.slow
 async def test_a_pod_runs_when_its_post_start_hook_has_succeeded(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         rig.hooks.gate = trio.Event()
@@ -38,6 +39,7 @@ async def test_a_pod_runs_when_its_post_start_hook_has_succeeded(tmp_path, autoj
         assert [call[1:] for call in rig.hooks.calls] == [("main", "postStart", float("inf"))]
 
 
+@pytest.mark.slow
 async def test_the_next_container_waits_for_the_hook_of_the_one_before(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         rig.hooks.gate = trio.Event()
@@ -53,6 +55,7 @@ async def test_the_next_container_waits_for_the_hook_of_the_one_before(tmp_path,
         assert runs(rig, "next")
 
 
+@pytest.mark.slow
 async def test_a_failed_post_start_hook_kills_the_container(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         rig.hooks.answers["postStart"] = "command ended with exit code 7"
@@ -64,6 +67,7 @@ async def test_a_failed_post_start_hook_kills_the_container(tmp_path, autojump_c
         await rig.until_phase("web", "Running")
 
 
+@pytest.mark.slow
 async def test_the_grace_period_counts_the_pre_stop_hook(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         rig.create(hooked(command=["/bin/ignore-term"]))
@@ -100,6 +104,7 @@ async def test_a_pre_stop_hook_that_fails_or_hangs_is_told_and_holds_nothing_up(
         await rig.until(lambda: bool(rig.events("FailedPreStopHook")))
 
 
+@pytest.mark.slow
 async def test_a_new_agent_runs_only_the_hooks_that_were_not_done(tmp_path, autojump_clock):
     rig = Rig(tmp_path)
     async with trio.open_nursery() as nursery:
@@ -149,6 +154,7 @@ async def test_a_job_with_a_sidecar_completes(tmp_path, autojump_clock):
         assert not runs(rig, "proxy")
 
 
+@pytest.mark.slow
 async def test_a_container_added_later_to_look_in(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         uid = rig.create(pod_document("web"))
@@ -177,6 +183,7 @@ async def test_a_container_added_later_to_look_in(tmp_path, autojump_clock):
         assert rig.status("web").phase == "Running"
 
 
+@pytest.mark.slow
 async def test_annotated_commands_run_in_order_until_one_fails(tmp_path, autojump_clock):
     steps = [{"command": ["a"], "user": "root"}, {"command": ["b"]}, {"command": ["c"]}]
     document = hooked(securityContext={"runAsNonRoot": True, "runAsUser": 5})

@@ -34,6 +34,7 @@ async def test_an_object_lives_from_create_to_delete():
         assert missing.json()["details"] == {"name": "one", "kind": "configmaps"}
 
 
+@pytest.mark.slow
 async def test_create_refuses_what_is_wrong_with_a_status_that_says_so():
     async with serving() as world:
         client = await world.client()
@@ -81,6 +82,7 @@ async def test_generate_name_and_dry_run():
         assert odd.status == 400
 
 
+@pytest.mark.slow
 async def test_lists_select_and_page():
     async with serving() as world:
         client = await world.client()
@@ -99,6 +101,7 @@ async def test_lists_select_and_page():
         assert len(everywhere["items"]) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("selector", ["", "&labelSelector=odd%3D1"])
 async def test_pages_join_to_the_whole_and_keep_the_first_revision(selector):
     async with serving() as world:
@@ -173,6 +176,7 @@ async def test_a_watch_without_revision_begins_with_what_exists():
             }
 
 
+@pytest.mark.slow
 async def test_objects_enter_and_leave_the_selection_of_a_watch():
     async with serving() as world:
         client, other = await world.client(), await world.client()
@@ -229,6 +233,7 @@ async def test_a_watch_of_a_revision_that_is_not_ours_is_410():
         assert odd.status == 400
 
 
+@pytest.mark.slow
 async def test_a_watcher_that_never_reads_is_cut_and_told_why():
     async with serving(watch_buffer_events_max=8) as world:
         client, other = await world.client(), await world.client()
@@ -247,6 +252,7 @@ async def test_a_watcher_that_never_reads_is_cut_and_told_why():
         assert last["object"]["code"] == 410
 
 
+@pytest.mark.slow
 async def test_scale_and_status_write_their_registers_only():
     async with serving() as world:
         client = await world.client()
@@ -268,6 +274,7 @@ async def test_scale_and_status_write_their_registers_only():
         assert (await client.ask("PUT", f"{path}/web", doc)).json()["status"]["replicas"] == 3
 
 
+@pytest.mark.slow
 async def test_a_patch_is_made_again_when_somebody_writes_in_between():
     async with serving() as world:
         client = await world.client()
@@ -299,6 +306,7 @@ async def test_a_patch_is_made_again_when_somebody_writes_in_between():
         assert (await client.ask("PATCH", f"{MAPS}/one", stated)).status == 409
 
 
+@pytest.mark.slow
 async def test_deleting_a_pod_waits_for_its_node_unless_it_never_ran():
     async with serving() as world:
         client = await world.client()
@@ -328,6 +336,7 @@ async def test_delete_honours_preconditions_and_propagation():
         assert "foregroundDeletion" in held.json()["metadata"]["finalizers"]
 
 
+@pytest.mark.slow
 async def test_delete_collection_takes_the_selected():
     async with serving() as world:
         client = await world.client()
@@ -427,6 +436,7 @@ async def test_status_events_reach_a_pod_watch():
         assert event["object"]["status"]["phase"] == "Running"
 
 
+@pytest.mark.slow
 async def test_server_side_apply_creates_changes_and_merges_parts():
     async with serving() as world:
         client = await world.client()

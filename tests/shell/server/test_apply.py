@@ -132,6 +132,7 @@ async def test_helm_keeps_upgrading_what_it_installed_before_there_were_managers
     assert node.store.get(MAP)["data"] == {"same": "2", "other": "1"}
 
 
+@pytest.mark.slow
 async def test_a_manifest_keeps_what_a_server_side_apply_owns(node):
     manifest = whole(web(env=env("A", "B")), "deployments")
     await node.manifest(manifest)
@@ -147,6 +148,7 @@ async def test_a_manifest_keeps_what_a_server_side_apply_owns(node):
     assert node.owners(WEB)["value"] == {"edgek"}
 
 
+@pytest.mark.slow
 async def test_an_export_with_managed_fields_applies(node):
     exported = (await node.apply("a", web(replicas=2), "deployments")).json()
     await node.manifest(exported)
@@ -166,6 +168,7 @@ async def test_a_controller_keeps_the_owners_and_owns_what_it_changes(node):
     assert owners["mine"] == owners["replicas"] == {"edgek-controller"}
 
 
+@pytest.mark.slow
 async def test_omitted_and_autoscaled_replicas_keep_the_scale(node):
     await node.apply("a", web(replicas=3), "deployments")
     assert (await node.apply("a", web(), "deployments")).json()["spec"]["replicas"] == 3
@@ -253,6 +256,7 @@ async def test_a_wrong_type_anywhere_is_refused_and_writes_nothing(node):
     assert node.store.get(WEB) == before
 
 
+@pytest.mark.slow
 async def test_after_a_partition_labels_merge_and_the_lost_data_is_a_conflict():
     async with nodes(2) as (left, right):
         await left.apply("base", data(k="1"))
@@ -273,6 +277,7 @@ async def test_after_a_partition_labels_merge_and_the_lost_data_is_a_conflict():
         assert not right.store.replica.conflicts(MAP)
 
 
+@pytest.mark.slow
 async def test_a_field_given_up_during_a_partition_stays_given_up():
     async with nodes(2) as (left, right):
         await left.apply("a", data(k="1"))

@@ -20,6 +20,7 @@ def ledger(*hosts, **more):
     return ingress(*hosts, name="ledger", namespace="bank", **more)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("theirs", "mine"),
     [
@@ -55,6 +56,7 @@ async def test_names_that_do_not_overlap_are_free():
         assert (await it.create("ed", mine)).status == 201
 
 
+@pytest.mark.slow
 async def test_a_namespace_keeps_the_names_that_it_has_and_gains_none():
     async with cluster() as it:
         await it.put(
@@ -91,6 +93,7 @@ SHARED = edge("*.a.test", allowed="All")
 THEIRS = route("pay.x.a.test", namespace="bank")
 
 
+@pytest.mark.slow
 async def test_names_are_kept_apart_across_ingresses_gateways_and_routes():
     async with cluster() as it:
         for stored, mine in (
@@ -115,6 +118,7 @@ async def test_names_are_kept_apart_across_ingresses_gateways_and_routes():
                 assert await it.code("", "DELETE", path(each)) == 200
 
 
+@pytest.mark.slow
 async def test_an_editor_uses_the_names_that_a_gateway_offers():
     async with cluster() as it:
         await it.put(SHARED, THEIRS)

@@ -55,6 +55,7 @@ async def test_a_namespace_that_always_exists_is_not_emptied_by_deleting_it():
             assert "this namespace may not be deleted" in answer.json()["message"]
 
 
+@pytest.mark.slow
 async def test_a_collection_is_deleted_though_one_of_it_goes_by_itself(monkeypatch):
     async with serving() as world:
         client = await world.client()

@@ -60,6 +60,7 @@ def test_aliases_count_with_their_bytes(first, others):
     assert error.line == 13  # the tenth item
 
 
+@pytest.mark.slow
 def test_the_bytes_of_all_documents_and_of_keys_add_up():
     two = aliased(5) + b"---\n" + aliased(5).replace(b"name: c", b"name: d")
     for data in (two, aliased(10, f"&a {{? {LONG} : v}}")):
@@ -97,6 +98,7 @@ def test_an_overlay_cannot_build_a_larger_object(tmp_path):
         manifests.load(reader_of(tmp_path), "default")
 
 
+@pytest.mark.slow
 async def test_aliases_in_a_request():
     async with serving() as world:
         client = await world.client()
@@ -148,6 +150,7 @@ def writes(replicas):
     ]
 
 
+@pytest.mark.slow
 async def test_replicas_have_one_limit_at_every_entrance():
     assert load(json.dumps(deployment(10_000)).encode())
     with pytest.raises(Invalid):

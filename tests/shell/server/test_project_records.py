@@ -77,6 +77,7 @@ async def test_an_editor_does_not_replace_an_administrators_record():
         assert "only an administrator replaces" in answer.headers["warning"]
 
 
+@pytest.mark.slow
 async def test_the_same_files_are_written_again_only_for_the_first_administrator():
     async with cluster() as it:
         await apply(it, "ed")
@@ -89,6 +90,7 @@ async def test_the_same_files_are_written_again_only_for_the_first_administrator
         assert it.world.store.revision() == before
 
 
+@pytest.mark.slow
 async def test_an_editor_of_kube_system_neither_reads_nor_writes_a_record():
     async with cluster() as it:
         await it.put(binding("ed", "edit", "kube-system"))

@@ -52,6 +52,7 @@ async def test_the_objects_of_one_apply_count_together():
         assert (await client.ask("POST", APPLY, {"items": raised})).status == 200
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["create", "apply", "server-side"])
 async def test_concurrent_requests_count_together(how):
     async def ask(client, doc):

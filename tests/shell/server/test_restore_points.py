@@ -54,6 +54,7 @@ def saved_copy(it, name, **marks):
     return doc("Secret", name, meta=meta, type="Opaque")
 
 
+@pytest.mark.slow
 async def test_no_client_writes_a_point_a_history_or_their_secrets():
     async with project() as it:
         copy = saved_copy(it, "edgek-saved-a")
@@ -88,6 +89,7 @@ async def test_deleting_all_secrets_succeeds_and_spares_those_of_points(user):
         assert codes == [404, 200, 200]
 
 
+@pytest.mark.slow
 async def test_a_viewer_reads_and_an_editor_deletes_only_points():
     async with project() as it:
         described = (
@@ -109,6 +111,7 @@ async def test_a_viewer_reads_and_an_editor_deletes_only_points():
         assert await it.code("", "DELETE", path(HISTORY)) == 200
 
 
+@pytest.mark.slow
 async def test_a_restore_is_asked_for_once_and_keeps_its_target():
     async with project() as it:
         await as_agent(it, point("tuesday", 2))
@@ -232,6 +235,7 @@ async def restore_backup(it, docs, namespace):
     return {write.key.name for write in made.writes}
 
 
+@pytest.mark.slow
 async def test_a_backup_brings_back_the_history_without_points_or_requests():
     async with project() as it:
         docs = await with_all_records(it)
@@ -242,6 +246,7 @@ async def test_a_backup_brings_back_the_history_without_points_or_requests():
         assert requests_of(history_in(it)) == []
 
 
+@pytest.mark.slow
 async def test_a_running_cluster_gets_the_backups_history_only_with_its_claims():
     async with project() as it:
         docs = await with_all_records(it)
@@ -255,6 +260,7 @@ async def test_a_running_cluster_gets_the_backups_history_only_with_its_claims()
         assert it.world.store.get(key_of(point())) is None
 
 
+@pytest.mark.slow
 async def test_an_import_takes_the_history_and_no_point():
     async with project() as it:
         await with_all_records(it)
@@ -290,6 +296,7 @@ async def test_the_starts_of_another_project_are_hidden():
         assert await it.code("ed", "GET", f"{NATIVE}/projects/bank/starts") == 403
 
 
+@pytest.mark.slow
 async def test_backups_and_the_files_of_points_need_their_rights():
     async with project() as it:
         await as_agent(it, FOLDER_CLAIM)
@@ -329,6 +336,7 @@ async def test_the_plan_of_a_restore_names_an_image_that_nothing_supplies(regist
         assert [each["image"] for each in plan["missingImages"]] == ["app:1"] * bool(why)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("holder", "answer", "is_missing"),
     [("n1", {}, True), ("n2", {"has": False}, True), ("n2", {"has": True}, False),

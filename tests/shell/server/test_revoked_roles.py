@@ -65,6 +65,7 @@ async def test_the_starts_of_a_project_end_with_the_role():
         await assert_ends_with(it, EDITOR, f"{SHOP}/starts")
 
 
+@pytest.mark.slow
 async def test_a_points_files_end_when_only_a_viewer_is_left(monkeypatch):
     async def find(*_):
         return None

@@ -36,6 +36,7 @@ def mounting(claim):
     return pod("mine", volumes=[{"name": "v", "persistentVolumeClaim": {"claimName": claim}}])
 
 
+@pytest.mark.slow
 async def test_edit_cannot_make_the_file_drop_prune():
     async with cluster() as it:
         kept = doc("ConfigMap", "filedrop-n1-a", "kube-system")
@@ -52,6 +53,7 @@ async def test_edit_cannot_say_what_a_replacing_host_is_given():
         await it.refuses("ed", doc("ConfigMap", "edgek-replace-n2", "kube-system"), "a new host")
 
 
+@pytest.mark.slow
 async def test_the_claims_from_a_powerful_objects_templates_are_out_of_reach():
     async with cluster() as it:
         database = workload("StatefulSet", "db", **HOST_PATH)
@@ -77,6 +79,7 @@ async def test_the_other_claims_of_a_pod_with_a_static_volume_are_out_of_reach()
         await it.refuses("ed", mounting("scripts"), "Pod shop/agent uses it")
 
 
+@pytest.mark.slow
 async def test_a_statefulset_cannot_adopt_a_powerful_revision():
     async with cluster() as it:
         for name, spec in (("db", HOST_PATH), ("plain", {})):
@@ -87,6 +90,7 @@ async def test_a_statefulset_cannot_adopt_a_powerful_revision():
         assert (await it.create("ed", workload("StatefulSet", "plain"))).status == 201
 
 
+@pytest.mark.slow
 async def test_an_autoscaler_cannot_scale_a_powerful_workload():
     async with cluster() as it:
         await it.put(workload("Deployment", **HOST_PATH), workload("Deployment", "plain"))
@@ -105,6 +109,7 @@ def test_a_pod_cannot_take_the_lease_of_another_namespace(namespace, leased):
     assert lease_slots.identity(structure_lenient(pod(meta=meta))) == leased
 
 
+@pytest.mark.slow
 async def test_no_write_sets_a_pods_address_or_uid():
     """The agent connects to the address, and keeps the pod's files under the uid."""
     async with cluster() as it:
@@ -125,6 +130,7 @@ async def test_no_write_sets_a_pods_address_or_uid():
         assert uid not in stored
 
 
+@pytest.mark.slow
 async def test_the_proxy_routes_need_their_subresource(monkeypatch):
     scripted = ScriptedPod()
     monkeypatch.setattr(proxy, "connect", scripted.connect)

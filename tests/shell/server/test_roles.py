@@ -73,6 +73,7 @@ ADMINISTRATION = [
 ]  # fmt: skip
 
 
+@pytest.mark.slow
 async def test_administration_is_refused_even_with_admin_in_every_namespace():
     async with cluster() as it:
         await it.put(binding("all", "admin", ""))
@@ -116,6 +117,7 @@ async def test_a_user_without_a_binding_gets_only_discovery():
                 assert await it.code("nobody", method, target) == 403, (method, target)
 
 
+@pytest.mark.slow
 async def test_a_rollback_gives_an_editor_no_powers():
     spec = {"targets": {"selector": {}}, "rollback": {"probation": "1m"}}
     policy, web = doc("WorkloadPolicy", spec=spec), workload("Deployment", "web")
@@ -142,6 +144,7 @@ async def test_a_rollback_gives_an_editor_no_powers():
         assert "its last good template has volumes[0].hostPath" in answer.json()["message"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "field"),
     [
@@ -160,6 +163,7 @@ async def test_an_editor_cannot_have_a_protected_workload_moved_or_restarted(kin
         assert (await it.create("ed", policy)).status == 201
 
 
+@pytest.mark.slow
 async def test_a_policy_restores_data_only_for_those_who_may_write_files():
     def policy(data):
         rollback = {"probation": "1m", "data": data}
@@ -183,6 +187,7 @@ async def test_a_policy_restores_data_only_for_those_who_may_write_files():
         assert (await it.create("ed", policy("Restore"))).status == 201
 
 
+@pytest.mark.slow
 async def test_only_the_agent_writes_saved_values():
     name, merge = "edgek-saved-x", {"content-type": "application/merge-patch+json"}
     copy = doc("Secret", name, data={"data.a": "MQ=="}, type="Opaque")
@@ -203,6 +208,7 @@ async def test_only_the_agent_writes_saved_values():
         assert await it.code("", "DELETE", path(copy)) == 200
 
 
+@pytest.mark.slow
 async def test_view_reads_its_namespace_but_no_secret_and_enters_nothing():
     async with cluster() as it:
         await it.put(pod(), doc("PersistentVolumeClaim", spec=SIZE))
@@ -432,6 +438,7 @@ async def test_the_template_of_every_workload_is_checked(kind):
         assert (await it.create("ed", workload(kind))).status == 201
 
 
+@pytest.mark.slow
 async def test_changing_the_hook_commands_of_a_pod_takes_the_right_to_exec():
     hooked = pod(container={"lifecycle": {"preStop": {"exec": {"command": ["a"]}}}})
     rules = [{"apiGroups": [""], "resources": ["pods"], "verbs": ["patch"]}]
@@ -452,6 +459,7 @@ async def test_changing_the_hook_commands_of_a_pod_takes_the_right_to_exec():
             assert await code("ed", wrong) == 422
 
 
+@pytest.mark.slow
 async def test_patches_and_debug_containers_are_checked():
     async with cluster() as it:
         await it.put(workload("Deployment"), pod())
@@ -463,6 +471,7 @@ async def test_patches_and_debug_containers_are_checked():
             assert await it.code("ed", "PATCH", f"{path(pod())}/ephemeralcontainers", patch) == code
 
 
+@pytest.mark.slow
 async def test_an_administrators_powerful_pod_cannot_be_entered_or_changed():
     async with cluster() as it:
         script = {"envFrom": [{"configMapRef": {"name": "script"}}]}
@@ -482,6 +491,7 @@ async def test_an_administrators_powerful_pod_cannot_be_entered_or_changed():
         assert await it.code("ed", "GET", path(pod())) == 200
 
 
+@pytest.mark.slow
 async def test_what_an_administrators_powerful_objects_use_is_out_of_reach():
     async with cluster() as it:
         mount = [{"name": "d", "persistentVolumeClaim": {"claimName": "x"}}]
@@ -495,6 +505,7 @@ async def test_what_an_administrators_powerful_objects_use_is_out_of_reach():
         await it.refuses("ed", service, "any port of a host")
 
 
+@pytest.mark.slow
 async def test_a_service_account_with_more_rights_is_out_of_reach():
     async with cluster() as it:
         strong, weak = doc("ServiceAccount", "strong"), doc("ServiceAccount", "weak")
@@ -512,6 +523,7 @@ async def test_a_service_account_with_more_rights_is_out_of_reach():
         await it.refuses("ed", pod("y", automountServiceAccountToken=True), "default")
 
 
+@pytest.mark.slow
 async def test_a_claim_cannot_reach_a_static_volume():
     def claim(name="x", **spec):
         return doc("PersistentVolumeClaim", name, spec=SIZE | spec)
@@ -559,6 +571,7 @@ async def test_a_backupschedule_and_its_secret_are_closed_to_an_editor_of_everyt
         assert await it.code("ed", "POST", f"{NATIVE}/backup/offsite?schedule=x&path=/etc") == 403
 
 
+@pytest.mark.slow
 async def test_a_gitsource_and_its_secrets_are_closed_to_an_editor_of_everything():
     async with cluster() as it:
         rules = [{"apiGroups": ["*"], "resources": ["gitsources", "secrets"], "verbs": ["*"]}]
@@ -574,6 +587,7 @@ async def test_a_gitsource_and_its_secrets_are_closed_to_an_editor_of_everything
             await it.refuses("ed", doc("Secret", name, "kube-system"), "GitSource x")
 
 
+@pytest.mark.slow
 async def test_no_field_of_a_notifier_and_none_of_its_secrets_is_open_to_an_editor():
     async with cluster() as it:
         names = ("user", "password", "beat", "beat-ca")
@@ -609,6 +623,7 @@ def secured(host, namespace="shop", **annotations):
     return found
 
 
+@pytest.mark.slow
 async def test_an_editor_gets_from_a_cluster_issuer_only_what_the_namespace_routes():
     async with cluster() as it:
         await it.put(secured("bank.test", "bank"))
@@ -634,6 +649,7 @@ async def test_an_editor_gets_from_a_cluster_issuer_only_what_the_namespace_rout
         assert (await it.create("ed", certificate())).status == 201
 
 
+@pytest.mark.slow
 async def test_acme_issuers_and_their_secrets_are_for_administrators():
     async with cluster() as it:
         acme = {"server": "https://ca.invalid", "privateKeySecretRef": {"name": "account"}}
@@ -650,6 +666,7 @@ async def test_acme_issuers_and_their_secrets_are_for_administrators():
         assert (await it.create("ed", certificate("Issuer"))).status == 201
 
 
+@pytest.mark.slow
 async def test_some_kinds_and_fields_are_reserved_whatever_a_role_says():
     async with cluster() as it:
         verbs = "get create update patch delete"
@@ -680,6 +697,7 @@ async def test_some_kinds_and_fields_are_reserved_whatever_a_role_says():
             assert await it.code("op", "PATCH", "/api/v1/namespaces/shop", patch) == code
 
 
+@pytest.mark.slow
 async def test_only_an_administrator_joins_a_network_or_sets_an_unsafe_sysctl():
     def named(key):
         return doc("Service", "x", "shop", {"annotations": {key: "a"}}, spec={"clusterIP": "None"})
@@ -694,6 +712,7 @@ async def test_only_an_administrator_joins_a_network_or_sets_an_unsafe_sysctl():
         assert (await it.create("ed", named("edgek.dev/aliases"))).status == 201
 
 
+@pytest.mark.slow
 async def test_only_an_administrator_shares_the_address_of_another_namespace():
     def balancer(name, namespace, port, ip):
         spec = {"type": "LoadBalancer", "loadBalancerIP": ip, "ports": [{"port": port}]}
@@ -709,6 +728,7 @@ async def test_only_an_administrator_shares_the_address_of_another_namespace():
             assert (await it.create("ed", own)).status == 201
 
 
+@pytest.mark.slow
 async def test_an_owner_must_be_the_users_own():
     async with cluster() as it:
         await it.put(workload("ReplicaSet"), workload("ReplicaSet", namespace="bank"))
@@ -722,6 +742,7 @@ async def test_an_owner_must_be_the_users_own():
         assert (await it.create("ed", await owned_by("shop"))).status == 201
 
 
+@pytest.mark.slow
 async def test_nobody_grants_more_than_they_have():
     async with cluster() as it:
         await it.refuses("ed", binding("ed", "admin"), "cannot")
@@ -811,6 +832,7 @@ async def test_a_watch_ends_when_its_credential_is_revoked(monkeypatch, autojump
             await answer.produce(send)
 
 
+@pytest.mark.slow
 async def test_listing_processes_needs_the_permission_for_exec():
     async with cluster() as it:
         await it.put(binding("ed", "edit", "default"), binding("vera", "view", "default"))
@@ -894,6 +916,7 @@ async def test_only_a_namespaces_editors_decide_about_its_replicas(action):
         assert await it.code("ed", "POST", f"{target}shop") == 404
 
 
+@pytest.mark.slow
 async def test_an_editor_needs_a_grant_for_another_namespaces_login():
     def site(key, value):
         backend = {"service": {"name": "web", "port": {"number": 80}}}
@@ -938,6 +961,7 @@ async def test_an_editor_needs_a_grant_for_another_namespaces_login():
         await accepts(*private)
 
 
+@pytest.mark.slow
 async def test_an_editors_ingressroute_stays_in_its_namespace():
     def site(match="Host(`shop.test`)", namespace="shop", **rule):
         return doc("IngressRoute", namespace=namespace, spec={"routes": [{"match": match, **rule}]})
@@ -963,6 +987,7 @@ async def test_an_editors_ingressroute_stays_in_its_namespace():
         assert made["metadata"]["annotations"]["edgek.dev/approved"] == "false"
 
 
+@pytest.mark.slow
 async def test_only_an_administrator_approves_a_routes_references():
     def asking(url, approved=""):
         meta = {"annotations": {"edgek.dev/approved": approved}} if approved else None

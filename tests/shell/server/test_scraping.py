@@ -80,6 +80,7 @@ async def test_a_host_shows_its_port_and_writing_it_back_stores_nothing():
         assert it.world.store.get(ObjectKey("Node", "", "n1")) == before
 
 
+@pytest.mark.slow
 async def test_the_api_has_the_objects_that_kubernetes_had():
     async with discovered() as it:
         for kind, recorded in json.loads(RECORDING.read_text()).items():
@@ -99,6 +100,7 @@ async def test_a_client_that_could_delete_it_does_not_find_it_in_a_list(kind):
         assert await names(it, "vera", path(doc(kind), False)) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("limit", [1, 2, 3, 4])
 @pytest.mark.parametrize("others", ["", "a b", "y z", "a b y z"])
 async def test_it_is_on_one_page_of_a_list(limit, others):
@@ -115,6 +117,7 @@ async def test_it_is_on_one_page_of_a_list(limit, others):
         assert found == sorted(["kubernetes", *others.split()])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["Endpoints", "EndpointSlice"])
 async def test_a_watch_follows_the_nodes(kind):
     async with discovered() as it:
@@ -145,6 +148,7 @@ async def test_the_service_needs_no_account():
 # --- Scraping ------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_each_permission_opens_only_its_paths():
     async with discovered() as it:
         await grant(it, "url", {"verbs": ["get"], "nonResourceURLs": ["/metrics"]})
@@ -164,6 +168,7 @@ async def test_each_permission_opens_only_its_paths():
             assert [await it.code(user, "GET", target) for target in targets] == codes, user
 
 
+@pytest.mark.slow
 async def test_the_proxy_reaches_the_metrics_of_another_node_and_nothing_else(monkeypatch):
     way = Way()
     async with discovered(remote=way) as it, cluster(node="n2") as far:

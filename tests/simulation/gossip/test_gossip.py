@@ -339,6 +339,7 @@ def test_loss_alone_makes_nobody_indirect(seed):
 # --- coming and going ------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @seeded
 def test_a_restart_takes_up_its_incarnation_and_nobody_calls_it_a_clone(seed):
     world = GossipWorld(seed, ROUGH)
@@ -368,6 +369,7 @@ def test_a_dead_member_that_knows_nobody_is_asked_and_returns(seed):
     assert world.net.run(15, world.agreed), f"seed {seed}"
 
 
+@pytest.mark.slow
 @seeded
 def test_all_restart_at_once_with_seeds_from_before(seed):
     world = GossipWorld(seed, ROUGH)
@@ -416,6 +418,7 @@ def test_leaving_is_no_death_and_is_not_undone(seed):
     assert world.net.run(20, world.agreed), f"seed {seed}: could not come back"
 
 
+@pytest.mark.slow
 @seeded
 @pytest.mark.parametrize("tell", [True, False], ids=["told", "untold"])
 def test_a_host_that_moves_is_the_same_member(seed, tell):
@@ -432,6 +435,7 @@ def test_a_host_that_moves_is_the_same_member(seed, tell):
             assert host.core.view().peers[moved.name].address == "172.16.0.9", f"seed {seed}"
 
 
+@pytest.mark.slow
 @seeded
 @pytest.mark.parametrize("power", [False, True], ids=["running", "booting"])
 def test_all_find_each_other_after_a_new_router_gave_them_other_addresses(seed, power):

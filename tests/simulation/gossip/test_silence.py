@@ -71,6 +71,7 @@ def test_a_host_that_is_cut_off_alone_knows_it(size, weather, ways):
     assert statistics.median(took) <= ALONE_S
 
 
+@pytest.mark.slow
 @seeded
 def test_what_it_thinks_of_its_own_health_does_not_delay_it(seed):
     world = GossipWorld(seed, FAIR)
@@ -81,6 +82,7 @@ def test_what_it_thinks_of_its_own_health_does_not_delay_it(seed):
     assert world.net.run(KNOWN_S, cut_off), f"seed {seed}: {world.net.now - start}"
 
 
+@pytest.mark.slow
 @seeded
 def test_mended_it_is_known_with_the_first_answer(seed):
     world = GossipWorld(seed, ROUGH)

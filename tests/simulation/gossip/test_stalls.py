@@ -47,6 +47,7 @@ def test_stalls_that_recur_are_no_deaths_and_a_real_one_is_still_found(seed, siz
     assert power_cut(world, wireless) < LAN.stall_s + 5
 
 
+@pytest.mark.slow
 def test_a_wired_host_beside_a_wireless_one_is_missed_as_soon_as_ever(seed):
     world = GossipWorld(seed)
     wired, _, wireless = world.cluster(3)
@@ -55,6 +56,7 @@ def test_a_wired_host_beside_a_wireless_one_is_missed_as_soon_as_ever(seed):
     assert power_cut(world, wired) < QUICK_S
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("outages_s", [(5.0,), (30.0, 30.0, 30.0)])
 def test_one_stall_or_long_outages_teach_nothing(seed, outages_s):
     world = GossipWorld(seed)
@@ -64,6 +66,7 @@ def test_one_stall_or_long_outages_teach_nothing(seed, outages_s):
     assert power_cut(world, host) < QUICK_S
 
 
+@pytest.mark.slow
 def test_power_cuts_teach_nothing(seed):
     world = GossipWorld(seed)
     first, host = world.cluster(2)
@@ -74,6 +77,7 @@ def test_power_cuts_teach_nothing(seed):
         world.net.run(30)
 
 
+@pytest.mark.slow
 def test_a_link_that_has_become_healthy_is_trusted_again(seed):
     world = GossipWorld(seed, settings=evolve(LAN, stalls_kept_s=400))
     host = world.cluster(2)[-1]
@@ -83,6 +87,7 @@ def test_a_link_that_has_become_healthy_is_trusted_again(seed):
     assert power_cut(world, host) < QUICK_S
 
 
+@pytest.mark.slow
 def test_the_setting_that_the_verdict_names_bears_longer_stalls(seed):
     world = GossipWorld(seed, settings=WAN)
     host = world.cluster(2, settle_s=60)[-1]

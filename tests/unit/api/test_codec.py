@@ -49,6 +49,7 @@ def test_what_is_written_is_read_back(obj):
     assert codec.loads(codec.dumps(doc)) == doc
 
 
+@pytest.mark.slow
 @SLOW_DATA
 @given(JSON)
 def test_strict_reading_of_anything_raises_only_invalid(value):

@@ -137,6 +137,7 @@ def test_no_folder_is_made_behind_a_link(site):
     assert (site.granted / "new/deeper").is_dir()
 
 
+@pytest.mark.slow
 def test_standard_output_can_be_named():
     argv = [Path(sys.executable).with_name("edgek"), "schema", "--save", "/dev/stdout"]
     assert subprocess.check_output(argv).startswith(b"{")

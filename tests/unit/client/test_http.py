@@ -79,6 +79,7 @@ def test_a_stream_that_was_left_is_not_waited_for(answering):
     client.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("error", [KeyboardInterrupt, TimeoutError])
 @pytest.mark.parametrize(
     "first",

@@ -140,6 +140,7 @@ peers = st.builds(
 )
 
 
+@pytest.mark.slow
 @settings(deadline=None)
 @given(
     st.lists(peers, max_size=6),

@@ -122,6 +122,7 @@ def test_aggregated_discovery_says_the_same():
     assert b'"APIGroupList"' in plain.body
 
 
+@pytest.mark.slow
 def test_openapi_announces_kinds_and_field_validation():
     index = discovery.page(routes.parse("GET", "/openapi/v3"), Request("GET", "/openapi/v3"))
     assert b"apis/apps/v1" in index.body

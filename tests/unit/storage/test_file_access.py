@@ -38,6 +38,7 @@ def places(tmp_path):
     return found
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("unnamed_files", [True, False])
 def test_a_stream_cut_anywhere_leaves_the_old_or_the_new_file(places, monkeypatch, unnamed_files):
     source, target, _ = places

@@ -53,6 +53,7 @@ class Project:
         self.switched.append(names)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("uploads_s", [5, 60])
 async def test_a_quick_and_a_slow_claim_are_copied_in_one_freeze(
     autojump_clock, nursery, monkeypatch, uploads_s

@@ -36,6 +36,7 @@ def test_so_does_one_that_fails():
     assert gc.get_threshold() == usual
 
 
+@pytest.mark.slow
 def test_garbage_waits_but_not_without_end(monkeypatch):
     monkeypatch.setattr(memory, "GC_YOUNG_IN_BULK", 50_000)
     with memory.bulk():
@@ -70,6 +71,7 @@ assert resident() < before * 0.75, (before, resident())
     subprocess.run([sys.executable, "-c", code], check=True)
 
 
+@pytest.mark.slow
 def test_python_3_12_interns_no_parts_of_paths():
     code = """
 import sys
@@ -83,6 +85,7 @@ assert Path("/pods/some-uid").name is not Path("/logs/some-uid").name
     subprocess.run([sys.executable, "-c", code], check=True)
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(sys.version_info >= (3, 14), reason="its collector has other generations")
 def test_old_garbage_is_freed_although_little_is_added_to_the_heap():
     code = """

@@ -330,6 +330,7 @@ async def test_a_lone_node_writes_nothing(tmp_path):
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_a_voter_whose_disk_refuses_says_nothing(tmp_path, monkeypatch):
     async with net(tmp_path) as n:
         one = n.nodes[NAMES[0]]

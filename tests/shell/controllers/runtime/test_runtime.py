@@ -314,6 +314,7 @@ async def test_all_controllers_together_roll_a_deployment(store, nursery, autoju
     nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_workers_that_commit_at_once_never_give_one_address_twice(nursery, autojump_clock):
     class Slow(Flaky):
         async def commit(self, writes):

@@ -125,6 +125,7 @@ def visible(value):
     return {"env": [{"name": "NVIDIA_VISIBLE_DEVICES", "value": value}]}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("runtime_class", "container", "given"),
     [("nvidia", {}, [FIRST, SECOND]),

@@ -99,6 +99,7 @@ async def test_garbage_is_no_missing_image(config, nursery):
     nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_a_refusal_carries_its_words(config, nursery):
     body = b'{"cause": "c", "message": "no space left on device", "response": 500}'
     refusal = always(answer(body, "500 Internal Server Error"))
@@ -266,6 +267,7 @@ async def test_garbage_drives_no_terminal(config, nursery):
     nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_exports_leave_the_pods_their_threads_and_hang_up_when_cancelled(config, nursery):
     waiting, hung_up = trio.Semaphore(0), trio.Semaphore(0)
 

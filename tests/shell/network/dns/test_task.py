@@ -198,6 +198,7 @@ async def test_the_node_says_so_while_no_upstream_answers(monkeypatch, silent):
             nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_a_burst_is_answered_whole():
     async with serving() as (udp, _, _, _):
         with trio.socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
@@ -412,6 +413,7 @@ async def test_without_upstreams_the_answer_is_servfail_at_once():
             assert (await read_tcp(stream)).rcode() == dns.rcode.SERVFAIL
 
 
+@pytest.mark.slow
 async def test_a_truncated_answer_is_fetched_over_tcp():
     async with serving(answer_with(count=100)) as (udp, tcp, (fake,), _):
         cut = await ask(udp, "example.com")  # too large for this client: it is told so

@@ -10,6 +10,7 @@ from edgek.host.runtime.exec.nsexec import open_zygote
 from edgek.pods.exec.dialing import dial
 
 
+@pytest.mark.slow
 async def test_a_socket_is_handed_over_and_nothing_is_left_behind():
     async with open_zygote() as zygote, trio.open_nursery() as nursery:
 

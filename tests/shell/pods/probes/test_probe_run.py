@@ -203,6 +203,7 @@ async def test_tcp_needs_no_more_than_a_listener():
         assert await probe_tcp(TCPSocketAction(port=port), C, HOST, 5.0) == (Result.SUCCESS, "")
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(shutil.which("openssl") is None, reason="needs openssl to make a certificate")
 async def test_https_does_not_ask_who_it_is(tmp_path):
     key, cert = tmp_path / "k", tmp_path / "c"

@@ -9,6 +9,7 @@ import pytest
 from edgek.server.dashboard import files
 
 
+@pytest.mark.slow
 async def test_a_stranger_gets_the_files_compressed_and_with_the_policy(site):
     await site.user("ann")
     client = await site.client()
@@ -26,6 +27,7 @@ async def test_a_stranger_gets_the_files_compressed_and_with_the_policy(site):
     assert (await client.ask("GET", "/ui/app.js", headers=known)).status == 200
 
 
+@pytest.mark.slow
 async def test_no_other_path_is_served(site):
     await site.user("ann")
     client = await site.client()

@@ -17,6 +17,7 @@ async def create(site, path, name, **fields):
     assert answer.status == 201, answer.body
 
 
+@pytest.mark.slow
 async def test_it_lists_and_follows_several_collections_and_the_status(site, monkeypatch):
     monkeypatch.setattr(watches, "OBJECTS_PER_MESSAGE", 2)
     for name in "abc":
@@ -82,6 +83,7 @@ async def test_a_user_sees_its_namespaces_and_follows_changes_of_its_roles(site)
     await page.until(lambda: 3 in page.errors and set(page.objects[1]) == {"mine/m", "mine/n"})
 
 
+@pytest.mark.slow
 async def test_a_revoked_role_ends_its_subscription_before_the_streams_own_check(site, monkeypatch):
     monkeypatch.setattr(guard, "RECHECK_S", 3600)
     await create(site, "/api/v1/namespaces", "mine")

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from edgek.api.meta import ObjectKey
 from tests.support.server.serverkit import serving
 
@@ -69,6 +71,7 @@ async def test_what_cannot_be_added():
             assert (answer.status, words in answer.json()["message"]) == (422, True), answer.json()
 
 
+@pytest.mark.slow
 async def test_an_ordinary_write_neither_adds_nor_takes_away():
     async with serving() as world:
         client = await world.client()

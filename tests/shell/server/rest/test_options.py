@@ -12,6 +12,7 @@ MAPS, PODS = collection("ConfigMap"), collection("Pod")
 APPLY = {"content-type": "application/apply-patch+yaml"}
 
 
+@pytest.mark.slow
 async def test_pages_survive_a_change_of_status_but_an_exact_list_expires():
     async with serving() as world:
         client = await world.client()
@@ -69,6 +70,7 @@ async def test_finalize_leaves_the_finalizers_that_it_did_not_set():
             await client.ask("DELETE", path)
 
 
+@pytest.mark.slow
 async def test_a_mistake_in_a_scale_does_not_scale_to_zero():
     async with serving() as world:
         client, path = await world.client(), f"{collection('Deployment')}/web/scale"

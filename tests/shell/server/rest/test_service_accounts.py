@@ -13,6 +13,7 @@ REVIEWS = "/apis/authentication.k8s.io/v1/tokenreviews"
 PULL = {"imagePullSecrets": [{"name": "registry"}]}
 
 
+@pytest.mark.slow
 async def test_the_default_account_is_stored_only_when_it_is_changed():
     async with serving() as world:
         client = await world.client()
@@ -35,6 +36,7 @@ async def test_the_default_account_is_stored_only_when_it_is_changed():
         assert listed["imagePullSecrets"] == PULL["imagePullSecrets"]
 
 
+@pytest.mark.slow
 async def test_the_kubernetes_service_exists_without_an_account_and_cannot_be_changed():
     async with serving() as world:
         client = await world.client()

@@ -14,6 +14,7 @@ from tests.support.server.serverkit import FakeSession, websocket_headers
 from tests.support.server.two_nodes import POD, two
 
 
+@pytest.mark.slow
 async def test_a_log_is_read_where_the_pod_runs():
     async with two() as (near, far, way):
         answer = await (await near.client()).ask("GET", f"{POD}/log?tailLines=5&timestamps=true")
@@ -24,6 +25,7 @@ async def test_a_log_is_read_where_the_pod_runs():
         assert near.pod_io.asked == []
 
 
+@pytest.mark.slow
 async def test_a_large_log_comes_through_whole():
     lines = [b"x" * 99_999 + b"\n"] * 20
     async with two(lines=lines) as (near, _, _way):
@@ -31,6 +33,7 @@ async def test_a_large_log_comes_through_whole():
         assert answer.body == b"".join(lines)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("headers", [{}, websocket_headers("log.edgek.dev")])
 async def test_following_ends_on_the_far_side_when_the_client_leaves(headers):
     async with two() as (near, far, _way):
@@ -48,6 +51,7 @@ async def test_following_ends_on_the_far_side_when_the_client_leaves(headers):
                 await trio.sleep(0.01)
 
 
+@pytest.mark.slow
 async def test_what_the_far_side_refuses_is_refused_here_in_its_words():
     async with two(lines=[]) as (near, far, _way):
         far.pod_io.lines.clear()
@@ -56,6 +60,7 @@ async def test_what_the_far_side_refuses_is_refused_here_in_its_words():
         assert "container c has no log yet" in answer.json()["message"]
 
 
+@pytest.mark.slow
 async def test_exec_runs_where_the_pod_runs_with_stdin_size_and_exit_code():
     async with two() as (near, far, _way):
         query = "command=cat&stdin=1&stdout=1"
@@ -92,6 +97,7 @@ async def test_leaving_an_exec_ends_the_process_over_there():
                 await trio.sleep(0.01)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("passed_on", [False, True])
 async def test_leaving_ends_a_process_that_takes_no_input(monkeypatch, passed_on):
     monkeypatch.setattr(websocket, "HEARTBEAT_S", 0.02)
@@ -126,6 +132,7 @@ async def test_a_program_that_is_not_there_is_told_as_if_it_were_local():
         assert "no such program" in orjson.loads(told[3])["message"]
 
 
+@pytest.mark.slow
 async def test_a_node_that_is_away_is_named():
     async with two() as (near, _far, way):
         way.away = True
@@ -140,6 +147,7 @@ async def test_a_node_that_is_away_is_named():
         assert told == {0: b"\x07\0", 1: b"\x07\0reach node n2: it is away (dead for 12 s)"}
 
 
+@pytest.mark.slow
 async def test_a_node_that_dies_in_the_middle_ends_an_exec_with_words():
     async with two() as (near, _far, way):
         session, _ = await Exec.open(await near.client(), "command=cat&stdin=1&stdout=1")

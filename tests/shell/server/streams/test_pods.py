@@ -27,6 +27,7 @@ async def test_a_log_over_websocket_ends_with_a_status():
         assert (text, status["code"]) == (None, 400)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", ["", "binary.k8s.io", "base64.binary.k8s.io"])
 async def test_a_log_over_kubernetes_websocket_has_no_channels(protocol):
     async with serving(pod_io=FakePodIO({"c": [b"one\n", b"two\n"]})) as world:
@@ -109,6 +110,7 @@ async def test_a_client_that_leaves_ends_the_process():
                 await trio.testing.wait_all_tasks_blocked()
 
 
+@pytest.mark.slow
 async def test_a_message_over_the_limit_closes_the_socket_and_ends_the_process():
     async with serving() as world:
         await world.put_pod()
@@ -130,6 +132,7 @@ async def test_exec_that_cannot_start_says_so_on_the_error_channel():
         assert "no such program" in orjson.loads(told[3])["message"]
 
 
+@pytest.mark.slow
 async def test_exec_refuses_what_it_cannot_serve():
     async with serving() as world:
         await world.put_pod(containers=("a", "b"))

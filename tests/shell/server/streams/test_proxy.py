@@ -111,6 +111,7 @@ async def test_a_pod_that_is_silent_or_speaks_no_http_is_a_bad_gateway(
     assert (await (await world.client()).ask("GET", f"{WEB}/")).status == 502
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(shutil.which("openssl") is None, reason="needs openssl")
 async def test_https_takes_any_certificate_and_a_closed_port_is_a_bad_gateway(tmp_path, nursery):
     pem = tmp_path / "pod.pem"

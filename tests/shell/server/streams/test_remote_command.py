@@ -48,6 +48,7 @@ async def outcome(client, *streams):
     return told[STDOUT], orjson.loads(told[ERROR])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("where", ["n1", "n2"])
 @pytest.mark.parametrize("verb", ["exec?command=cat&", "attach?"])
 async def test_input_and_its_end_reach_the_process(where, verb):

@@ -45,6 +45,7 @@ def test_frames_are_read_back_however_the_bytes_are_cut(frames, size):
     assert [frame for piece in pieces for frame in parser.feed(piece)] == frames
 
 
+@pytest.mark.slow
 @given(FRAMES, st.lists(st.tuples(st.integers(0), st.integers(0, 255)), max_size=6), st.binary())
 def test_damaged_input_raises_only_bad_request(frames, changes, tail):
     data = bytearray(encoded(frames))
@@ -54,6 +55,7 @@ def test_damaged_input_raises_only_bad_request(frames, changes, tail):
         list(Parser().feed(bytes(data) + tail))
 
 
+@pytest.mark.slow
 @given(st.integers(0, 5).map(lambda n: n.to_bytes(4)) | st.binary(), st.binary())
 def test_any_header_block_raises_only_bad_request(count, rest):
     deflate = zlib.compressobj(zdict=spdy.DICTIONARY)

@@ -212,6 +212,7 @@ async def test_marked_and_used_objects_stay_until_their_reasons_end(world):  # n
         assert len(world.store.list("Secret").docs) == len(MARKED) - 1
 
 
+@pytest.mark.slow
 async def test_a_certificate_stays_for_a_gateway_that_arrives_as_it_leaves(world):  # noqa: F811
     certificate = ObjectKey("Secret", "default", "tls")
     async with world.agent():

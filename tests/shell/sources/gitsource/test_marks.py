@@ -47,6 +47,7 @@ def uid(it, key=JOB):
     return it.store.get(key)["metadata"]["uid"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "marks",
     [
@@ -80,6 +81,7 @@ async def test_a_job_stays_without_a_mark_and_in_a_refused_commit(commit):
         assert (uid(it), it.verdict().state) == (first, "Unsettled")
 
 
+@pytest.mark.slow
 async def test_a_claim_is_never_replaced_nor_deleted_with_its_job():
     data = ObjectKey("PersistentVolumeClaim", "default", "data")
     marks = FORCE | {f"{FLUX}prune": "disabled"}
@@ -97,6 +99,7 @@ async def test_a_claim_is_never_replaced_nor_deleted_with_its_job():
         assert not it.store.get(data)["metadata"].get("ownerReferences")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "marks",
     [
@@ -116,6 +119,7 @@ async def test_an_object_that_is_not_for_a_sync_is_neither_written_nor_deleted(m
         assert await it.rests()
 
 
+@pytest.mark.slow
 async def test_a_mark_that_was_set_by_hand_holds_until_it_is_removed():
     async with following(config("1", {}), selfHeal=True) as it:
         await it.apply(config("by hand", {f"{FLUX}reconcile": "disabled"}))
@@ -126,6 +130,7 @@ async def test_a_mark_that_was_set_by_hand_holds_until_it_is_removed():
         assert (it.values(), it.status().warnings) == ({"a": "2"}, ())
 
 
+@pytest.mark.slow
 async def test_if_not_present_only_creates():
     once = {f"{FLUX}ssa": "IfNotPresent"}
     async with following(config("1", once), selfHeal=True) as it:
@@ -150,6 +155,7 @@ async def finish(it, how="Complete"):
     return uid(it)
 
 
+@pytest.mark.slow
 async def test_a_finished_sync_hook_runs_once_for_each_commit_that_changes_something():
     hook, world = job("one", {f"{ARGO}hook": "PostSync"}), GitFollower()
     async with world.agent() as it:
@@ -171,6 +177,7 @@ async def test_a_finished_sync_hook_runs_once_for_each_commit_that_changes_somet
         assert (it.values(), uid(it), it.verdict().state) == ({"a": "2"}, third, "Settled")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("marks", [FORCE, {"helm.sh/hook": "pre-install"}])
 async def test_another_finished_job_does_not_run_again(marks):
     async with following(job("one", marks)) as it:

@@ -17,6 +17,7 @@ from edgek.status.behaviours.registry import settled
 from edgek.storage.volumes.monitor import CHECK_S
 
 
+@pytest.mark.slow
 async def test_a_volume_reports_its_path_features_and_size(node, autojump_clock):
     async with node() as rig:
         path = rig.claim()
@@ -37,6 +38,7 @@ async def test_a_volume_reports_its_path_features_and_size(node, autojump_clock)
         assert result.writes[-1].status["volumes"][0]["usedBytes"] == report.used_bytes
 
 
+@pytest.mark.slow
 async def test_a_larger_deletion_elsewhere_does_not_hide_a_volumes_growth(node, autojump_clock):
     async with node() as rig:
         path = rig.claim()
@@ -94,6 +96,7 @@ async def test_a_deleted_volume_leaves_the_status(node, autojump_clock):
         await rig.until(lambda: rig.board.volumes == ())
 
 
+@pytest.mark.slow
 async def test_a_problem_keeps_the_time_at_which_it_began(node, autojump_clock, monkeypatch):
     async with node() as rig:
         path = rig.claim()
@@ -110,6 +113,7 @@ async def test_a_problem_keeps_the_time_at_which_it_began(node, autojump_clock, 
         assert rig.report().problem_since is None
 
 
+@pytest.mark.slow
 async def test_a_removed_folder_is_reported_within_a_minute(node, autojump_clock, tmp_path):
     (folder := tmp_path / "data").mkdir()
     async with node() as rig:
@@ -122,6 +126,7 @@ async def test_a_removed_folder_is_reported_within_a_minute(node, autojump_clock
         assert rig.report().reason() == "FolderMissing"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("type_", ["ext4", "fuse.mergerfs"])
 async def test_a_container_that_writes_into_a_moved_or_removed_folder_is_reported(
     node, autojump_clock, tmp_path, monkeypatch, type_
@@ -175,6 +180,7 @@ async def test_a_pod_does_not_wait_for_the_checks_of_other_folders(node, autojum
         assert not any(report.problem for report in rig.board.volumes), "a check timed out first"
 
 
+@pytest.mark.slow
 async def test_the_folders_of_a_disk_are_checked_by_one_helper(node, autojump_clock, tmp_path):
     async def helpers_of_a_round(rig):
         await trio.sleep(CHECK_S)
@@ -196,6 +202,7 @@ async def test_the_folders_of_a_disk_are_checked_by_one_helper(node, autojump_cl
         assert [r.path for r in rig.board.volumes if r.problem] == [str(tmp_path / "c")]
 
 
+@pytest.mark.slow
 async def test_features_follow_the_disk_and_are_never_tried_out_among_data(node, autojump_clock):
     async with node() as rig:
         folder = rig.mounts.with_name("folder")

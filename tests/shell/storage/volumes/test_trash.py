@@ -63,6 +63,7 @@ async def test_the_trash_empties_after_a_day_of_uptime_across_restarts(
         assert len(rig.root.asked) == calls, "nothing is checked once nothing is left"
 
 
+@pytest.mark.slow
 async def test_a_tombstone_that_came_while_the_agent_was_down_counts(node, autojump_clock):
     async with node() as rig:
         path = await filled(rig)
@@ -124,6 +125,7 @@ async def test_a_directory_that_a_static_volume_names_stays(node, autojump_clock
         assert await listed(rig, "orphans") == []
 
 
+@pytest.mark.slow
 async def test_the_move_waits_until_nothing_has_the_volume_mounted(
     node, autojump_clock, monkeypatch
 ):
@@ -191,6 +193,7 @@ async def test_restored_data_is_safe_even_if_its_volume_is_never_created(
         await rig.until(lambda: not path.exists())
 
 
+@pytest.mark.slow
 async def test_a_restore_replaces_no_data(node, autojump_clock):
     async with node() as rig:
         await filled(rig)
@@ -203,6 +206,7 @@ async def test_a_restore_replaces_no_data(node, autojump_clock):
         assert len(await listed(rig, "trash")) == 1
 
 
+@pytest.mark.slow
 async def test_an_entry_stays_an_hour_on_a_full_disk(node, autojump_clock):
     async with node() as rig:
         await filled(rig)
@@ -234,6 +238,7 @@ async def test_the_last_copy_of_a_claim_stays_until_an_hour_after_its_deletion(
         assert not entry.path.exists()
 
 
+@pytest.mark.slow
 async def test_a_damaged_record_makes_an_orphan(node, autojump_clock):
     async with node() as rig:
         path = await filled(rig)

@@ -143,6 +143,7 @@ def test_what_is_no_json_patch(operations):
         json_patch({"a": 1}, operations)
 
 
+@pytest.mark.slow
 def test_json_patches_are_bounded(monkeypatch):
     test = {"op": "test", "path": "/a", "value": 1}
     assert json_patch({"a": 1}, [test] * jsonpatch.OPERATIONS_MAX) == {"a": 1}
@@ -156,6 +157,7 @@ def test_json_patches_are_bounded(monkeypatch):
                         {"op": "test", "path": "/a", "value": nested(900)}])  # fmt: skip
 
 
+@pytest.mark.slow
 def test_a_test_looks_at_no_more_than_it_says():
     """Each of these once wrote out the whole document: a minute for one request."""
     large = {"data": {f"k{n}": "x" * 100 for n in range(10_000)}}
@@ -333,6 +335,7 @@ def test_any_patch_is_merged_or_refused(patch, kind):
         assert strategic_merge(once, whole, kind) == once
 
 
+@pytest.mark.slow
 def test_openapi_tells_the_merge_keys():
     from edgek.api.registry import KINDS
     from edgek.api.schema.openapi import openapi

@@ -55,6 +55,7 @@ def test_older_members_must_not_get_such_a_template():
     assert levels.needed("Pod", {"spec": {"nodeName": "n1"}}) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", OWN)
 def test_pods_stay_off_other_nodes_while_the_named_node_is_dead(kind):
     bench = Bench()

@@ -3,6 +3,8 @@
 import re
 from pathlib import Path
 
+import pytest
+
 from edgek.api.container import Container
 from edgek.api.machinery import fields, unsupported
 from edgek.api.registry import KINDS
@@ -13,6 +15,7 @@ from edgek.api.schema.reference import load
 TABLE = Path(fieldtable.__file__).parents[2] / "docs" / "fields.md"
 
 
+@pytest.mark.slow
 def test_every_official_field_is_typed_or_refused_with_a_reason():
     rows = (*fieldtable._kinds(), *fieldtable._refused())
     assert [(of, name) for of, name, why in rows if not why] == [], (
@@ -30,6 +33,7 @@ def test_a_row_says_what_is_so():
     assert f"| Container | volumeDevices (ignored: `[]`) | {why} |" in fieldtable.render()
 
 
+@pytest.mark.slow
 def test_the_page_lists_exactly_the_official_fields_that_are_not_typed():
     table = re.sub(r" \(.*?\)", "", fieldtable.render().partition("## Refused fields")[2])
     rows = re.findall(r"^\| (\w+) \| (.*?) \|", table, re.M)[1:]

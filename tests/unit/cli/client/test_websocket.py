@@ -20,6 +20,7 @@ def pair():
         yield WebSocket(client), server
 
 
+@pytest.mark.slow
 @settings(max_examples=examples(60))
 @given(st.lists(st.binary(max_size=300), max_size=5), st.lists(st.integers(1, 40), min_size=1))
 def test_messages_come_whole_however_the_bytes_are_cut(messages, cuts):

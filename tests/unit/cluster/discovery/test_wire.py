@@ -76,6 +76,7 @@ def test_a_damaged_answer_is_read_or_passed_over(noise, at):
     assert found is None or 0 < len(found.name) <= wire.NAME_CHARS_MAX
 
 
+@pytest.mark.slow
 def test_a_flood_is_answered_in_a_trickle():
     ours = answering()
     told = sum(ours.answer(ASKED, LAN, n / 1000) is not None for n in range(10_000))

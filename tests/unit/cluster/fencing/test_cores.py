@@ -121,6 +121,7 @@ def test_tokens_do_not_fall_with_a_restart_and_cost_few_writes():
     assert verdict(again, ask(C), 0.0).high >= TOKENS_RESERVED + 1
 
 
+@pytest.mark.slow
 def test_grants_are_bounded_and_those_that_go_leave_their_tokens():
     v = voter()
     for n in range(GRANTS_MAX):

@@ -96,6 +96,7 @@ def opened(frame: bytes) -> m.Message:
     return wire.decode(CLUSTER, frame[wire.LENGTH.size :])
 
 
+@pytest.mark.slow
 @given(some)
 @example(m.Refused(1, BALLOT, BALLOT, 32.185))  # as milliseconds a hair more than a whole number
 def test_what_is_said_is_heard(message: m.Message):
@@ -115,6 +116,7 @@ def test_random_bytes_are_refused_with_a_message(raw: bytes):
         wire.decode(CLUSTER, raw)
 
 
+@pytest.mark.slow
 @given(some, st.data())
 def test_a_damaged_frame_is_refused_or_is_another_message(message: m.Message, data):
     """Never another exception, never more than a message's limits."""

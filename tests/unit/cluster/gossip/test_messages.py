@@ -84,6 +84,7 @@ EVERYTHING = m.Packet(
 )
 
 
+@pytest.mark.slow
 @given(packets)
 def test_what_is_written_is_read(packet):
     assert m.decode_packet(encode_packet(packet)) == packet
@@ -113,6 +114,7 @@ def test_damaged_packets_are_refused_or_a_packet(packet, data):
             m.decode_packet(broken)
 
 
+@pytest.mark.slow
 @given(packets)
 def test_a_cut_packet_never_passes_for_whole(packet):
     raw = encode_packet(packet)

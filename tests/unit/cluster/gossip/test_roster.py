@@ -31,6 +31,7 @@ words = st.one_of(
 )
 
 
+@pytest.mark.slow
 @given(st.lists(words, max_size=8), st.data())
 def test_order_and_repetition_do_not_matter(claims, data):
     """Once a member is known, what is believed is the greatest claim heard."""
@@ -44,6 +45,7 @@ def test_order_and_repetition_do_not_matter(claims, data):
     assert (mine.state, mine.incarnation) == (theirs.state, theirs.incarnation)
 
 
+@pytest.mark.slow
 @given(st.lists(words, max_size=12))
 def test_counts_and_timers_follow_the_table(claims):
     r = roster(alive(B))

@@ -121,6 +121,7 @@ def test_garbage_is_refused_or_waited_for(data):
         assert list(Decoder().receive(data)) == [] or data[0] == wire.VERSION
 
 
+@pytest.mark.slow
 @given(st.integers(0, 20), st.binary(max_size=120))
 def test_a_frame_of_garbage_raises_one_error_or_is_skipped(code, payload):
     frame = wire._FRAME.pack(wire.VERSION, code, len(payload)) + payload
@@ -133,6 +134,7 @@ def test_a_frame_of_garbage_raises_one_error_or_is_skipped(code, payload):
         assert heard == []
 
 
+@pytest.mark.slow
 @given(messages, st.integers(0, 1 << 20), st.integers(0, 255))
 def test_a_flipped_byte_never_gets_past_the_decoder_as_another_error(message, at, byte):
     frame = bytearray(encode(message))

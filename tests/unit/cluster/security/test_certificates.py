@@ -87,6 +87,7 @@ def leaf(ca, key):
     return issued(ca, key)
 
 
+@pytest.mark.slow
 @settings(max_examples=examples(300))
 @given(st.integers(0, 10_000), st.integers(0, 7))
 def test_no_flipped_bit_makes_a_signed_certificate_say_something_else(ca, leaf, at, bit):

@@ -70,6 +70,7 @@ def test_what_goes_in_comes_out(doc):
 steps = st.lists(st.sampled_from(["a", "b", "*"]), max_size=2)
 
 
+@pytest.mark.slow
 @given(json, st.builds(lambda head, last: [*head, last], steps, st.sampled_from(["a", "b"])))
 def test_lift_takes_out_what_lay_puts_back(root, path):
     before = copy.deepcopy(root)

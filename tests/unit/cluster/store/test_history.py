@@ -73,6 +73,7 @@ def test_events_that_wait_for_a_commit_are_cut_from_the_log_too():
     assert 50 <= store.disk.count(layout.LOG) <= 50 + COMPACT_EVERY
 
 
+@pytest.mark.slow
 def test_a_commit_larger_than_the_window_reaches_watchers_and_is_cut_in_the_log():
     store = make(log_revisions_kept=50)
     with store.watch() as watching:
@@ -92,6 +93,7 @@ def test_the_replication_log_is_compacted_and_still_verifies(monkeypatch):
     assert verify(entries, meta.base_seq, meta.base_hash) == meta.head
 
 
+@pytest.mark.slow
 def test_the_oldest_tombstones_go_and_no_uid_is_made_twice(monkeypatch):
     monkeypatch.setattr(history, "TOMBSTONES_KEPT", 10)
     store = make()

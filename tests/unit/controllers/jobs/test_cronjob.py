@@ -44,6 +44,7 @@ def test_each_time_runs_once_and_nothing_is_written_in_between():
     assert bench.store.revision() == revision
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "spec", [{"job": {"ttlSecondsAfterFinished": 0}}, {"successfulJobsHistoryLimit": 0}]
 )
@@ -71,6 +72,7 @@ def test_concurrency_policy(policy, started, running):
     assert runs(bench)[-1] == 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("deadline_s", "started"), [(None, [50]), (600, [50]), (599, [])])
 def test_after_a_host_was_off_only_the_latest_time_runs_and_only_before_its_deadline(
     deadline_s, started
@@ -83,6 +85,7 @@ def test_after_a_host_was_off_only_the_latest_time_runs_and_only_before_its_dead
     assert ("MissSchedule" in dict(bench.events())) == (not started)
 
 
+@pytest.mark.slow
 def test_a_suspended_schedule_catches_up_once():
     bench = scheduled(suspend=True)
     bench.advance(3.5 * HOUR)

@@ -35,6 +35,7 @@ def test_a_service_has_ipv4_and_costs_no_more_than_ever_unless_it_asks():
     assert "." in spec.cluster_ip
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("policy", ["PreferDualStack", "RequireDualStack"])
 def test_both_families_go_together_in_the_order_that_is_asked_for(policy):
     b = bench()
@@ -46,6 +47,7 @@ def test_both_families_go_together_in_the_order_that_is_asked_for(policy):
     assert families(spec) == (six, (ipv6_of(PREFIX, four), four), ("IPv6", "IPv4"))
 
 
+@pytest.mark.slow
 def test_ipv6_alone_takes_an_ipv4_address_behind_it_that_nobody_else_gets():
     b = bench(service_cidr="10.43.0.0/29")  # six addresses
     spec = apply(b, extra=SIX)

@@ -42,6 +42,7 @@ def shown(found: Routes) -> dict[str, str]:
     return {place: route.backends[0].service for place, route in by_place(found).items()}
 
 
+@pytest.mark.slow
 def test_keys_of_hosts_paths_and_types(bench: Bench):
     bench.apply(
         ingress_yaml(
@@ -69,6 +70,7 @@ def test_targets_are_service_addresses_by_name_or_number(bench: Bench):
         assert (target.address, target.port) == (web.spec.cluster_ip, 80)
 
 
+@pytest.mark.slow
 def test_the_proxy_reaches_a_service_with_ipv6_alone_by_the_ipv4_address_behind_it(bench: Bench):
     bench.apply(service_yaml("six", extra="  ipFamilies: [IPv6]\n"))
     bench.apply(ingress_yaml("site", "six.test/ Prefix six:80"))
@@ -78,6 +80,7 @@ def test_the_proxy_reaches_a_service_with_ipv6_alone_by_the_ipv4_address_behind_
     assert ipv6_of(bench.config.ipv6_prefix, target.address) == address
 
 
+@pytest.mark.slow
 def test_a_default_backend_yields_to_every_path(bench: Bench):
     backend = "defaultBackend: {service: {name: api, port: {number: 80}}}"
     bench.apply(ingress_yaml("site", "web.test/x Prefix web:80", more=backend))
@@ -87,6 +90,7 @@ def test_a_default_backend_yields_to_every_path(bench: Bench):
     assert shown(routes(bench.snapshot))["web.test/"] == "web"
 
 
+@pytest.mark.slow
 def test_the_older_of_two_has_the_path_until_it_goes(bench: Bench):
     bench.apply(ingress_yaml("older", "web.test/ Prefix web:80"))
     bench.advance(5)
@@ -193,6 +197,7 @@ def test_classes(bench: Bench):
     assert served() == {"none", "edgek"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("first", "error"), [("nginx", "ClassMissing"), ("edgek", None)])
 def test_an_ingress_that_goes_to_another_controller_loses_our_status(bench: Bench, first, error):
     def listed():
@@ -242,6 +247,7 @@ def test_a_taken_path_does_not_name_another_namespaces_ingress(bench: Bench):
     assert problem.message == "web.test/ belongs to another namespace's Ingress, which is older"
 
 
+@pytest.mark.slow
 def test_a_flipped_bit_in_any_private_number_of_an_rsa_key_is_found():
     key = rsa.generate_private_key(65537, 2048)
     good = key_pair(key=key)

@@ -66,6 +66,7 @@ def test_a_waiting_service_is_served_as_soon_as_there_is_a_pool():
     assert "192.0.3.1 belongs to Service default/web" in lines
 
 
+@pytest.mark.slow
 def test_a_nodes_own_address_is_never_given():
     b = bench()
     b.settle()
@@ -75,6 +76,7 @@ def test_a_nodes_own_address_is_never_given():
     assert held(b, put(b, "web")) == [LAN]
 
 
+@pytest.mark.slow
 def test_pools_are_tried_by_priority_then_by_name_then_the_setting():
     b = bench(**POOL)
     pool(b, "a", "192.0.2.14")

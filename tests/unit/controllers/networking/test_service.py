@@ -53,6 +53,7 @@ def test_headless_gets_none():
     assert (spec.cluster_ip, spec.cluster_ips) == ("None", ("None",))
 
 
+@pytest.mark.slow
 def test_every_address_is_given_once_and_never_the_dns_address():
     b = bench(**SMALL)
     for n in range(29):
@@ -64,6 +65,7 @@ def test_every_address_is_given_once_and_never_the_dns_address():
     assert not {"10.43.0.0", "10.43.0.31"} & set(got)
 
 
+@pytest.mark.slow
 def test_a_full_range_is_said_and_heals_when_one_is_given_back():
     b = bench(**SMALL)
     for n in range(30):
@@ -152,6 +154,7 @@ def test_node_ports_are_given_back_when_the_type_changes():
     assert b.service("web").spec.ports[0].node_port is None
 
 
+@pytest.mark.slow
 def test_an_address_is_not_given_to_the_next_service_at_once():
     b = bench()
     seen = set()
@@ -230,6 +233,7 @@ def test_a_balancer_gets_an_address_of_the_pool_and_node_ports_and_keeps_them():
     assert balancer(b, "two") == ["192.0.2.201"]
 
 
+@pytest.mark.slow
 def test_a_full_pool_is_said_and_heals():
     b = bench(**POOL)
     for name in ("one", "two", "three"):
@@ -312,6 +316,7 @@ BOTH = {"lb_pool": ("2001:db8::200/127", "192.0.2.200-192.0.2.209")}
 PREFERS, SIX = "  ipFamilyPolicy: PreferDualStack\n", "  ipFamilies: [IPv6]\n"
 
 
+@pytest.mark.slow
 def test_a_balancer_has_an_external_address_of_each_of_its_families():
     b = bench(**BOTH)
     assert balancer(b, "old") == ["192.0.2.200"]
@@ -325,6 +330,7 @@ def test_a_balancer_has_an_external_address_of_each_of_its_families():
     assert outside(b, "six-first") == ["2001:db8::200", "192.0.2.202"]
 
 
+@pytest.mark.slow
 def test_where_the_pool_has_no_address_of_its_family_a_balancer_has_another():
     """As before there were external addresses of IPv6; and it is no cause for alarm."""
     b = bench(**POOL)
@@ -348,6 +354,7 @@ def test_a_stated_external_address_counts_for_its_family():
     assert any("lacks the IP family" in m for _, m in b.events())
 
 
+@pytest.mark.slow
 def test_an_address_that_is_held_stays_while_the_stated_one_cannot_be_had():
     b = bench(**POOL)
     balancer(b, "first")
@@ -415,6 +422,7 @@ def test_an_annotation_asks_for_addresses(text, granted):
     assert held(b, put(b, "web", notes=notes, ipFamilyPolicy="PreferDualStack")) == granted
 
 
+@pytest.mark.slow
 def test_a_key_alone_shares_until_the_ports_collide():
     b = bench(**POOL)
     keys = [put(b, f"s{port}", port=port, notes={KEY: "a"}) for port in (1, 2, 3)]
@@ -434,6 +442,7 @@ def test_an_upgrade_moves_no_address_but_a_person_does(consent):
     assert held(b, put(b, "web", notes={ASKS: SECOND, **consent})) == [SECOND]
 
 
+@pytest.mark.slow
 def test_sharing_waits_for_the_last_older_member():
     b = bench(**POOL)
     b.commit(Create(ObjectKey("Member", "", "old"), {"metadata": {"name": "old"}, "spec": {}}))

@@ -39,6 +39,7 @@ def names(bench):
     return {pod.key.name for pod in staying(bench)}
 
 
+@pytest.mark.slow
 def test_what_does_not_tolerate_leaves_at_once_with_its_grace():
     bench = bench_with()
     taint(bench, GONE)
@@ -49,6 +50,7 @@ def test_what_does_not_tolerate_leaves_at_once_with_its_grace():
     assert "TaintManagerEviction" in {r for r, _ in bench.events()}
 
 
+@pytest.mark.slow
 def test_what_tolerates_for_ever_stays():
     bench = bench_with("{key: gone, operator: Exists}")
     taint(bench, GONE)
@@ -95,6 +97,7 @@ def test_a_taint_taken_away_in_time_evicts_nobody():
     assert not names(bench) & before
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("effect", ["NoSchedule", "PreferNoSchedule"])
 def test_other_effects_evict_nobody(effect):
     bench = bench_with()
@@ -102,6 +105,7 @@ def test_other_effects_evict_nobody(effect):
     assert len(staying(bench)) == 2
 
 
+@pytest.mark.slow
 def test_a_sick_node_keeps_its_pods():
     bench = bench_with()
     bench.board.report(RUNTIME, ok=False, reason="Hangs", message="hangs")
@@ -121,6 +125,7 @@ def test_many_leave_in_several_transactions():
     assert staying(bench) == []
 
 
+@pytest.mark.slow
 def test_remembered_taints_are_bounded():
     bench = bench_with("{operator: Exists}")
     seen = {("x", str(n), ""): 0.0 for n in range(SEEN_MAX)}

@@ -24,6 +24,7 @@ def cluster():
     return made
 
 
+@pytest.mark.slow
 def test_it_is_made_again_when_its_lease_must_be_over(cluster):
     before = cluster.db
     cluster.away("n2")
@@ -40,6 +41,7 @@ def test_it_is_made_again_when_its_lease_must_be_over(cluster):
     assert "Moved" in {reason for reason, _ in cluster.events()}
 
 
+@pytest.mark.slow
 def test_a_stricter_namespace_does_not_refuse_a_failover(cluster):
     labels = f"{{{ENFORCE}: restricted}}"
     cluster.apply(
@@ -93,6 +95,7 @@ def test_what_has_begun_without_a_lease_is_not_made_again_though_it_is_pending()
     assert made.db.metadata.uid == pod.metadata.uid
 
 
+@pytest.mark.slow
 def test_once_made_it_stays(cluster):
     cluster.away("n2")
     cluster.advance(OVER_S + 1)
@@ -124,6 +127,7 @@ def test_where_no_majority_of_voters_is_reached_it_stays_until_one_is(cluster):
     assert cluster.db.metadata.uid != before.metadata.uid
 
 
+@pytest.mark.slow
 def test_a_node_that_is_cut_off_moves_nothing(cluster):
     before = cluster.db
     cluster.away("n2", "n3", cut_off=True)
@@ -134,6 +138,7 @@ def test_a_node_that_is_cut_off_moves_nothing(cluster):
     assert cluster.db.metadata.uid != before.metadata.uid
 
 
+@pytest.mark.slow
 def test_a_longer_belief_of_the_policy_counts(cluster):
     key = ObjectKey("WorkloadPolicy", "default", "once")
     cluster.commit(Delete(key))
@@ -164,6 +169,7 @@ def test_what_is_left_as_it_is(cluster, what):
     assert cluster.db.metadata.uid == pod.metadata.uid
 
 
+@pytest.mark.slow
 def test_those_that_wait_for_voters_are_bounded(cluster, monkeypatch):
     monkeypatch.setattr(failover, "WAITING_MAX", 0)
     before = cluster.db

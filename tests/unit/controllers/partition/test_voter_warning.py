@@ -83,6 +83,7 @@ def said(bench):
     return [message for reason, message in bench.events() if reason == "OneVoter"]
 
 
+@pytest.mark.slow
 def test_a_fenced_pod_is_told_once_however_often_it_changes(bench):
     bench.apply(POLICY, DB)
     bench.run_all()
@@ -113,6 +114,7 @@ def test_a_list_that_is_not_known_yet_is_asked_for(bench):
     assert bench.votes.asked
 
 
+@pytest.mark.slow
 def test_the_first_list_is_widened_once_there_are_three_who_stay(bench):
     bench.votes.first = True
     bench.apply(POLICY, DB)

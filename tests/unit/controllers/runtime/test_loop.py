@@ -204,6 +204,7 @@ def test_a_bug_in_a_mapping_is_counted_and_kills_nothing(caplog):
     assert "controller.map_bug" in caplog.text
 
 
+@pytest.mark.slow
 def test_a_key_that_writes_again_and_again_is_held_and_named():
     lp = loop()
     now, taken = 0.0, 0

@@ -2,6 +2,7 @@
 
 import weakref
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -142,6 +143,7 @@ STEPS = st.lists(
 )
 
 
+@pytest.mark.slow
 @given(STEPS)
 def test_no_added_key_is_ever_lost_and_none_runs_twice_at_a_time(steps):
     queue = WorkQueue(backoff_base_s=0.5, backoff_max_s=4)

@@ -37,6 +37,7 @@ def test_a_pod_is_bound_and_told(bench):
     assert ("Scheduled", message) in bench.events()
 
 
+@pytest.mark.slow
 def test_a_pod_that_fits_nowhere_waits_with_the_reason_and_one_event(bench):
     bench.apply(hungry("5"))
     bench.settle()
@@ -48,12 +49,14 @@ def test_a_pod_that_fits_nowhere_waits_with_the_reason_and_one_event(bench):
     assert bench.events().count(("FailedScheduling", message)) == 1
 
 
+@pytest.mark.slow
 def test_pods_see_those_placed_before_them(bench):
     bench.apply(hungry("1500m", replicas=4))
     bench.settle()
     assert sum(p.spec.node_name == "n1" for p in bench.pods()) == 2
 
 
+@pytest.mark.slow
 def test_room_given_back_is_used_without_polling(bench):
     bench.apply(hungry("3", replicas=2))
     bench.settle()
@@ -70,6 +73,7 @@ def test_room_given_back_is_used_without_polling(bench):
     assert bound_now != [bound.metadata.name]
 
 
+@pytest.mark.slow
 def test_a_pod_that_ends_makes_room(bench):
     bench.apply(hungry("3"))
     bench.settle()
@@ -103,6 +107,7 @@ def test_room_that_was_kept_for_one_that_went_is_used(bench):
     assert bench.snapshot.get(Pod, *less).spec.node_name == "n1"
 
 
+@pytest.mark.slow
 def test_a_cordoned_node_takes_nothing_until_it_is_uncordoned(bench):
     bench.edit(Node, "n1", lambda d: d["spec"].update(unschedulable=True), namespace="")
     bench.apply(deployment_yaml(replicas=1))
@@ -113,6 +118,7 @@ def test_a_cordoned_node_takes_nothing_until_it_is_uncordoned(bench):
     assert bench.pods()[0].spec.node_name == "n1"
 
 
+@pytest.mark.slow
 def test_pods_wait_while_podman_is_away(bench):
     bench.board.report(RUNTIME, ok=False, reason="PodmanGone", message="gone")
     bench.settle()
@@ -124,6 +130,7 @@ def test_pods_wait_while_podman_is_away(bench):
     assert bench.pods()[0].spec.node_name == "n1"
 
 
+@pytest.mark.slow
 def test_a_pod_that_is_being_deleted_is_not_bound(bench):
     bench.apply(hungry("5"))
     bench.settle()

@@ -94,6 +94,7 @@ def test_the_command_is_for_a_node_that_the_pod_selects(bench):
     assert verdict(bench).remedy == "on node n2, run `sudo edgek host privileged`"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("level", "placed"), [("2", "n2"), ("3", None)])
 def test_an_older_member_still_gets_privileged_pods(bench, level, placed):
     meta = ObjectMeta(name="n2", annotations={levels.ANNOTATION: level})
@@ -139,6 +140,7 @@ def test_a_class_object_for_nvidia_is_placed_in_a_cluster_without_specs(bench):
     assert bench.pods()[0].spec.node_name
 
 
+@pytest.mark.slow
 def test_a_class_object_for_nvidia_waits_for_the_node_with_a_spec(bench):
     offer_gpu(bench, "n3")
     bench.edit(Node, "n3", lambda doc: doc.update(spec={"unschedulable": True}), "")
@@ -159,6 +161,7 @@ def test_the_remedies_for_a_cdi_spec_lead_to_the_guide(bench):
     assert "rejects the CDI spec" in remedies.of_exit(pod, status, bench.snapshot)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("type", "propagation", "spec"),
     [("host-pid", "None", {"hostPID": True}), ("host-mounts", "HostToContainer", {})],

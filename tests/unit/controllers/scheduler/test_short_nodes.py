@@ -59,6 +59,7 @@ def node_of_replacement(bench):
     return new.spec.node_name
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("part", [DISK, MEMORY, PIDS])
 def test_a_pod_is_replaced_on_a_lone_node(part):
     bench = short(part, web())
@@ -66,6 +67,7 @@ def test_a_pod_is_replaced_on_a_lone_node(part):
     assert node_of_replacement(bench) == "n1"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "other", "chosen"),
     [
@@ -83,6 +85,7 @@ def test_a_node_with_room_comes_first_if_it_suits_the_pod(text, other, chosen):
     assert node_of_replacement(bench) == chosen
 
 
+@pytest.mark.slow
 def test_a_pod_that_writes_to_a_folder_is_not_moved_from_it():
     container = {"name": "c", "image": "img:1", "volumeMounts": [{"name": "d", "mountPath": "/d"}]}
     bench = short(DISK, web(volumes=FOLDER["volumes"], containers=[container]))
@@ -94,6 +97,7 @@ def test_a_pod_that_writes_to_a_folder_is_not_moved_from_it():
     assert not any(map(podstate.is_evicted, bench.pods()))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("level", "is_bound"), [(4, True), (5, False)])
 def test_the_node_binds_a_pod_that_an_older_member_has_refused(level, is_bound):
     bench = short(DISK, web(), member("n2"), node("n2", unschedulable=True))
@@ -133,6 +137,7 @@ def test_a_full_empty_dir_is_mended_in_the_deployment():
     assert verdict.remedy.endswith("raise its sizeLimit: edgek edit deployment/web")
 
 
+@pytest.mark.slow
 def test_an_evicted_pod_is_removed_although_no_pod_takes_its_slot():
     bench = Bench()
     bench.apply(web())

@@ -293,6 +293,7 @@ def test_nodes_without_capacity_do_not_divide_by_zero():
 # --- ownership -------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @given(st.text(min_size=1), st.sets(st.text(min_size=1), min_size=2, max_size=8))
 def test_only_what_a_leaver_owned_moves(uid, members):
     owner = owner_node(uid, members)

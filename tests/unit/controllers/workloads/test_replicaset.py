@@ -50,6 +50,7 @@ def test_pods_carry_slot_attempt_owner_and_template(bench):
     assert all(len(p.metadata.name) == len("web-") + 5 for p in pods)
 
 
+@pytest.mark.slow
 def test_names_are_the_same_for_the_same_set_and_differ_by_node(bench):
     one, two = Bench(), Bench()
     for b in (one, two):
@@ -71,6 +72,7 @@ def test_a_deleted_pod_is_replaced_at_once_under_another_name(bench):
     assert int(replacement.metadata.annotations[ATTEMPT]) > 0
 
 
+@pytest.mark.slow
 def test_a_name_is_not_used_again_even_after_a_deletion_without_grace(bench):
     bench.apply(set_yaml(replicas=1))
     bench.run_all()
@@ -84,6 +86,7 @@ def test_a_name_is_not_used_again_even_after_a_deletion_without_grace(bench):
         bench.run_all()
 
 
+@pytest.mark.slow
 def test_scaling_down_removes_the_surplus_and_scaling_up_fills_the_lowest_slots(bench):
     bench.apply(set_yaml(replicas=5))
     bench.run_all()
@@ -95,6 +98,7 @@ def test_scaling_down_removes_the_surplus_and_scaling_up_fills_the_lowest_slots(
     assert sorted(slot_of(p) for p in bench.pods()) == [0, 1, 2, 3]
 
 
+@pytest.mark.slow
 def test_status_counts(bench):
     bench.apply(set_yaml(replicas=3, extra="  minReadySeconds: 10\n"))
     bench.settle()
@@ -140,6 +144,7 @@ def test_a_pod_that_has_done_its_work_is_nobodys_replica(bench):
     assert len(bench.live()) == 3
 
 
+@pytest.mark.slow
 def test_a_pod_whose_labels_no_longer_fit_is_released_and_replaced(bench):
     bench.apply(set_yaml(replicas=2))
     bench.run_all()
@@ -150,6 +155,7 @@ def test_a_pod_whose_labels_no_longer_fit_is_released_and_replaced(bench):
     assert len(bench.pods()) == 3
 
 
+@pytest.mark.slow
 def test_two_sets_with_one_selector_keep_their_own_pods(bench):
     bench.apply(set_yaml(replicas=2), set_yaml(replicas=3).replace("{name: web}", "{name: w2}", 1))
     bench.run_all()

@@ -66,6 +66,7 @@ def test_it_is_replaced_once_its_node_is_removed():
     assert pod(cluster, 0).spec.node_name in ("n1", "n3")
 
 
+@pytest.mark.slow
 def test_a_fenced_pod_moves_under_the_same_lease_even_from_its_home_node():
     cluster = on_n2(yaml.safe_dump(policy(onPartition="witness")))
     move_home(cluster, "n2")
@@ -104,6 +105,7 @@ def test_a_home_node_in_the_minority_neither_creates_nor_deletes():
         assert steps(cluster) == ""
 
 
+@pytest.mark.slow
 def test_a_pod_with_a_local_volume_restarts_while_its_home_node_is_away():
     cluster = Cluster()
     report(cluster, storage=[storage()])
@@ -119,6 +121,7 @@ def test_a_pod_with_a_local_volume_restarts_while_its_home_node_is_away():
     assert (pod(cluster, 0).spec.node_name, pod(cluster, 0).status.phase) == ("n1", "Running")
 
 
+@pytest.mark.slow
 def test_a_pod_whose_volume_was_on_a_removed_node_waits_until_its_claim_is_deleted():
     cluster = Cluster()
     report(cluster, storage=[storage(free=1 << 30)])
@@ -170,6 +173,7 @@ def test_a_node_that_catches_up_deletes_no_claim_that_another_may_have_saved(own
     assert ("data-db-1" in claims(cluster)) == saved
 
 
+@pytest.mark.slow
 def test_a_pending_pod_gets_a_new_claim_if_a_node_that_did_not_know_it_deleted_the_old_one():
     cluster = with_two_claims()
     before = claims(cluster)

@@ -276,6 +276,7 @@ def test_a_command_that_waits_too_long_changes_nothing(other_command, monkeypatc
     assert published() == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("option", "code"), [("--help", 0), ("--no-such-option", 2)])
 def test_help_and_usage_errors_do_not_wait(other_command, monkeypatch, option, code):
     monkeypatch.setattr(grants_lock, "WAIT_S", 0)

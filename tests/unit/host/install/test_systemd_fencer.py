@@ -3,6 +3,8 @@
 import re
 from pathlib import Path
 
+import pytest
+
 from edgek.fencer.serve import DIRECTORY
 from tests.unit.host.install.units import SYSTEMD, needs_analyze, run
 
@@ -16,6 +18,7 @@ def setting(name: str) -> list[str]:
     return re.findall(rf"^{name}=(.*)$", UNIT, re.MULTILINE)
 
 
+@pytest.mark.slow
 @needs_analyze
 def test_it_verifies_clean(tmp_path: Path):
     assert PROGRAM in UNIT

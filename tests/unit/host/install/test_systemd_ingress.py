@@ -14,6 +14,7 @@ SERVICE, PATH = SYSTEMD / "edgek-ingress.service", SYSTEMD / "edgek-ingress.path
 EXPOSURE_MAX = 1.5
 
 
+@pytest.mark.slow
 @needs_analyze
 @pytest.mark.skipif(not Path("/usr/sbin/haproxy").exists(), reason="haproxy is not installed")
 def test_they_verify_clean(tmp_path: Path):

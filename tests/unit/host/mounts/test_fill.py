@@ -48,6 +48,7 @@ def test_only_an_empty_or_half_filled_volume_is_filled(volume, left, after):
     assert filled(volume) == after
 
 
+@pytest.mark.slow
 def test_a_link_in_the_image_stays_in_the_image(volume):
     (volume.parent / "image/out").symlink_to(volume.parent / "image/real")
     assert filled(volume, "/out") == {}

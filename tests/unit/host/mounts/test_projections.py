@@ -202,6 +202,7 @@ def test_a_crash_at_any_step_shows_one_version_and_is_finished_later(tmp_path):
     assert seen_new > 3
 
 
+@pytest.mark.slow
 @given(
     st.lists(
         st.dictionaries(st.text("abc.-_", min_size=1, max_size=3), st.binary(max_size=8)),

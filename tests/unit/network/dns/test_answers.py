@@ -406,6 +406,7 @@ def test_any_bytes_get_an_answer_or_silence(data):
     assert reply is None or isinstance(reply, Ask) or len(reply) <= m.UDP_BYTES_MAX
 
 
+@pytest.mark.slow
 @given(st.data())
 def test_a_damaged_query_gets_an_answer_that_dnspython_can_read(data):
     name = data.draw(st.sampled_from([*NAMES, "7.0.43.10.in-addr.arpa"]))

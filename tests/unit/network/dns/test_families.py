@@ -84,6 +84,7 @@ def test_a_headless_service_is_its_endpoints_in_both(bench):
         assert ask(bench, f"{six.replace(':', '-')}.{DB}", "A") == set()
 
 
+@pytest.mark.slow
 def test_a_host_below_a_headless_service_has_both_under_its_own_name(bench):
     bench.apply("""
 apiVersion: v1
@@ -99,6 +100,7 @@ spec: {hostname: keeper, subdomain: db, containers: [{name: c, image: i}]}
     assert told >= {four, ipv6_of(PREFIX, four)}
 
 
+@pytest.mark.slow
 def test_a_named_port_leads_to_the_addresses_of_both(bench):
     assert ask(bench, f"_http._tcp.{WEB}", "SRV") == {f"0 100 80 {WEB}."}
     assert ask(bench, f"_http._tcp.{WEB}", "SRV", "additional") == {
@@ -126,6 +128,7 @@ def test_reverse_names_lead_back(bench):
     assert reverse(bench, "2001:db8::1") == "upstream"
 
 
+@pytest.mark.slow
 def test_reverse_names_around_the_prefix(bench):
     whole = dns.reversename.from_address(ipv6_of(PREFIX, "0.0.0.0")).to_text()
     prefix = whole.split(".", 8)[-1]

@@ -24,6 +24,7 @@ def test_names_read_as_dnspython_writes_them(parts):
     assert m.skip_name(wire, 0) == len(wire)
 
 
+@pytest.mark.slow
 @given(
     st.from_regex(r"[a-zA-Z0-9_-]{1,63}(\.[a-zA-Z0-9_-]{1,63}){0,2}", fullmatch=True),
     st.booleans(),

@@ -301,6 +301,7 @@ def test_pods_come_change_and_go():
     assert not any(host.desired.elements()[m.name] for m in (ISOLATED, PEERS, ALLOWED))
 
 
+@pytest.mark.slow
 def test_elements_grow_with_what_policies_tell_apart_and_not_with_pods():
     peers = [pod(f"p{n}", f"10.42.9.{n}", node="n2", tier="front") for n in range(200)]
     mine = [pod(f"w{n}", f"10.42.0.{n}", app="web") for n in range(10, 60)]

@@ -36,6 +36,7 @@ def test_the_forms_of_a_secret():
     assert plain == BasicLogin((("ada", HASHES["sha1"]),))
 
 
+@pytest.mark.slow
 def test_secrets_that_give_no_login():
     assert basic({"auth": FILE}, name="absent").reason == "SecretMissing"
     assert "secret login absent -n default" in basic({"auth": FILE}, name="absent").remedy

@@ -81,6 +81,7 @@ def project(site, request, monkeypatch, tmp_path, capsys):  # noqa: F811
     return project
 
 
+@pytest.mark.slow
 def test_the_owners_link_keeps_working(project):
     (project.folder / "new").touch()
     (project.disk / "new").touch()
@@ -94,6 +95,7 @@ def test_a_recorded_link_may_be_made_again(project):
     project.go_back()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["conf/site", "conf", "media", "../disk"])
 def test_a_link_that_a_pod_makes_as_it_stops_is_not_mounted(project, monkeypatch, name):
     monkeypatch.setattr(go_back, "_stop_pods", lambda *_: project.replace(name))
@@ -109,12 +111,14 @@ def test_the_plan_refuses_before_anything_stops(project):
         list(go_back.doubts(record.read_all()["shop"]))
 
 
+@pytest.mark.slow
 def test_an_old_link_that_was_moved_with_its_folder_is_not_mounted(project):
     (project.folder / "conf").rename(project.folder / "aside")
     (project.folder / "old").rename(project.folder / "conf")
     project.assert_is_refused()
 
 
+@pytest.mark.slow
 def test_a_volume_that_stands_for_a_path_is_checked_too(project):
     host = project.host
     host.options = {"type": "none", "o": "bind", "device": str(project.folder / "old")}
@@ -135,6 +139,7 @@ def test_docker_gets_no_project_whose_disk_is_missing(project, monkeypatch):
         list(go_back.doubts(record.read_all()["shop"]))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("state", [record.ADOPTING, record.STARTING_DOCKER])
 def test_docker_does_not_start_beside_pods_that_were_applied_by_hand(project, monkeypatch, state):
     saved = record.read_all()["shop"]
@@ -153,6 +158,7 @@ def test_docker_does_not_start_beside_pods_that_were_applied_by_hand(project, mo
     project.go_back()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("doubts", [[], ["Its restore points are deleted."]])
 def test_a_resumed_adoption_goes_back_unasked_only_without_doubts(project, monkeypatch, doubts):
     def never_ready(*_):

@@ -34,6 +34,7 @@ volumes: {db: , old: {external: true}}""")
     assert not made.doubts + made.notes
 
 
+@pytest.mark.slow
 def test_an_anonymous_volume_below_a_folder_is_not_left_behind(site):
     site.declared = {"/pg/data": {}}
     site.runs("db", site.bind("pg", "/pg"), site.volume(ANONYMOUS, "/pg/data"))
@@ -84,6 +85,7 @@ def test_files_that_have_changed_since_are_in_doubt(site, change, said):
     assert "hunter2" not in doubt
 
 
+@pytest.mark.slow
 def test_only_what_runs_is_taken_and_the_printed_command_does_the_same(site):
     for service in ("web", "debug", "socket"):
         site.runs(service)
@@ -107,6 +109,7 @@ services:
     assert made.source.command == f"sudo edgek apply -f {site.folder} {flags}"
 
 
+@pytest.mark.slow
 def test_the_printed_command_has_the_variables_that_the_files_use(site, monkeypatch):
     home = pwd.getpwuid(0).pw_dir
     monkeypatch.setenv("TOKEN", "hunter2")
@@ -167,6 +170,7 @@ def test_sudo_does_not_move_a_mount_from_the_home_to_roots(tmp_path, monkeypatch
         compose._check_home(found)
 
 
+@pytest.mark.slow
 def test_files_that_a_container_can_write_get_no_new_access_unasked(site):
     (secret := site.folder.parent / "key").write_text("1")
     site.runs("app", site.bind(".", "/site"))

@@ -138,6 +138,7 @@ def fake(tmp_path, monkeypatch):
     return FakeSite(tmp_path, monkeypatch)
 
 
+@pytest.mark.slow
 def test_a_failed_first_attempt_leaves_no_kit_and_takes_no_name(fake):
     with pytest.raises(Failure):
         fake.protect("--to", FORBIDDEN)
@@ -156,6 +157,7 @@ def test_the_key_of_a_failed_attempt_is_not_used_for_another_login(fake):
     assert (len(fake.installed), list(fake.kits())) == (2, [KIT])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("next_address", [GOOD, OTHER])
 def test_no_password_is_lost_wherever_the_command_is_killed(tmp_path, next_address):
     for steps in itertools.count(1):
@@ -179,6 +181,7 @@ def test_no_password_is_lost_wherever_the_command_is_killed(tmp_path, next_addre
     assert steps > 5
 
 
+@pytest.mark.slow
 def test_a_repository_whose_making_was_not_confirmed_keeps_its_pending_kit(fake):
     fake.loses_answer = True
     for address in (GOOD, OTHER):

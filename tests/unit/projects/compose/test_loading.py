@@ -311,6 +311,7 @@ def test_secrets_and_configs_come_with_their_bytes():
     assert "the variable B is not set" in errors(text, {"a": ""})
 
 
+@pytest.mark.slow
 def test_a_small_file_cannot_expand_without_limit():
     assert "expands to more than" in errors(web(""), {".env": "A=a\n" + "A=$A$A\n" * 64})
     assert "expected a variable" in errors(web("user: " + "${A:-" * 500 + "}" * 500))

@@ -117,6 +117,7 @@ def test_errors_name_the_file_that_has_them(text, other, place, words):
     assert words in message
 
 
+@pytest.mark.slow
 def test_small_files_cannot_multiply_without_limit():
     doubling = {f"f{n}": f"include: [f{n + 1}, f{n + 1}]" for n in range(15)} | {"f15": web("")}
     assert "more than 500 includes" in errors("include: [f0]", doubling)
@@ -126,6 +127,7 @@ def test_small_files_cannot_multiply_without_limit():
     assert "expands to more than" in errors(web("user: " + "x" * 100_000) + copies)
 
 
+@pytest.mark.slow
 async def test_a_tree_runs_an_included_project_once_and_follows_its_files(tmp_path):
     files = {
         "app/compose.yaml": "include: [../db/compose.yaml]\n" + EXTENDS.replace("a.yaml", "base"),

@@ -59,6 +59,7 @@ def bound(bench, name="data"):
     return claims.volume_of(claim(bench, name), bench.snapshot)
 
 
+@pytest.mark.slow
 def test_the_claim_becomes_a_folder_at_the_new_place_and_nothing_is_left_to_do():
     bench = site()
     switch(bench, planned(bench, "n2", "/mnt/ssd/blog"))
@@ -74,11 +75,13 @@ def test_the_claim_becomes_a_folder_at_the_new_place_and_nothing_is_left_to_do()
     assert planned(bench, "n2").is_done(bench.snapshot)
 
 
+@pytest.mark.slow
 def test_on_its_own_host_only_the_folder_moves():
     plan = planned(site(), "n1", "/mnt/ssd/blog")
     assert [part.claim.key.name for part in plan.moving()] == ["data"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("by_administrator", "path"), [(True, "/srv/blog"), (False, "")])
 def test_only_an_administrators_record_names_the_folder(by_administrator, path):
     bench = three_nodes()
@@ -97,6 +100,7 @@ def test_only_an_administrators_record_names_the_folder(by_administrator, path):
     assert Project("default", bench.snapshot).own_files().folder == "/mnt/blog"
 
 
+@pytest.mark.slow
 def test_a_pinned_service_follows_and_waits_for_its_host_path():
     music = [{"name": "music", "hostPath": {"path": "/srv/music"}}]
     bench = site(
@@ -111,11 +115,13 @@ def test_a_pinned_service_follows_and_waits_for_its_host_path():
     assert RESTORED_WITHOUT not in sensor.metadata.annotations
 
 
+@pytest.mark.slow
 def test_a_static_volume_that_is_not_data_stays():
     bench = site(volume_yaml("films", on=["n1"]), claim_yaml("films", volumeName="films"))
     assert {part.claim.key.name for part in planned(bench).moving()} == {"data", "rows"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("node", "path", "problem"),
     [("n9", "", "there is no node n9"), ("n1", "/srv/blog/data/blog", "overlaps the folder")],
@@ -125,6 +131,7 @@ def test_a_place_that_cannot_be_a_home_is_refused(node, path, problem):
         planned(site(), node, path)
 
 
+@pytest.mark.slow
 def test_it_is_refused_for_lack_of_room():
     bench = site()
     report(bench, "n2", storage=[storage(free=1 << 20)])
@@ -132,6 +139,7 @@ def test_it_is_refused_for_lack_of_room():
         planned(bench)
 
 
+@pytest.mark.slow
 def test_it_is_refused_beside_an_older_member():
     bench = site()
     older = {levels.ANNOTATION: "4"}
@@ -140,6 +148,7 @@ def test_it_is_refused_beside_an_older_member():
         planned(bench)
 
 
+@pytest.mark.slow
 def test_a_claim_that_is_added_meanwhile_keeps_the_move_from_switching():
     bench = site()
     plan = planned(bench)
@@ -161,6 +170,7 @@ def record(bench, name, **fields):
     bench.commit(*edit(workload, with_annotations(workload, marks)))
 
 
+@pytest.mark.slow
 def test_a_rolled_back_service_stays_rolled_back_on_the_new_host():
     bench = site(workload_yaml("player", (), nodeName="n1"))
     template = bench.snapshot.get(Deployment, "default", "player").template()
@@ -175,6 +185,7 @@ def test_a_rolled_back_service_stays_rolled_back_on_the_new_host():
     assert probation.is_current(update_record.update_of(player), player)
 
 
+@pytest.mark.slow
 def test_it_is_refused_while_an_update_is_on_probation():
     rule = {"targets": {"selector": {}}, "rollback": {"data": "Keep", "probation": "2m"}}
     bench = site(manifest("WorkloadPolicy", "all", "edgek.dev/v1", spec=rule))

@@ -35,6 +35,7 @@ def why(bench, obj):
     return "\n".join(explain(obj, bench.snapshot, bench.now))
 
 
+@pytest.mark.slow
 def test_everything_settled_is_said_in_one_line(bench):
     bench.run_all()
     answer = summary(bench.snapshot, bench.now)
@@ -52,6 +53,7 @@ def test_what_was_just_applied_is_settling_before_any_controller_ran(bench):
     assert summary(bench.snapshot, bench.now).state == SETTLING
 
 
+@pytest.mark.slow
 def test_on_the_way_it_says_what_is_waited_for_and_for_how_long(bench):
     bench.settle()
     bench.advance(42)
@@ -66,6 +68,7 @@ def test_on_the_way_it_says_what_is_waited_for_and_for_how_long(bench):
     assert "no endpoint is ready; Pod default/" in state(bench, bench.service())[1]
 
 
+@pytest.mark.slow
 def test_what_takes_too_long_is_not_on_its_way_any_more(bench):
     bench.settle()
     bench.advance(PATIENCE_S + 10)
@@ -73,6 +76,7 @@ def test_what_takes_too_long_is_not_on_its_way_any_more(bench):
     assert summary(bench.snapshot, bench.now).state == UNSETTLED
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "waiting", ["CrashLoopBackOff", "ImagePullBackOff", "CreateContainerConfigError"]
 )
@@ -95,6 +99,7 @@ def test_a_container_that_retrying_does_not_heal(bench, waiting):
     )
 
 
+@pytest.mark.slow
 def test_what_a_container_waits_for_before_it_can_be_made_is_said_in_short(bench):
     bench.settle()
     message = f"start container 7f: creating overlay mount to {'/a' * 500}: no such device"
@@ -116,6 +121,7 @@ def test_the_init_container_that_runs_is_named_not_the_next_one(bench):
     assert verdict.reason == "waiting for init container migrate to finish"
 
 
+@pytest.mark.slow
 def test_up_again_but_not_at_rest(bench):
     bench.run_all()
     pod = container(bench, bench.pods()[0], restarts=3, code=1, ready=True, up_s=5)
@@ -125,12 +131,14 @@ def test_up_again_but_not_at_rest(bench):
     assert state(bench, bench.snapshot.find(pod.key)) == (SETTLED, "running and ready")
 
 
+@pytest.mark.slow
 def test_one_restart_is_healing_not_flapping(bench):
     bench.run_all()
     pod = container(bench, bench.pods()[0], restarts=1, code=137, ready=True, up_s=1)
     assert state(bench, pod)[0] == SETTLED
 
 
+@pytest.mark.slow
 def test_a_pod_that_its_node_stopped_while_cut_off_does_not_flap(bench):
     bench.run_all()
     pod = container(
@@ -150,6 +158,7 @@ def test_unschedulable_says_why_per_node(bench):
     assert "cordoned" in why(bench, bench.node())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("other", ["Spread", "Requests"])
 def test_a_cordoned_node_is_the_first_remedy_beside_other_refusals(bench, other):
     bench.settle()
@@ -165,6 +174,7 @@ def test_a_cordoned_node_is_the_first_remedy_beside_other_refusals(bench, other)
     assert both.endswith(f"run `edgek uncordon NODE`; otherwise {alone}")
 
 
+@pytest.mark.slow
 def test_surplus_pods_are_not_counted_as_updated(bench):
     bench.run_all()
     deployment = bench.deployment()
@@ -173,6 +183,7 @@ def test_surplus_pods_are_not_counted_as_updated(bench):
     assert reason == "2 of 2 pods updated, 5 available, 3 surplus pods left"
 
 
+@pytest.mark.slow
 def test_placement_is_explained(bench):
     bench.settle()
     text = why(bench, bench.pods()[0])
@@ -181,6 +192,7 @@ def test_placement_is_explained(bench):
     assert f"managed by ReplicaSet {bench.sets()[0].metadata.name}, which exists" in text
 
 
+@pytest.mark.slow
 def test_a_crash_says_what_was_said_and_where_to_read_more(bench):
     bench.settle()
     pod = container(
@@ -193,6 +205,7 @@ def test_a_crash_says_what_was_said_and_where_to_read_more(bench):
     assert f"edgek events --for pod/{pod.metadata.name}" in why(bench, pod)
 
 
+@pytest.mark.slow
 def test_a_container_that_never_started_has_no_logs_to_read(bench):
     bench.settle()
     pod = container(
@@ -234,6 +247,7 @@ def test_a_local_image_that_is_not_there_is_explained():
     assert "localhost/mine:1 is not in any registry" in why(bench, pod)
 
 
+@pytest.mark.slow
 def test_a_pod_names_the_policies_that_isolate_it(bench):
     bench.settle()
     bench.apply(
@@ -273,6 +287,7 @@ def test_a_missed_deadline_names_the_pod_behind_it():
     assert "no such image" in answer[1]
 
 
+@pytest.mark.slow
 def test_overlapping_selectors_are_unsettled_with_the_others_name(bench):
     bench.apply(deployment_yaml().replace("{name: web}", "{name: twin}", 1))
     bench.run_all()
@@ -283,6 +298,7 @@ def test_overlapping_selectors_are_unsettled_with_the_others_name(bench):
     assert "Deployment twin" in why(bench, bench.deployment())
 
 
+@pytest.mark.slow
 def test_a_paused_rollout(bench):
     bench.run_all()
     bench.apply(deployment_yaml(replicas=2, image="img:2"))
@@ -293,6 +309,7 @@ def test_a_paused_rollout(bench):
     assert "paused: no rollout until it is resumed" in why(bench, bench.deployment())
 
 
+@pytest.mark.slow
 def test_in_the_middle_of_a_rollout(bench):
     bench.run_all()
     bench.apply(deployment_yaml(replicas=2, image="img:2"))
@@ -332,6 +349,7 @@ def test_a_service_that_selects_nothing_says_so(bench):
     assert "its selector app=lonely matches no pod" in why(bench, bench.service("lonely"))
 
 
+@pytest.mark.slow
 def test_a_load_balancer_without_an_address_for_the_world_says_what_is_missing():
     message = "no external address: lb_pool is not set, or all its addresses are in use"
     for pool, expected in (
@@ -345,6 +363,7 @@ def test_a_load_balancer_without_an_address_for_the_world_says_what_is_missing()
         assert state(bench, bench.service()) == expected
 
 
+@pytest.mark.slow
 def test_a_service_tells_its_endpoints(bench):
     bench.run_all()
     bench.run_pod(bench.pods()[0], ready=False)
@@ -371,6 +390,7 @@ def test_many_pods_are_counted_not_listed():
 # --- deletion, nodes, the rest ---------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_deployment_counts_from_when_it_began_to_settle_and_not_from_its_creation(bench):
     bench.run_all()
     bench.advance(86_400)
@@ -403,6 +423,7 @@ def test_a_stuck_deletion_of_a_kind_without_a_verdict_is_a_cause(bench):
         assert found == [(expected, "being deleted: waiting for finalizer a.test/b")]
 
 
+@pytest.mark.slow
 def test_a_deletion_names_what_it_waits_for(bench):
     bench.run_all()
     bench.delete(Deployment, "web", add_finalizers=("foregroundDeletion",))
@@ -420,6 +441,7 @@ def test_a_deletion_names_what_it_waits_for(bench):
     assert settled(pod, bench.snapshot, bench.now + 31 + PATIENCE_S).state == UNSETTLED
 
 
+@pytest.mark.slow
 def test_what_a_deleted_owner_leaves_is_on_its_way_before_it_is_collected(bench):
     bench.run_all()
     assert summary(bench.snapshot, bench.now).state == SETTLED
@@ -463,6 +485,7 @@ def test_a_node(bench):
     assert "Ready is False: PodmanGone: no socket" in why(bench, bench.node())
 
 
+@pytest.mark.slow
 def test_kinds_without_a_story_are_settled(bench):
     bench.apply("apiVersion: v1\nkind: ConfigMap\nmetadata: {name: c}\ndata: {a: b}")
     found = bench.snapshot.get(ConfigMap, "default", "c")

@@ -79,6 +79,7 @@ def test_a_day_of_noisy_load_with_bursts_raises_no_alarm(bench, seed):
     assert steps > 200
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("enough", [2, 6])
 def test_a_sensor_that_its_own_scaling_misleads_is_found_by_the_third_cycle(bench, enough):
     steps, finding = follow(bench, lambda _, replicas: 1 if replicas >= enough else enough, 3600)

@@ -59,6 +59,7 @@ async def ask(path: Path, words: bytes = b"") -> str:
             return said.decode()
 
 
+@pytest.mark.slow
 async def test_the_service_starts_when_somebody_calls(config, nursery):
     with PodmanService(config) as service:
         await nursery.start(service.run)
@@ -126,6 +127,7 @@ async def test_missing_podman_refuses_callers(config, nursery, monkeypatch):
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_cancelled_it_tells_the_service_to_end(config):
     with PodmanService(config) as service:
         async with trio.open_nursery() as inner:

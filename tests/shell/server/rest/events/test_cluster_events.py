@@ -164,6 +164,7 @@ async def test_describe_tells_them_too():
         assert "no events from n3 (reach node n3: it is away" in answer.headers["warning"]
 
 
+@pytest.mark.slow
 async def test_who_is_away_or_talks_nonsense_is_named_and_the_rest_is_told():
     async with cluster("n1", "n2", "n3", "n4", "n5") as (near, ways):
         ways.away.add("n2")
@@ -194,6 +195,7 @@ async def test_an_answer_without_end_is_given_up(monkeypatch):
         assert "its answer is over 100 bytes" in answer.headers["warning"]
 
 
+@pytest.mark.slow
 async def test_few_are_asked_at_a_time(monkeypatch):
     monkeypatch.setattr(cluster_events, "AT_ONCE_MAX", 2)
     async with cluster("n1", "n2", "n3", "n4", "n5") as (near, ways):
@@ -227,6 +229,7 @@ async def lines(client, count):
     return [(line["type"], line["object"]["message"]) for line in said]
 
 
+@pytest.mark.slow
 async def test_a_watch_of_all_tells_what_there_is_then_what_happens_anywhere():
     async with cluster("n1", "n2", "n3") as (near, ways):
         client = await near.client()
@@ -252,6 +255,7 @@ async def test_a_watch_as_a_table_names_nodes_and_heeds_selectors():
             assert (await client.line_bytes()).split()[-2:] == [b"n2", b"bad"]
 
 
+@pytest.mark.slow
 async def test_a_watch_goes_on_when_a_node_goes_and_takes_it_up_when_it_is_back(monkeypatch):
     monkeypatch.setattr(cluster_events, "AGAIN_S", 0.05)
     async with cluster("n1", "n2", "n3") as (near, ways):
@@ -289,6 +293,7 @@ async def test_leaving_a_watch_ends_it_on_every_node():
                 await trio.sleep(0.01)
 
 
+@pytest.mark.slow
 async def test_a_line_without_end_is_given_up_and_few_nodes_are_followed(monkeypatch):
     monkeypatch.setattr(cluster_events, "LINE_BYTES_MAX", 100)
     monkeypatch.setattr(cluster_events, "FOLLOWED_MAX", 1)

@@ -77,6 +77,7 @@ def test_what_is_no_list_is_an_error(nonsense):
         read_answer(nonsense)
 
 
+@pytest.mark.slow
 @given(st.lists(JSON | st.builds(lambda k, v: event(**{k: v}), st.sampled_from([
     "metadata", "count", "type", "message", "lastTimestamp", "source", "involvedObject", "kind",
     "reason", "firstTimestamp",
@@ -133,6 +134,7 @@ BROKEN = st.builds(
 )  # fmt: skip
 
 
+@pytest.mark.slow
 @given(JSON | BROKEN)
 def test_any_line_is_read_or_passed_over(said):
     doc = read_line(orjson.dumps(said))
