@@ -25,7 +25,7 @@ import attrs
 from edgek.api.core import Node
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.machinery import times
-from edgek.api.meta import Condition, IntOrString, Object, ObjectKey, set_condition
+from edgek.api.meta import Condition, IntOrString, ObjectKey, set_condition
 from edgek.api.pod import Pod
 from edgek.api.policies import PodDisruptionBudget, PodDisruptionBudgetStatus
 from edgek.api.registry import KINDS
@@ -33,7 +33,7 @@ from edgek.api.selectors import matches
 from edgek.api.workload import Workload
 from edgek.cluster.cache.node_liveness import away_since, concerns
 from edgek.cluster.cache.snapshot import Snapshot, workload_of
-from edgek.controllers.runtime.types import DONE, Controller, Result
+from edgek.controllers.runtime.types import DONE, Controller, Result, in_namespace
 from edgek.controllers.runtime.writes import put_status
 from edgek.util.classes import frozen
 
@@ -214,25 +214,21 @@ def _keys_of_pod(pod: Pod, snapshot: Snapshot) -> Iterator[ObjectKey]:
     return (pdb.key for pdb in budgets_of(pod, snapshot))
 
 
-def _keys_of_set(obj: Object, snapshot: Snapshot) -> Iterator[ObjectKey]:
-    """Requeue all budgets in the namespace (there are few), since replicas may have changed."""
-    found = snapshot.list(PodDisruptionBudget, obj.metadata.namespace or "")
-    return (pdb.key for pdb in found)
-
-
 def _keys_of_node(node: Node, snapshot: Snapshot) -> Iterator[ObjectKey]:
     if concerns(node, snapshot.presence):
         for pod in snapshot.on_node(node.metadata.name):
             yield from _keys_of_pod(pod, snapshot)
 
 
+_IN_NAMESPACE = in_namespace(PodDisruptionBudget)
 CONTROLLER = Controller(
     name="disruption",
     reconcile=reconcile,
     watches={
         PodDisruptionBudget: lambda pdb, _: (pdb.key,),
         Pod: _keys_of_pod,
-        **{k.cls: _keys_of_set for k in KINDS.kinds if issubclass(k.cls, Workload)},
+        # Their replicas may have changed, and a namespace has few budgets.
+        **{k.cls: _IN_NAMESPACE for k in KINDS.kinds if issubclass(k.cls, Workload)},
         Node: _keys_of_node,
     },
 )

@@ -96,6 +96,9 @@ class Summary:
     objects: tuple[tuple[ObjectKey, Settled], ...]
     causes: tuple[Cause, ...] = ()  # Unsettled, then Warning, then Settling
 
+    def alarms(self) -> set[str]:
+        return {cause.id for cause in self.causes if cause.state != SETTLING}
+
 
 Judge = Callable[[Any, Snapshot, float], Settled]
 

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from attrs import evolve
-
 from edgek.api import levels
 from edgek.api.cluster import Member
 from edgek.api.kinds.backupschedule import FOLDERS, FOLDERS_LEVEL, BackupSchedule
@@ -24,5 +22,4 @@ def include_folders(request: Request) -> Request:
         value = None if older else "true"
     if value is None:
         return request
-    meta = {**meta, "annotations": {FOLDERS: value, **stated}}
-    return evolve(request, doc={**request.doc, "metadata": meta})
+    return request.annotated({FOLDERS: value, **stated})

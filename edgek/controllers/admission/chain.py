@@ -14,15 +14,17 @@ from typing import Any
 from attrs import evolve
 
 from edgek.api.codec import unstructure
+from edgek.api.core import Namespace
 from edgek.api.decoding import decode
 from edgek.api.decoding.validation import warnings
 from edgek.api.kinds.limitrange import DEFAULTED, LimitRange
 from edgek.api.kinds.resourcequota import ResourceQuota
 from edgek.api.kinds.workloadpolicy import WorkloadPolicy
-from edgek.api.meta import Object, ObjectKey
+from edgek.api.meta import Object, ObjectKey, ObjectMeta
+from edgek.api.pod import Pod
 from edgek.api.revisions import RESTORE_DATA, RESTORE_IMAGES
 from edgek.api.stored.decisions import ACCEPT, EXTEND
-from edgek.api.workload import WORKLOADS
+from edgek.api.workload import WORKLOADS, Workload
 from edgek.cluster.store.api import Create, Delete, Write
 from edgek.controllers.admission import (
     autoscaled,
@@ -51,6 +53,8 @@ Step = Callable[[Request], Request]
 # A change of a quota's status wakes the workloads that wait for room. They also retry this often,
 # because that status may arrive before the deletion that made the room.
 ROOM_RETRY_S = 15.0
+# The kinds that set rules for a namespace's pods. The controllers of workloads watch them.
+POD_RULES = (WorkloadPolicy, ResourceQuota, LimitRange, Namespace)
 
 
 def validate(request: Request) -> Request:
@@ -110,8 +114,7 @@ def record_approval(request: Request) -> Request:
         return request
     if APPROVED not in stated and not reaches_out(request.typed()):
         return request
-    meta = {**meta, "annotations": {**stated, APPROVED: "true" if trusted else "false"}}
-    return evolve(request, doc={**request.doc, "metadata": meta}, validated=None)
+    return request.annotated({**stated, APPROVED: "true" if trusted else "false"})
 
 
 def namespace_lifecycle(request: Request) -> Request:
@@ -276,6 +279,12 @@ class Refusal:
 
     message: str
     quota: str = ""  # the name of the ResourceQuota that it would exceed
+
+
+def sample_pod(workload: Workload) -> Pod:
+    """A pod that stands for the workload's next one in `refusal` and `Room`."""
+    meta = ObjectMeta(name=workload.metadata.name, namespace=workload.metadata.namespace)
+    return Pod(metadata=meta, spec=workload.template().spec)
 
 
 def refusal(obj: Object, view: View) -> Refusal | None:

@@ -6,8 +6,6 @@ from __future__ import annotations
 import re
 from typing import NoReturn
 
-from attrs import evolve
-
 from edgek.api.advice import command
 from edgek.api.stored.decisions import ACCEPT, ACCEPTED, EXTEND, EXTENDED, extension_s
 from edgek.api.stored.group_record import REVERTING, WAITING
@@ -31,8 +29,7 @@ def record(request: Request) -> Request:
         if not re.fullmatch("[1-9][0-9]{0,5}", seconds):
             _deny(request, EXTEND, "an extension must be between 1 and 999999 seconds")
         stated[EXTENDED] = f"{number} {extension_s(stated, int(number)) + int(seconds)}"
-    doc = {**request.doc, "metadata": {**request.doc["metadata"], "annotations": stated}}
-    return evolve(request, doc=doc, validated=None)
+    return request.annotated(stated)
 
 
 def _check(request: Request, annotation: str, number: str) -> None:

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from attrs import evolve
-
 from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.meta import ObjectKey
@@ -42,8 +40,7 @@ def record(request: Request) -> Request:
     kind = KINDS.get(request.doc["kind"])
     if kind is None or not kind.home or request.home is None or request.delete:
         return request
-    meta = request.doc["metadata"]
-    stated = meta.get("annotations") or {}
+    stated = request.doc["metadata"].get("annotations") or {}
     if request.old is None:
         home = request.home()
     else:
@@ -53,8 +50,7 @@ def record(request: Request) -> Request:
             _check_node(request, stated[HOME])
             home = dict.fromkeys(request.home(), stated[HOME])
     others = {key: value for key, value in stated.items() if key not in HOME_KEYS}
-    doc = {**request.doc, "metadata": {**meta, "annotations": {**others, **home}}}
-    return evolve(request, doc=doc)
+    return request.annotated({**others, **home})
 
 
 def _check_node(request: Request, name: str) -> None:

@@ -6,7 +6,7 @@ not affected. The messages are those of k8s.io/pod-security-admission/policy.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 
 from edgek.api.container import Container, PodSecurityContext, SeccompProfile, SecurityContext
 from edgek.api.document import Document
@@ -90,7 +90,7 @@ def _must_not_add(spec: PodSpec, allowed: frozenset[str]) -> str:
     def extra(c: SecurityContext) -> set[str]:
         return set(map(capability, c.capabilities.add if c.capabilities else ())) - allowed
 
-    every = sorted(set().union(*(extra(_context(c)) for c in _containers(spec))))
+    every = sorted(set().union(*(extra(_context(c)) for c in spec.every_container)))
     message = f"must not include {_quoted(every)} in securityContext.capabilities.add"
     return _must(spec, lambda c: bool(extra(c)), message)
 
@@ -106,7 +106,7 @@ def _host_namespaces(spec: PodSpec) -> str:
 
 
 def _host_ports(spec: PodSpec) -> str:
-    found = {c.name: [p.host_port for p in c.ports if p.host_port] for c in _containers(spec)}
+    found = {c.name: [p.host_port for p in c.ports if p.host_port] for c in spec.every_container}
     names = [name for name, ports in found.items() if ports]
     if not names:
         return ""
@@ -187,12 +187,8 @@ _RESTRICTED: _Checks = (
 
 
 def _must(spec: PodSpec, breaks: Callable[[SecurityContext], bool], message: str) -> str:
-    names = [c.name for c in _containers(spec) if breaks(_context(c))]
+    names = [c.name for c in spec.every_container if breaks(_context(c))]
     return f"{_plural('container', names)} {_quoted(names)} {message}" if names else ""
-
-
-def _containers(spec: PodSpec) -> Iterator[Container]:
-    yield from spec.every_container  # This includes ephemeral containers.
 
 
 def _context(container: Container) -> SecurityContext:

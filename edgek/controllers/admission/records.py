@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from attrs import evolve
-
 from edgek.api.records import records_in
 from edgek.api.stored import project_record, saved_config
 from edgek.controllers.admission.request import Denied, Request
@@ -27,8 +25,7 @@ def keep(request: Request) -> Request:
         message = "only the agent writes the record of a project's files"
         hint = "apply the project, or use another name"
         raise Denied(f"write {request.key}: {message}", FieldError("metadata.name", message, hint))
-    meta = request.doc["metadata"]
-    stated = meta.get("annotations") or {}
+    stated = request.doc["metadata"].get("annotations") or {}
     old = None if request.apply else request.old
     kept = records_in(old["metadata"].get("annotations")) if old is not None else {}
     if request.old is not None and project_record.is_record(request.key):
@@ -38,8 +35,7 @@ def keep(request: Request) -> Request:
     if dropped == kept:
         return request
     others = {key: value for key, value in stated.items() if key not in dropped}
-    doc = {**request.doc, "metadata": {**meta, "annotations": {**others, **kept}}}
-    return evolve(request, doc=doc)
+    return request.annotated({**others, **kept})
 
 
 def _has_its_values(request: Request) -> bool:

@@ -12,7 +12,7 @@ from edgek.api.registry import KINDS
 from edgek.cluster.cache.node_liveness import NodeLiveness
 from edgek.config import Config
 from edgek.errors import EdgekError, FieldError, Forbidden, Invalid, NotFound
-from edgek.util.classes import field, frozen
+from edgek.util.classes import evolve, field, frozen
 
 if TYPE_CHECKING:
     from edgek.controllers.access.authorizer import Rights
@@ -81,6 +81,11 @@ class Request:
     def typed(self) -> Object:
         """The object in typed form. This may decode it again, so call it only when needed."""
         return self.validated or structure_lenient(self.doc)
+
+    def annotated(self, annotations: Mapping[str, str]) -> Request:
+        """The request with these annotations in place of those that its document has."""
+        meta = {**self.doc["metadata"], "annotations": annotations}
+        return evolve(self, doc={**self.doc, "metadata": meta}, validated=None)
 
 
 class Denied(Forbidden):

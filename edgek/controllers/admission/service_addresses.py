@@ -11,8 +11,6 @@ from collections.abc import Iterator, Mapping
 from ipaddress import IPv4Address, IPv4Network, ip_address
 from typing import Any
 
-from attrs import evolve
-
 from edgek.api.codec import structure_lenient
 from edgek.api.core import Service, ServiceSpec
 from edgek.api.decoding.decode import invalid
@@ -94,9 +92,8 @@ def record_node_ports(request: Request) -> Request:
     allocated = _node_ports(old).difference(recorded)
     if request.subresource or not (stated := _node_ports(request.doc) - allocated):
         return request
-    meta = request.doc["metadata"]
-    annotations = {**meta.get("annotations", {}), STATED_NODE_PORTS: ",".join(sorted(stated))}
-    return evolve(request, doc={**request.doc, "metadata": {**meta, "annotations": annotations}})
+    annotations = request.doc["metadata"].get("annotations", {})
+    return request.annotated({**annotations, STATED_NODE_PORTS: ",".join(sorted(stated))})
 
 
 def record_move(request: Request) -> Request:
@@ -114,11 +111,7 @@ def record_move(request: Request) -> Request:
     other_pool = pool_name(new) not in ("", pool_name(old))
     if not held or not (other_pool or (changed and set(wanted).difference(held))):
         return request
-    meta = {
-        **request.doc["metadata"],
-        "annotations": {**new.metadata.annotations, MOVE_ADDRESS: "true"},
-    }
-    return evolve(request, doc={**request.doc, "metadata": meta})
+    return request.annotated({**new.metadata.annotations, MOVE_ADDRESS: "true"})
 
 
 def _node_ports(doc: Mapping[str, Any]) -> set[str]:

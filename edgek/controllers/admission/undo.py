@@ -33,7 +33,7 @@ def record(request: Request) -> Request:
     revision, workload = stated.pop(RESTORE_DATA), request.typed()
     if not request.apply and (update := update_of(workload)) and update.group:
         _check_group(request, update.group, is_last=revision == str(update.number))
-        return _with(request, {**stated, UNDO: revision})
+        return request.annotated({**stated, UNDO: revision})
     if request.apply or not isinstance(workload, Deployment | StatefulSet):
         _deny(request, "only `edgek rollout undo` of a Deployment or StatefulSet can ask for that")
     if (update := update_of(workload)) is None or update.state == OFF:
@@ -53,7 +53,7 @@ def record(request: Request) -> Request:
             _deny(request, why)
         names |= {taken.name} if taken else set()
     stated[update_marks.RESTORE_RECORD] = " ".join((revision, str(update.number), *sorted(names)))
-    return _with(request, stated)
+    return request.annotated(stated)
 
 
 def record_images(request: Request) -> Request:
@@ -77,7 +77,7 @@ def record_images(request: Request) -> Request:
         new = digests.undone(workload, stamp, request.config.node_name, failed)
         said = new.metadata.annotations
         stated |= {key: text for key, text in said.items() if key.startswith(digests.PREFIX)}
-    return _with(request, stated)
+    return request.annotated(stated)
 
 
 def _shares_data(request: Request, workload: Workload) -> bool:
@@ -119,11 +119,6 @@ def _require_restore(request: Request, group: Group) -> None:
         project_rights.require_restore(point, request.rights)
     else:
         project_rights.require_snapshot(request.key.namespace, request.rights)
-
-
-def _with(request: Request, stated: dict[str, str]) -> Request:
-    doc = {**request.doc, "metadata": {**request.doc["metadata"], "annotations": stated}}
-    return evolve(request, doc=doc, validated=None)
 
 
 def _deny(request: Request, why: str, hint: str = BY_HAND) -> NoReturn:

@@ -239,8 +239,7 @@ def pinned(volume: PersistentVolume, node: str) -> PersistentVolume:
     """Return the volume with the node that has its data, unless it is shared or has one."""
     if volume.is_shared() or volume.node():
         return volume
-    result: PersistentVolume = with_annotations(volume, {pv.NODE: node})
-    return result
+    return with_annotations(volume, {pv.NODE: node})
 
 
 def _users(

@@ -177,37 +177,23 @@ def admission(
     )
     meta = ObjectMeta(name=name, finalizers=(BLOCKS_FINALIZER,))
     member = create(Member(metadata=meta, spec=spec))
-    former = (
-        *_delete_former_pods(snapshot, name),
-        *_take_former_homes(snapshot, name, me.name),
-        *_mark_former_folders(snapshot, name),
-    )
+    former = _after_former_member(snapshot, name, me.name)
     return given, (*former, *set_blocks(own, kept), member)
 
 
-def _take_former_homes(snapshot: Snapshot, name: str, me: str) -> Iterator[Write]:
-    """Take over what still has a removed member of that name as its home node."""
+def _after_former_member(snapshot: Snapshot, name: str, me: str) -> Iterator[Write]:
+    """Keep a new host from inheriting what a removed member of that name has left."""
     if not snapshot.is_deleted(ObjectKey(Member.KIND, "", name)):
         return
+    for pod in snapshot.on_node(name):  # The new host would run them.
+        yield from disrupt(pod, "DeletionByPodGC", Delete(pod.key, uid=pod.metadata.uid))
     for kind in KINDS.kinds:
         for obj in snapshot.list(kind.cls) if kind.home else ():
             if home.holder_of(obj, snapshot) is obj and home.home_of(obj, snapshot) == name:
                 yield from home.take_over(obj, me)
-
-
-def _delete_former_pods(snapshot: Snapshot, name: str) -> Iterator[Write]:
-    """Delete the pods that a removed member of that name left, or the new one would run them."""
-    if snapshot.is_deleted(ObjectKey(Member.KIND, "", name)):
-        for pod in snapshot.on_node(name):
-            yield from disrupt(pod, "DeletionByPodGC", Delete(pod.key, uid=pod.metadata.uid))
-
-
-def _mark_former_folders(snapshot: Snapshot, name: str) -> Iterator[Write]:
-    """Keep a new host from creating a removed member's folders empty, and starting pods on them."""
-    if snapshot.is_deleted(ObjectKey(Member.KIND, "", name)):
-        for volume in snapshot.indexed(PersistentVolume, "node", name):
-            if volume.is_folder() and volume.claim_uid():
-                yield from edit(volume, with_annotations(volume, {CREATED: "true"}))
+    for volume in snapshot.indexed(PersistentVolume, "node", name):
+        if volume.is_folder() and volume.claim_uid():  # It would create it empty, and start pods.
+            yield from edit(volume, with_annotations(volume, {CREATED: "true"}))
 
 
 def refuse_known(snapshot: Snapshot, name: str) -> None:

@@ -13,8 +13,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-import attrs
-
 from edgek.api.cluster import AddressBlocks, Member, WireGuard
 from edgek.api.codec import unstructure_part
 from edgek.api.meta import ObjectKey
@@ -37,7 +35,7 @@ from edgek.controllers.ipam.delegation import (
 )
 from edgek.controllers.ipam.rebalance import shared
 from edgek.controllers.runtime.types import DONE, Controller, Notice, Result, Wake
-from edgek.controllers.runtime.writes import create, edit
+from edgek.controllers.runtime.writes import create, edit, with_finalizer
 from edgek.host.facts.advertised_key import AdvertisedKey
 from edgek.network import blocks
 
@@ -120,8 +118,7 @@ def _inherit(own: Member, gone: Member, left: AddressBlocks) -> Result:
     """Inherit from one member at a time, since each commit requires the state it was based on."""
     held = blocks.returned(own.spec.blocks, left)
     meta = gone.metadata
-    finalizers = tuple(f for f in meta.finalizers if f != BLOCKS_FINALIZER)
-    ended = edit(gone, attrs.evolve(gone, metadata=attrs.evolve(meta, finalizers=finalizers)))
+    ended = edit(gone, with_finalizer(gone, BLOCKS_FINALIZER, present=False))
     notice = Notice(
         own, "Normal", "AddressesInherited", f"took over the addresses of removed node {meta.name}"
     )

@@ -28,7 +28,7 @@ from edgek.cluster.store.api import Write
 from edgek.controllers.admission import chain
 from edgek.controllers.jobs.records import RECHECK_S, CronRecord, JobRecord, Outcome
 from edgek.controllers.partition import home
-from edgek.controllers.runtime.types import DONE, Controller, Notice, Result
+from edgek.controllers.runtime.types import DONE, Controller, Notice, Result, in_namespace
 from edgek.controllers.runtime.writes import controller_of, create, delete, put_status
 
 SCHEDULED_AT = "batch.kubernetes.io/cronjob-scheduled-timestamp"  # an annotation of each Job
@@ -48,7 +48,7 @@ def make(me: str) -> Controller:
     watches = {
         CronJob: lambda cron, _: (cron.key,),
         Job: _keys_of_job,
-        ResourceQuota: lambda it, view: [c.key for c in view.list(CronJob, it.key.namespace)],
+        ResourceQuota: in_namespace(CronJob),
         **home.watches(CronJob),
     }
     return Controller(name="cronjob", reconcile=reconcile, watches=watches)

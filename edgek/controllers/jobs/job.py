@@ -23,17 +23,13 @@ from itertools import islice
 from attrs import evolve
 
 from edgek.api import indexset
-from edgek.api.core import Namespace
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.cronjob import CronJob
 from edgek.api.kinds.job import UID_LABELS, Job, JobSpec, JobStatus
-from edgek.api.kinds.limitrange import LimitRange
-from edgek.api.kinds.resourcequota import ResourceQuota
 from edgek.api.machinery import times
-from edgek.api.meta import Condition, ObjectKey, ObjectMeta, get_condition, set_condition
+from edgek.api.meta import Condition, ObjectKey, get_condition, set_condition
 from edgek.api.pod import Pod
 from edgek.api.podspec.replicated import REPLICAS_MAX
-from edgek.api.policies import WorkloadPolicy
 from edgek.cluster.cache.node_liveness import BACK_S, away_since, is_unsure
 from edgek.cluster.cache.snapshot import Snapshot, workload_of
 from edgek.cluster.ownership import root
@@ -55,7 +51,7 @@ from edgek.controllers.partition.lease_slots import FENCED
 from edgek.controllers.policies import is_lost, lost_in_s, needs_lease
 from edgek.controllers.runtime.adoption import claim
 from edgek.controllers.runtime.disruptions import TRACKING
-from edgek.controllers.runtime.types import DONE, Controller, Notice, Result
+from edgek.controllers.runtime.types import DONE, Controller, Notice, Result, in_namespace
 from edgek.controllers.runtime.writes import (
     BURST_REPLICAS,
     create,
@@ -87,10 +83,7 @@ def make(me: str) -> Controller:
             Job: _keys_of_job,
             Pod: _keys_of_pod,
             CronJob: lambda cron, view: [j.key for j in view.owned(Job, cron.metadata.uid or "")],
-            WorkloadPolicy: lambda policy, view: _keys_in(policy.metadata.namespace, view),
-            ResourceQuota: lambda it, view: _keys_in(it.key.namespace, view),
-            LimitRange: lambda it, view: _keys_in(it.key.namespace, view),
-            Namespace: lambda namespace, view: _keys_in(namespace.metadata.name, view),
+            **dict.fromkeys(chain.POD_RULES, in_namespace(Job)),
             **home.watches(Job),
         },
     )
@@ -138,13 +131,8 @@ def retry_in_s(record: JobRecord, now: float) -> float:
 
 def refusal(job: Job, snapshot: Snapshot) -> chain.Refusal | None:
     """Return why admission would reject another pod of the Job, or None."""
-    pod = _sample_pod(job)
+    pod = chain.sample_pod(job)
     return chain.refusal(pod, snapshot) or chain.Room(snapshot).take(pod)
-
-
-def _sample_pod(job: Job) -> Pod:
-    meta = ObjectMeta(name=job.metadata.name, namespace=job.metadata.namespace)
-    return Pod(metadata=meta, spec=job.template().spec)
 
 
 class _Pass:
@@ -353,7 +341,7 @@ class _Pass:
         missing = min(wanted(self.job, self.record) - len(holders), BURST_REPLICAS)
         if missing <= 0:
             return
-        sample, room = _sample_pod(self.job), chain.Room(self.snapshot)
+        sample, room = chain.sample_pod(self.job), chain.Room(self.snapshot)
         if why := chain.refusal(sample, self.snapshot):
             self._notice("FailedCreate", why.message, "Warning")
             return
@@ -522,7 +510,3 @@ def _keys_of_pod(pod: Pod, snapshot: Snapshot) -> Iterator[ObjectKey]:
         yield from _adopters(pod, snapshot)
     if jobpods.is_tracked(pod) and _is_abandoned(pod, snapshot):
         yield pod.key
-
-
-def _keys_in(namespace: str | None, snapshot: Snapshot) -> list[ObjectKey]:
-    return [job.key for job in snapshot.list(Job, namespace)]

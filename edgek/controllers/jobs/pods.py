@@ -14,11 +14,15 @@ from edgek.api.podspec.pinning import pinned
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Write
 from edgek.controllers.partition import lease_slots
-from edgek.controllers.policies import needs_lease
 from edgek.controllers.runtime.creator_grace import MADE_BY
 from edgek.controllers.runtime.disruptions import DISRUPTED, TRACKING
 from edgek.controllers.runtime.naming import NAME_CHARS_MAX, child_name
-from edgek.controllers.runtime.writes import controller_of, edit, with_annotations
+from edgek.controllers.runtime.writes import (
+    controller_of,
+    edit,
+    number_in,
+    with_finalizer,
+)
 
 SLOT = "edgek.dev/completion"  # annotation: which completion the pod works on
 FAILURES = "batch.kubernetes.io/job-index-failure-count"  # earlier failures in its slot
@@ -57,8 +61,7 @@ def new_pod(job: Job, slot: int, failures: int, number: int, me: str, snapshot: 
         owner_references=(controller_of(job),),
     )
     pod = Pod(metadata=meta, spec=spec, status=PodStatus(phase=podstate.PENDING))
-    fenced: Pod = with_annotations(pod, {lease_slots.FENCED: "true"})
-    return fenced if needs_lease(pod, snapshot) else pod
+    return lease_slots.marked(pod, snapshot)
 
 
 def _with_index(container: Container, index: int) -> Container:
@@ -68,16 +71,11 @@ def _with_index(container: Container, index: int) -> Container:
 
 
 def slot_of(pod: Pod) -> int:
-    return _number(pod, SLOT) % INDEXES_MAX  # users can edit the annotation
+    return (number_in(pod, SLOT) or 0) % INDEXES_MAX  # users can edit the annotation
 
 
 def earlier_failures(pod: Pod) -> int:
-    return _number(pod, FAILURES)
-
-
-def _number(pod: Pod, annotation: str) -> int:
-    text = pod.metadata.annotations.get(annotation, "")
-    return int(text) if text.isascii() and text.isdigit() and len(text) < 12 else 0
+    return number_in(pod, FAILURES) or 0
 
 
 def is_tracked(pod: Pod) -> bool:
@@ -87,8 +85,7 @@ def is_tracked(pod: Pod) -> bool:
 
 def release(pod: Pod) -> tuple[Write, ...]:
     """Return the write that allows the pod to be removed."""
-    left = tuple(name for name in pod.metadata.finalizers if name != TRACKING)
-    return edit(pod, evolve(pod, metadata=evolve(pod.metadata, finalizers=left)))
+    return edit(pod, with_finalizer(pod, TRACKING, present=False))
 
 
 def has_stopped(pod: Pod) -> bool:

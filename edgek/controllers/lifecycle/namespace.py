@@ -24,7 +24,7 @@ from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.admission.reserved import ENSURED
 from edgek.controllers.runtime.types import DONE, Controller, Result, Wake
-from edgek.controllers.runtime.writes import create, delete, edit, put_status
+from edgek.controllers.runtime.writes import create, delete, edit, put_status, with_finalizer
 
 FINALIZER = "kubernetes"  # the name kubectl shows
 NAME_LABEL = "kubernetes.io/metadata.name"
@@ -59,12 +59,9 @@ def reconcile(snapshot: Snapshot, key: ObjectKey, now: float) -> Result:
         return _ensure(key.name)
     if namespace.metadata.deletion_timestamp is not None:
         return _terminate(namespace, snapshot, now)
-    meta = namespace.metadata
+    meta = with_finalizer(namespace, FINALIZER).metadata
     labels = {**meta.labels, NAME_LABEL: meta.name}
-    finalizers = meta.finalizers if FINALIZER in meta.finalizers else (*meta.finalizers, FINALIZER)
-    marked = attrs.evolve(
-        namespace, metadata=attrs.evolve(meta, labels=labels, finalizers=finalizers)
-    )
+    marked = attrs.evolve(namespace, metadata=attrs.evolve(meta, labels=labels))
     status = attrs.evolve(namespace.status, phase="Active")
     return Result((*edit(namespace, marked), *put_status(namespace, status)))
 

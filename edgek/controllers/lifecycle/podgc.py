@@ -19,10 +19,10 @@ from edgek.api.pod import Pod
 from edgek.api.podspec.options import ONE_OFF
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Delete, Write
-from edgek.controllers.nodes.node import PODS_FINALIZER, without_finalizer
+from edgek.controllers.nodes.node import PODS_FINALIZER
 from edgek.controllers.runtime.disruptions import disrupt
 from edgek.controllers.runtime.types import DONE, Controller, Notice, Result
-from edgek.controllers.runtime.writes import edit, revision
+from edgek.controllers.runtime.writes import edit, revision, with_finalizer
 
 DELETES_MAX = 500  # per transaction; the next event brings the rest
 
@@ -64,7 +64,7 @@ def reconcile_removed(node: Node, snapshot: Snapshot) -> Result:
         return DONE
     pods = snapshot.on_node(node.metadata.name)
     if not pods:
-        return Result(edit(node, without_finalizer(node, PODS_FINALIZER)))
+        return Result(edit(node, with_finalizer(node, PODS_FINALIZER, present=False)))
     message = f"Deleting {len(pods)} pods of the removed node {node.metadata.name}"
     return Result(
         writes=tuple(write for pod in pods[:DELETES_MAX] for write in _remove(pod)),

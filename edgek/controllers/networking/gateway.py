@@ -36,7 +36,7 @@ from edgek.api.machinery.times import from_epoch
 from edgek.api.meta import Condition, Object, ObjectKey, get_condition, set_condition
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.networking.ingress import addresses
-from edgek.controllers.runtime.types import DONE, Controller, MapToKeys, Result
+from edgek.controllers.runtime.types import DONE, Controller, MapToKeys, Result, every
 from edgek.controllers.runtime.writes import put_status
 from edgek.network.routes import gateway_backends, gateway_rules, gateways
 from edgek.network.routes.model import Problem
@@ -191,12 +191,9 @@ def _controller(
             return DONE
         return Result(put_status(obj, status_of(obj, snapshot, now)))
 
-    def every(_: Object, snapshot: Snapshot) -> Iterator[ObjectKey]:
-        return (obj.key for obj in snapshot.list(cls))
-
     own: dict[type[Object], MapToKeys] = {cls: lambda obj, _: (obj.key,)}
     return Controller(
-        cls.KIND.lower(), reconcile, {**own, **dict.fromkeys(any_of, every), **(watches or {})}
+        cls.KIND.lower(), reconcile, {**own, **dict.fromkeys(any_of, every(cls)), **(watches or {})}
     )
 
 

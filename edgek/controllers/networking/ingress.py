@@ -25,7 +25,7 @@ from edgek.api.kinds.middleware import Middleware
 from edgek.api.kinds.node import is_storage_news
 from edgek.api.meta import Object, ObjectKey
 from edgek.cluster.cache.snapshot import Snapshot
-from edgek.controllers.runtime.types import DONE, Controller, Notice, Result
+from edgek.controllers.runtime.types import DONE, Controller, Notice, Result, every
 from edgek.controllers.runtime.writes import put_status
 from edgek.network.routes.ingress import annotations_of, is_ours, problems, rivals
 from edgek.network.routes.model import HTTP, HTTPS, Problem
@@ -93,10 +93,6 @@ def _users(obj: Service | Secret, snapshot: Snapshot) -> Iterator[ObjectKey]:
     yield from (ingress.key for ingress in snapshot.indexed(Ingress, "guarded", ""))
 
 
-def _all_keys(obj: Object, snapshot: Snapshot) -> Iterator[ObjectKey]:
-    return (ingress.key for ingress in snapshot.list(Ingress))
-
-
 CONTROLLER = Controller(
     name="ingress",
     reconcile=reconcile,
@@ -105,9 +101,9 @@ CONTROLLER = Controller(
         Service: _users,
         Secret: _users,
         ReferenceGrant: _possible_users,
-        IngressClass: _all_keys,
-        Middleware: _all_keys,
-        Node: _all_keys,
+        IngressClass: every(Ingress),
+        Middleware: every(Ingress),
+        Node: every(Ingress),
     },
     ignores=is_storage_news,
 )

@@ -72,16 +72,13 @@ def make(node_name: str) -> Controller:
     def of_node(node: Node, snapshot: Snapshot) -> Iterator[ObjectKey]:
         """Queue this node when its pressure changes, or when any node changes during pressure."""
         own = snapshot.get(Node, "", node_name)
-        if any(n is not None and pressure_since(n) is not None for n in (own, _own(node))):
+        if any(n and n.key == key and pressure_since(n) is not None for n in (own, node)):
             yield key
 
     def of_pod(pod: Pod, snapshot: Snapshot) -> Iterator[ObjectKey]:
         own = snapshot.get(Node, "", node_name)
         if pod.spec.node_name and own is not None and pressure_since(own) is not None:
             yield key
-
-    def _own(node: Node) -> Node | None:
-        return node if node.key == key else None
 
     return Controller(
         name="pressure",

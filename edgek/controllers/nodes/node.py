@@ -20,7 +20,7 @@ from collections.abc import Callable, Mapping
 import attrs
 
 from edgek.api.cluster import AddressBlocks, Member
-from edgek.api.core import ContainerImage, Node, NodeAddress, NodeStatus, NodeSystemInfo
+from edgek.api.core import Node, NodeAddress, NodeStatus, NodeSystemInfo
 from edgek.api.grant import HOST_NETWORK, Grant
 from edgek.api.kinds import hostports
 from edgek.api.kinds.node import (
@@ -36,9 +36,6 @@ from edgek.api.kinds.node import (
     ROUTES_SERVED,
     STORES_EQUAL,
     NodeDevice,
-    NodeImages,
-    NodeStorage,
-    NodeVolume,
     restored_mark,
 )
 from edgek.api.machinery import times
@@ -55,7 +52,7 @@ from edgek.controllers.ipam.delegation import (
     own_blocks,
 )
 from edgek.controllers.runtime.types import DONE, Controller, Notice, Result, Wake
-from edgek.controllers.runtime.writes import create, edit, put_status
+from edgek.controllers.runtime.writes import create, edit, put_status, with_finalizer
 from edgek.host.facts.facts import NodeFacts
 from edgek.host.facts.health import (
     BACKENDS,
@@ -120,26 +117,14 @@ def make(
         if asked != key:
             return DONE
         own = own_blocks(snapshot, config, me, pending)
-        parts = dict(health.parts)
         result = reconcile_node(
             snapshot,
             config,
             _with_devices(facts, devices()),
-            parts,
+            health,
             (address(), ipv6()),
             now,
             own,
-            images=health.images,
-            storage=health.storage,
-            volumes=health.volumes,
-            manifests=health.manifests,
-            api_port=health.api_port,
-            backup=health.backup,
-            shares=health.share_problems,
-            image_store=health.image_store,
-            announced=health.announced,
-            shares_images=health.shares_images,
-            archives=health.image_archives,
             devices=attached(),
             grants=grants(),
         )
@@ -179,31 +164,18 @@ def reconcile_node(
     snapshot: Snapshot,
     config: Config,
     facts: NodeFacts,
-    parts: Mapping[str, PartHealth],
+    health: HealthRegistry,
     addresses: tuple[str, str],
     now: float,
     own: AddressBlocks | None,
     *,
-    images: tuple[ContainerImage, ...] | None = None,
-    storage: tuple[NodeStorage, ...] | None = None,
-    volumes: tuple[NodeVolume, ...] = (),
-    shares: tuple[tuple[str, str], ...] = (),
-    manifests: PartHealth | None = None,
-    api_port: PartHealth | None = None,
-    backup: PartHealth | None = None,
-    image_store: NodeImages | None = None,
-    shares_images: bool = True,
-    archives: PartHealth | None = None,
-    announced: Mapping[str, int] | None = None,
     devices: tuple[NodeDevice, ...] = (),
     grants: tuple[Grant, ...] = (),
 ) -> Result:
     """Reconcile this host's Node.
 
     `own` holds the blocks to take the pod block from, or is None before the node is a member.
-    `images` lists the local images, or is None to keep the previous list. If `storage` is None, the
-    previous storage and volumes are kept, and likewise for `manifests`, `api_port`, `backup`,
-    `archives`, `announced` and, while the node shares images, `image_store`.
+    Where `health` does not know something yet, the status keeps what it has.
     """
     node = snapshot.get(Node, "", config.node_name)
     labels = _labels(config, facts, grants)
@@ -211,29 +183,14 @@ def reconcile_node(
         meta = ObjectMeta(name=config.node_name, labels=labels, finalizers=(PODS_FINALIZER,))
         return Result(writes=(create(Node(metadata=meta)),))
     if node.metadata.deletion_timestamp is not None:
-        return Result(writes=edit(node, without_finalizer(node, PODS_FINALIZER)))
+        return Result(writes=edit(node, with_finalizer(node, PODS_FINALIZER, present=False)))
     mark = restored_mark(config.node_name)
     if holder := next((n for n in snapshot.list(Node) if mark in n.metadata.annotations), None):
         from edgek.controllers.nodes import restored
 
         return Result(writes=restored.take(node, holder))
-    status = _status(node, config, facts, parts, addresses, now)
-    status = attrs.evolve(status, grants=grants, devices=devices)
-    if images is not None:
-        status = attrs.evolve(status, images=images)
-    if image_store is not None or not shares_images:
-        status = attrs.evolve(status, image_store=image_store)
-    if storage is not None:
-        status = attrs.evolve(status, storage=storage, volumes=volumes, share_problems=dict(shares))
-    tasks = {
-        MANIFESTS_APPLIED: manifests,
-        API_PORT_OPEN: api_port,
-        BACKED_UP: backup,
-        IMAGES_IMPORTED: archives,
-    }
-    status = attrs.evolve(status, conditions=_with_problems(status.conditions, tasks, parts, now))
-    if announced is not None:
-        status = attrs.evolve(status, conditions=_with_announced(status.conditions, announced, now))
+    status = _status(node, config, facts, health.parts, addresses, now)
+    status = _with_reports(attrs.evolve(status, grants=grants, devices=devices), health, now)
     block, full = _block(node, config, snapshot, own)
     return Result(
         writes=(
@@ -246,15 +203,21 @@ def reconcile_node(
     )
 
 
-def _with_problems(
-    conditions: tuple[Condition, ...],
-    tasks: Mapping[str, PartHealth | None],
-    parts: Mapping[str, PartHealth],
-    now: float,
-) -> tuple[Condition, ...]:
-    """Show the problems of the components, and of the `tasks`, which are by condition type."""
+def _with_reports(status: NodeStatus, health: HealthRegistry, now: float) -> NodeStatus:
+    """Show the images, the storage, the problems and the announced addresses that are known."""
+    if health.images is not None:
+        status = attrs.evolve(status, images=health.images)
+    if health.image_store is not None or not health.shares_images:
+        status = attrs.evolve(status, image_store=health.image_store)
+    if health.storage is not None:
+        status = attrs.evolve(status, storage=health.storage, volumes=health.volumes)
+        status = attrs.evolve(status, share_problems=dict(health.share_problems))
+    parts, conditions = health.parts, status.conditions
     problems = {
-        **tasks,
+        MANIFESTS_APPLIED: health.manifests,
+        API_PORT_OPEN: health.api_port,
+        BACKED_UP: health.backup,
+        IMAGES_IMPORTED: health.image_archives,
         NAMES_RESOLVE: parts.get(DNS, PartHealth(ok=True)),
         ROUTES_SERVED: parts.get(INGRESS),
         BACKENDS_REACHED: parts.get(BACKENDS, PartHealth(ok=True)),
@@ -262,26 +225,20 @@ def _with_problems(
         OLD_CONTAINERS_STOPPED: parts.get(DOCKER, PartHealth(ok=True)),
         STORES_EQUAL: parts.get(COMPARISON, PartHealth(ok=True)),
     }
-    for type_, health in problems.items():
-        if health is not None:
-            conditions = _with_problem(conditions, type_, health, now)
-    return conditions
-
-
-def without_finalizer(node: Node, name: str) -> Node:
-    left = tuple(f for f in node.metadata.finalizers if f != name)
-    return attrs.evolve(node, metadata=attrs.evolve(node.metadata, finalizers=left))
+    for type_, report in problems.items():
+        if report is not None:
+            conditions = _with_problem(conditions, type_, report, now)
+    if health.announced is not None:
+        conditions = _with_announced(conditions, health.announced, now)
+    return attrs.evolve(status, conditions=conditions)
 
 
 def _marked(node: Node, labels: Mapping[str, str]) -> Node:
     """Add our labels and finalizer, keeping any others."""
-    meta = node.metadata
-    finalizers = meta.finalizers
-    if PODS_FINALIZER not in finalizers:
-        finalizers = (*finalizers, PODS_FINALIZER)
+    meta = with_finalizer(node, PODS_FINALIZER).metadata
     kept = {name: value for name, value in meta.labels.items() if name != hostports.ALLOWED}
     merged = {**kept, **labels}
-    return attrs.evolve(node, metadata=attrs.evolve(meta, labels=merged, finalizers=finalizers))
+    return attrs.evolve(node, metadata=attrs.evolve(meta, labels=merged))
 
 
 def _labels(config: Config, facts: NodeFacts, grants: tuple[Grant, ...]) -> dict[str, str]:

@@ -63,11 +63,7 @@ def make(voters: Voters) -> Controller:
         notified.add(mark)
         return Result(notices=(Notice(pod, type_, reason, message),))
 
-    return Controller(
-        name="advising",
-        reconcile=reconcile,
-        watches={Pod: _key_of_pod, WorkloadPolicy: _keys_of_policy, Member: _keys_of_member},
-    )
+    return Controller("advising", reconcile, dict.fromkeys((Pod, WorkloadPolicy, Member), _keys))
 
 
 def candidates(members: Iterable[Member], voter: str) -> list[str]:
@@ -106,17 +102,8 @@ def _rank(voter: str) -> Callable[[Member], tuple[bool, bool, str]]:
     return lambda m: (m.metadata.name != voter, not m.spec.witness, m.metadata.name)
 
 
-def _key_of_pod(pod: Pod, snapshot: Snapshot) -> Iterator[ObjectKey]:
-    if needs_lease(pod, snapshot):
-        yield pod.key
-
-
-def _keys_of_policy(policy: WorkloadPolicy, snapshot: Snapshot) -> Iterator[ObjectKey]:
-    for pod in snapshot.list(Pod, policy.metadata.namespace):
-        yield from _key_of_pod(pod, snapshot)
-
-
-def _keys_of_member(_: Member, snapshot: Snapshot) -> Iterator[ObjectKey]:
-    """Reconcile on Member changes, since a new member may be the third voter."""
-    for pod in snapshot.list(Pod):
-        yield from _key_of_pod(pod, snapshot)
+def _keys(changed: Pod | WorkloadPolicy | Member, snapshot: Snapshot) -> Iterator[ObjectKey]:
+    """A Member concerns the fenced pods of all namespaces, since it may be the third voter."""
+    namespace = changed.metadata.namespace or None
+    pods = (changed,) if isinstance(changed, Pod) else snapshot.list(Pod, namespace)
+    return (pod.key for pod in pods if needs_lease(pod, snapshot))

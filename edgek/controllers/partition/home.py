@@ -23,7 +23,7 @@ the members may briefly seem to be more.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 
 from edgek.api.cluster import Member
 from edgek.api.core import Node
@@ -36,7 +36,7 @@ from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.ownership import root
 from edgek.cluster.store.api import Write
 from edgek.controllers.runtime.sharding import unable
-from edgek.controllers.runtime.types import DONE, Controller, MapToKeys, Notice, Result
+from edgek.controllers.runtime.types import DONE, Controller, MapToKeys, Notice, Result, every
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.util.classes import frozen
 
@@ -198,11 +198,7 @@ def inherited(creator: Object, snapshot: Snapshot) -> dict[str, str]:
 
 def watches(cls: type[Object]) -> Mapping[type[Object], MapToKeys]:
     """Return the watches that reconcile every object of a kind when a gate may have changed."""
-
-    def every(_: Object, snapshot: Snapshot) -> Iterator[ObjectKey]:
-        return (obj.key for obj in snapshot.list(cls))
-
-    return {Node: every, Member: every}
+    return {Node: every(cls), Member: every(cls)}
 
 
 def controller(cls: type[Object], me: str) -> Controller:

@@ -54,7 +54,7 @@ def is_fenced(pod: Pod, snapshot: Snapshot) -> bool:
 
 
 def marked(pod: Pod, snapshot: Snapshot) -> Pod:
-    """Return a new pod that keeps its name as its identity, marked if it needs a lease."""
+    """Return a new pod that already has its identity, marked if it needs a lease."""
     return with_annotations(pod, {FENCED: "true"}) if needs_lease(pod, snapshot) else pod
 
 

@@ -17,7 +17,7 @@ from edgek.api.meta import LabelSelector, Object, ObjectKey
 from edgek.api.selectors import matches
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Write
-from edgek.controllers.runtime.writes import controller_of, edit
+from edgek.controllers.runtime.writes import controller_of, edit, with_finalizer
 
 T = TypeVar("T", bound=Object)
 
@@ -67,10 +67,8 @@ def owner_keys(cls: type[Object], obj: Object, snapshot: Snapshot) -> Iterator[O
 
 def _adopted(obj: T, owner: Object, finalizer: str) -> T:
     refs = (*obj.metadata.owner_references, controller_of(owner))
-    meta = attrs.evolve(obj.metadata, owner_references=refs)
-    if finalizer and finalizer not in meta.finalizers:
-        meta = attrs.evolve(meta, finalizers=(*meta.finalizers, finalizer))
-    return attrs.evolve(obj, metadata=meta)
+    adopted = attrs.evolve(obj, metadata=attrs.evolve(obj.metadata, owner_references=refs))
+    return with_finalizer(adopted, finalizer) if finalizer else adopted
 
 
 def _released(obj: T, owner_uid: str) -> T:

@@ -6,13 +6,12 @@ conflicts --restore` restores the lost write.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Sequence
-from typing import Any, Protocol
+from collections.abc import Awaitable, Callable
 
 from edgek.api.codec import structure_lenient
 from edgek.api.meta import ObjectKey
 from edgek.cluster.replication.registers import Conflict
-from edgek.cluster.store.api import Document
+from edgek.cluster.store.api import Document, Store
 from edgek.controllers.runtime.events import Recorder
 from edgek.controllers.runtime.types import Notice
 
@@ -28,11 +27,6 @@ def has_controller(doc: Document) -> bool:
     return any(owner.get("controller") for owner in owners)
 
 
-class Store(Protocol):
-    def get(self, key: ObjectKey) -> Document | None: ...
-    def commit(self, writes: Sequence[Any]) -> Awaitable[Sequence[Any]]: ...
-
-
 def make(
     store: Store, host: str, wall: Callable[[], float], mono: Callable[[], float]
 ) -> Callable[[ObjectKey, tuple[Conflict, ...]], Awaitable[None]]:
@@ -41,9 +35,7 @@ def make(
 
     async def report(key: ObjectKey, conflicts: tuple[Conflict, ...]) -> None:
         doc = store.get(key)
-        if doc is None:
-            return
-        if has_controller(doc):
+        if doc is None or has_controller(doc):
             return
         about = structure_lenient(doc)
         registers = ", ".join(sorted({c.register for c in conflicts}))

@@ -170,46 +170,35 @@ async def _follow(
     current: trio.Event | None,
 ) -> None:
     """Queue the keys that this node gains. Lost keys are dropped when their turn comes."""
-    changed = [trio.Event()]
-    membership.listen(lambda _: changed[0].set())
-    cache.observe(lambda obj, _: changed[0].set() if isinstance(obj, Node) else None)
+    changed = trio.Event()
+
+    async def wake_when(event: trio.Event) -> None:
+        await event.wait()
+        changed.set()
+
+    membership.listen(lambda _: changed.set())
+    cache.observe(lambda obj, _: changed.set() if isinstance(obj, Node) else None)
     async with trio.open_nursery() as nursery:
         if current is not None:
-            nursery.start_soon(_wake_when_current, current, changed)
-        with cache.attending(lambda _: changed[0].set()):
-            await _follow_members(membership, ownership, cache, runners, changed, current)
-
-
-async def _wake_when_current(current: trio.Event, changed: list[trio.Event]) -> None:
-    await current.wait()
-    changed[0].set()
-
-
-async def _follow_members(
-    membership: Membership,
-    ownership: Ownership,
-    cache: Cache,
-    runners: Collection[Runner],
-    changed: list[trio.Event],
-    current: trio.Event | None,
-) -> None:
-    while True:
-        event = changed[0] = trio.Event()
-        now = trio.current_time()
-        if current is not None and current.is_set():
-            ownership.catch_up(now)
-        owners = eligible_owners(membership.view, unable(cache.snapshot), cache.presence.replaying)
-        if ownership.see(owners, now):
-            log.info("ownership.changed members=%s", ",".join(sorted(ownership.members)))
-        if ownership.settle(now):
-            for runner in tuple(runners):
-                runner.loop.sync(now)
-                runner.wake()
-                await trio.lowlevel.checkpoint()  # A large sync is slow, so let other tasks run.
-        cache.remind(AUTOSCALERS)  # Their loops are no controllers.
-        due = ownership.due()
-        with trio.move_on_at(math.inf if due is None else due):
-            await event.wait()
+            nursery.start_soon(wake_when, current)
+        with cache.attending(lambda _: changed.set()):
+            while True:
+                changed = trio.Event()
+                now = trio.current_time()
+                if current is not None and current.is_set():
+                    ownership.catch_up(now)
+                refusing, replaying = unable(cache.snapshot), cache.presence.replaying
+                if ownership.see(eligible_owners(membership.view, refusing, replaying), now):
+                    log.info("ownership.changed members=%s", ",".join(sorted(ownership.members)))
+                if ownership.settle(now):
+                    for runner in tuple(runners):
+                        runner.loop.sync(now)
+                        runner.wake()
+                        await trio.lowlevel.checkpoint()  # A large sync is slow, so let others run.
+                cache.remind(AUTOSCALERS)  # Their loops are no controllers.
+                due = ownership.due()
+                with trio.move_on_at(math.inf if due is None else due):
+                    await changed.wait()
 
 
 async def _work(

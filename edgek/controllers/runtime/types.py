@@ -60,3 +60,18 @@ class Controller:
     local: bool = False
     reports_host: bool = False  # It runs on while a member catches up. All others wait.
     ignores: Callable[[Object, Object | None], bool] | None = None  # changes that cannot matter
+
+
+def every(cls: type[Object]) -> MapToKeys:
+    """Return the watch by which a change affects every object of the kind `cls`."""
+    return lambda _, snapshot: (obj.key for obj in snapshot.list(cls))
+
+
+def in_namespace(cls: type[Object]) -> MapToKeys:
+    """Like `every`, within the changed object's namespace, if it has or is one."""
+
+    def keys(changed: Object, snapshot: Snapshot) -> list[ObjectKey]:
+        name = changed.key.name if changed.KIND == "Namespace" else changed.key.namespace
+        return [obj.key for obj in snapshot.list(cls, name or None)]
+
+    return keys

@@ -46,16 +46,8 @@ class Queued:
 
 
 class WorkQueue(Generic[K]):
-    def __init__(
-        self,
-        *,
-        keys_max: int = QUEUE_KEYS_MAX,
-        backoff_base_s: float = BACKOFF_BASE_S,
-        backoff_max_s: float = BACKOFF_MAX_S,
-    ) -> None:
+    def __init__(self, *, keys_max: int = QUEUE_KEYS_MAX) -> None:
         self._keys_max = keys_max
-        self._base_s = backoff_base_s
-        self._max_s = backoff_max_s
         self._ready: deque[K] = deque()
         self._queued: set[K] = set()  # members of _ready
         self._heap: list[tuple[float, int, K]] = []  # due, sequence, key; may hold stale entries
@@ -115,13 +107,12 @@ class WorkQueue(Generic[K]):
         self._held[key] = until
 
     def fail(
-        self, key: K, now: float, *, base_s: float | None = None, max_s: float | None = None
+        self, key: K, now: float, *, base_s: float = BACKOFF_BASE_S, max_s: float = BACKOFF_MAX_S
     ) -> float:
         """Count a failure and schedule a retry; returns the delay in seconds."""
         failures = self._failures.get(key, 0)
         self._failures[key] = failures + 1
-        cap = self._max_s if max_s is None else max_s
-        delay = backoff_s(failures + 1, self._base_s if base_s is None else base_s, cap)
+        delay = backoff_s(failures + 1, base_s, max_s)
         self._dirty.discard(key)  # The retry sees any change, and this avoids a busy loop.
         self.add_after(key, delay, now)
         return delay
@@ -135,12 +126,10 @@ class WorkQueue(Generic[K]):
 
     def next_due(self, now: float) -> float | None:
         """When `take` will next have a key (`now`, if it has one already); None if never."""
-        if self._heap:
-            self._promote(now)
+        self._promote(now)
         if self._ready:
             return now
-        if self._heap:
-            self._drop_stale()
+        self._drop_stale()
         return self._heap[0][0] if self._heap else None
 
     def is_due(self, now: float) -> bool:

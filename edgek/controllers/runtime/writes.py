@@ -6,16 +6,18 @@ so a user's concurrent change to other registers is kept.
 
 from __future__ import annotations
 
-from typing import Any
+from collections.abc import Mapping
+from typing import Any, TypeVar
 
 import attrs
 
 from edgek.api.codec import unstructure, unstructure_part
 from edgek.api.kinds.pod_state import is_terminal, least_grace_s
 from edgek.api.meta import Object, OwnerReference
-from edgek.api.pod import Pod
+from edgek.api.pod import Pod, PodTemplateSpec
 from edgek.cluster.store.api import Create, Delete, PutStatus, Replace, Revision, Write
 
+T = TypeVar("T", bound=Object | PodTemplateSpec)
 POD_GRACE_S = 30  # Kubernetes' default
 
 BURST_REPLICAS = 500  # pods created or deleted in one transaction, as in Kubernetes
@@ -83,7 +85,7 @@ def controller_of(obj: Object) -> OwnerReference:
     )
 
 
-def with_annotations(obj: Any, changes: dict[str, str | None]) -> Any:
+def with_annotations(obj: T, changes: Mapping[str, str | None]) -> T:
     """Set annotations, or remove those that are None. Returns `obj` if nothing changes."""
     have = obj.metadata.annotations
     want = {k: v for k, v in {**have, **changes}.items() if v is not None}
@@ -92,7 +94,13 @@ def with_annotations(obj: Any, changes: dict[str, str | None]) -> Any:
     return attrs.evolve(obj, metadata=attrs.evolve(obj.metadata, annotations=want))
 
 
-def with_finalizer(obj: Any, name: str, *, present: bool = True) -> Any:
+def number_in(obj: Object, annotation: str) -> int | None:
+    """Return the number in an annotation, or None if it is missing or invalid."""
+    text = obj.metadata.annotations.get(annotation, "")
+    return int(text) if text.isascii() and text.isdigit() and len(text) < 12 else None
+
+
+def with_finalizer(obj: T, name: str, *, present: bool = True) -> T:
     """Add or remove a finalizer. Returns `obj` if nothing changes."""
     have = obj.metadata.finalizers
     if (name in have) == present:

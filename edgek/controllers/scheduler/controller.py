@@ -17,6 +17,7 @@ only the claims' home node may choose.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from functools import partial
 from itertools import islice
 
 import attrs
@@ -54,20 +55,12 @@ BINDS_MAX = 64  # pods bound in one transaction; a conflict on one delays all of
 
 def make(node_name: str) -> Controller:
     """Build the scheduler. `node_name` is this host, which binds the pods that it creates."""
-
-    def reconcile(snapshot: Snapshot, key: ObjectKey, now: float) -> Result:
-        return reconcile_pod(snapshot, key, now, node_name)
-
     return Controller(
         name="scheduler",
-        reconcile=reconcile,
+        reconcile=partial(reconcile_pod, node_name=node_name),
         watches={
             Pod: keys_of_pod,
-            Node: _keys_of_node,
-            PriorityClass: _keys_of_node,
-            Image: _keys_of_node,
-            WorkloadPolicy: _keys_of_node,
-            RuntimeClass: _keys_of_node,
+            **dict.fromkeys((Node, PriorityClass, Image, WorkloadPolicy, RuntimeClass), _waiting),
             **dict.fromkeys(
                 (PersistentVolumeClaim, PersistentVolume, StorageClass, Member), _keys_with_claims
             ),
@@ -206,22 +199,18 @@ def keys_of_pod(pod: Pod, snapshot: Snapshot) -> Iterator[ObjectKey]:
     """
     found = snapshot.find(pod.key)
     if found is None or (isinstance(found, Pod) and podstate.is_terminal(found)):
-        yield from _waiting(snapshot)
+        yield from _waiting(pod, snapshot)
     elif not pod.spec.node_name:
         yield pod.key
     else:
         yield from _attracted(snapshot)
 
 
-def _keys_of_node(_: Object, snapshot: Snapshot) -> Iterator[ObjectKey]:
-    yield from _waiting(snapshot)
-
-
 def _keys_with_claims(_: Object, snapshot: Snapshot) -> Iterator[ObjectKey]:
     return (p.key for p in snapshot.on_node("") if p.claim_names() and podstate.is_active(p))
 
 
-def _waiting(snapshot: Snapshot) -> Iterator[ObjectKey]:
+def _waiting(_: Object, snapshot: Snapshot) -> Iterator[ObjectKey]:
     return (pod.key for pod in snapshot.on_node("") if podstate.is_active(pod))
 
 

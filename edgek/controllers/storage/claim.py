@@ -26,7 +26,7 @@ from edgek.api.kinds.persistentvolumeclaim import (
 )
 from edgek.api.kinds.storageclass import StorageClass
 from edgek.api.machinery import times
-from edgek.api.meta import Condition, Object, ObjectKey, set_condition
+from edgek.api.meta import Condition, ObjectKey, set_condition
 from edgek.api.pod import Pod
 from edgek.cluster.cache import claims
 from edgek.cluster.cache.snapshot import Snapshot
@@ -37,7 +37,7 @@ from edgek.controllers.claims.planner import Choice, VolumePlanner, pinned
 from edgek.controllers.claims.problems import why_lost, why_not_expanded
 from edgek.controllers.claims.protection import consumers, holders
 from edgek.controllers.partition import home
-from edgek.controllers.runtime.types import DONE, Controller, Notice, Result
+from edgek.controllers.runtime.types import DONE, Controller, Notice, Result, every
 from edgek.controllers.runtime.writes import edit, put_status, with_annotations, with_finalizer
 from edgek.controllers.storage import switch
 
@@ -56,7 +56,7 @@ def make(me: str) -> Controller:
             **home.watches(PersistentVolumeClaim),
             PersistentVolumeClaim: _keys_of_claim,
             PersistentVolume: _keys_of_volume,
-            StorageClass: _every,
+            StorageClass: every(PersistentVolumeClaim),
             Pod: _keys_of_pod,
         },
     )
@@ -206,10 +206,6 @@ def _status(
         capacity=volume.spec.capacity,
         conditions=conditions,
     )
-
-
-def _every(_: Object, snapshot: Snapshot) -> Iterator[ObjectKey]:
-    return (claim.key for claim in snapshot.list(PersistentVolumeClaim))
 
 
 def _keys_of_claim(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Iterator[ObjectKey]:

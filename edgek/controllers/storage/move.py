@@ -148,8 +148,7 @@ def successor(move: Move, volume: PersistentVolume, snapshot: Snapshot) -> Persi
         source = HostPathVolumeSource(path=f"{beside}/{new.key.name}", type="")
         spec = evolve(new.spec, persistent_volume_reclaim_policy="Retain")
         new = evolve(new, spec=evolve(spec, host_path=source) if beside else spec)
-    marked: PersistentVolume = with_annotations(new, marks)
-    return marked
+    return with_annotations(new, marks)
 
 
 def finish(move: Move, snapshot: Snapshot, copied_until: int | None = None) -> tuple[Write, ...]:

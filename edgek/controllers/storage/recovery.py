@@ -249,8 +249,7 @@ def successor(
     # The name depends on the copy, so that it never meets the remains of another attempt.
     new = switch.successor(template, copy.node, snapshot, from_copy=f"{copy.name}-{copy.time}")
     created = None if copy.kind == EMPTY else "true"
-    made: PersistentVolume = with_annotations(new, {pv.FROM_COPY: None, pv.CREATED: created})
-    return made
+    return with_annotations(new, {pv.FROM_COPY: None, pv.CREATED: created})
 
 
 def running(claim: PersistentVolumeClaim, snapshot: Snapshot) -> list[Pod]:

@@ -91,8 +91,7 @@ def successor(
         pv.REPLACED: str(int(now)),
         pv.PLACED: plan.note or None,
     }
-    marked: PersistentVolume = with_annotations(volume, marks)
-    return marked
+    return with_annotations(volume, marks)
 
 
 def end(volume: PersistentVolume, epoch: int) -> tuple[Write, ...]:

@@ -114,11 +114,10 @@ def successor(
             storage_class_name=class_name,
             persistent_volume_reclaim_policy="Retain",
         )
-    made: PersistentVolume = with_annotations(
+    return with_annotations(
         PersistentVolume(metadata=meta, spec=spec, status=PersistentVolumeStatus()),
         {**ENDS_WITH_SWITCH, **marks, pv.FROM_COPY: from_copy or None},
     )
-    return made
 
 
 def switch(
@@ -186,8 +185,7 @@ def _naming_replaced(new: PersistentVolume, snapshot: Snapshot, gap: Gap) -> Per
     claim = claims.claim_named_by(new, snapshot)
     bound = claims.volumes_of(claim, snapshot) if claim is not None else ()
     words = (str(int(gap.until)), *(v.metadata.name for v in bound if v.key != new.key))
-    named: PersistentVolume = with_annotations(new, {pv.REPLACED: " ".join(words)})
-    return named
+    return with_annotations(new, {pv.REPLACED: " ".join(words)})
 
 
 def _rebind(

@@ -17,7 +17,7 @@ Source: Kubernetes' pkg/controller/daemon.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from functools import partial
 from itertools import count
 
@@ -27,7 +27,7 @@ from edgek.api.kinds.controllerrevision import REVISION_HASH
 from edgek.api.kinds.daemonset import ROLLING_UPDATE, DaemonSet, DaemonSetStatus
 from edgek.api.kinds.limitrange import LimitRange
 from edgek.api.kinds.resourcequota import ResourceQuota
-from edgek.api.meta import IntOrString, LabelSelector, Object, ObjectKey, ObjectMeta
+from edgek.api.meta import IntOrString, LabelSelector, ObjectKey, ObjectMeta
 from edgek.api.pod import Pod, PodStatus
 from edgek.api.stored.update_record import as_run
 from edgek.cluster.cache.node_liveness import BACK_S
@@ -36,7 +36,7 @@ from edgek.controllers.admission import chain
 from edgek.controllers.runtime.adoption import claim, owner_keys
 from edgek.controllers.runtime.creator_grace import MADE_BY, creator_grace_s
 from edgek.controllers.runtime.naming import child_name
-from edgek.controllers.runtime.types import DONE, Controller, Notice, Result
+from edgek.controllers.runtime.types import DONE, Controller, Notice, Result, every
 from edgek.controllers.runtime.writes import controller_of, create, delete, put_status
 from edgek.controllers.workloads import history
 from edgek.controllers.workloads.daemon_nodes import DaemonNode, nodes_of, spec_for
@@ -52,19 +52,13 @@ def make(node_name: str) -> Controller:
         ds = snapshot.get(DaemonSet, key.namespace, key.name)
         return DONE if ds is None else reconcile_set(as_run(ds), snapshot, now, node_name)
 
-    def every(_: Object, snapshot: Snapshot) -> Iterator[ObjectKey]:
-        return (ds.key for ds in snapshot.list(DaemonSet))
-
     return Controller(
         name="daemonset",
         reconcile=reconcile,
         watches={
             DaemonSet: lambda ds, _: (ds.key,),
             Pod: partial(owner_keys, DaemonSet),
-            Node: every,
-            ResourceQuota: every,
-            LimitRange: every,
-            Namespace: every,
+            **dict.fromkeys((Node, ResourceQuota, LimitRange, Namespace), every(DaemonSet)),
             **history.watches(DaemonSet),
         },
     )
@@ -129,8 +123,7 @@ def limits(ds: DaemonSet, desired: int) -> tuple[int, int]:
 
 def refusal(ds: DaemonSet, snapshot: Snapshot, *, another: bool = False) -> chain.Refusal | None:
     """Return why admission would reject its pods, or None. Quotas count if it needs `another`."""
-    meta = ObjectMeta(name=ds.metadata.name, namespace=ds.metadata.namespace)
-    pod = Pod(metadata=meta, spec=ds.spec.template.spec)
+    pod = chain.sample_pod(ds)
     return chain.refusal(pod, snapshot) or (chain.Room(snapshot).take(pod) if another else None)
 
 

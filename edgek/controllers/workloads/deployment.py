@@ -47,6 +47,7 @@ from edgek.controllers.runtime.writes import (
     create,
     delete,
     edit,
+    number_in,
     put_status,
     with_annotations,
 )
@@ -166,7 +167,7 @@ class Rollout:
         self.d = d
         self.now = now
         self.snapshot = snapshot
-        self.replicas = d.spec.replicas if d.spec.replicas is not None else 1
+        self.replicas = d.desired()
         self.limits = rollout.bounds(d.spec.strategy, self.replicas)
         self.conditions = progress.paused(d, d.status.conditions, now)
         self.revision: str | None = None
@@ -214,7 +215,7 @@ class Rollout:
             size=size,
             available=min(size, available, rs.status.available_replicas or 0),
             order=(times.to_wire(at) if at else "~", rs.metadata.name),
-            max_before=_number(rs.metadata.annotations.get(MAX)) or 0,
+            max_before=number_in(rs, MAX) or 0,
             ready=min(size, len(ready)),
         )
 
@@ -231,7 +232,7 @@ class Rollout:
         rs = self.sets[uid]
         annotations = {DESIRED: str(self.replicas), MAX: str(self.replicas + self.limits.surge)}
         have = rs.spec.replicas or 0
-        rs = with_annotations(rs, dict(annotations))
+        rs = with_annotations(rs, annotations)
         if size != have:
             rs = attrs.evolve(rs, spec=attrs.evolve(rs.spec, replicas=size))
             self._record_scaling(rs.metadata.name, have, size)
@@ -250,10 +251,8 @@ class Rollout:
         for rs in self.removed:
             yield delete(rs, expected=True)
         yield from self.requests
-        yield from edit(self.d, with_annotations(self.d, self._annotations()))
-
-    def _annotations(self) -> dict[str, str | None]:
-        return {REVISION: self.revision} if self.revision is not None else {}
+        if self.revision is not None:
+            yield from edit(self.d, with_annotations(self.d, {REVISION: self.revision}))
 
     def _sync_new(self, new: ReplicaSet) -> None:
         """Update the annotations, revision and minReadySeconds of the matching ReplicaSet."""
@@ -365,7 +364,7 @@ def _old_pods_running(roll: Rollout) -> bool:
 def _is_scaling(roll: Rollout) -> bool:
     """Return whether `replicas` changed since the active ReplicaSets were last sized."""
     return any(
-        _number(rs.metadata.annotations.get(DESIRED)) not in (None, roll.replicas)
+        number_in(rs, DESIRED) not in (None, roll.replicas)
         for rs in roll.sets.values()
         if rs.spec.replicas
     )
@@ -380,7 +379,7 @@ def _scale(roll: Rollout) -> None:
         return
     new = roll.new
     if new is not None:
-        desired = _number(new.metadata.annotations.get(DESIRED))
+        desired = number_in(new, DESIRED)
         if rollout.is_saturated(roll.replicas, roll.sized(new), desired):
             for rs in active:
                 if rs is not new:
@@ -477,7 +476,7 @@ def new_set(d: Deployment, snapshot: Snapshot) -> ReplicaSet:
 
 
 def revision_of(obj: ReplicaSet | Deployment) -> int:
-    return _number(obj.metadata.annotations.get(REVISION)) or 0
+    return number_in(obj, REVISION) or 0
 
 
 def _history(rs: ReplicaSet) -> str | None:
@@ -488,10 +487,6 @@ def _history(rs: ReplicaSet) -> str | None:
     while len(",".join(parts)) > HISTORY_CHARS_MAX:
         parts.pop(0)
     return ",".join(parts) or None
-
-
-def _number(text: str | None) -> int | None:
-    return int(text) if text and text.isascii() and text.isdigit() and len(text) < 12 else None
 
 
 def _age(rs: ReplicaSet) -> tuple[str, str]:

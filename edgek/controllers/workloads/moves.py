@@ -16,7 +16,6 @@ from collections.abc import Callable, Sequence
 
 from edgek.api.advice import namespace_flag
 from edgek.api.kinds import pod_state as podstate
-from edgek.api.meta import ObjectMeta
 from edgek.api.pod import Pod
 from edgek.api.workload import OnNodeLost, Workload
 from edgek.cluster.cache import claims
@@ -114,8 +113,7 @@ def obstacle(owner: Workload, pod: Pod, snapshot: Snapshot, now: float) -> Obsta
         if counts.healthy < counts.desired or len(budgets) > 1:
             reason = f"the disruption budget {budget.metadata.name} allows no move"
             return Obstacle(reason, "give the pods one budget, which their replicas can meet")
-    meta = ObjectMeta(name=owner.metadata.name, namespace=owner.metadata.namespace)
-    new = Pod(metadata=meta, spec=owner.template().spec)
+    new = chain.sample_pod(owner)
     if refusal := chain.refusal(new, snapshot) or chain.Room(snapshot).take(new):
         reason = f"a move needs one more pod for a moment ({refusal.message})"
         return Obstacle(reason, f"allow that pod, or {by_hand(pod, snapshot)}")

@@ -43,23 +43,15 @@ def counted(
     now: float,
 ) -> DeploymentStatus:
     """Add up the statuses of the ReplicaSets, and set the Available condition."""
-    replicas = d.spec.replicas if d.spec.replicas is not None else 1
     available = sum(rs.status.available_replicas or 0 for rs in sets)
     asked = sum(rs.spec.replicas or 0 for rs in sets)
-    if available >= replicas - limits.unavailable:
-        condition = Condition(
-            type=AVAILABLE,
-            status="True",
-            reason=MIN_AVAILABLE,
-            message="Deployment has minimum availability.",
-        )
-    else:
-        condition = Condition(
-            type=AVAILABLE,
-            status="False",
-            reason=MIN_UNAVAILABLE,
-            message="Deployment does not have minimum availability.",
-        )
+    is_enough = available >= d.desired() - limits.unavailable
+    condition = Condition(
+        type=AVAILABLE,
+        status=str(is_enough),
+        reason=MIN_AVAILABLE if is_enough else MIN_UNAVAILABLE,
+        message=f"Deployment {'has' if is_enough else 'does not have'} minimum availability.",
+    )
     return attrs.evolve(
         d.status,
         observed_generation=d.metadata.generation,
@@ -74,7 +66,7 @@ def counted(
 
 def is_complete(d: Deployment, status: DeploymentStatus) -> bool:
     """Return whether exactly the desired number of pods exist, all updated and available."""
-    replicas = d.spec.replicas if d.spec.replicas is not None else 1
+    replicas = d.desired()
     return (
         status.updated_replicas == replicas
         and status.replicas == replicas
@@ -91,9 +83,8 @@ def progressed(
     now: float,
 ) -> DeploymentStatus:
     """Return `status` with its Progressing and ReplicaFailure conditions updated."""
-    conditions = status.conditions
     if deadline_s(d) >= NO_DEADLINE:
-        conditions = _without(conditions, PROGRESSING)
+        conditions = _without(status.conditions, PROGRESSING)
     else:
         conditions = _progressing(d, status, new, now)
     return attrs.evolve(status, conditions=with_failures(conditions, sets, now))
@@ -230,6 +221,4 @@ def _touched(conditions: tuple[Condition, ...], now: float) -> tuple[Condition, 
 
 
 def _without(conditions: tuple[Condition, ...], type_: str) -> tuple[Condition, ...]:
-    if get_condition(conditions, type_) is None:
-        return conditions
     return tuple(c for c in conditions if c.type != type_)

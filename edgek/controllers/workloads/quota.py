@@ -5,13 +5,13 @@ from __future__ import annotations
 from edgek.api.core import Node
 from edgek.api.kinds.resourcequota import ResourceQuota, ResourceQuotaStatus
 from edgek.api.kinds.storageclass import StorageClass
-from edgek.api.meta import Object, ObjectKey
+from edgek.api.meta import ObjectKey
 from edgek.api.priority import PriorityClass
 from edgek.api.quantity import Resources
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.admission import quota as quotas
 from edgek.controllers.admission.amounts import canonical
-from edgek.controllers.runtime.types import DONE, Controller, Notice, Result
+from edgek.controllers.runtime.types import DONE, Controller, Notice, Result, in_namespace
 from edgek.controllers.runtime.writes import put_status
 
 
@@ -33,10 +33,6 @@ def reconcile(snapshot: Snapshot, key: ObjectKey, now: float) -> Result:
     return Result(writes, notices)
 
 
-def _keys(obj: Object, snapshot: Snapshot) -> list[ObjectKey]:
-    """The quotas of the object's namespace, or all of them for an object without one."""
-    return [quota.key for quota in snapshot.list(ResourceQuota, obj.key.namespace or None)]
-
-
 _WATCHED = (*(kind.cls for kind in quotas.COUNTED), Node, PriorityClass, StorageClass)
-CONTROLLER = Controller("resourcequota", reconcile, dict.fromkeys(_WATCHED, _keys))
+_WATCHES = dict.fromkeys(_WATCHED, in_namespace(ResourceQuota))
+CONTROLLER = Controller("resourcequota", reconcile, _WATCHES)

@@ -31,17 +31,14 @@ from typing import TYPE_CHECKING
 import attrs
 
 from edgek.api.apps import ReplicaSet, ReplicaSetStatus
-from edgek.api.core import Namespace, Node
+from edgek.api.core import Node
 from edgek.api.decoding.validation import REPLICAS_MAX
 from edgek.api.kinds import pod_state as podstate
-from edgek.api.kinds.limitrange import LimitRange
-from edgek.api.kinds.resourcequota import ResourceQuota
 from edgek.api.machinery import times
 from edgek.api.machinery.indexes import ANY
-from edgek.api.meta import Condition, ObjectKey, ObjectMeta, get_condition, set_condition
+from edgek.api.meta import Condition, ObjectKey, ObjectMeta, set_condition
 from edgek.api.pod import Pod, PodStatus
 from edgek.api.podspec.pinning import pinned
-from edgek.api.policies import WorkloadPolicy
 from edgek.api.selectors import matches
 from edgek.api.workload import MOVED_FROM, Workload
 from edgek.api.workload import REPLACES as REPLACES
@@ -55,8 +52,14 @@ from edgek.controllers.policies import lost_in_s
 from edgek.controllers.runtime.adoption import claim, owner_keys
 from edgek.controllers.runtime.creator_grace import MADE_BY, creator_grace_s
 from edgek.controllers.runtime.naming import child_name
-from edgek.controllers.runtime.types import DONE, Controller, Notice, Result
-from edgek.controllers.runtime.writes import BURST_REPLICAS, controller_of, delete, put_status
+from edgek.controllers.runtime.types import DONE, Controller, Notice, Result, in_namespace
+from edgek.controllers.runtime.writes import (
+    BURST_REPLICAS,
+    controller_of,
+    delete,
+    number_in,
+    put_status,
+)
 from edgek.controllers.workloads import surplus
 from edgek.controllers.workloads.surplus import ranked_for_deletion
 from edgek.util.backoff import backoff_s
@@ -100,9 +103,6 @@ def make(node_name: str, cls: type[Workload] = ReplicaSet, workers: int = 4) -> 
             for pod in snapshot.on_node(node.metadata.name):
                 yield from owner_keys(cls, pod, snapshot)
 
-    def keys_in(namespace: str | None, snapshot: Snapshot) -> list[ObjectKey]:
-        return [rs.key for rs in snapshot.list(cls, namespace)]
-
     return Controller(
         name=cls.KIND.lower(),
         reconcile=reconcile,
@@ -110,10 +110,7 @@ def make(node_name: str, cls: type[Workload] = ReplicaSet, workers: int = 4) -> 
             cls: lambda rs, _: (rs.key,),
             Pod: keys_of_pod,
             Node: keys_of_node,
-            WorkloadPolicy: lambda policy, snapshot: keys_in(policy.metadata.namespace, snapshot),
-            ResourceQuota: lambda it, snapshot: keys_in(it.key.namespace, snapshot),
-            LimitRange: lambda it, snapshot: keys_in(it.key.namespace, snapshot),
-            Namespace: lambda ns, snapshot: keys_in(ns.metadata.name, snapshot),
+            **dict.fromkeys(chain.POD_RULES, in_namespace(cls)),
         },
         workers=workers,
     )
@@ -132,7 +129,7 @@ def reconcile_set(rs: Workload, snapshot: Snapshot, now: float, node_name: str) 
     )
     mine, writes = claim(rs, selector, candidates)
     active = [pod for pod in mine if podstate.is_active(pod)]
-    refusal = _refusal(rs, snapshot)
+    refusal = chain.refusal(chain.sample_pod(rs), snapshot)
     lost_s = {pod.metadata.name: lost_in_s(pod, snapshot, now) for pod in active}
     lost = [pod for pod in active if lost_s[pod.metadata.name] == 0]
     replica_pods = [pod for pod in active if lost_s[pod.metadata.name] != 0]
@@ -323,12 +320,7 @@ def pod_notices(rs: Workload, reason: str, verb: str, names: list[str]) -> list[
 
 def slot_of(pod: Pod) -> int | None:
     """Return the pod's slot, or None if it was adopted or the annotation is invalid."""
-    return _number(pod, SLOT)
-
-
-def _number(pod: Pod, annotation: str) -> int | None:
-    text = pod.metadata.annotations.get(annotation, "")
-    return int(text) if text.isascii() and text.isdigit() and len(text) < 12 else None
+    return number_in(pod, SLOT)
 
 
 def _free_slots(taken: set[int | None], count: int) -> Iterator[int]:
@@ -343,18 +335,19 @@ def _free_slots(taken: set[int | None], count: int) -> Iterator[int]:
 def _attempt(rs: Workload, slot: int, mine: Sequence[Pod], now: float) -> int:
     born = rs.metadata.creation_timestamp
     age_s = int(now - times.to_epoch(born)) if born is not None else 0
-    used = [_number(pod, ATTEMPT) or 0 for pod in mine if slot_of(pod) == slot]
+    used = [number_in(pod, ATTEMPT) or 0 for pod in mine if slot_of(pod) == slot]
     return max(age_s, 0, *(n + 1 for n in used))
 
 
 def _new_pod(rs: Workload, annotations: dict[str, str], node_name: str, snapshot: Snapshot) -> Pod:
-    """Build a pod. `marks` holds SLOT, ATTEMPT and any other annotations to set."""
+    """Build a pod. `annotations` holds SLOT, ATTEMPT and any other annotations to set."""
     namespace = rs.metadata.namespace or ""
     slot, attempt = int(annotations[SLOT]), int(annotations[ATTEMPT])
-    name = _pod_name(rs, slot, attempt, node_name)
-    while snapshot.get(Pod, namespace, name) is not None:  # an unrelated pod has that name
-        attempt += 1
-        name = _pod_name(rs, slot, attempt, node_name)
+    while True:
+        name = child_name(rs.metadata.name, rs.metadata.uid, slot, attempt, node_name)
+        if snapshot.get(Pod, namespace, name) is None:
+            break
+        attempt += 1  # An unrelated pod has that name.
     template = rs.template()
     annotations = {**annotations, ATTEMPT: str(attempt), MADE_BY: node_name}
     meta = ObjectMeta(
@@ -366,10 +359,6 @@ def _new_pod(rs: Workload, annotations: dict[str, str], node_name: str, snapshot
         owner_references=(controller_of(rs),),
     )
     return Pod(metadata=meta, spec=pinned(template.spec), status=PodStatus(phase=podstate.PENDING))
-
-
-def _pod_name(rs: Workload, slot: int, attempt: int, node_name: str) -> str:
-    return child_name(rs.metadata.name, rs.metadata.uid, slot, attempt, node_name)
 
 
 # --- pods that ended -------------------------------------------------------------------------
@@ -411,7 +400,7 @@ def failures(failed: Pod) -> int:
     """Count the consecutive failures in the pod's slot, including this one."""
     if podstate.ended_at(failed) - podstate.created_at(failed) >= FAILURE_RESET_S:
         return 1
-    return (_number(failed, FAILURES) or 0) + 1
+    return (number_in(failed, FAILURES) or 0) + 1
 
 
 def replacement_in_s(failed: Pod, now: float) -> float:
@@ -434,7 +423,7 @@ def _status(
     failure: chain.Refusal | None,
     now: float,
 ) -> ReplicaSetStatus:
-    """Build the status. Only the pods in `reached`, which are on reachable nodes, can be ready."""
+    """Build the status. Only the pods in `reachable` can be ready."""
     min_ready_s = rs.spec.min_ready_seconds or 0
     labels = rs.template().metadata.labels
     status: ReplicaSetStatus = rs.status
@@ -452,8 +441,6 @@ def _status(
 def _conditions(rs: Workload, failure: chain.Refusal | None, now: float) -> tuple[Condition, ...]:
     have: tuple[Condition, ...] = rs.status.conditions
     if failure is None:
-        if get_condition(have, "ReplicaFailure") is None:
-            return have
         return tuple(c for c in have if c.type != "ReplicaFailure")
     condition = Condition(
         type="ReplicaFailure",
@@ -468,9 +455,3 @@ def _conditions(rs: Workload, failure: chain.Refusal | None, now: float) -> tupl
 def _next_available_s(rs: Workload, active: Sequence[Pod], now: float) -> float | None:
     waits = (podstate.available_in_s(p, rs.spec.min_ready_seconds or 0, now) for p in active)
     return min((wait for wait in waits if wait), default=None)
-
-
-def _refusal(rs: Workload, snapshot: Snapshot) -> chain.Refusal | None:
-    """Return why admission would reject the workload's pods, or None."""
-    meta = ObjectMeta(name=rs.metadata.name, namespace=rs.metadata.namespace)
-    return chain.refusal(Pod(metadata=meta, spec=rs.template().spec), snapshot)

@@ -19,15 +19,12 @@ import math
 from collections.abc import Iterator, Sequence
 from functools import partial
 
-from edgek.api.core import Namespace
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.controllerrevision import ControllerRevision
-from edgek.api.kinds.limitrange import LimitRange
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
-from edgek.api.kinds.resourcequota import ResourceQuota
 from edgek.api.kinds.statefulset import PARALLEL, ROLLING, StatefulSet, StatefulSetStatus
-from edgek.api.kinds.workloadpolicy import NEWEST_FIRST, OLDEST_FIRST, WorkloadPolicy
+from edgek.api.kinds.workloadpolicy import NEWEST_FIRST, OLDEST_FIRST
 from edgek.api.machinery import times
 from edgek.api.meta import LabelSelector, ObjectKey
 from edgek.api.pod import Pod
@@ -41,7 +38,7 @@ from edgek.controllers.partition import home
 from edgek.controllers.partition.lease_slots import marked, unmark
 from edgek.controllers.policies import policies_of
 from edgek.controllers.runtime.adoption import claim, owner_keys
-from edgek.controllers.runtime.types import DONE, Controller, Notice, Result
+from edgek.controllers.runtime.types import DONE, Controller, Notice, Result, every, in_namespace
 from edgek.controllers.runtime.writes import create, delete, put_status, with_annotations
 from edgek.controllers.workloads import history, next_images, replicaset
 from edgek.controllers.workloads.statefulset_pods import (
@@ -69,21 +66,15 @@ def make(node_name: str) -> Controller:
             return DONE
         return reconcile_set(observe(as_run(sts), snapshot, now), node_name)
 
-    def keys_in(namespace: str | None, snapshot: Snapshot) -> list[ObjectKey]:
-        return [sts.key for sts in snapshot.list(StatefulSet, namespace)]
-
     return Controller(
         name="statefulset",
         reconcile=reconcile,
         watches={
             StatefulSet: lambda sts, _: (sts.key,),
             Pod: _keys_of_pod,
-            PersistentVolumeClaim: lambda it, snapshot: keys_in(it.key.namespace, snapshot),
-            PersistentVolume: lambda _, snapshot: keys_in(None, snapshot),
-            WorkloadPolicy: lambda it, snapshot: keys_in(it.key.namespace, snapshot),
-            ResourceQuota: lambda it, snapshot: keys_in(it.key.namespace, snapshot),
-            LimitRange: lambda it, snapshot: keys_in(it.key.namespace, snapshot),
-            Namespace: lambda it, snapshot: keys_in(it.key.name, snapshot),
+            PersistentVolumeClaim: in_namespace(StatefulSet),
+            PersistentVolume: every(StatefulSet),
+            **dict.fromkeys(chain.POD_RULES, in_namespace(StatefulSet)),
             **history.watches(StatefulSet),
             **home.watches(StatefulSet),
         },

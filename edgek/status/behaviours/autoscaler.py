@@ -20,7 +20,6 @@ from edgek.api.autoscalers import (
     obstacle,
     sensor_failures,
 )
-from edgek.api.cluster import Member
 from edgek.api.core import Node, Service
 from edgek.api.kinds.autoscaler import PAUSED, Autoscaler, ignored_annotations, pauses
 from edgek.api.kinds.horizontalpodautoscaler import HorizontalPodAutoscaler
@@ -43,16 +42,15 @@ from edgek.controllers.settled import (
     seconds_since,
 )
 from edgek.network.backends import selected_pods, workloads_in
-from edgek.status.behaviours.base import Behaviour
+from edgek.status.behaviours.base import Behaviour, older_hosts
 from edgek.status.behaviours.pod import all_ready_s
 from edgek.status.printers.describe import Reader, plain
-from edgek.status.printers.describe_pods import Page
+from edgek.status.printers.describe_pods import Page, conditions
 from edgek.status.printers.tables import AGE, NAME, NONE, Column, at, count
 
 # An application is often applied together with the server that its sensor reads.
 FIRST_ENDPOINT_S = 30.0
 RECOVERY_S = 15.0  # A sensor has this long to get an answer from a pod that has become ready.
-# The loops of every release name what a sensor reads in these words.
 
 
 def _settled(autoscaler: AnyAutoscaler, snapshot: Snapshot, now: float) -> Settled:
@@ -94,8 +92,7 @@ def _blocked(autoscaler: AnyAutoscaler, reason: str, message: str, snapshot: Sna
 def _paused(autoscaler: AnyAutoscaler, snapshot: Snapshot) -> Settled:
     """Its sensors may fail meanwhile. An older agent can still join, and ignores the annotation."""
     resume = command("rollout resume", autoscaler.key)
-    members = (m for m in snapshot.list(Member) if snapshot.get(Node, "", m.metadata.name))
-    if older := levels.lacking(levels.ANNOTATIONS[autoscaler.KIND][PAUSED], members):
+    if older := older_hosts(levels.ANNOTATIONS[autoscaler.KIND][PAUSED], snapshot):
         reason = f"its pause is ignored by the older edgek on {named('host', older)}"
         return Settled(UNSETTLED, reason, remedy=f"upgrade edgek there, or run: {resume}")
     return Settled(SETTLED, f"it is paused, until you run: {resume}")
@@ -240,9 +237,8 @@ def _describe(page: Page, doc: Document, reader: Reader, now: float) -> None:
     status = doc.get("status", {})
     current = status.get("currentReplicas", 0)
     page.field("Replicas", f"{current} current / {_desired(doc, now)} desired")
-    columns = ("Type", "Status", "Reason", "Message")
-    if rows := [[c.get(n.lower(), "") for n in columns] for c in status.get("conditions", ())]:
-        page.table("Conditions", columns, rows)
+    if rows := status.get("conditions"):
+        conditions(page, rows, ("Type", "Status", "Reason", "Message"))
 
 
 _REFERENCE = Column("Reference", _reference)

@@ -12,9 +12,8 @@ from contextlib import suppress
 
 from attrs import evolve
 
-from edgek.api import levels, released_texts
+from edgek.api import released_texts
 from edgek.api.apps import EndpointSlice
-from edgek.api.cluster import Member
 from edgek.api.core import Node, Service, ServicePort
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.endpoints import Endpoints
@@ -40,6 +39,7 @@ from edgek.controllers.settled import (
 from edgek.network import backends
 from edgek.network.backends import selected_pods, target_port
 from edgek.network.routes.targets import is_direct
+from edgek.status.behaviours.base import older_hosts
 from edgek.status.behaviours.pod import all_ready_s, worst_pod
 
 LISTEN_S = 30.0  # A pod that listens in the wrong place has this long to open the right port too.
@@ -115,8 +115,7 @@ def route_verdict(service: Service, port: ServicePort, snapshot: Snapshot, now: 
     pods = selected_pods(service, snapshot) if service.spec.selector else ()
     if kept_out := _kept_out(service, port, pods, snapshot):
         return Settled(UNSETTLED, kept_out[0], remedy=kept_out[1])
-    members = (m for m in snapshot.list(Member) if snapshot.get(Node, "", m.metadata.name))
-    if is_direct(service) and (older := levels.lacking(4, members)):
+    if is_direct(service) and (older := older_hosts(4, snapshot)):
         reason = f"the older edgek on {named('host', older)} needs a Service with a cluster IP"
         return Settled(UNSETTLED, reason, remedy="upgrade edgek there")
     if found.state == SETTLED:

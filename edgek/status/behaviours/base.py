@@ -5,8 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any
 
+from edgek.api import levels
+from edgek.api.cluster import Member
 from edgek.api.grant import Grant
-from edgek.api.kinds.node import NodeDevice
+from edgek.api.kinds.node import Node, NodeDevice
 from edgek.api.meta import Object
 from edgek.api.pod import ContainerStatus, Pod
 from edgek.api.quantity import Resources
@@ -61,3 +63,9 @@ class Behaviour:
     loop: DescribeLoop | None = None  # for `loops`; a Workload has a default
     describe: Describe = plain  # for `describe`
     dry_run: Callable[[Any, Snapshot], PodSet | None] | None = None  # the pods an apply would make
+
+
+def older_hosts(level: int, snapshot: Snapshot) -> list[str]:
+    """Return the members below a feature level, except those without a Node, such as witnesses."""
+    members = (m for m in snapshot.list(Member) if snapshot.get(Node, "", m.metadata.name))
+    return levels.lacking(level, members)

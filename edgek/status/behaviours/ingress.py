@@ -7,9 +7,7 @@ from typing import TYPE_CHECKING
 
 from attrs import evolve
 
-from edgek.api import levels
-from edgek.api.cluster import Member
-from edgek.api.core import Node, Secret, Service, ServicePort
+from edgek.api.core import Secret, Service, ServicePort
 from edgek.api.ingress import CONTROLLER as OUR_CONTROLLER
 from edgek.api.ingress import Ingress, IngressClass
 from edgek.api.kinds.certificate import Certificate
@@ -39,7 +37,7 @@ from edgek.network.routes.ingress import (
 )
 from edgek.network.routes.model import Problem
 from edgek.status.behaviours.backends import failing_verdict, proxy_verdict, route_verdict
-from edgek.status.behaviours.base import Behaviour
+from edgek.status.behaviours.base import Behaviour, older_hosts
 from edgek.status.behaviours.certificates import certificate_lines, certificate_verdict, unissued
 from edgek.status.printers.tables import AGE, NAME, NONE, Column, at
 
@@ -54,11 +52,10 @@ def _settled(ingress: Ingress, snapshot: Snapshot, now: float) -> Settled:
         return faulty(ingress, found, now)
     if not is_ours(ingress, snapshot):
         return at_rest(ingress, snapshot, now)
-    members = [m for m in snapshot.list(Member) if snapshot.get(Node, "", m.metadata.name)]
-    if (older := levels.lacking(4, members)) and (what := next(_of_level_4(ingress, snapshot), "")):
+    if (older := older_hosts(4, snapshot)) and (what := next(_of_level_4(ingress, snapshot), "")):
         reason = f"the older edgek on {named('host', older)} does not know {what}"
         return faulty(ingress, [Problem("OlderMember", reason, "upgrade edgek there")], now)
-    if (newer := annotations_of(ingress).newer) and (older := levels.lacking(3, members)):
+    if (newer := annotations_of(ingress).newer) and (older := older_hosts(3, snapshot)):
         reason = f"the older edgek on {named('host', older)} does not honour {newer[0]}"
         remedy = "upgrade edgek there: that host refuses the requests, or ignores the annotation"
         return faulty(ingress, [Problem("OlderMember", reason, remedy)], now)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from edgek.api import levels
 from edgek.api.apps import Deployment
 from edgek.api.cluster import Member
 from edgek.api.core import Node, Service
@@ -31,7 +30,7 @@ from edgek.controllers.findings import top_workload
 from edgek.controllers.runtime.types import DONE, Controller, Result
 from edgek.controllers.settled import Caution, named
 from edgek.network.policy.ranges import RELAY_LEVEL
-from edgek.status.behaviours.base import Behaviour, Host
+from edgek.status.behaviours.base import Behaviour, Host, older_hosts
 from edgek.status.explain.policies import judged_by, of_budget, of_policy
 from edgek.status.printers.tables import AGE, NAME, Column, at, count, selector_at
 from edgek.util.humanize import counted
@@ -66,8 +65,7 @@ def _older_hosts(policy: NetworkPolicy, snapshot: Snapshot) -> Iterator[Caution]
     rules = policy.spec.ingress if "Ingress" in policy.spec.policy_types else ()
     if not any(peer.ip_block for rule in rules for peer in rule.from_):
         return
-    members = (m for m in snapshot.list(Member) if snapshot.get(Node, "", m.metadata.name))
-    if (older := levels.lacking(RELAY_LEVEL, members)) and any(
+    if (older := older_hosts(RELAY_LEVEL, snapshot)) and any(
         (s.spec.type in ("NodePort", "LoadBalancer") or s.spec.external_ips)
         and s.spec.external_traffic_policy != "Local"
         for s in snapshot.list(Service, policy.key.namespace)

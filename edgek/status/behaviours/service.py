@@ -7,7 +7,6 @@ from collections.abc import Iterator, Sequence
 from edgek.api import levels, released_texts
 from edgek.api.advice import command
 from edgek.api.apps import EndpointSlice
-from edgek.api.cluster import Member
 from edgek.api.core import Node, Service
 from edgek.api.kinds.addresspool import IPAddressPool
 from edgek.api.kinds.endpointslice import SERVICE_NAME_LABEL
@@ -36,7 +35,7 @@ from edgek.network.backends import selected_pods, sockets_of, target_port
 from edgek.network.pools import named_pool, pools_for
 from edgek.network.routes.usage import routed_ports
 from edgek.status.behaviours.backends import backend_verdict, patch_command, selector_remedy
-from edgek.status.behaviours.base import Behaviour
+from edgek.status.behaviours.base import Behaviour, older_hosts
 from edgek.status.behaviours.pod import waited_for
 from edgek.status.explain.why import PODS_SHOWN_MAX
 from edgek.status.printers.describe import Reader
@@ -128,8 +127,7 @@ def _annotation_problem(service: Service, snapshot: Snapshot) -> tuple[str, str]
     if reason := source_ranges_problem(ranges):
         example = "192.0.2.0/24,2001:db8::/32"
         return reason, f"list blocks such as {example}: {command('edit', service.key)}"
-    members = (m for m in snapshot.list(Member) if snapshot.get(Node, "", m.metadata.name))
-    if older := levels.lacking(levels.ANNOTATIONS[Service.KIND][SOURCE_RANGES], members):
+    if older := older_hosts(levels.ANNOTATIONS[Service.KIND][SOURCE_RANGES], snapshot):
         reason = f"the older edgek on {named('host', older)} ignores annotation {SOURCE_RANGES}"
         spec = {"loadBalancerSourceRanges": [block.strip() for block in ranges]}
         patch = patch_command(service.key, {"spec": spec})

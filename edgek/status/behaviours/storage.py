@@ -149,24 +149,22 @@ def _binding_state(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled:
         remedy = f"remove files with `edgek volume rm`, or raise {more}"
         return Settled(UNSETTLED, reason, remedy=remedy)
     where = f" on node {volume.node()}" if volume.node() else ""
+    warnings = tuple(_stale_folders(claim, volume, snapshot))
+    return Settled(SETTLED, f"bound to volume {volume.key.name}{where}", warnings=warnings)
+
+
+def _stale_folders(
+    claim: PersistentVolumeClaim, volume: PersistentVolume, snapshot: Snapshot
+) -> Iterator[Caution]:
     if left := [old for old in stale(claim, snapshot) if is_home(old, claim)]:
         from edgek.status.explain import failovers
 
         if shared := failovers.left_folders(claim, snapshot):
-            return Settled(SETTLED, f"bound to volume {volume.key.name}{where}", warnings=(shared,))
-        return Settled(
-            SETTLED,
-            f"bound to volume {volume.key.name}{where}",
-            warnings=tuple(
-                Caution(
-                    f"its folder {each.data_path()} on node {each.node()} is stale: "
-                    "pods do not use it",
-                    _how_to_return(volume, each, snapshot),
-                )
-                for each in left
-            ),
-        )
-    return Settled(SETTLED, f"bound to volume {volume.metadata.name}{where}")
+            yield shared
+            return
+    for old in left:
+        text = f"its folder {old.data_path()} on node {old.node()} is stale: pods do not use it"
+        yield Caution(text, _how_to_return(volume, old, snapshot))
 
 
 def _restore_remedy(claim: PersistentVolumeClaim, snapshot: Snapshot) -> str:

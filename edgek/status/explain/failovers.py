@@ -5,7 +5,6 @@ from __future__ import annotations
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.persistentvolume import ACCOUNTED_UNTIL, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
-from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import COMPOSE_SERVICE
@@ -82,7 +81,7 @@ def of_claim(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled | None
     if not (failed_over and all(map(belongs, losses.of(claim)))):
         return None
     lost = list(filter(belongs, every))
-    spans = " and ".join(list(dict.fromkeys(map(_span, lost)))[-losses.SHOWN_MAX :])
+    spans = " and ".join(list(dict.fromkeys(map(losses.span, lost)))[-losses.SHOWN_MAX :])
     found = [_place(loss, snapshot) for loss in lost]
     places = ", ".join(dict.fromkeys(filter(None, found)))
     is_repeated = len({loss.until for loss in failed_over}) > 1
@@ -131,13 +130,6 @@ def left_folders(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Caution | 
         return Caution(text, f"{here}, or move it back with {back}", cause=first.key)
     remedy = f"move it back with {back}, or give that up with {forget}, which keeps the files"
     return Caution(text, remedy, cause=first.key)
-
-
-def _span(loss: Loss) -> str:
-    until = times.epoch_to_wire(loss.until)
-    if loss.since <= losses.BEGINNING:
-        return f"until {until}"
-    return f"from {times.epoch_to_wire(loss.since)} to {until}"
 
 
 def _place(loss: Loss, snapshot: Snapshot) -> str:

@@ -22,7 +22,7 @@ from edgek.api.stored import offers
 from edgek.api.workload import Workload
 from edgek.cluster.cache.cache import Cache
 from edgek.cluster.store.api import Store
-from edgek.controllers.settled import SETTLING, Summary
+from edgek.controllers.settled import Summary
 from edgek.errors import EdgekError
 from edgek.status.explain.causes import Cause
 from edgek.status.notifications import messages, record, sending, status
@@ -84,7 +84,7 @@ class Sender:
 
     def turned(self, summary: Summary) -> None:
         """Call this when a cause appears or ends."""
-        self._announced = _ids(summary)
+        self._announced = summary.alarms()
         self._wake.set()
 
     async def run(self) -> None:
@@ -134,7 +134,7 @@ class Sender:
             self._attend(notifier, self._entries[uid], causes, nursery)
             for uid, notifier in notifiers.items()
         )
-        if self._announced != _ids(summary):  # The monitor may never see what was seen here.
+        if self._announced != summary.alarms():  # The monitor may never see what was seen here.
             return min(wake_at, now + max(RECHECK_S, min(rest_s, SPREAD_S)))
         if any(entry.decider.awaits_a_change() for entry in self._entries.values()):
             return min(wake_at, now + max(CHANGE_S, min(rest_s, SPREAD_S)))
@@ -280,7 +280,3 @@ def _updates(obj: Object | None) -> float:
     """Return when its images were last updated."""
     entries = offers.known(obj).values() if isinstance(obj, Workload) else ()
     return max((it.since for it in entries if it.state == offers.UPDATED), default=0.0)
-
-
-def _ids(summary: Summary) -> set[str]:
-    return {cause.id for cause in summary.causes if cause.state != SETTLING}

@@ -16,7 +16,7 @@ from edgek.api.pod import Pod
 from edgek.cluster.store.api import Document
 from edgek.controllers.claims.space import report_on
 from edgek.status.printers.describe import Reader, controlled_by
-from edgek.status.printers.describe_pods import Page, labels, mapping
+from edgek.status.printers.describe_pods import Page, conditions, labels, mapping
 from edgek.status.printers.tables import AGE, NAME, NONE, Cell, Column, at
 from edgek.util.humanize import binary_size
 
@@ -76,9 +76,8 @@ def claim(page: Page, doc: Document, reader: Reader, now: float) -> None:
     )
     users = [pod.metadata.name for pod in with_claims if meta["name"] in pod.claim_names()]
     page.field("Used By", ", ".join(users) or NONE)
-    if conditions := (doc.get("status") or {}).get("conditions"):
-        rows = [[c.get(k, "") for k in ("type", "status", "reason", "message")] for c in conditions]
-        page.table("Conditions", ("Type", "Status", "Reason", "Message"), rows)
+    if rows := (doc.get("status") or {}).get("conditions"):
+        conditions(page, rows, ("Type", "Status", "Reason", "Message"))
 
 
 def volume(page: Page, doc: Document, reader: Reader, now: float) -> None:

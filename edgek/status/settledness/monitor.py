@@ -67,7 +67,7 @@ class Monitor:
         It is called at once if there is one now. It must be quick and must not raise.
         """
         self._listeners.append(listener)
-        if _alarms(self.summary):
+        if self.summary.alarms():
             listener(self.summary)
 
     async def run(self) -> None:
@@ -118,7 +118,7 @@ class Monitor:
             self._judge_one(key)
         answers = sorted(self._open.items(), key=lambda item: (_RANK[item[0].kind], item[0]))
         before, self.summary = self.summary, summary_of(answers, self._snapshot)
-        if _alarms(before) != _alarms(self.summary):
+        if before.alarms() != self.summary.alarms():
             state, reason = self.summary.state, self.summary.reason
             log.info("settledness.changed state=%s reason=%r", state, reason)
             for listener in self._listeners:
@@ -192,7 +192,3 @@ class Monitor:
             await self._store.commit([event for event in made if event is not None])
         except EdgekError as error:
             log.warning("event.lost controller=settledness error=%s", error)
-
-
-def _alarms(summary: Summary) -> set[str]:
-    return {cause.id for cause in summary.causes if cause.state != SETTLING}

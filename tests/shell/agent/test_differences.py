@@ -60,7 +60,7 @@ class ComparedAgent:
         snapshot, settings = self.cache.snapshot, evolve(config(), node_name=self.name)
         for _ in range(2):  # The first pass may only create it.
             result = reconcile_node(
-                snapshot, settings, facts(), self.health.parts, ("192.0.2.1", ""), NOW, None
+                snapshot, settings, facts(), self.health, ("192.0.2.1", ""), NOW, None
             )
             self.store.commit_now(result.writes)
             await trio.sleep(1)

@@ -31,10 +31,8 @@ async def test_a_volume_reports_its_path_features_and_size(node, autojump_clock)
         assert (report.size_enforced, report.shared, report.problem) == (False, False, None)
         assert report.reflinks is not None
         assert 8 << 20 <= report.used_bytes < 9 << 20
-        result = reconcile_node(
-            rig.cache.snapshot, rig.config, read_facts(pods_max=9, memory_reserved=0), {}, ("", ""),
-            0, None, storage=rig.board.storage, volumes=rig.board.volumes,
-        )  # fmt: skip
+        facts = read_facts(pods_max=9, memory_reserved=0)
+        result = reconcile_node(rig.cache.snapshot, rig.config, facts, rig.board, ("", ""), 0, None)
         assert result.writes[-1].status["volumes"][0]["usedBytes"] == report.used_bytes
 
 

@@ -61,27 +61,27 @@ def test_adding_a_waiting_key_makes_it_ready_at_once():
 
 
 def test_failures_double_the_delay_up_to_the_cap_and_success_forgets():
-    queue = WorkQueue(backoff_base_s=1, backoff_max_s=8)
+    queue = WorkQueue()
     now, delays = 0.0, []
     queue.add("a", now)
     for _ in range(6):
         assert queue.take(now) == "a"
-        delays.append(queue.fail("a", now))
+        delays.append(queue.fail("a", now, base_s=1, max_s=8))
         queue.done("a", now)
         now += delays[-1]
     assert delays == [1, 2, 4, 8, 8, 8]
     queue.forget("a")
     assert queue.failures("a") == 0
     assert queue.take(now) == "a"
-    assert queue.fail("a", now) == 1
+    assert queue.fail("a", now, base_s=1, max_s=8) == 1
 
 
 def test_a_change_during_a_failing_reconcile_does_not_skip_the_delay():
-    queue = WorkQueue(backoff_base_s=1)
+    queue = WorkQueue()
     queue.add("a", 0)
     queue.take(0)
     queue.add("a", 0)
-    queue.fail("a", 0)
+    queue.fail("a", 0, base_s=1)
     queue.done("a", 0)
     assert queue.take(0.5) is None
     assert queue.take(1) == "a"
@@ -146,7 +146,7 @@ STEPS = st.lists(
 @pytest.mark.slow
 @given(STEPS)
 def test_no_added_key_is_ever_lost_and_none_runs_twice_at_a_time(steps):
-    queue = WorkQueue(backoff_base_s=0.5, backoff_max_s=4)
+    queue = WorkQueue()
     now, flying, owed = 0.0, [], set()
     for step in steps:
         match step:
@@ -165,7 +165,7 @@ def test_no_added_key_is_ever_lost_and_none_runs_twice_at_a_time(steps):
             case ("done", failed) if flying:
                 key = flying.pop(0)
                 if failed:
-                    queue.fail(key, now)
+                    queue.fail(key, now, base_s=0.5, max_s=4)
                     owed.add(key)
                 queue.done(key, now)
             case ("wait", seconds):
