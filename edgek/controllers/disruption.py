@@ -31,9 +31,9 @@ from edgek.api.policies import PodDisruptionBudget, PodDisruptionBudgetStatus
 from edgek.api.registry import KINDS
 from edgek.api.selectors import matches
 from edgek.api.workload import Workload
-from edgek.cluster.cache.node_liveness import away_since, concerns
+from edgek.cluster.cache.node_liveness import away_since
 from edgek.cluster.cache.snapshot import Snapshot, workload_of
-from edgek.controllers.runtime.types import DONE, Controller, Result, in_namespace
+from edgek.controllers.runtime.types import DONE, Controller, Result, in_namespace, through_pods
 from edgek.controllers.runtime.writes import put_status
 from edgek.util.classes import frozen
 
@@ -214,12 +214,6 @@ def _keys_of_pod(pod: Pod, snapshot: Snapshot) -> Iterator[ObjectKey]:
     return (pdb.key for pdb in budgets_of(pod, snapshot))
 
 
-def _keys_of_node(node: Node, snapshot: Snapshot) -> Iterator[ObjectKey]:
-    if concerns(node, snapshot.presence):
-        for pod in snapshot.on_node(node.metadata.name):
-            yield from _keys_of_pod(pod, snapshot)
-
-
 _IN_NAMESPACE = in_namespace(PodDisruptionBudget)
 CONTROLLER = Controller(
     name="disruption",
@@ -229,6 +223,6 @@ CONTROLLER = Controller(
         Pod: _keys_of_pod,
         # Their replicas may have changed, and a namespace has few budgets.
         **{k.cls: _IN_NAMESPACE for k in KINDS.kinds if issubclass(k.cls, Workload)},
-        Node: _keys_of_node,
+        Node: through_pods(_keys_of_pod),
     },
 )

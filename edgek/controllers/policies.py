@@ -144,10 +144,8 @@ def is_lost(pod: Pod, snapshot: Snapshot, now: float) -> bool:
 
 
 def lost_after_s(pod: Pod, snapshot: Snapshot, unset_s: float = LOST_AFTER_S) -> float:
-    found = next((p for p in policies_of(pod, snapshot) if p.spec.lost_after is not None), None)
-    if found is None or found.spec.lost_after is None:
-        return unset_s
-    return found.spec.lost_after.seconds
+    stated = (policy.spec.lost_after for policy in policies_of(pod, snapshot))
+    return next((wait.seconds for wait in stated if wait is not None), unset_s)
 
 
 def on_partition(pod: Pod, snapshot: Snapshot) -> str:

@@ -80,10 +80,8 @@ def of_object(obj: Object, rights: Rights) -> Powers:
     yield from _of_group(obj, snapshot)
     if isinstance(obj, StatefulSet):
         for index, claim in enumerate(obj.spec.volume_claim_templates):
-            at, stem = (
-                f"spec.volumeClaimTemplates[{index}]",
-                f"{claim.metadata.name}-{obj.key.name}-",
-            )
+            at = f"spec.volumeClaimTemplates[{index}]"
+            stem = f"{claim.metadata.name}-{obj.key.name}-"
             yield from _under(f"{at}.spec", _of_new_claim(claim.spec, snapshot))
             yield from _of_claims(at, namespace, _begins(stem), rights)
         yield from _of_history(obj, rights)
@@ -409,10 +407,8 @@ def _of_volumes(spec: PodSpec, namespace: str, rights: Rights) -> Powers:
             at = f"{at}.persistentVolumeClaim"
             yield from _of_claims(at, namespace, source.claim_name.__eq__, rights)
         if volume.ephemeral is not None:
-            at, claim = (
-                f"{at}.ephemeral.volumeClaimTemplate",
-                volume.ephemeral.volume_claim_template,
-            )
+            at = f"{at}.ephemeral.volumeClaimTemplate"
+            claim = volume.ephemeral.volume_claim_template
             yield from _under(f"{at}.spec", _of_new_claim(claim.spec, snapshot))
             yield from _of_reserved(at, namespace, _ends(f"-{volume.name}"), snapshot)
 

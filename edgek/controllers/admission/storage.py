@@ -103,11 +103,8 @@ def _check_size(request: Request, old: PersistentVolumeClaim, new: PersistentVol
     volume = request.view.find(ObjectKey(PersistentVolume.KIND, "", old.spec.volume_name or ""))
     if not isinstance(volume, PersistentVolume) or volume.claim_uid() != old.metadata.uid:
         return
-    at, had, wanted = (
-        "spec.resources.requests.storage",
-        old.requested_bytes(),
-        new.requested_bytes(),
-    )
+    at = "spec.resources.requests.storage"
+    had, wanted = old.requested_bytes(), new.requested_bytes()
     if wanted < min(had, volume.capacity_bytes()):
         least = min(old.spec.resources.requests["storage"], volume.spec.capacity["storage"])
         _deny(request, at, "a bound claim cannot shrink", f"ask for at least {least}")

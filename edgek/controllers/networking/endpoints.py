@@ -33,11 +33,11 @@ from edgek.api.machinery import dualstack
 from edgek.api.meta import LabelSelector, ObjectKey, ObjectMeta, ObjectReference, StrMap
 from edgek.api.pod import Pod
 from edgek.cluster.cache.index import SERVICE_NAME_LABEL
-from edgek.cluster.cache.node_liveness import NodeLiveness, away_since, concerns, is_back
+from edgek.cluster.cache.node_liveness import NodeLiveness, away_since, is_back
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Write
 from edgek.controllers.runtime.naming import child_name
-from edgek.controllers.runtime.types import DONE, Controller, Result
+from edgek.controllers.runtime.types import DONE, Controller, Result, through_pods
 from edgek.controllers.runtime.writes import controller_of, create, delete, edit
 from edgek.network.backends import selected_pods, target_port
 
@@ -65,12 +65,6 @@ def keys_of_pod(pod: Pod, snapshot: Snapshot) -> Iterator[ObjectKey]:
         yield service.key
 
 
-def keys_of_node(node: Node, snapshot: Snapshot) -> Iterator[ObjectKey]:
-    if concerns(node, snapshot.presence):
-        for pod in snapshot.on_node(node.metadata.name):
-            yield from keys_of_pod(pod, snapshot)
-
-
 def keys_of_slice(slice_: EndpointSlice, _: Snapshot) -> Iterator[ObjectKey]:
     name = slice_.metadata.labels.get(SERVICE_NAME_LABEL)
     if name:
@@ -83,7 +77,7 @@ CONTROLLER = Controller(
     watches={
         Service: lambda service, _: (service.key,),
         Pod: keys_of_pod,
-        Node: keys_of_node,
+        Node: through_pods(keys_of_pod),
         EndpointSlice: keys_of_slice,
     },
     workers=4,

@@ -62,7 +62,6 @@ class Pace:
 
 
 def make(node_name: str) -> Controller:
-    """Build the controller for this host, which is named `node_name`."""
     key, pace = ObjectKey(Node.KIND, "", node_name), Pace()
 
     def reconcile(snapshot: Snapshot, asked: ObjectKey, now: float) -> Result:

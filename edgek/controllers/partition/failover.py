@@ -33,12 +33,12 @@ from edgek.api.policies import WorkloadPolicy
 from edgek.api.workload import OnNodeLost, on_node_lost
 from edgek.cluster.cache import node_liveness
 from edgek.cluster.cache.claims import keeps_data_on_node
-from edgek.cluster.cache.node_liveness import away_since, concerns
+from edgek.cluster.cache.node_liveness import away_since
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Delete
 from edgek.controllers.policies import ends_by_itself, lost_after_s
 from edgek.controllers.runtime.creator_grace import MADE_BY
-from edgek.controllers.runtime.types import DONE, Controller, Notice, Result, Wake
+from edgek.controllers.runtime.types import DONE, Controller, Notice, Result, Wake, through_pods
 from edgek.controllers.runtime.writes import create
 
 WAITING_MAX = 4096  # The most pods that are remembered while they wait for a majority of voters.
@@ -72,7 +72,6 @@ class Voters(Protocol):
 
 
 def make(node_name: str, voters: Voters) -> Controller:
-    """Build the controller. `node_name` is this host."""
     waiting: set[ObjectKey] = set()
 
     def reconcile(snapshot: Snapshot, key: ObjectKey, now: float) -> Result:
@@ -97,7 +96,11 @@ def make(node_name: str, voters: Voters) -> Controller:
     return Controller(
         name="moving",
         reconcile=reconcile,
-        watches={Pod: _key_of_pod, Node: _keys_of_node, WorkloadPolicy: _keys_of_policy},
+        watches={
+            Pod: _key_of_pod,
+            Node: through_pods(_key_of_pod),
+            WorkloadPolicy: _keys_of_policy,
+        },
         wakes=wakes,
     )
 
@@ -149,12 +152,6 @@ def _replacement(pod: Pod, node_name: str) -> Pod:
 def _key_of_pod(pod: Pod, snapshot: Snapshot) -> Iterator[ObjectKey]:
     if may_fail_over(pod, snapshot):
         yield pod.key
-
-
-def _keys_of_node(node: Node, snapshot: Snapshot) -> Iterator[ObjectKey]:
-    if concerns(node, snapshot.presence):
-        for pod in snapshot.on_node(node.metadata.name):
-            yield from _key_of_pod(pod, snapshot)
 
 
 def _keys_of_policy(policy: WorkloadPolicy, snapshot: Snapshot) -> Iterator[ObjectKey]:

@@ -22,7 +22,6 @@ RECHECK_S = 0.5  # Nothing signals that a peer has caught up.
 
 
 def make(me: str) -> Controller:
-    """Build the controller, which runs on every node."""
 
     def reconcile(snapshot: Snapshot, key: ObjectKey, now: float) -> Result:
         member = snapshot.get(Member, "", key.name)

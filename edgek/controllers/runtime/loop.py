@@ -124,7 +124,6 @@ class Loop:
         self._reconciles = self._writes = self._errors = self._bugs = 0
 
     def watches(self, kind: str) -> bool:
-        """Return whether the controller watches this kind."""
         return kind in self._kinds
 
     def observe(self, obj: Object, prev: Object | None, now: float) -> bool:

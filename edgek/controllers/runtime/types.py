@@ -7,10 +7,12 @@ write a register that they do not own. The runtime passes each `Create` through 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 
+from edgek.api.kinds.node import Node
 from edgek.api.meta import Object, ObjectKey
+from edgek.cluster.cache.node_liveness import concerns
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Write
 from edgek.util.classes import frozen
@@ -73,5 +75,16 @@ def in_namespace(cls: type[Object]) -> MapToKeys:
     def keys(changed: Object, snapshot: Snapshot) -> list[ObjectKey]:
         name = changed.key.name if changed.KIND == "Namespace" else changed.key.namespace
         return [obj.key for obj in snapshot.list(cls, name or None)]
+
+    return keys
+
+
+def through_pods(keys_of_pod: MapToKeys) -> MapToKeys:
+    """Return the watch by which a Node that is away or just back has the keys of its pods."""
+
+    def keys(node: Node, snapshot: Snapshot) -> Iterator[ObjectKey]:
+        if concerns(node, snapshot.presence):
+            for pod in snapshot.on_node(node.metadata.name):
+                yield from keys_of_pod(pod, snapshot)
 
     return keys

@@ -26,7 +26,6 @@ LEVEL = 5
 
 
 def make(node_name: str) -> Controller:
-    """Build the controller for this host, which is named `node_name`."""
 
     def is_refused(pod: Pod, snapshot: Snapshot) -> bool:
         scheduled = get_condition(pod.status.conditions, SCHEDULED)

@@ -33,7 +33,6 @@ def priorities(snapshot: Snapshot) -> Callable[[Pod], int]:
 
 
 def may_preempt(pod: Pod, snapshot: Snapshot) -> bool:
-    """Return whether the pod may preempt other pods."""
     if pod.spec.preemption_policy is not None:
         return pod.spec.preemption_policy != NEVER
     found = snapshot.get(PriorityClass, "", pod.spec.priority_class_name or "")

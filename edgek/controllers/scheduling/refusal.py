@@ -12,12 +12,10 @@ class Refusal(str):
 
 
 def coded(code: str, text: str) -> Refusal:
-    """Return the text as a reason with this code."""
     refusal = Refusal(text)
     refusal.code = code
     return refusal
 
 
 def codes_of(reasons: Iterable[str]) -> list[str]:
-    """Return the distinct codes of the reasons, sorted."""
     return sorted({reason.code for reason in reasons if isinstance(reason, Refusal)})

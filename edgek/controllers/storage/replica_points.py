@@ -27,7 +27,6 @@ class Part:
 
     @property
     def claim(self) -> str:
-        """The claim's name."""
         return self.replica.spec.claim_name
 
     @property

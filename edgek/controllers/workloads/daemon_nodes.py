@@ -80,7 +80,6 @@ def node_of(pod: Pod) -> str:
 
 
 def spec_for(ds: DaemonSet, node: str) -> PodSpec:
-    """Return the spec of the pod for one node."""
     spec = _with_tolerations(pinned(ds.spec.template.spec))
     rule = NodeSelectorRequirement(key=_NAME_FIELD, operator="In", values=(node,))
     only = NodeSelector(node_selector_terms=(NodeSelectorTerm(match_fields=(rule,)),))

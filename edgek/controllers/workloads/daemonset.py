@@ -46,7 +46,6 @@ BURST_PODS = 250  # pods created, and pods deleted, in one transaction, as in Ku
 
 
 def make(node_name: str) -> Controller:
-    """Build the controller. `node_name` is this host."""
 
     def reconcile(snapshot: Snapshot, key: ObjectKey, now: float) -> Result:
         ds = snapshot.get(DaemonSet, key.namespace, key.name)

@@ -58,7 +58,6 @@ BROKEN_AFTER_S = 30.0
 
 
 def make(node_name: str) -> Controller:
-    """Build the controller. `node_name` is this host."""
 
     def reconcile(snapshot: Snapshot, key: ObjectKey, now: float) -> Result:
         sts = snapshot.get(StatefulSet, key.namespace, key.name)

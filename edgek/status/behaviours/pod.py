@@ -408,7 +408,6 @@ def _stuck(container: ContainerStatus) -> str:
 
 
 def _waiting_reason(container: ContainerStatus) -> str:
-    """Describe why the container is waiting."""
     waiting = container.state.waiting or ContainerStateWaiting()
     message = waiting.message or ""
     if waiting.reason in NO_IMAGE:  # The hint is in the remedy.

@@ -28,10 +28,8 @@ _RULE = {
 
 
 def _settled(binding: RoleBinding | ClusterRoleBinding, snapshot: Snapshot, now: float) -> Settled:
-    verdict, role = (
-        at_rest(binding, snapshot, now),
-        role_key(binding.role_ref, binding.key.namespace),
-    )
+    verdict = at_rest(binding, snapshot, now)
+    role = role_key(binding.role_ref, binding.key.namespace)
     built_in = role.kind == ClusterRole.KIND and role.name in ROLES
     if built_in or role.name.startswith(_OF_KUBERNETES) or snapshot.find(role) is not None:
         return verdict

@@ -93,10 +93,8 @@ def rolled_back(namespace: str, update: Update, snapshot: Snapshot) -> tuple[Obj
 
 def restored_by(claim: PersistentVolumeClaim, snapshot: Snapshot) -> tuple[ObjectKey, ...]:
     """Return the member whose rollback restored the claim, while it is rolled back."""
-    namespace, is_all = (
-        claim.key.namespace,
-        {loss.is_rollback() for loss in losses.of(claim)} == {True},
-    )
+    namespace = claim.key.namespace
+    is_all = {loss.is_rollback() for loss in losses.of(claim)} == {True}
     for update in map(update_of, groups.workloads(namespace, snapshot) if is_all else ()):
         if update and update.group and update.group.fault and claim.key.name in update.group.claims:
             return rolled_back(namespace, update, snapshot)[:1]

@@ -313,7 +313,6 @@ def _of_pod(pod: Pod, snapshot: Snapshot, now: float) -> list[Start]:
 
 
 def _of_container(pod: Pod, status: ContainerStatus, snapshot: Snapshot, now: float) -> Start:
-    """Return the start of one container."""
     end = status.state.terminated or status.last_state.terminated
     if status.state.running:
         code = end.exit_code if end else None
