@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
-from random import Random
+from typing import Protocol
 
 from edgek.api.kinds.notifier import Notifier, NotifierSpec
 from edgek.controllers.runtime.naming import short_hash
@@ -49,6 +49,10 @@ RETRY_MAX_S = 300.0
 RETRY_AFTER_MAX_S = 3600.0  # the longest pause that a receiver can ask for
 # These bound the record. Further open causes keep only their id.
 REASON_CHARS_MAX, DESCRIBED_MAX, RESOLVED_MAX = 200, 30, 100
+
+
+class Random(Protocol):
+    def random(self) -> float: ...
 
 
 def remind_s(spec: NotifierSpec) -> float:
