@@ -25,7 +25,7 @@ from edgek.util.classes import field, frozen
 from edgek.util.gates import Gates
 
 KINDS = (PersistentVolume, PersistentVolumeClaim, StorageClass)
-# In the state directory: the volumes of the built-in classes, `volumes/state.py`'s file, and
+# In the state directory: the volumes of the built-in classes, `local/state.py`'s file, and
 # `replicas/keeper.py`'s.
 DIRECTORY, VOLUMES_FILE, REPLICAS_FILE = "volumes", "volumes.json", "replicas.json"
 

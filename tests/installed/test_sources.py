@@ -50,7 +50,7 @@ def assert_carried(host: Host, root: str) -> None:
     share = root + host.run(f"readlink {root}/opt/edgek/share").strip()
     host.run(f"diff -r {CHECKOUT}/edgek/docs {share}/docs")
     host.run(f"cmp {CHECKOUT}/fixtures/hello/hello.yaml {share}/hello.yaml")
-    host.run(f"diff -r {CHECKOUT}/edgek/install/hello/notes {share}/notes")
+    host.run(f"diff -r {CHECKOUT}/edgek/host/install/hello/notes {share}/notes")
 
 
 def test_a_git_url_carries_everything_and_root_only_writes_files(host):

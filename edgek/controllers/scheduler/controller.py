@@ -6,11 +6,11 @@ condition. It is retried when a node changes or a pod ends or is deleted, withou
 
 Pending pods of higher priority are accounted for first, so that no other pod takes the room being
 freed for them. A pod may preempt pods of lower priority (`placement.py`). A pod that another live
-member has just created is left to that member (`workloads/creator_grace.py`). A pod that became
+member has just created is left to that member (`runtime/creator_grace.py`). A pod that became
 surplus because a lost node returned waits for its ReplicaSet to remove it.
 
 There is one worker, so each placement sees the earlier ones. Pods that arrive together are bound in
-one transaction. It also holds the volumes for their claims (`storage/planner.py`), which
+one transaction. It also holds the volumes for their claims (`claims/planner.py`), which
 only the claims' home node may choose.
 """
 

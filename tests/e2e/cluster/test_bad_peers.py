@@ -4,7 +4,7 @@ three questions (`members_are_well`): is every member alive in every member's ey
 live, and is what was acknowledged there?
 
 Three hosts of their own; the third has a small disk that can be filled. Rude traffic comes from
-the third host's network, too (`tests/support/badpeer`).
+the third host's network, too (`tests/support/cluster/badpeer`).
 """
 
 from __future__ import annotations

@@ -156,5 +156,6 @@ def test_it_repeats_constants_so_that_the_cli_need_not_import_attrs():
     made = {persistentvolume.PROVISIONED_BY, persistentvolume.EPOCH}
     repeated = pruning.HOME, pruning.PROJECT, pruning.UPDATE, pruning.PROVISIONED
     assert repeated == (home.HOME, options.COMPOSE_PROJECT, update_record.PREFIX, made)
-    code = "import sys, edgek.procedures.manifests.pruning; assert not {'attrs', 'trio'} & {*sys.modules}"
+    code = "import sys, edgek.procedures.manifests.pruning\n"
+    code += "assert not {'attrs', 'trio'} & {*sys.modules}"
     subprocess.run([sys.executable, "-c", code], check=True)

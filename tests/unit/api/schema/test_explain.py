@@ -1,6 +1,7 @@
 """What edgek says of its own types: explanations, the editors' schema, the table of fields."""
 
 import re
+from functools import cache
 
 import pytest
 from jsonschema import Draft7Validator
@@ -74,7 +75,11 @@ def test_every_field_has_words():
     assert silent == [], "say in a comment beside the field what it is for"
 
 
-SCHEMA = Draft7Validator(manifest_schema())
+@cache
+def schema():
+    return Draft7Validator(manifest_schema())
+
+
 # what only `edgek validate` sees
 BEYOND = {"duplicates.yaml": "keys and objects that are there twice"}
 
@@ -98,7 +103,7 @@ def test_the_schema_is_one():
 @pytest.mark.parametrize("file", sorted((FIXTURES / "good").iterdir()), ids=lambda f: f.name)
 def test_the_schema_takes_what_is_good(file):
     for doc in documents(file):
-        assert [e.message for e in SCHEMA.iter_errors(doc)] == []
+        assert [e.message for e in schema().iter_errors(doc)] == []
 
 
 @pytest.mark.parametrize("file", sorted((FIXTURES / "bad").glob("*[nl]")), ids=lambda f: f.name)
@@ -107,13 +112,13 @@ def test_the_schema_refuses_what_is_bad(file):
         docs = documents(file)
     except TextError:
         return  # no editor gets as far as the schema
-    wrong = any(list(SCHEMA.iter_errors(doc)) for doc in docs)
+    wrong = any(list(schema().iter_errors(doc)) for doc in docs)
     assert wrong is (file.name not in BEYOND)
 
 
 def test_the_schema_points_at_the_mistake():
     (doc,) = documents(FIXTURES / "bad" / "fields.yaml")
-    errors = SCHEMA.iter_errors(doc)
+    errors = schema().iter_errors(doc)
     told = "\n".join(f"{'.'.join(map(str, e.absolute_path))}: {e.message}" for e in errors)
     for words in (
         "metadata: Additional properties are not allowed ('lables' was unexpected)",
