@@ -19,7 +19,7 @@ from edgek.cluster.cache.node_liveness import present_node, present_pod
 from edgek.cluster.store.api import Document, Revision, Store, Write
 from edgek.config import Config
 from edgek.controllers.admission.batch import Batch
-from edgek.errors import BadRequest, NotFound
+from edgek.errors import BadRequest, NotFound, UnknownRoute
 from edgek.server.http.messages import Request
 from edgek.server.port import Port
 from edgek.server.routes import Route
@@ -114,6 +114,20 @@ def key_of(route: Route) -> ObjectKey:
     return ObjectKey(kind_of(route).name, route.namespace, route.name)
 
 
+def key_in(doc: Document) -> ObjectKey:
+    return ObjectKey(doc["kind"], doc["metadata"].get("namespace") or "", doc["metadata"]["name"])
+
+
+def named(route: Route) -> tuple[Kind, ObjectKey]:
+    """The object of a path that ends in KIND/NAMESPACE/NAME, with "-" for no namespace."""
+    if len(route.rest) != 3:
+        raise UnknownRoute()
+    word, namespace, name = route.rest
+    kind = find_kind(word)
+    where = namespace if kind.namespaced and namespace != "-" else ""
+    return kind, ObjectKey(kind.name, where, name)
+
+
 def not_found(kind: Kind, name: str) -> NotFound:
     return NotFound(f'{resource(kind)} "{name}" not found')
 
@@ -124,6 +138,12 @@ def fetch(context: Context, route: Route) -> Document:
     if found is None:
         raise not_found(kind_of(route), route.name)
     return found
+
+
+def fetch_pod(context: Context, route: Route) -> Pod:
+    pod = codec.structure_lenient(fetch(context, route))
+    assert isinstance(pod, Pod)
+    return pod
 
 
 def shown(context: Context, doc: Document) -> Document:

@@ -28,6 +28,7 @@ from edgek.errors import Unavailable
 from edgek.server import statuses
 from edgek.server.http.connection import Connection, ConnectionLimits, Counters
 from edgek.server.http.messages import Handler, Peer, Request
+from edgek.util.classes import Factory, define
 
 log = logging.getLogger(__name__)
 
@@ -44,24 +45,18 @@ def limits_of(config: Config) -> ConnectionLimits:
     )
 
 
+@define(eq=False)
 class Server:
     """All connections of one listener."""
 
-    def __init__(
-        self,
-        handler: Handler,
-        limits: ConnectionLimits,
-        connections_max: int,
-        screen: Callable[[Request], None] | None = None,
-    ) -> None:
-        self._screen = screen
-        self._handler = handler
-        self._limits = limits
-        self._connections_max = connections_max
-        self.counters = Counters()
-        self._open: set[Connection] = set()
-        self._idle: dict[Connection, None] = {}  # oldest first
-        self._attended: set[Connection] = set()  # They never count against the socket's clients.
+    _handler: Handler
+    _limits: ConnectionLimits
+    _connections_max: int
+    _screen: Callable[[Request], None] | None = None
+    counters: Counters = Factory(Counters)
+    _open: set[Connection] = Factory(set)
+    _idle: dict[Connection, None] = Factory(dict)  # oldest first
+    _attended: set[Connection] = Factory(set)  # They never count against the socket's clients.
 
     def counts(self) -> dict[str, int]:
         """The `api` section of the agent's status."""
@@ -214,8 +209,7 @@ def listening(path: Path, group: str) -> Iterator[trio.SocketListener]:
                 hint=f"run_dir {path.parent} must belong to uid {os.geteuid()}, which edgek runs "
                 "as, and its disk must not be full",
             ) from error
-        listener = trio.SocketListener(trio.socket.from_stdlib_socket(raw))
-        yield listener
+        yield trio.SocketListener(trio.socket.from_stdlib_socket(raw))
     finally:
         raw.close()
         if made is not None and _same_file(path, made):
@@ -274,7 +268,6 @@ def _give_to_group(path: Path, group: str) -> None:
 
 def _same_file(path: Path, made: os.stat_result) -> bool:
     try:
-        now = path.lstat()
+        return os.path.samestat(path.lstat(), made)
     except FileNotFoundError:
         return False
-    return (now.st_dev, now.st_ino) == (made.st_dev, made.st_ino)

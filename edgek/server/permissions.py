@@ -12,7 +12,7 @@ from edgek.api.meta import ObjectKey
 from edgek.controllers.access import powers
 from edgek.controllers.access.authorizer import ADMINISTER, Access, Rights
 from edgek.errors import Forbidden
-from edgek.server.context import find_kind, key_of
+from edgek.server.context import key_of, named
 from edgek.server.http.messages import Request
 from edgek.server.rest.selection import Selection
 from edgek.server.routes import METRICS, NATIVE_GROUP, REVIEWS, Route
@@ -90,13 +90,7 @@ def _token(route: Route, _request: Request, rights: Rights) -> Iterator[Access]:
 
 
 def _explain(route: Route, _request: Request, _rights: Rights) -> Iterator[Access]:
-    match route.rest:
-        case (word, namespace, name):
-            kind = find_kind(word)
-            where = namespace if kind.namespaced and namespace != "-" else ""
-            yield Access.to("get", ObjectKey(kind.name, where, name))
-        case _:
-            yield ADMINISTER
+    yield Access.to("get", named(route)[1]) if len(route.rest) == 3 else ADMINISTER
 
 
 def _conflicts(_route: Route, request: Request, _rights: Rights) -> Iterator[Access]:

@@ -60,10 +60,7 @@ REVIEWS = {  # resource -> group
 METRICS = ("metrics.k8s.io", "v1beta1")  # group and version; its objects are made when asked for
 
 AUTOSCALING_V1 = ("autoscaling", "v1")  # `rest/hpa_v1.py` converts it to and from the stored v2
-EVENTS_V1 = (
-    "events.k8s.io",
-    "v1",
-)  # see `rest/events/events_v1.py`
+EVENTS_V1 = ("events.k8s.io", "v1")  # see `rest/events/events_v1.py`
 GATEWAY_V1BETA1 = ("gateway.networking.k8s.io", "v1beta1")  # see `rest/gateway_v1beta1.py`
 _NODE_LEASES = ("coordination.k8s.io", "v1", "namespaces", "kube-node-lease", "leases")
 
@@ -267,13 +264,8 @@ def _item(method: str, kind: Kind, namespace: str, name: str, subresource: str) 
     if kind.name == "Namespace" and subresource == "finalize":
         _allow(method, ("PUT",))
         return Route("replace", kind, namespace, name, subresource)
-    known = {
-        "": True,
-        "status": kind.status,
-        "scale": kind.scale,
-        "ephemeralcontainers": kind.name == "Pod",
-    }.get(subresource, False)
-    if not known:
+    has = {"status": kind.status, "scale": kind.scale, "ephemeralcontainers": kind.name == "Pod"}
+    if subresource and not has.get(subresource):
         raise NotFound("the server could not find the requested resource")
     _allow(method, _ITEM if not subresource else ("GET", "HEAD", "PUT", "PATCH"))
     return Route(_ITEM[method], kind, namespace, name, subresource)
@@ -281,4 +273,8 @@ def _item(method: str, kind: Kind, namespace: str, name: str, subresource: str) 
 
 def _allow(method: str, methods: tuple[str, ...] | dict[str, str]) -> None:
     if method not in methods:
-        raise MethodNotAllowed(f"serve request: {method} is not allowed here")
+        raise not_allowed(method)
+
+
+def not_allowed(method: str) -> MethodNotAllowed:
+    return MethodNotAllowed(f"serve request: {method} is not allowed here")

@@ -14,11 +14,10 @@ from edgek.api import revisions
 from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import Document
 from edgek.errors import BadRequest
-from edgek.server.context import Context, not_found
+from edgek.server.context import Context, named, not_found
 from edgek.server.dashboard.caller import Caller, Handle
 from edgek.server.dashboard.drain import described, planned
 from edgek.server.http.messages import Query, Reply, Request
-from edgek.server.native.inspection import named
 from edgek.server.routes import Route
 
 

@@ -14,10 +14,9 @@ import trio
 from edgek.api.document import Doc
 from edgek.controllers.nodes import draining
 from edgek.errors import BadRequest, EdgekError
-from edgek.server.context import Context
+from edgek.server.context import Context, named
 from edgek.server.dashboard.caller import Caller, Handle, path_of
 from edgek.server.http.messages import Query, Request, Send, Stream
-from edgek.server.native.inspection import named
 from edgek.server.routes import Route
 
 TIMEOUT_S = 300.0  # the default of `edgek drain`

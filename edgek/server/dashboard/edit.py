@@ -24,10 +24,9 @@ from edgek.api.patch import editing
 from edgek.api.patch.diff import difference
 from edgek.api.patch.merge import strategic_merge
 from edgek.errors import BadRequest
-from edgek.server.context import Context, dry_run
+from edgek.server.context import Context, dry_run, named
 from edgek.server.dashboard.caller import Caller, Handle, error_of, path_of
 from edgek.server.http.messages import Reply, Request
-from edgek.server.native.inspection import named
 from edgek.server.rest.bodies import read_fields, read_text
 from edgek.server.rest.patch import PATCH_ATTEMPTS_MAX
 from edgek.server.rest.write import conflict

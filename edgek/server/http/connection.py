@@ -255,13 +255,8 @@ class Connection:
         try:
             while (event := self._http.next_event()) is h11.NEED_DATA:
                 if self._http.they_are_waiting_for_100_continue:
-                    await self._send(
-                        self._encode(
-                            h11.InformationalResponse(
-                                status_code=100, headers=[], reason=b"Continue"
-                            )
-                        )
-                    )
+                    head = h11.InformationalResponse(status_code=100, headers=[], reason="Continue")
+                    await self._send(self._encode(head))
                 with trio.move_on_at(deadline) as waiting:
                     data = await self._receive()
                 if waiting.cancelled_caught:
@@ -330,14 +325,9 @@ class Connection:
         async def send(data: bytes) -> None:
             nonlocal started
             out = b""
-            if not started and stream.head is not None:
+            if not started:
                 started = True
-                status, headers = stream.head()
-                fields = [("date", heads.date()), *headers]
-                out = self._encode(h11.Response(status_code=status, headers=fields))
-            elif not started:
-                started = True
-                out = self._chunked_head(stream.content_type)
+                out = self._stream_head(stream)
             if data and not self._is_head():
                 out += self._encode(h11.Data(data=data))
             await self._send(out, stall_s)
@@ -434,11 +424,15 @@ class Connection:
 
     # --- bytes -----------------------------------------------------------------------------
 
-    def _chunked_head(self, content_type: str) -> bytes:
-        fields = [("date", heads.date()), ("transfer-encoding", "chunked")]
+    def _stream_head(self, stream: Stream) -> bytes:
+        fields = [("date", heads.date())]
+        if stream.head is not None:
+            status, headers = stream.head()
+            return self._encode(h11.Response(status_code=status, headers=[*fields, *headers]))
+        fields.append(("transfer-encoding", "chunked"))
         if self.draining:
             fields.append(("connection", "close"))
-        return self._encode(heads.response(200, content_type, tuple(fields)))
+        return self._encode(heads.response(200, stream.content_type, tuple(fields)))
 
     def _encode(self, event: Any) -> bytes:
         return self._http.send(event) or b""

@@ -34,7 +34,7 @@ from edgek.errors import BadRequest, Conflict, NotFound, Unavailable, UnknownRou
 from edgek.server.context import Cluster, Context, admission, commit
 from edgek.server.http.messages import Answer, Reply, Request
 from edgek.server.rest.bodies import read_fields, read_flag, read_number, read_text
-from edgek.server.routes import MethodNotAllowed, Route
+from edgek.server.routes import Route, not_allowed
 
 TTL_S_DEFAULT = 86_400
 JOINED_S_MAX = 30  # Clients give up on an agent that is silent for a minute.
@@ -63,12 +63,9 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
             return await _tokens(cluster, context.config, method, rest, request)
         case "POST", "join", ():
             body = await read_fields(request)
-            arguments = (
-                read_text(body, "token"),
-                read_text(body, "mode", ""),
-                read_text(body, "name", ""),
-            )
-            return Reply.json(await cluster.join(*arguments))
+            token = read_text(body, "token")
+            mode, name = read_text(body, "mode", ""), read_text(body, "name", "")
+            return Reply.json(await cluster.join(token, mode, name))
         case "GET", "removals", (name,):
             return Reply.json(_stranded(context, name))
         case "POST", "removals", (name,):
@@ -91,11 +88,7 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
             body = await read_fields(request)
             lease_s = read_number(body, "leaseSeconds", 0) or None
             return Reply.json(await cluster.set_voters(_names(body, "voters"), lease_s))
-    raise (
-        UnknownRoute()
-        if method == "GET"
-        else MethodNotAllowed(f"serve request: {method} is not allowed here")
-    )
+    raise UnknownRoute() if method == "GET" else not_allowed(method)
 
 
 async def _check_history(context: Context, node: str) -> None:
@@ -150,15 +143,13 @@ async def _tokens(
             from edgek.server import blocked_ports
 
             body = await read_fields(request)
-            ttl_s, uses = (
-                read_number(body, "ttlSeconds", TTL_S_DEFAULT),
-                read_number(body, "uses", 1),
-            )
+            ttl_s = read_number(body, "ttlSeconds", TTL_S_DEFAULT)
+            uses = read_number(body, "uses", 1)
             blocking = await blocked_ports.find(config, lambda flow: flow.of_member)
             return Reply.json({**cluster.create_token(ttl_s, uses), "firewall": blocking}, 201)
         case "DELETE", (id_,):
             return Reply.json(cluster.revoke_token(id_))
-    raise MethodNotAllowed(f"serve request: {method} is not allowed here")
+    raise not_allowed(method)
 
 
 def _names(body: dict[str, Any], name: str) -> list[str]:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from itertools import islice
-from typing import Any, Protocol, cast
+from typing import TYPE_CHECKING, Any, cast
 
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
@@ -22,19 +22,10 @@ from edgek.server.context import Context, admission, find_kind
 from edgek.server.http.messages import Reply, Request
 from edgek.server.rest.bodies import read_body
 
+if TYPE_CHECKING:
+    from edgek.cluster.store.disk.lmdb import LmdbStore
+
 LISTED_MAX = 1000  # registers in one answer; nobody reads more, and "more" says so
-
-
-class Replica(Protocol):
-    """`store.replica`."""
-
-    def all_conflicts(self) -> Iterator[tuple[ObjectKey, tuple[Conflict, ...]]]: ...
-    def parked(self) -> list[ObjectKey]: ...
-
-
-class ReplicatedStore(Protocol):
-    @property
-    def replica(self) -> Replica: ...
 
 
 async def serve(context: Context, request: Request) -> Reply:
@@ -48,7 +39,7 @@ async def serve(context: Context, request: Request) -> Reply:
 
 
 def _listed(context: Context) -> dict[str, Any]:
-    replica = cast("ReplicatedStore", context.store).replica
+    replica = cast("LmdbStore", context.store).replica
     names = _node_names(context)
     items: list[dict[str, Any]] = []
     more = False
@@ -83,9 +74,7 @@ def _registers(
     for register, rows in by_register.items():
         yield {
             "apiVersion": find_kind(key.kind).api_version,
-            "kind": key.kind,
-            "namespace": key.namespace,
-            "name": key.name,
+            **key._asdict(),
             "register": register,
             "kept": _version(rows[0].kept, names),
             "lost": [_version(row.lost, names) for row in rows],

@@ -25,7 +25,7 @@ from edgek.controllers.claims import replicas
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import switch
 from edgek.errors import Conflict, EdgekError, NotFound
-from edgek.server.context import Context, caught_up, dry_run
+from edgek.server.context import Context, caught_up, commit, dry_run
 from edgek.server.http.messages import Answer, Call, Query, Reply, Request
 from edgek.server.retries import with_retries
 from edgek.server.routes import Route
@@ -65,9 +65,7 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
 
 async def _commit(context: Context, lost: str, orders: Sequence[tuple[str, Order]]) -> None:
     _require_lost(context, lost)
-    if writes := _record(lost, orders, context.cache.snapshot):
-        await context.store.commit(writes)
-        await context.cache.wait_revision(context.store.revision())
+    await commit(context, _record(lost, orders, context.cache.snapshot))
 
 
 def _require_lost(context: Context, lost: str) -> None:

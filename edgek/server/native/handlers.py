@@ -33,9 +33,8 @@ from edgek.errors import BadRequest, EdgekError, FieldError, Invalid, UnknownRou
 from edgek.server.context import (
     Context,
     admission,
-    built_in,
     caught_up,
-    find_kind,
+    named,
     not_found,
     shown,
 )
@@ -45,7 +44,7 @@ from edgek.server.native.planning import lacks_of_valid, plan
 from edgek.server.rest.allocation_wait import all_addressed
 from edgek.server.rest.bodies import read_body
 from edgek.server.rest.events import cluster_events
-from edgek.server.rest.read import unstored
+from edgek.server.rest.read import lookup
 from edgek.server.routes import Route
 from edgek.server.statuses import of_error, warning_headers
 from edgek.status.behaviours.registry import behaviour_of
@@ -66,11 +65,11 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
         case "status", ():
             await caught_up(context)
             return _status(context, request)
-        case "why", (kind_name, namespace, name):
+        case "why", (_, _, _):
             await caught_up(context)
-            return await _why(context, request, kind_name, namespace, name)
-        case "describe", (kind_name, namespace, name):
-            return await _describe(context, request, route.rest)
+            return Reply.json(await explanation(context, request, *named(route)))
+        case "describe", (_, _, _):
+            return await _describe(context, request, *named(route))
         case "conflicts", ():
             return await conflicts.serve(context, request)
         case _:
@@ -285,13 +284,8 @@ def _outcome(item: _Item, done: Written) -> dict[str, Any]:
     )
     changed = done.changed and before != after
     outcome = "created" if item.old is None else "configured" if changed else "unchanged"
-    return {
-        "kind": item.key.kind,
-        "namespace": item.key.namespace,
-        "name": item.key.name,
-        "outcome": outcome,
-        "resourceVersion": done.doc["metadata"].get("resourceVersion", ""),
-    }
+    revision = done.doc["metadata"].get("resourceVersion", "")
+    return {**item.key._asdict(), "outcome": outcome, "resourceVersion": revision}
 
 
 def _previewed(context: Context, item: _Item) -> dict[str, Any]:
@@ -299,14 +293,7 @@ def _previewed(context: Context, item: _Item) -> dict[str, Any]:
     after = without_omitted(applied(item.old, item.doc), item.doc, stated)
     same = item.old is not None and after == item.old
     outcome = "created" if item.old is None else "unchanged" if same else "configured"
-    return {
-        "kind": item.key.kind,
-        "namespace": item.key.namespace,
-        "name": item.key.name,
-        "outcome": outcome,
-        "before": item.old,
-        "after": after,
-    }
+    return {**item.key._asdict(), "outcome": outcome, "before": item.old, "after": after}
 
 
 def _path(number: int, path: str) -> str:
@@ -355,12 +342,6 @@ def _status(context: Context, request: Request) -> Answer:
     return Stream(produce)
 
 
-async def _why(
-    context: Context, request: Request, kind_name: str, namespace: str, name: str
-) -> Reply:
-    return Reply.json(await explanation(context, request, *_named(kind_name, namespace, name)))
-
-
 async def explanation(
     context: Context, request: Request, kind: Kind, key: ObjectKey
 ) -> dict[str, Any]:
@@ -374,18 +355,14 @@ async def explanation(
     return answer
 
 
-async def _describe(context: Context, request: Request, path: tuple[str, ...]) -> Reply:
-    kind_name, namespace, name = path
-    kind, key = _named(kind_name, namespace, name)
+async def _describe(context: Context, request: Request, kind: Kind, key: ObjectKey) -> Reply:
+    doc = lookup(context, key)
+    if doc is None:
+        raise not_found(kind, key.name)
     if kind.name == "Endpoints":
         from edgek.server.rest import endpoints
 
         context = endpoints.viewing(context)
-    doc = context.store.get(key) or built_in(kind.name, context.store).get(name)
-    computed = () if doc else unstored(context, kind.name, key.namespace)
-    doc = doc or next((d for d in computed if d["metadata"]["name"] == name), None)
-    if doc is None:
-        raise not_found(kind, name)
     far = await cluster_events.about(context, request, doc)
     text = describe(
         kind,
@@ -410,9 +387,3 @@ class _Visible(NamedTuple):
         places = (ObjectKey(kind, d["metadata"].get("namespace") or "", "") for d in listing.docs)
         allowed = (self.context.may("list", place) for place in places)
         return evolve(listing, docs=tuple(compress(listing.docs, allowed)))
-
-
-def _named(kind_name: str, namespace: str, name: str) -> tuple[Kind, ObjectKey]:
-    kind = find_kind(kind_name)
-    where = "" if namespace == "-" or not kind.namespaced else namespace
-    return kind, ObjectKey(kind.name, where, name)

@@ -80,11 +80,11 @@ def visible_places(context: Context) -> list[Place]:
     """The places with data in the namespaces that the client's roles cover."""
     from edgek.controllers.storage import places
 
-    return [
-        place
-        for place in places.of(context.cache.snapshot)
-        if all(context.may("list", ObjectKey(kind, place.namespace, "")) for kind in DATA_KINDS)
-    ]
+    return [it for it in places.of(context.cache.snapshot) if may_see_data(context, it.namespace)]
+
+
+def may_see_data(context: Context, namespace: str) -> bool:
+    return all(context.may("list", ObjectKey(kind, namespace, "")) for kind in DATA_KINDS)
 
 
 def _probation(context: Context) -> Document:

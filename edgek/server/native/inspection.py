@@ -23,12 +23,11 @@ from edgek.api.pod import Pod
 from edgek.api.registry import KINDS, Kind
 from edgek.cluster.store.api import Document
 from edgek.controllers.lifecycle.gc import owner_key
-from edgek.errors import UnknownRoute
 from edgek.network.routes.certificates import validity
-from edgek.server.context import Context, built_in, caught_up, find_kind, shown
+from edgek.server.context import Context, caught_up, find_kind, named, shown
 from edgek.server.http.messages import Answer, Reply, Request, Send, Stream
 from edgek.server.native import handlers, insight
-from edgek.server.rest.read import unstored
+from edgek.server.rest.read import lookup
 from edgek.server.routes import Route
 from edgek.status.behaviours.registry import settled
 from edgek.util.safe_text import yaml_text
@@ -43,15 +42,6 @@ _CYCLES = {
     "PodChurn": "One of its pods was lost",
     "AutoscalerOscillation": "A scale-down was soon undone",
 }
-
-
-def named(route: Route) -> tuple[Kind, ObjectKey]:
-    if len(route.rest) != 3:
-        raise UnknownRoute()
-    word, namespace, name = route.rest
-    kind = find_kind(word)
-    where = namespace if kind.namespaced and namespace != "-" else ""
-    return kind, ObjectKey(kind.name, where, name)
 
 
 async def serve(context: Context, route: Route, request: Request) -> Answer:
@@ -89,7 +79,7 @@ async def _inspect(
         "timeline": [],
         "certificates": [],
     }
-    if (doc := _find(context, key)) is None:
+    if (doc := lookup(context, key)) is None:
         return answer
     answer["object"] = doc = _presented(shown(context, doc), reveal=request.query.flag("reveal"))
     answer["timeline"] = _timeline(context, key, doc)
@@ -98,16 +88,6 @@ async def _inspect(
         answer["certificates"] = [_certificate(context, each) for each in _tls_secrets(obj)]
         answer["why"] = await handlers.explanation(context, request, kind, key)
     return answer
-
-
-def _find(context: Context, key: ObjectKey) -> Document | None:
-    if key.kind == "Endpoints":
-        from edgek.server.rest import endpoints
-
-        context = endpoints.viewing(context)
-    doc = context.store.get(key) or built_in(key.kind, context.store).get(key.name)
-    computed = () if doc else unstored(context, key.kind, key.namespace)
-    return doc or next((d for d in computed if d["metadata"]["name"] == key.name), None)
 
 
 def _presented(doc: Document, *, reveal: bool) -> Document:

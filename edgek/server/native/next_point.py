@@ -19,7 +19,7 @@ from edgek.projects.updates.attempts import coverage
 from edgek.server.context import Context, caught_up
 from edgek.server.http.messages import Answer, Reply, Request
 from edgek.server.http.slow_answer import slow_answer
-from edgek.server.native.insight import DATA_KINDS
+from edgek.server.native.insight import DATA_KINDS, may_see_data
 from edgek.server.routes import Route
 from edgek.server.streams import forward
 from edgek.status.explain import next_point
@@ -45,12 +45,7 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
 def of_apply(context: Context, objects: Sequence[Object]) -> list[NextPoint]:
     """Describe the points that an apply would lead to, as far as the client may see them."""
     points = next_point.of_apply(objects, context.cache.snapshot)
-    return [point for point in points if _may_see(context, point["project"])]
-
-
-def _may_see(context: Context, project: str) -> bool:
-    """Return whether the client may learn where the project keeps its data."""
-    return all(context.may("list", ObjectKey(kind, project, "")) for kind in DATA_KINDS)
+    return [point for point in points if may_see_data(context, point["project"])]
 
 
 async def _size(context: Context, request: Request, project: str) -> Answer:

@@ -74,9 +74,7 @@ def _entry(context: Context, result: SchedulingDryRun) -> dict[str, Any]:
         if me in placed and (why := context.port_obstacle(pod)):
             waiting[why] = placed.pop(me)
     return {
-        "kind": key.kind,
-        "namespace": key.namespace,
-        "name": key.name,
+        **key._asdict(),
         "stay": result.stay,
         "go": result.go,
         "placed": placed,

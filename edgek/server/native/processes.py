@@ -5,10 +5,8 @@ from __future__ import annotations
 import orjson
 import trio
 
-from edgek.api import codec
-from edgek.api.pod import Pod
 from edgek.host.facts import usage
-from edgek.server.context import Context, fetch
+from edgek.server.context import Context, fetch_pod
 from edgek.server.http.messages import Answer, Reply, Request
 from edgek.server.routes import Route
 from edgek.server.streams import forward
@@ -18,8 +16,7 @@ ANSWER_BYTES_MAX = 8 << 20
 
 async def serve(context: Context, route: Route, request: Request) -> Answer:
     """List a container's processes. One that does not run has none. Raises NotFound."""
-    pod = codec.structure_lenient(fetch(context, route))
-    assert isinstance(pod, Pod)
+    pod = fetch_pod(context, route)
     if node := forward.elsewhere(context, request, pod):
         body = await forward.fetch(context, request, node, ANSWER_BYTES_MAX)
         return Reply.json(orjson.loads(body))

@@ -104,6 +104,10 @@ async def _page(context: Context, page: tuple[str, ...]) -> Reply:
     return Reply(200, render(families).encode(), CONTENT_TYPE)
 
 
+def _single(name: str, help_: str, value: float) -> Family:
+    return Family(name, help_, [({}, value)])
+
+
 def _grouped(readings: Iterable[Reading], help_: str) -> list[Family]:
     samples: dict[str, list[tuple[Labels, float]]] = {}
     for name, labels, value in readings:
@@ -134,13 +138,8 @@ def _escaped(text: str) -> str:
 
 def agent(node: str, status: Mapping[str, Any]) -> Iterator[Family]:
     """From the agent's part of `edgek status`; a part that has not started is left out."""
-    yield Family(
-        "edgek_info",
-        "The agent of this node.",
-        [
-            ({"node": node, "version": str(status.get("version", ""))}, 1),
-        ],
-    )
+    version = str(status.get("version", ""))
+    yield Family("edgek_info", "The agent of this node.", [({"node": node, "version": version}, 1)])
     yield Family("kubelet_node_name", "The node's name.", [({"node": node}, 1)])
     health = status.get("health", {})
     yield Family(
@@ -197,12 +196,8 @@ def settledness(whole: Summary) -> Iterator[Family]:
         [({"state": state}, int(state == whole.state)) for state in (SETTLED, SETTLING, UNSETTLED)],
     )
     states = [verdict.state for _, verdict in whole.objects]
-    yield Family(
-        "edgek_settling_objects", "Objects that are Settling.", [({}, states.count(SETTLING))]
-    )
-    yield Family(
-        "edgek_unsettled_objects", "Objects that are Unsettled.", [({}, states.count(UNSETTLED))]
-    )
+    yield _single("edgek_settling_objects", "Objects that are Settling.", states.count(SETTLING))
+    yield _single("edgek_unsettled_objects", "Objects that are Unsettled.", states.count(UNSETTLED))
     yield Family(
         "edgek_causes",
         "Root causes, warnings and changes in progress.",
@@ -227,29 +222,20 @@ def containers(pods: Iterable[Pod], held: Mapping[str, Mapping[str, Sample]]) ->
         for pod in pods
         for name, reading in sorted(held.get(pod.metadata.uid or "", {}).items())
     ]
-    yield Family(
-        "kubelet_running_pods",
-        "Pods that have a running container.",
-        [({}, sum(map(bool, held.values())))],
+    yield _single(
+        "kubelet_running_pods", "Pods that have a running container.", sum(map(bool, held.values()))
     )
     yield Family(
         "kubelet_running_containers",
         "Running containers.",
         [({"container_state": "running"}, len(readings))],
     )
-    yield Family(
-        "container_cpu_usage_seconds_total",
-        "Processor time used.",
-        [(labels, r.cpu_s) for labels, r in readings],
-    )
-    yield Family(
-        "container_memory_working_set_bytes",
-        "Working set memory.",
-        [(labels, r.memory) for labels, r in readings],
-    )
-    yield Family(
-        "container_processes", "Processes.", [(labels, r.processes) for labels, r in readings]
-    )
+    for name, field, help_ in (
+        ("container_cpu_usage_seconds_total", "cpu_s", "Processor time used."),
+        ("container_memory_working_set_bytes", "memory", "Working set memory."),
+        ("container_processes", "processes", "Processes."),
+    ):
+        yield Family(name, help_, [(labels, getattr(r, field)) for labels, r in readings])
     yield Family(
         "kube_pod_container_status_restarts_total",
         "Restarts.",
@@ -284,18 +270,12 @@ def process() -> Iterator[Family]:
     """The agent's own process, by the names of every Prometheus client."""
     used = resource.getrusage(resource.RUSAGE_SELF)
     pages = int(Path("/proc/self/statm").read_text().split()[1])
-    yield Family(
-        "process_cpu_seconds_total",
-        "Processor time of the agent.",
-        [({}, used.ru_utime + used.ru_stime)],
+    yield _single(
+        "process_cpu_seconds_total", "Processor time of the agent.", used.ru_utime + used.ru_stime
     )
-    yield Family(
-        "process_resident_memory_bytes",
-        "Memory of the agent.",
-        [({}, pages * resource.getpagesize())],
+    yield _single(
+        "process_resident_memory_bytes", "Memory of the agent.", pages * resource.getpagesize()
     )
-    yield Family(
-        "process_open_fds",
-        "Open file descriptors of the agent.",
-        [({}, len(os.listdir("/proc/self/fd")))],
+    yield _single(
+        "process_open_fds", "Open file descriptors of the agent.", len(os.listdir("/proc/self/fd"))
     )

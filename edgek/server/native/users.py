@@ -25,11 +25,11 @@ from edgek.cluster.security import api_certificates
 from edgek.cluster.store.api import Create, Delete, Document, Replace, Write
 from edgek.errors import AlreadyExists, BadRequest, Conflict, Unavailable
 from edgek.server.authentication import is_expired
-from edgek.server.context import Context, admission, not_found
+from edgek.server.context import Context, admission, key_in, not_found
 from edgek.server.http.messages import Reply, Request
 from edgek.server.port import Port
 from edgek.server.rest.bodies import read_fields, read_flag, read_number, read_text
-from edgek.server.routes import MethodNotAllowed
+from edgek.server.routes import not_allowed
 from edgek.server.statuses import warning_headers
 
 ROLES = ("admin", "edit", "view")
@@ -49,7 +49,7 @@ async def serve(context: Context, method: str, rest: tuple[str, ...], request: R
             return await _create(context, await read_fields(request))
         case "DELETE", (name,):
             return await _revoke(context, name)
-    raise MethodNotAllowed(f"serve request: {method} is not allowed here")
+    raise not_allowed(method)
 
 
 async def _create(context: Context, body: dict[str, Any]) -> Reply:
@@ -66,9 +66,9 @@ async def _create(context: Context, body: dict[str, Any]) -> Reply:
     batch = admission(context)
     user = await batch.admit(_user(context, name, public_key, body), None)
     binding = await batch.admit(_binding(name, body), None)
-    writes: list[Write] = [Create(_key(user), user)]
+    writes: list[Write] = [Create(key_in(user), user)]
     writes += _without_old_bindings(context, name, keep=read_flag(body, "keepBindings"))
-    writes.append(Create(_key(binding), binding))
+    writes.append(Create(key_in(binding), binding))
     trust = context.port.trust
     certificate = api_certificates.for_user(trust.authority, name, public_key)
     await context.store.commit(writes)
@@ -127,7 +127,7 @@ def _without_old_bindings(context: Context, name: str, *, keep: bool) -> list[Wr
         if binding["metadata"].get("labels", {}).get(LABEL) == name:
             writes.append(_unbind(binding, name))
         elif _names(binding, name):
-            others.append(str(_key(binding)))
+            others.append(str(key_in(binding)))
     if others and not keep:
         raise Conflict(
             f'create user "{name}": it would also get the roles of {", ".join(others)}',
@@ -143,9 +143,9 @@ async def _revoke(context: Context, name: str) -> Reply:
         raise not_found(user_kind.KIND, name)
     writes = [_unbind(binding, name) for binding in bindings]
     if user is not None:
-        writes.append(Delete(_key(user), uid=user["metadata"]["uid"]))
+        writes.append(Delete(key_in(user), uid=user["metadata"]["uid"]))
     await context.store.commit(writes)
-    return Reply.json({"name": name, "bindings": [str(_key(binding)) for binding in bindings]})
+    return Reply.json({"name": name, "bindings": [str(key_in(binding)) for binding in bindings]})
 
 
 def _unbind(binding: Document, name: str) -> Write:
@@ -153,8 +153,8 @@ def _unbind(binding: Document, name: str) -> Write:
     others = [subject for subject in binding.get("subjects", ()) if not _is(subject, name)]
     uid = binding["metadata"]["uid"]
     if others:
-        return Replace(_key(binding), {**binding, "subjects": others}, uid=uid, base=binding)
-    return Delete(_key(binding), uid=uid)
+        return Replace(key_in(binding), {**binding, "subjects": others}, uid=uid, base=binding)
+    return Delete(key_in(binding), uid=uid)
 
 
 def _row(context: Context, user: Document, bindings: list[Document]) -> dict[str, Any]:
@@ -194,7 +194,3 @@ def _names(binding: Document, name: str) -> bool:
 
 def _is(subject: Document, name: str) -> bool:
     return (subject["kind"], subject["name"]) == ("User", name)
-
-
-def _key(doc: Document) -> ObjectKey:
-    return ObjectKey(doc["kind"], doc["metadata"].get("namespace", ""), doc["metadata"]["name"])

@@ -11,19 +11,11 @@ from edgek.errors import BadRequest
 from edgek.server.context import Context, caught_up
 from edgek.server.http.messages import Reply, Request
 from edgek.server.rest.bodies import read_body
+from edgek.server.rest.discovery import REVIEW_KINDS
 from edgek.server.routes import REVIEWS, Route
 
 T = TypeVar("T")
-_KINDS = {
-    f"{kind.lower()}s": kind
-    for kind in (
-        "LocalSubjectAccessReview",
-        "SelfSubjectAccessReview",
-        "SelfSubjectReview",
-        "SelfSubjectRulesReview",
-        "SubjectAccessReview",
-    )
-}
+_KINDS = {f"{kind.lower()}s": kind for kinds in REVIEW_KINDS.values() for kind in kinds}
 
 
 async def serve(context: Context, route: Route, request: Request) -> Reply:

@@ -23,7 +23,7 @@ AGGREGATED = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryLi
 PROTOBUF_2 = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf"
 _OPENAPI_2 = b"\x0a\x032.0"
 _VERBS = ("create", "delete", "deletecollection", "get", "list", "patch", "update", "watch")
-_REVIEWS = {
+REVIEW_KINDS = {
     ("authentication.k8s.io", "v1"): ("SelfSubjectReview", "TokenReview"),
     ACCESS: (
         "LocalSubjectAccessReview",
@@ -40,7 +40,7 @@ _UNSTORED = {
     ],
     **{
         at: [(f"{k.lower()}s", k.lower(), k, k.startswith("Local"), ["create"]) for k in kinds]
-        for at, kinds in _REVIEWS.items()
+        for at, kinds in REVIEW_KINDS.items()
     },
 }
 _POD_EXTRA = (

@@ -17,9 +17,18 @@ from edgek.api.presentation import present
 from edgek.api.registry import KINDS, Kind
 from edgek.cluster.store.api import Document, Revision
 from edgek.errors import Compacted, FieldError, Invalid, NotFound
-from edgek.server.context import Context, built_in, fetch, key_of, kind_of, parse_revision, shown
+from edgek.server.context import (
+    Context,
+    built_in,
+    fetch,
+    key_in,
+    key_of,
+    kind_of,
+    parse_revision,
+    shown,
+)
 from edgek.server.http.messages import TEXT, Answer, Headers, Query, Reply, Request
-from edgek.server.http.negotiate import wanted
+from edgek.server.http.negotiate import Wanted, wanted
 from edgek.server.rest.events import cluster_events
 from edgek.server.rest.events.cluster_events import gather, others
 from edgek.server.rest.events.merge_events import EVENTS_MAX, last_seen, newest
@@ -45,14 +54,9 @@ async def get(context: Context, route: Route, request: Request) -> Reply:
     if want.shape == "Text":
         return as_text(kind, [doc], request.query, now)
     if want.shape == "Table":
-        meta = {"resourceVersion": doc["metadata"].get("resourceVersion", "")}
-        return Reply.json(
-            tables.table(
-                behaviour_of(kind).columns, [doc], now, metadata=meta, include=want.include
-            )
-        )
+        return Reply.json(as_row(kind, doc, want, now))
     if want.shape == "PartialObjectMetadata":
-        return Reply.json(_partial(doc))
+        return Reply.json(as_metadata(doc))
     return Reply.json(doc)
 
 
@@ -96,6 +100,17 @@ def unstored(context: Context, kind: str, namespace: str) -> list[Document]:
     return [doc] if (doc := computed(context, kind)) else []
 
 
+def lookup(context: Context, key: ObjectKey) -> Document | None:
+    """Return the object that a person means by this key, be it stored, built in or computed."""
+    if key.kind == "Endpoints":
+        from edgek.server.rest import endpoints
+
+        context = endpoints.viewing(context)
+    doc = context.store.get(key) or built_in(key.kind, context.store).get(key.name)
+    computed = () if doc else unstored(context, key.kind, key.namespace)
+    return doc or next((d for d in computed if d["metadata"]["name"] == key.name), None)
+
+
 async def _with_readings(
     context: Context, route: Route, request: Request, docs: list[Document]
 ) -> list[Document]:
@@ -107,11 +122,19 @@ async def _with_readings(
 
 
 def as_text(kind: Kind, docs: list[Document], query: Query, now: float) -> Reply:
-    return Reply(
-        200,
-        TextTable(kind, behaviour_of(kind).columns, Style.of(query)).render(docs, now).encode(),
-        TEXT,
-    )
+    table = TextTable(kind, behaviour_of(kind).columns, Style.of(query))
+    return Reply(200, table.render(docs, now).encode(), TEXT)
+
+
+def as_row(kind: Kind, doc: Document, want: Wanted, now: float, headers: bool = True) -> Document:
+    """A Table of one object."""
+    meta = {"resourceVersion": doc["metadata"].get("resourceVersion", "")}
+    columns = behaviour_of(kind).columns
+    return tables.table(columns, [doc], now, metadata=meta, include=want.include, headers=headers)
+
+
+def as_list(kind: str, version: str, meta: Document, items: Sequence[Document]) -> Document:
+    return {"kind": f"{kind}List", "apiVersion": version, "metadata": meta, "items": items}
 
 
 async def list_(context: Context, route: Route, request: Request) -> Answer:
@@ -131,7 +154,7 @@ async def list_(context: Context, route: Route, request: Request) -> Answer:
     hidden = kind.name in API_SERVICE_KINDS and want.shape not in ("Table", "Text")
     if "continue" not in meta and not hidden:
         more = list(filter(selection.selects, unstored(context, kind.name, route.namespace)))
-        docs = sorted((*docs, *more), key=lambda doc: _key(selection, doc)) if more else docs
+        docs = sorted((*docs, *more), key=key_in) if more else docs
     if kind.name in ("Node", "ClusterRole") or context.cache.presence.away:
         docs = [shown(context, doc) for doc in docs]
     if want.has_objects:
@@ -146,23 +169,9 @@ async def list_(context: Context, route: Route, request: Request) -> Answer:
         )
         return Reply.json(body, headers=headers)
     if want.shape.startswith("PartialObjectMetadata"):
-        return Reply.json(
-            {
-                "kind": "PartialObjectMetadataList",
-                "apiVersion": "meta.k8s.io/v1",
-                "metadata": meta,
-                "items": [_partial(d) for d in docs],
-            }
-        )
-    return Reply.json(
-        {
-            "kind": f"{kind.name}List",
-            "apiVersion": kind.api_version,
-            "metadata": meta,
-            "items": docs,
-        },
-        headers=headers,
-    )
+        items = [as_metadata(doc) for doc in docs]
+        return Reply.json(as_list("PartialObjectMetadata", "meta.k8s.io/v1", meta, items))
+    return Reply.json(as_list(kind.name, kind.api_version, meta, docs), headers=headers)
 
 
 async def _everywhere(
@@ -263,7 +272,7 @@ async def _page(
                 found.append(doc)
                 if len(found) == limit:
                     last = doc is listing.docs[-1]
-                    following = None if last and listing.next is None else _key(selection, doc)
+                    following = None if last and listing.next is None else key_in(doc)
                     return found, first, following, listing.remaining
             await turn.rest()
         after = listing.next
@@ -273,22 +282,13 @@ async def _page(
 
 def _named(context: Context, selection: Selection) -> Sequence[Document]:
     """A list by name is a get when the namespace is known too."""
-    if selection.namespace or not _namespaced(selection.kind):
+    if selection.namespace or not KINDS.by_name[selection.kind].namespaced:
         doc = context.store.get(ObjectKey(selection.kind, selection.namespace, selection.name))
         return () if doc is None else (doc,)
     return context.store.list(selection.kind).docs
 
 
-def _namespaced(kind: str) -> bool:
-    return KINDS.by_name[kind].namespaced
-
-
-def _key(selection: Selection, doc: Document) -> ObjectKey:
-    meta = doc["metadata"]
-    return ObjectKey(selection.kind, meta.get("namespace") or "", meta["name"])
-
-
-def _partial(doc: Document) -> dict[str, Any]:
+def as_metadata(doc: Document) -> dict[str, Any]:
     return {
         "kind": "PartialObjectMetadata",
         "apiVersion": "meta.k8s.io/v1",

@@ -28,7 +28,6 @@ from edgek.server.context import (
     fetch,
     key_of,
     kind_of,
-    parse_revision,
     revision_of,
 )
 from edgek.server.http.messages import Reply, Request
@@ -220,7 +219,7 @@ def _expected(doc: dict[str, Any], old: Document, route: Route) -> Any:
     """The revision the write is conditional on. Raises Conflict when the client's is outdated."""
     if not isinstance(doc, dict) or not isinstance(doc.get("metadata", {}), dict):
         raise BadRequest("read body: metadata must be an object")
-    requested = parse_revision(doc.get("metadata", {}).get("resourceVersion") or "")
+    requested = revision_of(doc)
     if requested is not None and requested != revision_of(old):
         raise conflict(kind_of(route), route.name)
     return revision_of(old) if requested is not None or route.verb == "patch" else None

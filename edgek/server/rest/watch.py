@@ -29,13 +29,13 @@ from edgek.server.http.messages import TEXT, Query, Request, Send, Stream
 from edgek.server.http.negotiate import Wanted, wanted
 from edgek.server.rest.events import cluster_events
 from edgek.server.rest.events.merge_events import EVENTS_MAX, SeenEvents, newest
-from edgek.server.rest.read import select_all
+from edgek.server.rest.read import as_metadata, as_row, select_all
 from edgek.server.rest.selection import Selection
 from edgek.server.routes import Route
 from edgek.status.behaviours.registry import behaviour_of
 from edgek.status.printers import tables
 from edgek.status.printers.texttable import Style, TextTable
-from edgek.util.classes import frozen
+from edgek.util.classes import define, frozen
 from edgek.util.timeslice import TimeSlice
 
 BOOKMARK_INTERVAL_S = 60.0
@@ -55,12 +55,10 @@ async def watch(context: Context, route: Route, request: Request) -> Stream:
     want = wanted(request)
     if want.shape not in ("Table", "Text"):
         selection = selection.without_history()
-    text = (
-        TextTable(kind_of(route), behaviour_of(kind_of(route)).columns, Style.of(query))
-        if want.shape == "Text"
-        else None
-    )
-    encoder = _Encoder(context, kind_of(route), want, text)
+    kind = kind_of(route)
+    is_text = want.shape == "Text"
+    text = TextTable(kind, behaviour_of(kind).columns, Style.of(query)) if is_text else None
+    encoder = _Encoder(context, kind, want, text)
     bookmarks = query.flag("allowWatchBookmarks")
     everywhere = selection.kind == "Event" and initial and query.flag("hosts")
     if everywhere and (nodes := cluster_events.others(context, request)):
@@ -184,9 +182,6 @@ class _LivenessChanges:
         asked = self._selection.namespace
         return [pod.key for pod in pods if not asked or pod.key.namespace == asked]
 
-    def shown(self, line: tuple[str, Document]) -> tuple[str, Document]:
-        return line[0], shown(self._context, line[1])
-
 
 @frozen
 class _Following:
@@ -221,28 +216,26 @@ class _Following:
             await turn.rest()
         lines += self.liveness.take()
         if lines:
-            await self.send(self.encoder.lines([self.liveness.shown(line) for line in lines]))
+            lines = [(type_, shown(self.encoder.context, doc)) for type_, doc in lines]
+            await self.send(self.encoder.lines(lines))
         elif quiet.cancelled_caught:
             await self.send(self.encoder.bookmark(self.watcher.revision))
 
 
+@define
 class _Encoder:
     """Encodes events as objects, one-row Tables (with the columns sent once) or plain text."""
 
-    def __init__(self, context: Context, kind: Kind, want: Wanted, text: TextTable | None) -> None:
-        self._text = text
-        self.context = context
-        self._kind = kind
-        self._want = want
-        self._headers = True
+    context: Context
+    _kind: Kind
+    _want: Wanted
+    _text: TextTable | None
+    _headers: bool = True
 
     def lines(self, events: list[tuple[str, Document]]) -> bytes:
         if self._text is not None:
             return self._text.render([doc for _, doc in events], self.context.now()).encode()
-        return b"".join(self._line(type_, doc) for type_, doc in events)
-
-    def _line(self, type_: str, doc: Document) -> bytes:
-        return b'{"type":"' + type_.encode() + b'","object":' + self._object(doc) + b"}\n"
+        return b"".join(_line(type_, self._shaped(doc)) for type_, doc in events)
 
     def bookmark(self, revision: Revision, *, initial_end: bool = False) -> bytes:
         if self._text is not None:
@@ -256,33 +249,22 @@ class _Encoder:
             doc = tables.table(behaviour_of(kind).columns, (), 0.0, metadata=meta, headers=False)
         else:
             doc = {"kind": kind.name, "apiVersion": kind.api_version, "metadata": meta}
-        return b'{"type":"BOOKMARK","object":' + orjson.dumps(doc) + b"}\n"
+        return _line("BOOKMARK", doc)
 
     def error(self, error: Compacted) -> bytes:
         if self._text is not None:
             return f"(fell behind: {error})\n".encode()
-        return b'{"type":"ERROR","object":' + orjson.dumps(statuses.of_error(error)) + b"}\n"
+        return _line("ERROR", statuses.of_error(error))
 
-    def _object(self, doc: Document) -> bytes:
+    def _shaped(self, doc: Document) -> Document:
         if self._want.has_objects:
             doc = present(doc)
         if self._want.shape == "Table":
-            rows = tables.table(
-                behaviour_of(self._kind).columns,
-                [doc],
-                self.context.now(),
-                metadata={"resourceVersion": doc["metadata"].get("resourceVersion", "")},
-                include=self._want.include,
-                headers=self._headers,
-            )
+            table = as_row(self._kind, doc, self._want, self.context.now(), self._headers)
             self._headers = False
-            return orjson.dumps(rows)
-        if self._want.shape.startswith("PartialObjectMetadata"):
-            return orjson.dumps(
-                {
-                    "kind": "PartialObjectMetadata",
-                    "apiVersion": "meta.k8s.io/v1",
-                    "metadata": doc["metadata"],
-                }
-            )
-        return orjson.dumps(doc)
+            return table
+        return as_metadata(doc) if self._want.shape.startswith("PartialObjectMetadata") else doc
+
+
+def _line(type_: str, doc: Document) -> bytes:
+    return b'{"type":"' + type_.encode() + b'","object":' + orjson.dumps(doc) + b"}\n"

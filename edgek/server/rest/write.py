@@ -27,6 +27,7 @@ from edgek.server.context import (
     built_in,
     dry_run,
     fetch,
+    key_in,
     key_of,
     kind_of,
     parse_revision,
@@ -35,7 +36,7 @@ from edgek.server.context import (
 from edgek.server.http.messages import Headers, Reply, Request
 from edgek.server.rest.allocation_wait import addressed
 from edgek.server.rest.bodies import ensure_object, read_body
-from edgek.server.rest.read import select_all, unstored
+from edgek.server.rest.read import as_list, select_all, unstored
 from edgek.server.rest.selection import Selection
 from edgek.server.routes import Route
 from edgek.server.writers import manager_of
@@ -219,7 +220,7 @@ async def delete_collection(context: Context, route: Route, request: Request) ->
             batch.admit_delete(doc)
         if not docs or dry_run(request) or options.dry_run:
             break
-        writes = [options.write(_key(kind, doc), doc) for doc in docs]
+        writes = [options.write(key_in(doc), doc) for doc in docs]
         try:
             docs = [written.doc for written in await context.store.commit(writes)]
         except NotFound:  # One was deleted meanwhile, so the whole commit failed.
@@ -228,16 +229,8 @@ async def delete_collection(context: Context, route: Route, request: Request) ->
             continue
         revision = context.store.revision()
         break
-    return Reply.json(
-        {
-            "kind": f"{kind.name}List",
-            "apiVersion": kind.api_version,
-            "metadata": {"resourceVersion": str(revision)},
-            "items": docs,
-        },
-        200,
-        _stranding(context, kind, docs),
-    )
+    listed = as_list(kind.name, kind.api_version, {"resourceVersion": str(revision)}, docs)
+    return Reply.json(listed, 200, _stranding(context, kind, docs))
 
 
 @frozen
@@ -447,8 +440,3 @@ class _NameTaken(AlreadyExists):
     def __init__(self, kind: Kind, name: str) -> None:
         super().__init__(f'{statuses.resource(kind)} "{name}" already exists')
         self.name = name
-
-
-def _key(kind: Kind, doc: Document) -> ObjectKey:
-    meta = doc["metadata"]
-    return ObjectKey(kind.name, meta.get("namespace") or "", meta["name"])

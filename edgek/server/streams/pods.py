@@ -27,16 +27,13 @@ from typing import Any
 import orjson
 import trio
 
-from edgek.api import codec
 from edgek.api.advice import command
 from edgek.api.core import Namespace
 from edgek.api.pod import Pod
-from edgek.cluster.store.api import Document
 from edgek.controllers.admission.podsecurity import ENFORCE
 from edgek.errors import BadRequest, EdgekError
 from edgek.host.runtime.exec.overrides import Overrides, rules_of
-from edgek.server import statuses
-from edgek.server.context import Context, fetch
+from edgek.server.context import Context, fetch_pod
 from edgek.server.http.messages import TEXT, Answer, Query, Request, Send, Socket, Stream, Upgrade
 from edgek.server.routes import Route
 from edgek.server.streams import forward, remote_command
@@ -100,8 +97,8 @@ async def _send_only(produce: Callable[[Socket], Awaitable[None]], socket: Socke
 
 
 def _log(context: Context, route: Route, request: Request) -> Stream:
-    doc, query = fetch(context, route), request.query
-    pod, container = pod_and_container(doc, query)
+    query = request.query
+    pod, container = pod_and_container(context, route, query)
     since = _since(query, context.now())
     if node := forward.elsewhere(context, request, pod):
         return forward.stream(context, request, node)
@@ -125,8 +122,8 @@ def _log(context: Context, route: Route, request: Request) -> Stream:
 
 
 async def exec_(context: Context, route: Route, request: Request) -> Answer:
-    doc, query = fetch(context, route), request.query
-    pod, container = pod_and_container(doc, query)
+    query = request.query
+    pod, container = pod_and_container(context, route, query)
     argv = query.all("program") or query.all("command")
     if not argv:
         raise BadRequest("exec in pod: no command given")
@@ -187,7 +184,7 @@ def user_rules(context: Context, pod: Pod, container: str) -> Overrides:
 
 async def attach(context: Context, route: Route, request: Request) -> Answer:
     """Like exec, but connects to the container's main process."""
-    pod, container = pod_and_container(fetch(context, route), request.query)
+    pod, container = pod_and_container(context, route, request.query)
     options = Streams.of(request.query)
 
     async def start(_socket: Socket) -> ExecSession:
@@ -213,7 +210,7 @@ def _session(
             session = await start(socket)
         except EdgekError as error:
             with suppress(trio.BrokenResourceError):  # The client may have left.
-                await socket.send(bytes([ERROR]) + orjson.dumps(statuses.of_error(error)))
+                await forward.send_status(socket, error)
             return
         first = STDOUT if options.stdout else STDERR if options.stderr else ERROR
         await run_exec(session, socket, first, closes=subprotocol == SUBPROTOCOLS[0])
@@ -259,7 +256,7 @@ async def run_exec(session: ExecSession, socket: Socket, first: int, *, closes: 
                 await socket.send(bytes([out[0]]) + out[1])
             await socket.send(bytes([ERROR]) + orjson.dumps(exit_status(await session.wait())))
         except EdgekError as error:
-            await socket.send(bytes([ERROR]) + orjson.dumps(statuses.of_error(error)))
+            await forward.send_status(socket, error)
         except trio.BrokenResourceError:
             pass  # the client left
         nursery.cancel_scope.cancel()
@@ -318,10 +315,9 @@ def subprotocol_of(request: Request, supported: tuple[str, ...] = SUBPROTOCOLS) 
     raise BadRequest(f"reach pod: offer one of the subprotocols {names}")
 
 
-def pod_and_container(doc: Document, query: Query) -> tuple[Pod, str]:
+def pod_and_container(context: Context, route: Route, query: Query) -> tuple[Pod, str]:
     """Raises BadRequest if the container is unknown or ambiguous, or the pod has no node."""
-    pod = codec.structure_lenient(doc)
-    assert isinstance(pod, Pod)
+    pod = fetch_pod(context, route)
     name = pod.metadata.name
     everyone = [c.name for c in pod.spec.every_container]
     wanted = query.get("container") or pod.metadata.annotations.get(DEFAULT_CONTAINER, "")

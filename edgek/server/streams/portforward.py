@@ -20,11 +20,9 @@ import trio
 from attrs import evolve
 from trio.abc import HalfCloseableStream
 
-from edgek.api import codec
 from edgek.api.kinds.pod_state import is_terminal
-from edgek.api.pod import Pod
 from edgek.errors import BadRequest, EdgekError, NotFound, PeerUnavailable
-from edgek.server.context import Context, fetch
+from edgek.server.context import Context, fetch_pod
 from edgek.server.http.messages import Answer, Query, Request, Socket, Upgrade
 from edgek.server.routes import Route
 from edgek.server.streams import forward, spdy
@@ -40,7 +38,7 @@ _SPDY_HEADERS = spdy.upgrade_headers(SPDY)
 
 
 async def port_forward(context: Context, route: Route, request: Request) -> Answer:
-    pod = _pod(context, route)
+    pod = fetch_pod(context, route)
     direct = request.header("upgrade").lower() == "spdy/3.1"
     subprotocol = TUNNELLED if direct else subprotocol_of(request, (TUNNELLED, V4, V5, ""))
     ports = () if subprotocol == TUNNELLED else _ports(request.query)
@@ -48,7 +46,7 @@ async def port_forward(context: Context, route: Route, request: Request) -> Answ
         raise BadRequest(f"pod {pod.metadata.name} is not assigned to a node yet")
 
     async def dial(port: int) -> HalfCloseableStream:
-        current = _pod(context, route)
+        current = fetch_pod(context, route)
         if current.metadata.uid != pod.metadata.uid or is_terminal(current):
             raise NotFound(f"connect to port {port}: pod {route.name} has ended")
         return await context.pod_io.dial(current, port)
@@ -66,12 +64,6 @@ async def port_forward(context: Context, route: Route, request: Request) -> Answ
         relay = forward.socket(context, asked, node, subprotocol or V4, partial(_refuse, ports))
         return evolve(relay, subprotocol=subprotocol, raw=_SPDY_HEADERS if direct else ())
     return Upgrade(serve, subprotocol, _SPDY_HEADERS if direct else ())
-
-
-def _pod(context: Context, route: Route) -> Pod:
-    pod = codec.structure_lenient(fetch(context, route))
-    assert isinstance(pod, Pod)
-    return pod
 
 
 def _ports(query: Query) -> tuple[int, ...]:

@@ -6,10 +6,8 @@ POST grace?seconds=N                 sets the grace period of a deletion that is
 
 from __future__ import annotations
 
-from edgek.api import codec
-from edgek.api.pod import Pod
 from edgek.errors import BadRequest
-from edgek.server.context import Context, dry_run, fetch
+from edgek.server.context import Context, dry_run, fetch_pod
 from edgek.server.http.messages import Reply, Request
 from edgek.server.routes import Route
 from edgek.server.streams import forward
@@ -19,8 +17,7 @@ GRACE_S_MAX = 365 * 86400
 
 
 async def serve(context: Context, route: Route, request: Request) -> Reply:
-    pod = codec.structure_lenient(fetch(context, route))
-    assert isinstance(pod, Pod)
+    pod = fetch_pod(context, route)
     if dry_run(request):
         raise BadRequest(f"pods/{route.verb} has no dry run")
     query = request.query

@@ -13,7 +13,7 @@ from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.pod import Pod
 from edgek.cluster.cache import claims
 from edgek.errors import EdgekError
-from edgek.server.context import Context, fetch
+from edgek.server.context import Context
 from edgek.server.http.messages import Answer, Request, Socket, Upgrade
 from edgek.server.routes import Route
 from edgek.server.streams import forward
@@ -25,7 +25,7 @@ from edgek.util.classes import evolve
 
 async def serve(context: Context, route: Route, request: Request) -> Answer:
     subprotocol = subprotocol_of(request)
-    pod, container = pod_and_container(fetch(context, route), request.query)
+    pod, container = pod_and_container(context, route, request.query)
     if node := forward.elsewhere(context, request, pod):
         return forward.socket(context, request, node, subprotocol)
     (verb,) = route.rest

@@ -16,7 +16,6 @@ from contextlib import suppress
 from urllib.parse import quote
 
 import trio
-from attrs import define, field
 
 from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import Document
@@ -59,18 +58,33 @@ async def gather(
     """The selected Events of `nodes`. `query` holds the client's selectors."""
     if not context.may("list", ObjectKey("Event", selection.namespace, "")):
         return Gathered()
-    gathering = _Gathering(
-        context, selection, _peer_request(selection, query), dict.fromkeys(nodes, "")
-    )
+    peer_request = _peer_request(selection, query)
+    missing = dict.fromkeys(nodes, "")  # who has not answered, and why if that is known
+    found: list[Document] = []
+    room = trio.Semaphore(AT_ONCE_MAX)
+
+    async def ask(node: str) -> None:
+        from edgek.server.streams import forward  # An idle agent does not need it.
+
+        try:
+            body = await forward.fetch(context, peer_request, node, ANSWER_BYTES_MAX)
+            docs = [d for d in read_answer(body) if _is_of(selection, d)]
+        except EdgekError as error:
+            missing[node] = error.message
+        else:
+            del missing[node]
+            found[:] = newest([*found, *docs], EVENTS_MAX)
+        finally:
+            room.release()
+
     with trio.move_on_after(ANSWER_S):
         async with trio.open_nursery() as nursery:
-            room = trio.Semaphore(AT_ONCE_MAX)
             for node in nodes:
                 await room.acquire()
-                nursery.start_soon(gathering.ask, node, room)
+                nursery.start_soon(ask, node)
     late = f"no answer in {ANSWER_S:g} s"
-    silent = ((node, why or late) for node, why in sorted(gathering.missing.items()))
-    return Gathered(tuple(gathering.docs), tuple(silent))
+    silent = ((node, why or late) for node, why in sorted(missing.items()))
+    return Gathered(tuple(found), tuple(silent))
 
 
 async def follow(
@@ -141,26 +155,3 @@ def _is_of(selection: Selection, doc: Document) -> bool:
     """Applies the selection again, in case the other node did not understand it."""
     where = selection.namespace
     return where in ("", doc["metadata"]["namespace"]) and selection.selects(doc)
-
-
-@define
-class _Gathering:
-    context: Context
-    selection: Selection
-    peer_request: Call
-    missing: dict[str, str]  # who has not answered, and why if that is known
-    docs: list[Document] = field(factory=list)
-
-    async def ask(self, node: str, room: trio.Semaphore) -> None:
-        from edgek.server.streams import forward
-
-        try:
-            body = await forward.fetch(self.context, self.peer_request, node, ANSWER_BYTES_MAX)
-            docs = [d for d in read_answer(body) if _is_of(self.selection, d)]
-        except EdgekError as error:
-            self.missing[node] = error.message
-        else:
-            del self.missing[node]
-            self.docs = newest([*self.docs, *docs], EVENTS_MAX)
-        finally:
-            room.release()
