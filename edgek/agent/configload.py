@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import difflib
 import errno
+import ipaddress
 import math
 import os
 import re
@@ -149,8 +150,6 @@ def _convert(
 
 def _read_bool(value: Any) -> bool:
     words = {"true": True, "1": True, "yes": True, "false": False, "0": False, "no": False}
-    if isinstance(value, bool):
-        return value
     if str(value).lower() in words:
         return words[str(value).lower()]
     raise ValueError(f"expected true or false, got {value!r}")
@@ -231,8 +230,6 @@ def _check_entries(values: Mapping[str, Any]) -> list[FieldError]:
 
 
 def _check_range(text: str) -> None:
-    import ipaddress
-
     try:
         ipaddress.ip_network(text.replace("%", "?"), strict=False)  # HAProxy takes no zone.
     except ValueError:
@@ -269,8 +266,6 @@ def _check_ranges(values: Mapping[str, Any]) -> list[FieldError]:
 
 
 def _check_networks(values: Mapping[str, Any]) -> list[FieldError]:
-    import ipaddress
-
     errors = []
     bits = values.get("node_pod_prefix", _DEFAULTS.node_pod_prefix)
     for field in ("pod_cidr", "service_cidr"):
@@ -289,8 +284,6 @@ def _check_networks(values: Mapping[str, Any]) -> list[FieldError]:
 
 def _check(values: Mapping[str, Any]) -> list[FieldError]:
     """Rules across fields; addresses are checked here so that the agent fails before it starts."""
-    import ipaddress
-
     errors: list[FieldError] = []
     name = values["node_name"]
     if not re.fullmatch(r"[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?", name):
@@ -387,8 +380,6 @@ def _lowest_port() -> int:
 
 
 def _check_prefix(values: Mapping[str, Any]) -> list[FieldError]:
-    import ipaddress
-
     from edgek.api.machinery.dualstack import PREFIX_BITS
 
     prefix = values.get("ipv6_prefix", _DEFAULTS.ipv6_prefix)
@@ -406,8 +397,6 @@ def _check_prefix(values: Mapping[str, Any]) -> list[FieldError]:
 
 
 def _check_pool(values: Mapping[str, Any]) -> list[FieldError]:
-    import ipaddress
-
     from edgek.network.blocks import address_spans, clip
 
     try:

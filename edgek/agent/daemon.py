@@ -13,6 +13,7 @@ from __future__ import annotations
 import faulthandler
 import logging
 import os
+import resource
 import signal
 import sys
 import time
@@ -33,8 +34,7 @@ from edgek.agent.leases import PROTOCOL as FENCE
 from edgek.agent.leases import Leases
 from edgek.agent.peers import levels
 from edgek.agent.peers.admin import ClusterAdmin
-from edgek.agent.peers.directory import PeerIdentity
-from edgek.agent.peers.listener import HTTP, Handler, TLSStream
+from edgek.agent.peers.listener import HTTP, Handler
 from edgek.agent.peers.task import Peers
 from edgek.agent.report import Report
 from edgek.api.autoscalers import AUTOSCALERS
@@ -85,7 +85,6 @@ from edgek.pods.stale_status import correct_stale_statuses
 from edgek.server import task as server
 from edgek.server.context import Context
 from edgek.server.http.messages import Peer as Client
-from edgek.server.listener import Server
 from edgek.server.port import Port
 from edgek.sources.filedrop import task as filedrop
 from edgek.sources.filedrop import upgrade
@@ -297,7 +296,7 @@ class _Agent:
         handlers: dict[str, Handler] = {
             SYNC: cluster.serve_sync,
             FENCE: leases.serve,
-            HTTP: _for_members(api),
+            HTTP: lambda stream, peer: api.attend(stream, Client(node=peer.name)),
         }
         if not config.witness:
             serve_images = partial(transfers.serve_images, self.image_transfers, self.pods_started)
@@ -589,15 +588,6 @@ def wireguard_config(
     return WireGuardConfig(key, offer, advertised_key, WireGuardNetlink())
 
 
-def _for_members(api: Server) -> Callable[[TLSStream, PeerIdentity], Awaitable[None]]:
-    """The API for other members, over mutual TLS."""
-
-    async def serve(stream: TLSStream, peer: PeerIdentity) -> None:
-        await api.attend(stream, Client(node=peer.name))
-
-    return serve
-
-
 def _report_store(health: HealthRegistry, refusal: str) -> None:
     if refusal:
         health.report(STORE, ok=False, reason="DiskRefusesWrites", message=refusal)
@@ -666,8 +656,6 @@ def set_logging(level: str) -> None:
 
 def raise_fd_limit() -> None:
     """Raise the limit of open files up to FD_LIMIT, because each pod and client needs a few."""
-    import resource
-
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     wanted = FD_LIMIT if hard == resource.RLIM_INFINITY else min(FD_LIMIT, hard)
     if soft < wanted:
@@ -677,8 +665,6 @@ def raise_fd_limit() -> None:
 def forbid_core_dumps() -> None:
     """Disable core dumps, because the agent's memory holds Secrets. The limit is 1 because 0 still
     lets the kernel pipe a dump to a program (fs/coredump.c). Children may raise their limit."""
-    import resource
-
     _, hard = resource.getrlimit(resource.RLIMIT_CORE)
     resource.setrlimit(resource.RLIMIT_CORE, (0 if hard == 0 else 1, hard))
 

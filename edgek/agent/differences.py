@@ -8,14 +8,13 @@ from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 
 import trio
-from attrs import evolve
 
 from edgek.api.core import Node
 from edgek.api.meta import Object
 from edgek.cluster.cache.cache import Cache
 from edgek.cluster.store.api import Store
 from edgek.cluster.store.layout import decode_key
-from edgek.controllers.runtime.writes import edit
+from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.errors import EdgekError
 from edgek.host.facts.health import COMPARISON, HealthRegistry
 
@@ -59,8 +58,7 @@ async def repair_on_request(
         node = cache.snapshot.get(Node, "", name)
         if node is not None and REPAIR in node.metadata.annotations:
             repair()
-            left = {k: v for k, v in node.metadata.annotations.items() if k != REPAIR}
-            done = evolve(node, metadata=evolve(node.metadata, annotations=left))
+            done = with_annotations(node, {REPAIR: None})
             with suppress(EdgekError):  # The Node changes again when the disk accepts writes.
                 await store.commit(edit(node, done))
         await changed.wait()

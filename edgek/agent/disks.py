@@ -25,6 +25,7 @@ from edgek.host.facts.disk import Lack, Places
 from edgek.host.facts.grants import Grants
 from edgek.host.facts.health import HealthRegistry
 from edgek.pods.interface import Pods
+from edgek.util.classes import frozen
 from edgek.util.humanize import binary_size
 
 NAMED_MAX = 3
@@ -38,20 +39,13 @@ class _User(NamedTuple):
     name: str = ""
 
 
+@frozen
 class Disks:
-    def __init__(
-        self,
-        config: Config,
-        cache: Cache,
-        health: HealthRegistry,
-        grants: Grants,
-        pods: Pods | None,
-    ) -> None:
-        self._config = config
-        self._cache = cache
-        self._health = health
-        self._grants = grants
-        self._pods = pods  # A witness has none.
+    _config: Config
+    _cache: Cache
+    _health: HealthRegistry
+    _grants: Grants
+    _pods: Pods | None  # A witness has none.
 
     def places(self) -> Places:
         store = self._pods.store_directory() if self._pods is not None else None

@@ -48,9 +48,7 @@ def document(
     key, target = autoscaler.key, autoscaler.target_key()
     known = demands or [Demand(None, "it is not being read")] * len(policy.sources)
     return {
-        "kind": key.kind,
-        "namespace": key.namespace,
-        "name": key.name,
+        **key._asdict(),
         "node": node,
         "target": {"kind": target.kind, "name": target.name},
         "dryRun": autoscaler.is_dry_run(),

@@ -251,19 +251,14 @@ def _blocks(
     if "filter" in (text(Path("/proc/thread-self/net/ip_tables_names")) or "").split():
         reason = "This host has iptables-legacy rules, which edgek cannot read."
         unchecked.append(("firewall", f"{reason} See `sudo iptables-legacy -S`."))
-    flows = firewall.flows(
-        config,
-        firewall.read_routes([peer.address for peer in peers]),
-        ipv6=bool(config.ipv6_prefix) and not ipv6_missing(),
-        peers=[peer.address for peer in peers],
-    )
+    addresses = [peer.address for peer in peers]
+    routes = firewall.read_routes(addresses)
+    ipv6 = bool(config.ipv6_prefix) and not ipv6_missing()
+    flows = firewall.flows(config, routes, ipv6=ipv6, peers=addresses)
     try:
-        netfilter = Netfilter()
-        try:
+        with closing(Netfilter()) as netfilter:
             blocks = firewall.read_blocks(netfilter, filter_chains(netfilter), flows)
             return (*blocks, *firewall.legacy_blocks(netfilter, config, flows))
-        finally:
-            netfilter.close()
     except (OSError, NetworkUnavailable) as error:
         unchecked.append(("firewall", f"The kernel did not list its nftables rules: {error}"))
         return ()

@@ -9,6 +9,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from hashlib import sha256
 from typing import Any, Protocol
 
 import trio
@@ -30,6 +31,7 @@ from edgek.cluster.security.trust import Trust, chosen_address
 from edgek.cluster.store.api import Delete, Document, Store
 from edgek.config import Config
 from edgek.errors import BadRequest, Compacted, Conflict, Forbidden, NotFound
+from edgek.util.classes import Factory, define
 
 log = logging.getLogger(__name__)
 
@@ -46,33 +48,20 @@ class Voting(Protocol):
     async def replace_removed_voters(self, removed: str) -> None: ...
 
 
+@define(eq=False, repr=False)
 class ClusterAdmin:
-    """The cluster administration commands."""
+    """`restart` shuts the agent down so that its supervisor starts it again. It is called before
+    the response to a join is sent, and must leave time for that."""
 
-    def __init__(
-        self,
-        config: Config,
-        trust: Trust,
-        store: Store,
-        membership: Membership,
-        peers: Peers,
-        voting: Voting,
-        *,
-        restart: Callable[[], None],
-        now: Callable[[], float],
-    ) -> None:
-        """`restart` shuts the agent down so that its supervisor starts it again. It is called
-        before the response to a join is sent, and must leave time for that."""
-        self._config = config
-        self._trust = trust
-        self._state_dir = trust.key_path.parent
-        self._store = store
-        self._membership = membership
-        self._peers = peers
-        self._voting = voting
-        self._restart = restart
-        self._now = now
-        self._joining = trio.Lock()
+    _config: Config
+    _trust: Trust
+    _store: Store
+    _membership: Membership
+    _peers: Peers
+    _voting: Voting
+    _restart: Callable[[], None]
+    _now: Callable[[], float]
+    _joining: trio.Lock = Factory(trio.Lock)
 
     def describe(self) -> dict[str, Any]:
         """What `edgek init` shows."""
@@ -84,7 +73,7 @@ class ClusterAdmin:
             "caFingerprint": self._trust.authority.fingerprint().hex(),
             "keyringVersion": self._trust.ring.version,
             "members": len(self._members()),
-            "importing": (self._state_dir / pending.IMPORT_FILE).exists(),
+            "importing": (self._config.state_dir / pending.IMPORT_FILE).exists(),
             "version": __version__,
         }
 
@@ -163,10 +152,10 @@ class ClusterAdmin:
             if mode == "import":
                 imports.refuse_during_restore(held)
                 called = self._trust.node_name
-                imports.save(self._state_dir, held, (called, name or called))
+                imports.save(self._config.state_dir, held, (called, name or called))
             else:
-                imports.forget(self._state_dir)
-            key = pending.next_key(self._state_dir)
+                imports.forget(self._config.state_dir)
+            key = pending.next_key(self._config.state_dir)
             me = self._peers.me()
             node_ip = self._config.node_ip
             own = tuple(join_address(a, me.peer_port) for a in self._peers.interfaces())
@@ -178,9 +167,9 @@ class ClusterAdmin:
             open_ranges = self._config.open_ranges
             who = Newcomer(name or me.name, key, node_ip, network, witness, level, own, open_ranges)
             welcome, local = await newcomer.ask(token, who)
-            by_default = local == me.address and not chosen_address(self._state_dir)
+            by_default = local == me.address and not chosen_address(self._config.state_dir)
             chosen = "" if node_ip or by_default else local
-            pending.write(self._state_dir, who.name, key, welcome, chosen)
+            pending.write(self._config.state_dir, who.name, key, welcome, chosen)
             log.info("join.agreed cluster=%s: starting again as its member", welcome.cluster_id)
             self._restart()
         return {
@@ -243,15 +232,11 @@ class ClusterAdmin:
         rows = [
             _row(peer, docs.get(name), monotonic)
             for name, peer in view.peers.items()
-            if name in docs or (peer.live and not self._was_removed(name))
+            if name in docs or (peer.live and not self._peers.directory.is_deleted(name))
         ]
         rows += [_unheard(name, doc) for name, doc in docs.items() if name not in view.peers]
         rows.sort(key=lambda row: str(row["name"]))
         return {"me": view.me, "members": rows, "featureLevelInUse": self._store.level}
-
-    def _was_removed(self, name: str) -> bool:
-        key = ObjectKey(MEMBER, "", name)
-        return self._store.get(key) is not None or self._store.is_deleted(key)
 
     async def remove_node(self, name: str, *, force: bool) -> dict[str, Any]:
         """Removes a node permanently: first its Member, then its Node, each synced. A repeated call
@@ -299,7 +284,6 @@ class ClusterAdmin:
     # --- fencing voters ----------------------------------------------------------------------
 
     async def voters(self) -> dict[str, Any]:
-        """The current voter list."""
         return await self._voting.voters()
 
     async def set_voters(self, names: Iterable[str], lease_s: float | None) -> dict[str, Any]:
@@ -310,7 +294,6 @@ class ClusterAdmin:
 
     def list_keys(self) -> dict[str, Any]:
         """Lists this node's gossip keys by digest. The keys themselves are never returned."""
-        from hashlib import sha256
 
         ring = self._trust.ring
         digests = [sha256(b"edgek key " + key).hexdigest()[:12] for key in ring.keys]
@@ -328,7 +311,7 @@ class ClusterAdmin:
 
 
 def _holds_objects(held: list[Document]) -> Conflict:
-    names = ", ".join(imports.named(doc) for doc in held[:NAMED_MAX])
+    names = ", ".join(str(imports.key_of(doc)) for doc in held[:NAMED_MAX])
     more = f" and {len(held) - NAMED_MAX} more" if len(held) > NAMED_MAX else ""
     return Conflict(
         f"join: this host already has objects: {names}{more}",

@@ -5,7 +5,7 @@ The order of the steps makes a token single-use and a lost response harmless:
     1. Check the proof, the network settings, the token, the name and the addresses.
        Then a lone node takes the address at which it was reached as its own.
     2. Record the token's use on disk. After a crash here, the same key may retry.
-    3. `Roster.admit` halves this node's address blocks and creates the Member in one synced commit.
+    3. The roster halves this node's address blocks and creates the Member in one synced commit.
     4. Send the response. If it is lost, the same key gets it again.
 
 Joins are admitted one at a time. This module does not decide how blocks are split.
@@ -16,7 +16,7 @@ from __future__ import annotations
 import logging
 import os
 from collections.abc import Callable, Mapping
-from typing import Any, Protocol
+from typing import Any
 
 import trio
 
@@ -31,6 +31,7 @@ from edgek.cluster.security.joining import CHALLENGE_BYTES, Ask, Seed, Welcome
 from edgek.cluster.security.trust import Trust
 from edgek.cluster.store.api import Document, Store
 from edgek.cluster.store.layout import node_id
+from edgek.controllers.ipam.grant import MemberAdmission
 from edgek.errors import (
     AlreadyExists,
     EdgekError,
@@ -40,56 +41,27 @@ from edgek.errors import (
     Unavailable,
 )
 from edgek.host.facts.ranges import unusual
+from edgek.util.classes import Factory, define
 from edgek.util.sockets import plain_address
 
 log = logging.getLogger(__name__)
 
 
-class Roster(Protocol):
-    """Creates and removes Members: `edgek.controllers.ipam.grant.MemberAdmission`."""
-
-    async def admit(
-        self, *, name: str, node_id: str, public_key: str, witness: bool = False
-    ) -> Document:
-        """Creates the Member and halves this node's address blocks in one synced commit. Raises
-        AlreadyExists, Conflict, Unavailable (no addresses left) or StoreUnavailable."""
-        ...
-
-    async def remove(self, name: str) -> None:
-        """Ends a membership; synced before it returns. Raises NotFound."""
-        ...
-
-
+@define(eq=False, repr=False, slots=False)
 class Admission:
     """One per agent; `serve` is the handler of edgek-join/1."""
 
-    def __init__(
-        self,
-        trust: Trust,
-        store: Store,
-        membership: Membership,
-        directory: Directory,
-        *,
-        roster: Roster,
-        network: Mapping[str, str],
-        me: Callable[[], Seed],
-        addresses: Callable[[], tuple[str, ...]],
-        choose: Callable[[str], None],
-        now: Callable[[], float],
-    ) -> None:
-        """`network` is `joining.network_of(config)`. `me` returns this node's address, `addresses`
-        returns all that it could use, and `choose` durably makes one of them its address."""
-        self._trust = trust
-        self._store = store
-        self._membership = membership
-        self._directory = directory
-        self._network = network
-        self._roster = roster
-        self._me = me
-        self._addresses = addresses
-        self._choose = choose
-        self._now = now
-        self._one_at_a_time = trio.Lock()
+    _trust: Trust
+    _store: Store
+    _membership: Membership
+    _directory: Directory
+    _roster: MemberAdmission
+    _network: Mapping[str, str]  # `joining.network_of(config)`
+    _me: Callable[[], Seed]  # It returns this node's address.
+    _addresses: Callable[[], tuple[str, ...]]  # It returns all that this node could use.
+    _choose: Callable[[str], None]  # It durably makes one of them this node's address.
+    _now: Callable[[], float]
+    _one_at_a_time: trio.Lock = Factory(trio.Lock)
 
     async def serve(self, stream: TLSStream, peer: PeerIdentity) -> None:
         """Handles one join request, and sends a Welcome or a refusal."""

@@ -19,6 +19,7 @@ from edgek.cluster.membership import Peer
 from edgek.cluster.security import certificates
 from edgek.cluster.security.tokens import join_address
 from edgek.errors import PeerRefused, PeerUnavailable, Removed
+from edgek.util.classes import define
 from edgek.util.sockets import allow_slow_reader, enable_keepalive
 
 CONNECT_TIMEOUT_S = 5.0  # for TCP only; a dead host does not respond
@@ -26,22 +27,15 @@ DIAL_TIMEOUT_S = 10.0  # with TLS and the other side's "ready"
 READY_BYTES_MAX = 4096  # a refusal takes about 300 bytes
 
 
+@define(eq=False, repr=False)
 class Dialer:
     """One per agent. `now` gives seconds since the epoch."""
 
-    def __init__(
-        self,
-        contexts: Contexts,
-        directory: Directory,
-        *,
-        cluster_id: str,
-        now: Callable[[], float],
-    ) -> None:
-        self._contexts = contexts
-        self._directory = directory
-        self._cluster_id = cluster_id
-        self._now = now
-        self._on_removed: Callable[[str], None] = lambda _by: None
+    _contexts: Contexts
+    _directory: Directory
+    _cluster_id: str
+    _now: Callable[[], float]
+    _on_removed: Callable[[str], None] = lambda _by: None
 
     def listen_removed(self, listener: Callable[[str], None]) -> None:
         """Calls `listener(peer name)` whenever a peer refuses this node as no longer a member."""

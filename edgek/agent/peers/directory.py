@@ -16,7 +16,6 @@ Deleting a Member therefore revokes its certificate, from the moment the deletio
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Protocol
 
 from edgek.api.meta import ObjectKey
 from edgek.cluster.security.certificates import Certified
@@ -46,17 +45,8 @@ class Pin:
     public_key: str
 
 
-class Directory(Protocol):
-    def pin(self, name: str) -> Pin | None:
-        """The pin of the current Member with that name."""
-        ...
-
-    def is_deleted(self, name: str) -> bool:
-        """Whether a Member of that name was removed and has not been recreated."""
-        ...
-
-
-class StoreDirectory:
+@frozen
+class Directory:
     """Looks up members in the store's Member objects.
 
     Until these have replicated, `known` supplies the peers that the issuer named, so that a new
@@ -64,17 +54,12 @@ class StoreDirectory:
     outrank its store, which replays history and may show a former host of the same name.
     """
 
-    def __init__(
-        self,
-        store: Store,
-        known: Callable[[], Iterable[Pin]] = tuple,
-        is_joining: Callable[[], bool] = bool,
-    ) -> None:
-        self._store = store
-        self._known = known
-        self._is_joining = is_joining
+    _store: Store
+    _known: Callable[[], Iterable[Pin]] = tuple
+    _is_joining: Callable[[], bool] = bool
 
     def pin(self, name: str) -> Pin | None:
+        """The pin of the current Member with that name."""
         doc = self._store.get(ObjectKey(MEMBER, "", name))
         if self._is_joining() or (doc is None and not self.is_deleted(name)):
             named = next((p for p in self._known() if p.name == name and p.public_key), None)
@@ -86,6 +71,7 @@ class StoreDirectory:
         return Pin(name, str(spec.get("nodeID") or ""), str(spec.get("publicKey") or ""))
 
     def is_deleted(self, name: str) -> bool:
+        """Whether a Member of that name was removed and has not been recreated."""
         key = ObjectKey(MEMBER, "", name)
         return self._store.get(key) is not None or self._store.is_deleted(key)
 

@@ -71,7 +71,7 @@ def refuse_during_restore(docs: Iterable[Document]) -> None:
             is_busy = point_requests.is_busy(cast("ProjectHistory", structure_lenient(doc)))
         if is_busy:
             hint = "try again when `edgek status` shows that it has ended"
-            raise Conflict(f"join: {_key(doc)} has a restore or a snapshot under way", hint=hint)
+            raise Conflict(f"join: {key_of(doc)} has a restore or a snapshot under way", hint=hint)
 
 
 def _is_user_object(kind: Kind, doc: Document) -> bool:
@@ -87,12 +87,6 @@ def _is_user_object(kind: Kind, doc: Document) -> bool:
         return False  # The project's next apply makes it again.
     record = kind.name == "ConfigMap" and meta.get("namespace") == RECORDS_NAMESPACE
     return not (record and meta["name"].startswith(RECORDS_PREFIX))
-
-
-def named(doc: Document) -> str:
-    meta = doc["metadata"]
-    where = f"{meta['namespace']}/" if meta.get("namespace") else ""
-    return f"{doc['kind']} {where}{meta['name']}"
 
 
 def save(state_dir: Path, docs: list[Document], names: tuple[str, str] = ("", "")) -> None:
@@ -152,22 +146,22 @@ async def _create_missing(
 ) -> tuple[int, list[dict[str, Any]]]:
     """Returns how many objects were created, and the documents that were skipped."""
     while True:
-        batch = Batch(store, config, None, (d for d in docs if store.get(_key(d)) is None))
+        batch = Batch(store, config, None, (d for d in docs if store.get(key_of(d)) is None))
         writes: list[Create] = []
         skipped: list[dict[str, Any]] = []
         for doc in docs:
             try:
-                stored = store.get(_key(doc))
+                stored = store.get(key_of(doc))
                 if stored is None and doc["kind"] == ProjectHistory.KIND:
                     writes.append(_history_write(doc, batch, config))
                 elif stored is None:
                     writes.append(
-                        Create(_key(doc), _with_records(await batch.admit(doc, None), doc))
+                        Create(key_of(doc), _with_records(await batch.admit(doc, None), doc))
                     )
                 elif _portable(stored) != doc:  # If equal, an interrupted import created it.
                     raise AlreadyExists("the cluster has another object of this name")
             except EdgekError as error:
-                log.warning("join.import_skipped key=%s: %s", _key(doc), error)
+                log.warning("join.import_skipped key=%s: %s", key_of(doc), error)
                 skipped.append(doc)
         try:
             if writes:
@@ -181,7 +175,7 @@ def _history_write(doc: Document, batch: Batch, config: Config) -> Create:
     """Return the write that creates a project's history, which admission lets no client create.
 
     Raises an error if the cluster has other data in that project, or cannot store the history."""
-    key = _key(doc)
+    key = key_of(doc)
     if batch.list(PersistentVolumeClaim, key.namespace):
         raise AlreadyExists("the cluster has other claims in this namespace")
     chain.run(Request(doc, None, batch, config), (feature_level.check, chain.namespace_lifecycle))
@@ -195,7 +189,7 @@ def _with_records(admitted: Document, saved: Document) -> Document:
     return {**admitted, "metadata": {**meta, "annotations": annotations}} if records else admitted
 
 
-def _key(doc: Mapping[str, Any]) -> ObjectKey:
+def key_of(doc: Mapping[str, Any]) -> ObjectKey:
     meta = doc["metadata"]
     return ObjectKey(doc["kind"], meta.get("namespace") or "", meta["name"])
 

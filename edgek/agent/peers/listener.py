@@ -15,10 +15,10 @@ from __future__ import annotations
 
 import errno
 import logging
-import ssl
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager
+from ssl import SSLError
 
 import orjson
 import trio
@@ -28,7 +28,7 @@ from edgek.agent.peers.directory import Directory, PeerIdentity, authenticate
 from edgek.agent.peers.tls import Contexts
 from edgek.cluster.security import certificates, joining
 from edgek.errors import EdgekError, PeerRefused
-from edgek.util.classes import define, frozen
+from edgek.util.classes import Factory, define, frozen
 from edgek.util.sockets import allow_slow_reader, bind, enable_keepalive, plain_address
 
 log = logging.getLogger(__name__)
@@ -58,44 +58,27 @@ class ListenerStatistics:
     problem: str  # "": listening
 
 
-@define
-class _Counts:
-    accepted: int = 0
-    crowded: int = 0
-    refused: int = 0
-
-
+@define(eq=False, repr=False)
 class Listener:
     """All connections of `peer_port`."""
 
-    def __init__(
-        self,
-        contexts: Contexts,
-        directory: Directory,
-        handlers: Mapping[str, Handler],
-        *,
-        cluster_id: str,
-        now: Callable[[], float],
-        handshake_timeout_s: float = HANDSHAKE_TIMEOUT_S,
-    ) -> None:
-        """`handlers` by ALPN name. All but edgek-join/1 need a member's certificate."""
-        self._contexts = contexts
-        self._directory = directory
-        self._handlers = dict(handlers)
-        self._cluster_id = cluster_id
-        self._now = now
-        self._handshake_timeout_s = handshake_timeout_s
-        self._unauthenticated: Counter[str] = Counter()  # by address
-        self._members: Counter[str] = Counter()  # by name
-        self._scopes: dict[trio.CancelScope, PeerIdentity] = {}  # of members' connections
-        self._counts = _Counts()
-        self.problem = ""
-        self.port = 0  # where it listens; 0: not yet
+    _contexts: Contexts
+    _directory: Directory
+    _handlers: Mapping[str, Handler]  # by ALPN name; all but edgek-join/1 need a certificate
+    _cluster_id: str
+    _now: Callable[[], float]
+    _handshake_timeout_s: float = HANDSHAKE_TIMEOUT_S
+    _unauthenticated: Counter[str] = Factory(Counter)  # by address
+    _members: Counter[str] = Factory(Counter)  # by name
+    _scopes: dict[trio.CancelScope, PeerIdentity] = Factory(dict)  # of members' connections
+    _counts: Counter[str] = Factory(Counter)  # by the field of ListenerStatistics
+    problem: str = ""
+    port: int = 0  # where it listens; 0: not yet
 
     def statistics(self) -> ListenerStatistics:
         c = self._counts
         opened = self._unauthenticated.total() + self._members.total()
-        return ListenerStatistics(opened, c.accepted, c.crowded, c.refused, self.problem)
+        return ListenerStatistics(opened, c["accepted"], c["crowded"], c["refused"], self.problem)
 
     def end(self, is_member: Callable[[PeerIdentity], bool]) -> None:
         """Closes the connections of members that are no longer accepted."""
@@ -109,18 +92,11 @@ class Listener:
     ) -> None:
         """Serves `port` (0 for any free one) on all addresses until cancelled. The task reports
         that it has started even if the port is in use."""
-        started = False
-        while True:
-            sockets = self._bind(port)
-            if not started:
-                started = True
-                if sockets:
-                    self.port = sockets[0].getsockname()[1]
-                task_status.started(self)
-            if sockets:
-                break
+        sockets = self._bind(port)
+        task_status.started(self)
+        while not sockets:
             await trio.sleep(BIND_RETRY_S)
-        self.port = sockets[0].getsockname()[1]
+            sockets = self._bind(port)
         async with trio.open_nursery() as nursery:
             for sock in sockets:
                 nursery.start_soon(self._accept_all, sock, nursery)
@@ -136,6 +112,7 @@ class Listener:
             self.problem = problem
             return []
         self.problem = ""
+        self.port = sockets[0].getsockname()[1]
         return sockets
 
     async def _accept_all(self, sock: trio.socket.SocketType, nursery: trio.Nursery) -> None:
@@ -148,10 +125,10 @@ class Listener:
                         log.warning("peers.accept_failed error=%s", error)
                         await trio.sleep(DESCRIPTORS_RETRY_S)
                     continue  # Otherwise the client has already disconnected.
-                self._counts.accepted += 1
+                self._counts["accepted"] += 1
                 remote = plain_address(address[0])
                 if self._over_limit(remote):
-                    self._counts.crowded += 1
+                    self._counts["crowded"] += 1
                     accepted.close()
                     continue
                 self._unauthenticated[remote] += 1
@@ -171,9 +148,7 @@ class Listener:
         slot = _Slot(self._unauthenticated, remote)
         try:
             await self._handle(transport, remote, slot)
-        except (EdgekError, trio.BrokenResourceError, trio.ClosedResourceError) as error:
-            log.info("peers.ended remote=%s cause=%s", remote, error)
-        except ssl.SSLError as error:
+        except (EdgekError, trio.BrokenResourceError, trio.ClosedResourceError, SSLError) as error:
             log.info("peers.ended remote=%s cause=%s", remote, error)
         except Exception:
             log.exception("peers.failed remote=%s", remote)
@@ -213,7 +188,7 @@ class Listener:
             with trio.fail_after(self._handshake_timeout_s):
                 await stream.do_handshake()
         except (trio.BrokenResourceError, trio.TooSlowError) as error:
-            self._counts.refused += 1
+            self._counts["refused"] += 1
             log.info("peers.refused cause=%s", tls_errors.of_failure(remote, error).message)
             return None
         return stream
@@ -225,7 +200,7 @@ class Listener:
                 raise PeerRefused("accept connection: the client requested no supported protocol")
             peer = self._authenticate(stream, remote)
         except PeerRefused as error:
-            self._counts.refused += 1
+            self._counts["refused"] += 1
             log.info("peers.refused remote=%s cause=%s", remote, error)
             await _refuse(stream, protocol, error)
             return None

@@ -16,9 +16,9 @@ from pathlib import Path
 import trio
 
 from edgek.agent.peers import imports
-from edgek.agent.peers.admission import Admission, Roster, live_seeds
+from edgek.agent.peers.admission import Admission, live_seeds
 from edgek.agent.peers.dialer import Dialer
-from edgek.agent.peers.directory import MEMBER, PeerIdentity, Pin, StoreDirectory
+from edgek.agent.peers.directory import MEMBER, Directory, PeerIdentity, Pin
 from edgek.agent.peers.keys import ALPN as KEYS
 from edgek.agent.peers.keys import Keys
 from edgek.agent.peers.listener import HTTP, JOIN, Handler, Listener, TLSStream
@@ -29,6 +29,7 @@ from edgek.cluster.security.joining import Seed, network_of
 from edgek.cluster.security.trust import Trust, choose_address
 from edgek.cluster.store.api import Store
 from edgek.config import Config
+from edgek.controllers.ipam.grant import MemberAdmission
 from edgek.errors import Compacted, EdgekError, PeerUnavailable, StoreUnavailable
 
 log = logging.getLogger(__name__)
@@ -47,7 +48,7 @@ class Peers:
         store: Store,
         membership: Membership,
         *,
-        roster: Roster,
+        roster: MemberAdmission,
         address: Callable[[], str],
         now: Callable[[], float],
         interfaces: Callable[[], tuple[str, ...]] = tuple,
@@ -70,7 +71,7 @@ class Peers:
         self._now = now
         self._contexts = Contexts(trust, now)
         self._port = config.peer_port
-        self.directory = StoreDirectory(store, self._saved_pins, is_joining)
+        self.directory = Directory(store, self._saved_pins, is_joining)
         self.dialer = Dialer(self._contexts, self.directory, cluster_id=trust.cluster_id, now=now)
         self.keys = Keys(trust, self.dialer, membership)
         self.admission = Admission(
@@ -114,12 +115,8 @@ class Peers:
         """The pins saved in peers.json, used for members that the store does not know."""
         return tuple(Pin(s.name, s.node_id, s.public_key) for s in self._trust.seeds())
 
-    async def dial(self, peer: Peer, protocol: str) -> tuple[TLSStream, PeerIdentity]:
-        """As `Dialer.dial`."""
-        return await self.dialer.dial(peer, protocol)
-
     async def open(self, peer: Peer, protocol: str) -> TLSStream:
-        """Like `dial`, but returns only the stream."""
+        """Like `Dialer.dial`, but returns only the stream."""
         stream, _ = await self.dialer.dial(peer, protocol)
         return stream
 
@@ -138,8 +135,7 @@ class Peers:
                 f"reach node {node}: it is unreachable ({peer.state.value} for {for_s:.0f} s)",
                 hint="see edgek members; the pod may still be running on that node",
             )
-        stream, _ = await self.dialer.dial(peer, HTTP)
-        return stream
+        return await self.open(peer, HTTP)
 
     async def run(
         self,

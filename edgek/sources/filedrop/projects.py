@@ -10,12 +10,13 @@ import json
 import logging
 import os
 import shlex
+import time
 from collections.abc import Callable, Collection
 from hashlib import blake2b
 from pathlib import Path
 
 import trio
-from attrs import define
+from attrs import Factory, define
 
 from edgek.api.kinds.node import MANIFEST_PENDING
 from edgek.api.manifest import Manifest
@@ -49,26 +50,17 @@ class _Project:
     definitions: tuple[str, ...] = ()  # as in `Built`
 
 
+@define
 class Projects:
-    def __init__(
-        self,
-        config: Config,
-        watcher: watching.DirectoryWatcher,
-        wall: Callable[[], float],
-        applied: Callable[[str], ManifestFile | None],
-        has_level_4: Callable[[], bool],
-        cluster: Cluster,
-        nursery: trio.Nursery,
-    ) -> None:
-        self._nursery = nursery
-        self._cluster = cluster
-        self._applied, self._has_level_4 = applied, has_level_4
-        self._config = config
-        self._watcher = watcher
-        self._wall = wall
-        self._built: dict[str, _Project] = {}
-        self.parts: dict[str, str] = {}  # files that are not applied by themselves -> their head
-        self.unused: dict[str, str] = {}  # by file, a message about what a project does not use
+    _config: Config
+    _watcher: watching.DirectoryWatcher
+    _applied: Callable[[str], ManifestFile | None]
+    _has_level_4: Callable[[], bool]
+    _cluster: Cluster
+    _nursery: trio.Nursery
+    _built: dict[str, _Project] = Factory(dict)
+    parts: dict[str, str] = Factory(dict)  # files that are not applied by themselves -> their head
+    unused: dict[str, str] = Factory(dict)  # by file, a message about what a project does not use
 
     async def resolve(self, name: str, found: Read, *, applied: bool, parse: bool) -> Read:
         """What a file counts as, given the project that it is or lies beside. `applied` says that
@@ -185,7 +177,7 @@ class Projects:
         """Whether its files are as they were when it was built, and whether they have settled."""
         now = {path: stamp(path) for path in project.inputs}
         gone = [stamp(os.path.dirname(p)) for p in now if project.inputs[p] and not now[p]]
-        ages = (abs(self._wall() - one[0] / 1e9) for one in (*now.values(), *gone) if one)
+        ages = (abs(time.time() - one[0] / 1e9) for one in (*now.values(), *gone) if one)
         return now == project.inputs, all(age >= watching.SETTLE_S for age in ages)
 
     async def _build(

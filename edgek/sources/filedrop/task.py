@@ -73,17 +73,12 @@ class FileDrop:
         cache: Cache,
         registry: HealthRegistry | None = None,
         images: Images | None = None,
-        *,
-        wall: Callable[[], float] = time.time,
-        mono: Callable[[], float] = trio.current_time,
     ) -> None:
         self._config = config
         self._store = store
         self._cache = cache
         self._registry = registry
         self._images = images
-        self._wall = wall
-        self._mono = mono
         self._committer = Committer(config, store, cache)
         self._index, self._elsewhere = self._committer.index()
         self._seen: dict[str, ManifestFile | None] = {}  # None: looked for, and not there
@@ -101,7 +96,6 @@ class FileDrop:
         self._projects: Projects | None = None  # until the folder has one
         self._watching = DirectoryWatcher(
             config.manifests_dir,
-            mono,
             lambda: {*self._seen, *self._index, *(self._projects.parts if self._projects else ())},
             self._on_listed,
             self._on_unlisted,
@@ -229,7 +223,7 @@ class FileDrop:
     async def _read(self, name: str, known: ManifestFile | None) -> Read:
         directory, bytes_max = self._config.manifests_dir, self._config.body_bytes_max
         found = await trio.to_thread.run_sync(
-            read, directory, name, bytes_max, known, self._wall(), limiter=self._thread
+            read, directory, name, bytes_max, known, time.time(), limiter=self._thread
         )
         if found.seen and found.seen.hash and not found.head and (lost := self._lost_head(name)):
             message = (
@@ -244,7 +238,6 @@ class FileDrop:
             self._projects = Projects(
                 self._config,
                 self._watching,
-                self._wall,
                 self._as_applied,
                 self._committer.has_level_4,
                 Cluster(self._store, self._images),
@@ -541,7 +534,7 @@ class FileDrop:
         if doc is None:
             return
         notice = Notice(structure_lenient(doc), type_, reason, message)
-        event = self._recorder.record(notice, "filedrop", self._wall(), self._mono())
+        event = self._recorder.record(notice, "filedrop", time.time(), trio.current_time())
         if event is not None:
             self._events.append(event)
 

@@ -37,7 +37,7 @@ def reader(spec: OpenConnectionsSensor, environment: Environment) -> Reader:
     return _Reader(spec.service, environment)
 
 
-class _Reader:
+class _Reader(Reader):
     def __init__(self, service: str, environment: Environment) -> None:
         self._name = service
         self._environment = environment
@@ -55,9 +55,6 @@ class _Reader:
         count = sum(answer.get(f"{namespace}/{name}", 0) for answer in answers.values())
         partial = f"no answer from {', '.join(silent)}" if silent else ""
         return Reading(count, partial, silent=tuple(silent))
-
-    async def aclose(self) -> None:
-        pass
 
 
 _recent: dict[Dataplane, tuple[float, dict[str, int]]] = {}  # until when each count is reused

@@ -38,7 +38,7 @@ async def measure(agent: Agent) -> Mapping[str, Counts]:
     return parse(await Proxy(directory(agent.config), spawn=False).table(TABLE))
 
 
-class _Reader:
+class _Reader(Reader):
     def __init__(
         self, spec: RequestRateSensor | ResponseLatencySensor, environment: Environment
     ) -> None:
@@ -64,9 +64,6 @@ class _Reader:
         value = self._value(sum((counts for _, counts in increases), Counter()), now - start)
         partial = f"no answer from {', '.join(silent)}" if silent else ""
         return None if value is None else Reading(value, partial, silent=tuple(silent))
-
-    async def aclose(self) -> None:
-        pass
 
     def _add(self, by_node: dict[str, Counts], now: float) -> None:
         """A node's first answer, also after a silence, is only the base for its next one."""

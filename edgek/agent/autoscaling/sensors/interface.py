@@ -56,7 +56,9 @@ class Reader(Protocol):
         """Return None if there is no value yet, as when a rate begins. Raises SensorError."""
         ...
 
-    async def aclose(self) -> None: ...
+    async def aclose(self) -> None:
+        """Close what the reader keeps open. By default there is nothing."""
+        return
 
 
 class Environment(Protocol):

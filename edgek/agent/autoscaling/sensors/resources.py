@@ -36,7 +36,7 @@ def reader(resource: str, environment: Environment) -> Reader:
     return _Reader(resource, environment)
 
 
-class _Reader:
+class _Reader(Reader):
     def __init__(self, resource: str, environment: Environment) -> None:
         self._resource = resource
         self._environment = environment
@@ -65,9 +65,6 @@ class _Reader:
         reading = Reading(sum(amounts), partial, len(amounts), tuple(sorted(missed)))
         self._last = (pods, now + holds_s - EARLY_S, reading) if amounts else None
         return reading if amounts else None
-
-    async def aclose(self) -> None:
-        pass
 
 
 @frozen

@@ -15,7 +15,7 @@ def reader(spec: ScheduleSensor, environment: Environment) -> Reader:
     return _Schedule(spec, environment)
 
 
-class _Schedule:
+class _Schedule(Reader):
     def __init__(self, spec: ScheduleSensor, environment: Environment) -> None:
         self._spec = spec
         self._environment = environment
@@ -27,9 +27,6 @@ class _Schedule:
         if not self._since <= now < self._until:
             self._evaluate(now)
         return Reading(self._spec.replicas if self._active else 0)
-
-    async def aclose(self) -> None:
-        pass
 
     def _evaluate(self, now: float) -> None:
         try:

@@ -14,7 +14,7 @@ from edgek.agent.autoscaling.sensors.broker import TIMEOUT_S
 from edgek.agent.autoscaling.sensors.counters import Labels, Rates, Scrape, Series, Window
 from edgek.agent.autoscaling.sensors.interface import Environment, Reading, SensorError
 from edgek.api.sensors import PodMetric
-from edgek.util.classes import frozen
+from edgek.util.classes import Factory, define, frozen
 from edgek.util.http_client import Client, HTTPError
 from edgek.util.lazy_import import defer
 
@@ -89,17 +89,15 @@ class Page:
         return frozenset(labels.items()), value
 
 
+@define
 class Scraper:
     """Keeps a connection to each pod."""
 
-    def __init__(
-        self, spec: PodMetric, environment: Environment, suffix: str = "", gauge: bool = False
-    ) -> None:
-        self._spec = spec
-        self._environment = environment
-        self._suffix = suffix
-        self._gauge = gauge
-        self._pods: dict[tuple[str, str], tuple[Client, Page]] = {}  # by name and address
+    _spec: PodMetric
+    _environment: Environment
+    _suffix: str = ""
+    _gauge: bool = False
+    _pods: dict[tuple[str, str], tuple[Client, Page]] = Factory(dict)  # by name and address
 
     async def scrape(self) -> Scrapes:
         """Raises SensorError if there are pods and none of them gives the metric."""

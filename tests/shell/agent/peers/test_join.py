@@ -82,7 +82,7 @@ async def test_a_host_joins_and_is_a_member_after_its_restart(tmp_path):
     await first.knows(after)
     await after.knows(first)
     async with running(first, after):
-        stream, peer = await after.peers.dial(first.peer(), "edgek-sync/1")
+        stream, peer = await after.peers.dialer.dial(first.peer(), "edgek-sync/1")
         assert (peer.name, peer.node_id) == ("n1", first.trust.node_id)
         await stream.send_all(b"hello")
         assert await stream.receive_some() == b"hello"
@@ -459,7 +459,7 @@ async def test_imported_objects_lose_what_the_old_cluster_gave_them(tmp_path):
             "apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "shop"}}),
     ])  # fmt: skip
     found = imports.user_objects(host.store)
-    assert [imports.named(d) for d in found] == [
+    assert [str(imports.key_of(d)) for d in found] == [
         "Namespace shop", "Service default/h", "Service default/s",
     ]  # fmt: skip
     imports.save(host.state_dir, found)

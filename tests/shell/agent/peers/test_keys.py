@@ -178,7 +178,7 @@ async def test_a_ring_that_is_none_costs_the_connection(tmp_path):
     async with running(*hosts):
         await acquainted(hosts)
         for wrong in ({}, {"version": 5, "keys": []}, {"version": 2**60, "keys": ["AA=="]}):
-            stream, _ = await hosts[1].peers.dial(hosts[0].peer(), keys.ALPN)
+            stream, _ = await hosts[1].peers.dialer.dial(hosts[0].peer(), keys.ALPN)
             await frames.send(stream, wrong)
             with pytest.raises(PeerUnavailable):
                 await frames.receive(stream, 100)

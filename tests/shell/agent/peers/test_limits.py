@@ -31,9 +31,9 @@ async def test_members_in_all(tmp_path, monkeypatch):
     monkeypatch.setattr(listener, "MEMBERS_MAX", 1)
     first, second = await pair(tmp_path)
     async with running(first):
-        stream, _ = await second.peers.dial(first.peer(), SYNC)
+        stream, _ = await second.peers.dialer.dial(first.peer(), SYNC)
         with pytest.raises(PeerRefused, match=", 1 in total"):
-            await second.peers.dial(first.peer(), SYNC)
+            await second.peers.dialer.dial(first.peer(), SYNC)
         await stream.aclose()
         await until(lambda: not first.peers.listener.statistics().open)
         assert (await echo(second, first))[0] == b"hello"
@@ -51,7 +51,7 @@ async def test_a_key_ring_and_a_refusal_have_a_size(tmp_path):
         first.peers.listener._handlers[keys.ALPN] = talkative
         with pytest.raises(BadRequest, match=f"exceed the limit of {keys.RING_BYTES_MAX}"):
             await second.peers.keys.exchange(first.peer())
-        stream, _ = await second.peers.dial(first.peer(), SYNC)
+        stream, _ = await second.peers.dialer.dial(first.peer(), SYNC)
         with pytest.raises(BadRequest):
             await frames.receive(Pretend(joining.HEAD.pack(1, 5000)), 4096)
         await stream.aclose()

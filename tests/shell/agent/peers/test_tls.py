@@ -45,7 +45,7 @@ async def test_a_certificate_is_renewed_at_half_its_life_for_new_connections(tmp
         await echo(second, first)
         renewed = second.peers._contexts
         assert renewed.renewals == 1
-        open_, _ = await second.peers.dial(first.peer(), SYNC)
+        open_, _ = await second.peers.dialer.dial(first.peer(), SYNC)
         second.clock[0] += 3.4 * DAY_S
         await echo(second, first)
         assert renewed.renewals == 1
@@ -108,7 +108,7 @@ async def test_a_joining_host_takes_its_issuer_for_no_former_host_of_that_name(t
     caught_up = trio.Event()
     second = make_host(tmp_path / "2", "n2", caught_up=caught_up)
     async with together(first, second):
-        stream, _ = await first.peers.dial(second.peer(), SYNC)
+        stream, _ = await first.peers.dialer.dial(second.peer(), SYNC)
         await second.store.commit([Delete(ObjectKey("Member", "", "n1"))])
         assert (await echo(first, second))[0] == b"hello"
         await second.knows(make_host(tmp_path / "former", "n1"))
@@ -134,7 +134,7 @@ async def test_a_removed_member_is_refused_and_told_so(tmp_path):
         ):
             await echo(second, first)
         with pytest.raises(PeerRefused, match="n2: it was removed"):
-            await first.peers.dial(second.peer(), SYNC)
+            await first.peers.dialer.dial(second.peer(), SYNC)
         assert first.peers.listener.statistics().refused == 1
 
 
@@ -144,9 +144,9 @@ async def test_another_cluster_is_refused_in_both_directions(tmp_path):
     other = make_host(tmp_path / "o", "n2")
     async with together(first, other):
         with pytest.raises(PeerRefused, match="certificate is from another CA"):
-            await other.peers.dial(first.peer(), SYNC)
+            await other.peers.dialer.dial(first.peer(), SYNC)
         with pytest.raises(PeerRefused, match="certificate is from another CA"):
-            await first.peers.dial(other.peer(), SYNC)
+            await first.peers.dialer.dial(other.peer(), SYNC)
         context = tls.anonymous_client(SYNC)
         context.load_cert_chain(other.trust.certificate_path, other.trust.key_path)
         assert await raw(first, context, b"") == b"", "ended in the handshake"
@@ -165,7 +165,7 @@ async def test_a_cloned_name_with_another_key_is_refused(tmp_path):
         async with running(twin):
             await twin.knows(first)
             with pytest.raises(PeerRefused, match="does not match the member with that name"):
-                await second.peers.dial(first.peer(), SYNC)
+                await second.peers.dialer.dial(first.peer(), SYNC)
             assert (await echo(twin, first))[0] == b"hello"
 
 
@@ -175,11 +175,11 @@ async def test_an_address_where_another_member_answers_is_named(tmp_path):
     async with together(first, second):
         wrong = first.peer(name="n3", node_id="f" * 16)
         with pytest.raises(PeerRefused, match=r"n1 .* answers there, not n3"):
-            await second.peers.dial(wrong, SYNC)
+            await second.peers.dialer.dial(wrong, SYNC)
         with pytest.raises(PeerUnavailable, match="address is not known"):
-            await second.peers.dial(Peer(name="n9", node_id="9" * 16), SYNC)
+            await second.peers.dialer.dial(Peer(name="n9", node_id="9" * 16), SYNC)
         with pytest.raises(PeerRefused, match=r"does not support edgek-later/9"):
-            await second.peers.dial(first.peer(), "edgek-later/9")
+            await second.peers.dialer.dial(first.peer(), "edgek-later/9")
 
 
 @pytest.mark.slow
@@ -187,7 +187,7 @@ async def test_nobody_there_nobody_answering_and_something_else_there(tmp_path, 
     first, second = await pair(tmp_path)
     async with together(first, second), trio.open_nursery() as nursery:
         with pytest.raises(PeerUnavailable, match=r"\(127\.0\.0\.1:1\): Connection refused"):
-            await second.peers.dial(first.peer(peer_port=1), SYNC)
+            await second.peers.dialer.dial(first.peer(peer_port=1), SYNC)
 
         async def ssh(stream):
             await stream.send_all(b"SSH-2.0-OpenSSH_9.2\r\n")
@@ -196,7 +196,7 @@ async def test_nobody_there_nobody_answering_and_something_else_there(tmp_path, 
         places = await nursery.start(trio.serve_tcp, ssh, 0)
         port = places[0].socket.getsockname()[1]
         with pytest.raises(PeerRefused, match="does not use TLS"):
-            await second.peers.dial(first.peer(peer_port=port), SYNC)
+            await second.peers.dialer.dial(first.peer(peer_port=port), SYNC)
 
         async def mute(stream):
             await trio.sleep_forever()
@@ -204,7 +204,9 @@ async def test_nobody_there_nobody_answering_and_something_else_there(tmp_path, 
         places = await nursery.start(trio.serve_tcp, mute, 0)
         monkeypatch.setattr(dialer, "DIAL_TIMEOUT_S", 0.2)
         with pytest.raises(PeerUnavailable, match="no answer in"):
-            await second.peers.dial(first.peer(peer_port=places[0].socket.getsockname()[1]), SYNC)
+            await second.peers.dialer.dial(
+                first.peer(peer_port=places[0].socket.getsockname()[1]), SYNC
+            )
         nursery.cancel_scope.cancel()
 
 
@@ -357,9 +359,9 @@ async def test_one_member_has_so_many_connections_and_no_more(tmp_path, monkeypa
     monkeypatch.setattr(listener, "CONNECTIONS_PER_MEMBER_MAX", 2)
     first, second = await pair(tmp_path)
     async with together(first, second):
-        held = [await second.peers.dial(first.peer(), SYNC) for _ in range(2)]
+        held = [await second.peers.dialer.dial(first.peer(), SYNC) for _ in range(2)]
         with pytest.raises(PeerRefused, match="too many connections: 2 from this member"):
-            await second.peers.dial(first.peer(), SYNC)
+            await second.peers.dialer.dial(first.peer(), SYNC)
         await held[0][0].aclose()
         await until(lambda: first.peers.listener.statistics().open == 1)
         assert (await echo(second, first))[0] == b"hello"
@@ -374,10 +376,10 @@ async def test_a_handler_that_fails_costs_its_connection_only(tmp_path, caplog):
         raise RuntimeError("a bug")
 
     async with together(first, second, handlers={SYNC: broken}):
-        stream, _ = await second.peers.dial(first.peer(), SYNC)
+        stream, _ = await second.peers.dialer.dial(first.peer(), SYNC)
         assert await _ended(stream)
         await stream.aclose()
-        stream, _ = await second.peers.dial(first.peer(), SYNC)
+        stream, _ = await second.peers.dialer.dial(first.peer(), SYNC)
         await stream.aclose()
     assert "a bug" in caplog.text
 
@@ -420,13 +422,13 @@ async def test_http_is_served_to_members_and_says_who_asks(tmp_path):
         await server.attend(stream, ApiPeer(node=peer.name))
 
     async with together(first, second, handlers={"http/1.1": http}):
-        stream, _ = await second.peers.dial(first.peer(), "http/1.1")
+        stream, _ = await second.peers.dialer.dial(first.peer(), "http/1.1")
         answer = await get(stream, "/version")
         assert (answer[0], answer[1]) == (200, b'{"hello":"n2"}')
         assert (await get(stream, "/again"))[0] == 200, "kept alive"
         await stream.aclose()
         await first.cluster.remove_node("n2", force=False)
-        stream, _ = await second.peers.dial(first.peer(), "http/1.1")
+        stream, _ = await second.peers.dialer.dial(first.peer(), "http/1.1")
         status, body = await get(stream, "/version")
         await stream.aclose()
         assert status == 403
@@ -496,7 +498,7 @@ async def test_where_others_are_is_kept_for_the_next_start(tmp_path, monkeypatch
 async def test_what_a_removed_member_has_open_ends_at_once(tmp_path):
     first, second = await pair(tmp_path)
     async with together(first, second):
-        stream, _ = await second.peers.dial(first.peer(), SYNC)
+        stream, _ = await second.peers.dialer.dial(first.peer(), SYNC)
         await stream.send_all(b"hello")
         assert await stream.receive_some() == b"hello"
         await first.cluster.remove_node("n2", force=False)

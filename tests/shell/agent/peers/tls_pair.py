@@ -29,7 +29,7 @@ async def together(first, second, handlers=None):
 
 
 async def echo(host, other, said=b"hello"):
-    stream, peer = await host.peers.dial(other.peer(), SYNC)
+    stream, peer = await host.peers.dialer.dial(other.peer(), SYNC)
     await stream.send_all(said)
     got = await stream.receive_some()
     await stream.aclose()
