@@ -24,7 +24,6 @@ from edgek.server.http.messages import Request
 from edgek.server.port import Port
 from edgek.server.routes import Route
 from edgek.server.statuses import resource
-from edgek.server.streams.pod_io import PodIO
 from edgek.status.printers import describe_storage
 from edgek.util.classes import frozen
 
@@ -33,6 +32,7 @@ if TYPE_CHECKING:
     from edgek.controllers.access.authorizer import Rights
     from edgek.images.store import ImageStore
     from edgek.images.tags.checks import Checker
+    from edgek.pods.exec.io import NodePodIO
     from edgek.storage.replicas.task import Replicas
     from edgek.storage.volumes.volumes import NodeVolumes
 
@@ -74,7 +74,7 @@ class Context:
     config: Config
     store: Store
     cache: Cache
-    pod_io: PodIO
+    pod_io: NodePodIO
     status_source: Callable[[], Document]
     level: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint  # see report.Report.level
     now: Callable[[], float] = time.time

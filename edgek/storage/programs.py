@@ -15,7 +15,7 @@ from edgek.util.nursery import tasks
 PYTHON = (sys.executable, "-I", "-S", "-X", "utf8")
 _STDOUT = 1
 
-Start = Callable[[Sequence[str]], Awaitable[Any]]  # `PodIO.start_as_root`
+Start = Callable[[Sequence[str]], Awaitable[Any]]  # `NodePodIO.start_as_root`
 Send = Callable[[bytes], Awaitable[None]]
 Source = Callable[[Send], Awaitable[None]]  # It writes a program's input.
 

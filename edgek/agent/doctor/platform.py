@@ -50,7 +50,6 @@ class Platform(NamedTuple):
 
 
 def read(user: str, uid: int | None, root: Path = Path("/")) -> Platform:
-    """Read this host."""
     maps = {kind: _extents(root / f"proc/self/{kind}_map") for kind in ("uid", "gid")}
     is_unprivileged = any(extent.size != _ALL_IDS for extent in maps["uid"])
     is_container = is_unprivileged or text(root / "run/systemd/container") == "lxc"

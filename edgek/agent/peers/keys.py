@@ -41,8 +41,6 @@ OUTDATED_PER_ROUND_MAX = 4  # members with an outdated ring that one round conta
 
 
 class Keys:
-    """Exchanges and rotates this agent's gossip keys."""
-
     def __init__(self, trust: Trust, dialer: Dialer, membership: Membership) -> None:
         self._trust = trust
         self._dialer = dialer

@@ -17,7 +17,7 @@ import errno
 import logging
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from ssl import SSLError
 
 import orjson
@@ -28,6 +28,7 @@ from edgek.agent.peers.directory import Directory, PeerIdentity, authenticate
 from edgek.agent.peers.tls import Contexts
 from edgek.cluster.security import certificates, joining
 from edgek.errors import EdgekError, PeerRefused
+from edgek.server import statuses
 from edgek.util.classes import Factory, define, frozen
 from edgek.util.sockets import allow_slow_reader, bind, enable_keepalive, plain_address
 
@@ -145,7 +146,8 @@ class Listener:
 
     async def _serve(self, transport: trio.SocketStream, remote: str) -> None:
         """Serves one connection, from handshake to close. Raises only Cancelled."""
-        slot = _Slot(self._unauthenticated, remote)
+        slot = ExitStack()
+        slot.callback(_release, self._unauthenticated, remote)
         try:
             await self._handle(transport, remote, slot)
         except (EdgekError, trio.BrokenResourceError, trio.ClosedResourceError, SSLError) as error:
@@ -153,10 +155,10 @@ class Listener:
         except Exception:
             log.exception("peers.failed remote=%s", remote)
         finally:
-            slot.free()
+            slot.close()
             await trio.aclose_forcefully(transport)
 
-    async def _handle(self, transport: trio.SocketStream, remote: str, slot: _Slot) -> None:
+    async def _handle(self, transport: trio.SocketStream, remote: str, slot: ExitStack) -> None:
         stream = await self._handshake(transport, remote)
         if stream is None:
             return
@@ -170,7 +172,7 @@ class Listener:
             peer = await self._identify(stream, protocol, remote)
         if deadline.cancelled_caught or peer is None:
             return
-        slot.free()
+        slot.close()
         if protocol == HTTP:
             allow_slow_reader(transport.socket)
         with _held(self._members, peer.name), trio.CancelScope() as scope:
@@ -229,19 +231,6 @@ class Listener:
         return peer
 
 
-class _Slot:
-    """One connection in a counter. Calling `free` again has no effect."""
-
-    def __init__(self, counter: Counter[str], key: str) -> None:
-        self._counter: Counter[str] | None = counter
-        self._key = key
-
-    def free(self) -> None:
-        if self._counter is not None:
-            _release(self._counter, self._key)
-            self._counter = None
-
-
 @contextmanager
 def _held(counter: Counter[str], key: str) -> Iterator[None]:
     counter[key] += 1
@@ -259,16 +248,7 @@ def _release(counter: Counter[str], key: str) -> None:
 
 async def _refuse(stream: TLSStream, protocol: str, error: EdgekError) -> None:
     if protocol == HTTP:
-        said = {
-            "kind": "Status",
-            "apiVersion": "v1",
-            "metadata": {},
-            "status": "Failure",
-            "message": str(error),
-            "reason": error.reason,
-            "code": error.status,
-        }
-        body = orjson.dumps(said)
+        body = orjson.dumps(statuses.failure(error.status, str(error), reason=error.reason))
         head = (
             f"HTTP/1.1 {error.status} {error.reason}\r\nconnection: close\r\n"
             f"content-type: application/json\r\ncontent-length: {len(body)}\r\n\r\n"

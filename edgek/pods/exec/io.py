@@ -1,7 +1,7 @@
 """Serves logs, exec, attach and port forwarding for the pods of this node.
 
-This is the server's `PodIO`. It never calls Podman: logs are files, commands are started by the
-exec helper, and a pidfd shows when a container has exited.
+It never calls Podman: logs are files, commands are started by the exec helper, and a pidfd shows
+when a container has exited.
 """
 
 from __future__ import annotations
@@ -58,8 +58,7 @@ class Pods(Protocol):
 
 
 class NodePodIO:
-    """`edgek.server.streams.pod_io.PodIO` for pods of this node. `pods` is set when the pod
-    manager starts."""
+    """How the API reaches this node's containers. `pods` is set when the pod manager starts."""
 
     def __init__(self, config: Config, zygote: Zygote, cache: object = None) -> None:
         self._config = config
@@ -68,15 +67,15 @@ class NodePodIO:
         self._gauge = Gauge(self.processes)
 
     def processes(self) -> Mapping[str, Mapping[str, int]]:
-        """See PodIO."""
+        """The pid of each running container, by pod uid and container name."""
         return self.pods.processes() if self.pods is not None else {}
 
     async def readings(self) -> Mapping[str, Mapping[str, Sample]]:
-        """See PodIO."""
+        """The counters of each running container, by pod uid and container name."""
         return await self._gauge.look()
 
     async def usage(self) -> Measured:
-        """See PodIO."""
+        """What this node and its pods use now; takes about a second."""
         return await self._gauge.measure()
 
     async def logs(
@@ -91,7 +90,9 @@ class NodePodIO:
         timestamps: bool = False,
         limit_bytes: int | None = None,
     ) -> AsyncGenerator[bytes, None]:
-        """See PodIO. A part of a line is passed on as it comes, so a chunk may end inside one."""
+        """With `follow` it ends when the container has ended. `since_s` is the age of the oldest
+        wanted line, and `tail` counts lines. Errors are raised from the first step of the
+        iteration. A part of a line is passed on as it comes, so a chunk may end inside one."""
         self._check(pod, container)
         uid = pod.metadata.uid or ""
         attempt = self._attempt(pod, container, previous=previous)
@@ -120,8 +121,8 @@ class NodePodIO:
         tty: bool = False,
         overrides: Overrides = NONE,
     ) -> Session:
-        """See PodIO. Raises NotFound (no such container), BadRequest (it does not run, or there is
-        no command), TooManyRequests, RuntimeFailed, Unavailable."""
+        """Starts the process. Raises NotFound (no such container), BadRequest (it does not run, or
+        there is no command), TooManyRequests, RuntimeFailed, Unavailable."""
         self._check(pod, container)
         running = await self._adopted(pod, container)
         if running is None:
@@ -142,14 +143,15 @@ class NodePodIO:
             ) from error
 
     async def start_as_root(self, argv: Sequence[str]) -> Session:
-        """See PodIO."""
+        """Starts a program of the host as root in Podman's user and mount namespaces."""
         pid = pause_pid(self._config)
         if pid is None:
             raise Unavailable("cannot reach volumes: Podman has not created its user namespace yet")
         return await self._zygote.start(pid, argv, stdin=True, in_mntns=True)
 
     async def files(self, pod: Pod, container: str, verb: str, overrides: Overrides) -> Session:
-        """See PodIO. Raises what `exec` does, but not for a container that does not run."""
+        """Starts `storage/container_files.py` for the container, with the rights of an exec. Raises
+        what `exec` does, but not for a container that does not run."""
         from edgek.pods.exec.files import program
 
         self._check(pod, container)
@@ -163,7 +165,8 @@ class NodePodIO:
         return await self.start_as_root(program(self._config, pod, spec, pid, verb, overrides))
 
     async def replay(self, pod: Pod, container: str, *, stdin: bool = False) -> Replayed:
-        """See PodIO. Raises BadRequest (it has not started, or has no stdin) and NotFound."""
+        """Like `attach`, with the output from the start. The process may have ended. Raises
+        BadRequest (it has not started, or has no stdin) and NotFound."""
         from edgek.pods.exec.replay import Replayed
 
         self._check(pod, container)
@@ -185,7 +188,8 @@ class NodePodIO:
         return session
 
     async def attach(self, pod: Pod, container: str, *, stdin: bool = False) -> Attached:
-        """See PodIO. Raises BadRequest (it does not run, or has no stdin) and Unavailable."""
+        """Attaches to the container's main process. Leaving the session does not stop it. Raises
+        BadRequest (it does not run, or has no stdin) and Unavailable."""
         self._check(pod, container)
         spec = _spec(pod, container)
         check_stdin(stdin, spec.stdin if spec is not None else None, _where(pod, container))
@@ -204,7 +208,8 @@ class NodePodIO:
         return await attach(conmon.bundle, stdin=stdin)
 
     async def dial(self, pod: Pod, port: int) -> trio.SocketStream:
-        """See PodIO. Raises BadRequest (nothing runs, or nothing listens) and Unavailable."""
+        """A connection to that port as from inside the pod (127.0.0.1). Raises BadRequest (nothing
+        runs, or nothing listens) and Unavailable."""
         for container in pod.spec.containers:
             self._check(pod, container.name)
             running = await self._adopted(pod, container.name)
@@ -213,13 +218,15 @@ class NodePodIO:
         raise BadRequest(f"connect to port {port}: pod {pod.metadata.name} is not running")
 
     async def signal(self, pod: Pod, container: str, number: int) -> None:
-        """See PodIO. Raises NotFound (no such container) and Unavailable."""
+        """Send a person's signal to the container's main process, if that runs. Raises NotFound (no
+        such container) and Unavailable."""
         self._check(pod, container)
         if await self._adopted(pod, container) and self.pods:
             self.pods.signal(pod.metadata.uid or "", container, number)
 
     def set_grace(self, pod: Pod, seconds: int) -> None:
-        """See PodIO. Raises Unavailable."""
+        """Set the grace period of the pod's deletion, which has begun or is about to. Raises
+        Unavailable."""
         if self.pods is None or not self.pods.adopted.is_set():
             raise Unavailable("the container runtime has not been read yet")
         self.pods.set_grace(pod.metadata.uid or "", seconds)

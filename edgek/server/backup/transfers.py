@@ -25,7 +25,6 @@ _ALIVE = b" "
 
 
 def answer(work: Callable[[Progress], Awaitable[Document]], content_type: str) -> Stream:
-    """Return the answer that runs `work`."""
 
     async def produce(send: Send) -> None:
         sending = trio.Lock()

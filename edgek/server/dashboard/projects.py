@@ -91,7 +91,6 @@ def _project_item(project: Project, workloads: Sequence[AnyWorkload], *, shows_p
 
 
 def _step_items(steps: Iterable[stopping.Step]) -> list[Doc]:
-    """Return the answer's entries for the steps that have requests."""
     return [
         {
             "uid": step.workload["metadata"]["uid"],

@@ -30,7 +30,6 @@ async def slow_answer(work: Callable[[], Awaitable[Document]]) -> Answer:
         done.set()
 
     async def produce(send: Send) -> None:
-        """Send white space during the work, and then the answer."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(fill_answer)
             while not done.is_set():
