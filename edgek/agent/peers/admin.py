@@ -307,7 +307,7 @@ class ClusterAdmin:
 
     async def rotate_keys(self) -> dict[str, Any]:
         """Raises as `Keys.rotate`."""
-        return (await self._peers.keys.rotate()).document()
+        return await self._peers.keys.rotate()
 
 
 def _holds_objects(held: list[Document]) -> Conflict:

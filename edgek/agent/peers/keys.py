@@ -27,7 +27,6 @@ from edgek.cluster.security import keyring
 from edgek.cluster.security.keyring import KeyRing
 from edgek.cluster.security.trust import Trust
 from edgek.errors import Conflict, EdgekError, PeerUnavailable
-from edgek.util.classes import frozen
 
 log = logging.getLogger(__name__)
 
@@ -78,10 +77,11 @@ class Keys:
 
     # --- rotation ----------------------------------------------------------------------------
 
-    async def rotate(self) -> Rotation:
+    async def rotate(self) -> dict[str, Any]:
         """Replaces the key on all live members. Raises PeerUnavailable with the members that were
         not reached; the old key then still works, and the rotation can be repeated. Raises Conflict
-        if another rotation runs at the same time."""
+        if another rotation runs at the same time. `late` says why members missed the last step,
+        which is retried later."""
         if self._rotating.locked():
             raise Conflict("rotate keys: a rotation is already running", hint="wait for it to end")
         async with self._rotating:
@@ -93,7 +93,7 @@ class Keys:
             self._outdated |= {p.node_id for p in self._membership.view.others() if p.name in late}
             self._wake.set()
             log.info("keys.rotated version=%d away=%s", ring.version, ",".join(sorted(late)))
-            return Rotation(ring.version, tuple(sorted(reached)), dict(late))
+            return {"version": ring.version, "members": sorted(reached), "late": dict(late)}
 
     async def _round(
         self, what: str, step: Callable[[KeyRing, bytes], KeyRing], key: bytes
@@ -216,13 +216,3 @@ def retry_targets(
         return [unreachable[turn % len(unreachable)]] if unreachable else []
     start = turn * OUTDATED_PER_ROUND_MAX % len(wanted)
     return (wanted[start:] + wanted[:start])[:OUTDATED_PER_ROUND_MAX]
-
-
-@frozen
-class Rotation:
-    version: int
-    members: tuple[str, ...]  # that received the new key
-    late: Mapping[str, str]  # name -> why it missed the last step, which is retried later
-
-    def document(self) -> dict[str, Any]:
-        return {"version": self.version, "members": list(self.members), "late": dict(self.late)}

@@ -96,6 +96,7 @@ class FileDrop:
         self._projects: Projects | None = None  # until the folder has one
         self._watching = DirectoryWatcher(
             config.manifests_dir,
+            trio.current_time,
             lambda: {*self._seen, *self._index, *(self._projects.parts if self._projects else ())},
             self._on_listed,
             self._on_unlisted,

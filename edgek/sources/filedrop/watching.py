@@ -40,11 +40,13 @@ class DirectoryWatcher:
     def __init__(
         self,
         directory: Path,
+        mono: Callable[[], float],
         known: Callable[[], Collection[str]],
         listed: Callable[[list[str], list[str]], None],
         unlisted: Callable[[OSError], Awaitable[None]],
     ) -> None:
         self._directory = directory
+        self._mono = mono
         self._known = known
         self._listed = listed
         self._unlisted = unlisted
@@ -81,7 +83,7 @@ class DirectoryWatcher:
 
     def look_at(self, name: str, delay_s: float = 0.0) -> None:
         """Make a name due, unless it is due earlier already."""
-        self._due[name] = min(trio.current_time() + delay_s, self._due.get(name, math.inf))
+        self._due[name] = min(self._mono() + delay_s, self._due.get(name, math.inf))
         self._woken.set()
 
     def look_again(self, name: str, saved: bool, delay_s: float = 0.0) -> None:
@@ -93,7 +95,7 @@ class DirectoryWatcher:
 
     def retry_in(self, delay_s: float) -> None:
         """Starts a round after the delay, even if no file is due."""
-        self._retry_at = min(self._retry_at, trio.current_time() + delay_s)
+        self._retry_at = min(self._retry_at, self._mono() + delay_s)
         self._woken.set()
 
     def retry_when_quiet(self, wanted: bool) -> None:
@@ -102,12 +104,12 @@ class DirectoryWatcher:
 
     def is_quiet(self) -> bool:
         self._catch_up()
-        return bool(self.identity) and self._quiet_at() <= trio.current_time()
+        return bool(self.identity) and self._quiet_at() <= self._mono()
 
     def postpone_if_open(self, name: str) -> bool:
         """If a writer has not closed the file yet, makes it due later and returns True."""
         self._catch_up()
-        left_s = self._writing.get(name, -math.inf) - trio.current_time()
+        left_s = self._writing.get(name, -math.inf) - self._mono()
         if left_s > 0:
             self.look_at(name, left_s)
         return left_s > 0
@@ -139,7 +141,7 @@ class DirectoryWatcher:
         """Waits until something is due. Returns each name and whether its writer has closed the
         file. The list is empty if only a retry is due."""
         while True:
-            now = trio.current_time()
+            now = self._mono()
             quiet_at = self._quiet_at() if self._awaits_quiet else math.inf
             at = min((*self._due.values(), self._retry_at, quiet_at))
             if self.identity and at <= now:
@@ -201,12 +203,12 @@ class DirectoryWatcher:
             else:
                 of = self.listing.dependents.get
                 for name in {*of((event.wd, event.name), ()), *of((event.wd, "*"), ())}:
-                    self._changed_at = trio.current_time()
+                    self._changed_at = self._mono()
                     anew = anew or not event.mask & inotify.IN_MODIFY
                     if name in self._admitted:
                         self._on_file(name, event.mask)
                 for prefix in prefixes:
-                    self._changed_at = trio.current_time()
+                    self._changed_at = self._mono()
                     anew = self._on_entry(prefix + event.name, event) or anew
         return anew
 
@@ -242,10 +244,10 @@ class DirectoryWatcher:
         elif mask & REMOVED:
             self._writing.pop(name, None)
             self._saved.discard(name)
-            self._due[name] = trio.current_time() + SETTLE_S
+            self._due[name] = self._mono() + SETTLE_S
             self._woken.set()
         elif mask & inotify.IN_MODIFY or (mask & inotify.IN_CREATE and self._is_new(name)):
-            self._writing[name] = trio.current_time() + WRITER_S
+            self._writing[name] = self._mono() + WRITER_S
         elif name not in self._due:
             # Its rights changed, or it was made: by a writer (who will close it) or as a link.
             self.look_at(name, SETTLE_S if mask & inotify.IN_CREATE else 0.0)
@@ -261,7 +263,7 @@ class DirectoryWatcher:
 
     def _take_listing(self) -> None:
         self.identity, names = self.listing.identity, self.listing.manifests
-        self._changed_at = trio.current_time()
+        self._changed_at = self._mono()
         self._admitted = set(names[:FILES_MAX])
         self._ignored = names[FILES_MAX:]
         self._writing = {n: at for n, at in self._writing.items() if n in self._admitted}
