@@ -133,7 +133,7 @@ class RewindPlan(TypedDict):
     doneRequest: str  # the last finished restore, if it went to this point
     doneUndoPoint: str
     fetch: NotRequired[Fetch]  # only for a replica or a backup
-    missingImages: NotRequired[list[MissingImage]]  # only in a dry run
+    missingImages: NotRequired[list[MissingImage]]  # only in a dry run, and after 2026.12.4
     request: str  # the request for this restore, or ""
 
 

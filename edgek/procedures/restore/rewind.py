@@ -76,7 +76,7 @@ def run(client: Client, plan: Plan, console: Console, timeout_s: float) -> Resto
     hint = f"to follow it, run this again; to give it up: {_command(project, '--cancel')}"
     state = projects.follow_request(client, project, request, console, hint, deadline)
     unready = {service["workload"] for service in state["unready"]}
-    waiting = [each for each in answer["missingImages"] if each["workload"] in unready]
+    waiting = [each for each in answer.get("missingImages", ()) if each["workload"] in unready]
     local = answer["point"].copy()
     if "fetch" in answer:
         local["name"] = answer["fetch"]["point"]
