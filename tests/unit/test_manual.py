@@ -140,11 +140,13 @@ def assert_defined(path, name):
 def test_the_architecture_names_only_files_and_functions_that_exist():
     page = (ROOT / "edgek" / "docs" / "architecture.md").read_text()
     for path in re.findall(r"`(\w+/[\w/]+\.py)`", page):
-        assert any((ROOT / top / path).exists() for top in ("", "edgek", "edgek/server")), path
+        assert any(
+            (ROOT / top / path).exists() for top in ("", "edgek", "edgek/server", "edgek/projects")
+        ), path
     functions = re.findall(r"`(\S+\.py):(\S+?)`", page)
     assert functions
     for path, name in functions:
-        assert_defined(path, name)
+        assert_defined(re.sub("^updates/", "projects/updates/", path), name)
 
 
 def test_the_docstring_of_updates_lists_its_parts_in_the_order_of_their_imports():
