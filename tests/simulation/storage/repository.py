@@ -71,7 +71,7 @@ class _RepositoryFault(Exception):
 
 
 class Restic:
-    """Implements what backups need of `PodIO`."""
+    """Implements what backups need of `NodePodIO`."""
 
     def __init__(self, drive: Drive, repository: Repository) -> None:
         self.drive, self.repository = drive, repository

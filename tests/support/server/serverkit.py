@@ -1,4 +1,4 @@
-"""A whole API server on a unix socket over any Store, with a fake PodIO, and a client for it."""
+"""A whole API server on a unix socket over any Store, with fake pods, and a client for it."""
 
 from __future__ import annotations
 
@@ -262,7 +262,7 @@ class LocalSession:
 
 
 async def start_here(argv):
-    """Stands in for `PodIO.start_as_root`, without its namespaces."""
+    """Stands in for `NodePodIO.start_as_root`, without its namespaces."""
 
     @asynccontextmanager
     async def running():
