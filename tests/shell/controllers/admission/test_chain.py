@@ -224,6 +224,8 @@ async def test_each_writer_passes_warnings_on(writer, tmp_path, caplog):
 
 
 async def test_the_cli_prints_every_warning(tmp_path, capsys):
+    import edgek.cli.root  # noqa: F401  It becomes the client's caller.
+
     docs = [document("Ingress", BACKEND, name=name, annotations=IGNORED) for name in "ab"]
     file = tmp_path / "a.yaml"
     file.write_bytes(b"\n---\n".join(map(orjson.dumps, docs)))
