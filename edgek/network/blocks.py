@@ -40,7 +40,6 @@ class _Kind:
     read: Callable[[str], tuple[int, int]]
     write: Callable[[Spans], tuple[str, ...]]
     unit: int
-    hint: str
 
 
 def whole(config: Config) -> AddressBlocks:
@@ -73,7 +72,7 @@ def grant(
         if not given[kind.name]:
             raise Unavailable(
                 f"grant {kind.description}: nothing is free in {_text(kind, own) or 'no block'}",
-                hint=kind.hint,
+                hint=_ELSEWHERE,
             )
     granted = _blocks(given)
     return minus(own, granted), granted
@@ -297,7 +296,7 @@ _ELSEWHERE = (
     "try again in a moment, when another member may have shared its range; or join through "
     "another member, or remove unused nodes (`edgek node remove NAME`)"
 )
-_PODS = _Kind("pods", "pods", "pod addresses", _cidr, _cidrs, 0, _ELSEWHERE)
-_SERVICES = _Kind("services", "services", "Service addresses", _cidr, _cidrs, 1, _ELSEWHERE)
-_PORTS = _Kind("node_ports", "nodePorts", "node ports", _port_range, _port_ranges, 1, _ELSEWHERE)
+_PODS = _Kind("pods", "pods", "pod addresses", _cidr, _cidrs, 0)
+_SERVICES = _Kind("services", "services", "Service addresses", _cidr, _cidrs, 1)
+_PORTS = _Kind("node_ports", "nodePorts", "node ports", _port_range, _port_ranges, 1)
 _KINDS = (_PODS, _SERVICES, _PORTS)

@@ -30,10 +30,11 @@ from edgek.api.meta import LabelSelector, Object, ObjectKey
 from edgek.api.networkpolicy import NetworkPolicy
 from edgek.api.pod import Pod
 from edgek.cluster.accounts import API_SERVICE_PORT, api_needed
+from edgek.cluster.cache.cache import Cache
 from edgek.cluster.membership import View
 from edgek.config import Config
 from edgek.network.ipam import gateway, nth
-from edgek.network.links.route_reconciler import Objects, RouteReconciler
+from edgek.network.links.route_reconciler import RouteReconciler
 from edgek.network.nftables.balancing import Hold
 from edgek.network.nftables.desired_state import DesiredState
 from edgek.network.nftables.render import (
@@ -87,7 +88,7 @@ class ChangeTracker:
     def __init__(
         self,
         config: Config,
-        cache: Objects,
+        cache: Cache,
         desired: DesiredState,
         routes: RouteReconciler,
         ipv6_prefix: str,

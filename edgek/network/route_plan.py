@@ -120,11 +120,6 @@ class Plan:
     own_key: str = ""
     problems: tuple[str, ...] = ()
     plain: tuple[str, ...] = ()
-    tunnels: int = field(init=False)
-
-    @tunnels.default
-    def _tunnels(self) -> int:
-        return len(self.entries)
 
 
 def neighbours(

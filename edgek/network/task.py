@@ -17,7 +17,7 @@ from collections.abc import Awaitable, Callable, Set
 from contextlib import ExitStack
 from functools import partial
 from ipaddress import IPv4Network
-from typing import Any, NamedTuple, Protocol
+from typing import NamedTuple
 
 import trio
 
@@ -28,7 +28,7 @@ from edgek.api.kinds.user import User
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.registry import KINDS as REGISTRY
-from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.cache.cache import Cache, Changes
 from edgek.cluster.membership import Membership, View
 from edgek.config import Config, Encryption
 from edgek.errors import NetworkUnavailable
@@ -69,18 +69,6 @@ SCALING_KINDS = [kind.cls for kind in REGISTRY.kinds if kind.scale or kind.cls i
 _SCALING = frozenset(cls.KIND for cls in SCALING_KINDS)
 
 Wake = Callable[[ObjectKey, ObjectKey], Awaitable[None]]  # takes a workload and the called Service
-
-
-class Changes(Protocol):
-    async def wait(self) -> set[ObjectKey]: ...
-
-
-class Cache(Protocol):
-    """`edgek.cluster.cache.cache.Cache`."""
-
-    @property
-    def snapshot(self) -> Snapshot: ...
-    def changes(self, kinds: Any) -> Any: ...
 
 
 class _FeaturesInUse(NamedTuple):
@@ -155,9 +143,7 @@ class _Reconciler:
         self._health = registry
         self._links = Links()
         stack.callback(self._links.close)
-        self._thread_links = (
-            Links()
-        )  # of the thread, for what is looked at whenever something moved
+        self._thread_links = Links()  # for the repairs that run in `_thread`
         self._thread = LinkThread()
         stack.callback(self._thread.close, self._thread_links.close)
         self._conntrack = Conntrack(prefix_of(prefix))
@@ -532,41 +518,30 @@ class _Reconciler:
             self._health.report_announced(self._routes.claims)
         health = self.dataplane.health
         overlaps = " ".join(map(str, self._overlaps[:PROBLEMS_MAX]))
+        fail = partial(self._health.report, PART, ok=False)
+        note = partial(self._health.report, PART, ok=True)
         if health.error:
-            self._health.report(PART, ok=False, reason="KernelRefuses", message=health.error)
+            fail(reason="KernelRefuses", message=health.error)
         elif self._routes.lans:
             blocking = self._is_in_lan(self.tracker.block())
             message = "Its pods have no network. " * blocking + overlaps
-            self._health.report(
-                PART, ok=False, reason="LanOverlap", message=message, blocking=blocking
-            )
+            fail(reason="LanOverlap", message=message, blocking=blocking)
         elif missing := self._routes.missing:
-            self._health.report(
-                PART, ok=False, reason="AddressMissing", message=missing, blocking=False
-            )
+            fail(reason="AddressMissing", message=missing, blocking=False)
         elif health.firewall:
-            message = "\n".join(health.firewall)
-            self._health.report(
-                PART, ok=False, reason="ForeignFirewall", message=message, blocking=False
-            )
+            fail(reason="ForeignFirewall", message="\n".join(health.firewall), blocking=False)
         elif health.cannot_wake:
-            self._health.report(
-                PART, ok=False, reason="CannotWake", message=health.cannot_wake, blocking=False
-            )
+            fail(reason="CannotWake", message=health.cannot_wake, blocking=False)
         elif health.peers:
             message = "; ".join(health.peers[:PROBLEMS_MAX])
             facts = unannounced_facts(self._routes.unannounced[:PROBLEMS_MAX])
-            self._health.report(
-                PART, ok=True, reason="PeersNotReached", message=message, facts=facts
-            )
+            note(reason="PeersNotReached", message=message, facts=facts)
         elif health.plain:
-            message = "; ".join(health.plain[:PROBLEMS_MAX])
-            self._health.report(PART, ok=True, reason="NotEncrypted", message=message)
+            note(reason="NotEncrypted", message="; ".join(health.plain[:PROBLEMS_MAX]))
         elif overlaps:
-            self._health.report(PART, ok=True, reason=HIDES_LAN, message=overlaps)
+            note(reason=HIDES_LAN, message=overlaps)
         elif health.shadowed:
-            message = "; ".join(health.shadowed[:SHADOWED_MAX])
-            self._health.report(PART, ok=True, reason="PortsOverlap", message=message)
+            note(reason="PortsOverlap", message="; ".join(health.shadowed[:SHADOWED_MAX]))
         else:
             self._health.report(PART, ok=True)
 

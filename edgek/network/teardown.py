@@ -8,6 +8,7 @@ may depend on it by now.
 from __future__ import annotations
 
 import sys
+from contextlib import closing
 
 from edgek.errors import NetworkUnavailable
 from edgek.network.links.announce import Announcer
@@ -21,16 +22,13 @@ from edgek.network.nftables.nfnl import Drifted
 def teardown() -> tuple[str, ...]:
     """Return what was removed. What is not there is fine. Raises NetworkUnavailable."""
     removed = []
-    table = KernelTable()
-    try:
-        if table.remove():
-            removed.append("table edgek")
-    except Drifted:
-        removed.append("table edgek (gone meanwhile)")
-    finally:
-        table.close()
-    links = Links()
-    try:
+    with closing(KernelTable()) as table:
+        try:
+            if table.remove():
+                removed.append("table edgek")
+        except Drifted:
+            removed.append("table edgek (gone meanwhile)")
+    with closing(Links()) as links:
         for end in links.host_ends():
             links.remove(end)
             removed.append(f"link {end.name}")
@@ -39,8 +37,6 @@ def teardown() -> tuple[str, ...]:
             removed.append(f"routes to peers, links {TUNNEL_DEVICE} and {WG_DEVICE}")
         if links.remove_node():
             removed.append(f"link {NODE_DEVICE}")
-    finally:
-        links.close()
     return tuple(removed)
 
 

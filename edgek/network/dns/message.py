@@ -49,7 +49,6 @@ class Edns:
     udp_bytes: int  # what the sender can reassemble
     version: int
     dnssec_ok: bool
-    extended_rcode: int = 0  # the upper eight bits
 
 
 @frozen(slots=True)
@@ -242,8 +241,7 @@ def soa_minimum(data: bytes, record: Record) -> int:
 def _read_header(data: bytes) -> tuple[int, int, int, int, int, int]:
     if len(data) < HEADER_BYTES:
         raise Malformed("read header: cut off")
-    ident, flags, qd, an, ns, ar = HEADER.unpack_from(data)
-    return ident, flags, qd, an, ns, ar
+    return HEADER.unpack_from(data)
 
 
 def _records(data: bytes, at: int) -> list[Record]:
@@ -287,7 +285,6 @@ def _edns(data: bytes, record: Record) -> Edns:
         udp_bytes=record.rclass,
         version=record.ttl >> 16 & 0xFF,
         dnssec_ok=bool(record.ttl & 0x8000),
-        extended_rcode=record.ttl >> 24,
     )
 
 

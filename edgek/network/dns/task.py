@@ -41,6 +41,7 @@ from edgek.network.dns.forward import (
 )
 from edgek.network.dns.responder import QUERY_BYTES_MAX, Address, Responder
 from edgek.network.dns.zone import SERVICE_NAME_LABEL, Zone
+from edgek.network.nftables.nfnl import SO_RCVBUFFORCE, grow_buffer
 from edgek.util.classes import frozen
 from edgek.util.systemd import FdStore
 
@@ -62,7 +63,6 @@ TCP_SEND_S = 5.0  # a client that does not read its answers is cut off
 TCP_PIPELINE_MAX = 16  # forwarded questions of one connection in flight; then we stop reading
 # ip(7), ipv6(7); the socket module names the first from 3.13 on
 _FREEBIND = {socket.AF_INET: (socket.IPPROTO_IP, 15), socket.AF_INET6: (socket.IPPROTO_IPV6, 78)}
-_SO_RCVBUFFORCE = 33  # socket(7): beyond rmem_max, with CAP_NET_ADMIN
 
 
 @frozen
@@ -286,11 +286,8 @@ class _Bounded(trio.abc.Listener[trio.SocketStream]):
 
 async def _receive(stream: trio.abc.Stream) -> bytes:
     """What came; b"" at the end, after TCP_IDLE_S of nothing, or when the peer is lost."""
-    with trio.move_on_after(TCP_IDLE_S):
-        try:
-            return bytes(await stream.receive_some(QUERY_BYTES_MAX))
-        except trio.BrokenResourceError:
-            return b""
+    with trio.move_on_after(TCP_IDLE_S), contextlib.suppress(trio.BrokenResourceError):
+        return bytes(await stream.receive_some(QUERY_BYTES_MAX))
     return b""
 
 
@@ -401,7 +398,7 @@ def _open(name: str, kind: int, address: str, port: int, fdstore: FdStore) -> so
         if kind == socket.SOCK_STREAM:
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         else:
-            _enlarge(sock)
+            grow_buffer(sock, SO_RCVBUFFORCE, socket.SO_RCVBUF, RECEIVE_BUFFER_BYTES)
         sock.bind((address, port))
         if kind == socket.SOCK_STREAM:
             sock.listen(TCP_BACKLOG)
@@ -413,13 +410,6 @@ def _open(name: str, kind: int, address: str, port: int, fdstore: FdStore) -> so
         ) from error
     fdstore.keep(name, sock)
     return sock
-
-
-def _enlarge(sock: socket.socket) -> None:
-    try:
-        sock.setsockopt(socket.SOL_SOCKET, _SO_RCVBUFFORCE, RECEIVE_BUFFER_BYTES)
-    except PermissionError:  # without CAP_NET_ADMIN the kernel caps it at rmem_max
-        sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, RECEIVE_BUFFER_BYTES)
 
 
 def _answering(membership: Membership | None) -> Callable[[str], bool]:

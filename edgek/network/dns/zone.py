@@ -17,24 +17,22 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address
-from typing import Protocol, TypeVar
 
 from edgek.api.apps import Endpoint, EndpointSlice
 from edgek.api.core import Namespace, Service
-from edgek.api.kinds.pod_state import has_docker_names, is_deleting
+from edgek.api.kinds.pod_state import has_docker_names, is_deleting, is_terminal
 from edgek.api.kinds.service import NETWORKS, ip_families
 from edgek.api.machinery.dualstack import IPV4, IPV6, ipv4_of, ipv6_of, pair
 from edgek.api.machinery.rules import label_problem
-from edgek.api.meta import LabelSelector, Object, ObjectKey
+from edgek.api.meta import LabelSelector, ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import COMPOSE_SERVICE, listed
 from edgek.api.podspec.vpn_client import has_own_name_servers
 from edgek.cluster.accounts import api_service
+from edgek.cluster.cache.snapshot import Snapshot
 from edgek.errors import Invalid
 from edgek.network.dns import message as m
 from edgek.util.classes import evolve, frozen
-
-T = TypeVar("T", bound=Object)
 
 # How long a client may keep an answer, seconds: a new VIP or endpoint is seen this much later.
 TTL_S = 5
@@ -49,18 +47,6 @@ _BYTES = {m.A: 4, m.AAAA: 16}  # of an address
 _NIBBLES = frozenset(b"%x" % n for n in range(16))
 _LOW_NIBBLES = 8  # of an IPv6 address, below the cluster's prefix
 _PROTOCOLS = {"_tcp": "TCP", "_udp": "UDP"}
-
-
-class View(Protocol):
-    """What a zone reads; `edgek.cluster.cache.index.Index` is one."""
-
-    def get(self, cls: type[T], namespace: str, name: str) -> T | None: ...
-    def list(
-        self, cls: type[T], namespace: str | None = None, selector: LabelSelector | None = None
-    ) -> tuple[T, ...]: ...
-    def indexed(self, cls: type[T], index: str, value: str) -> tuple[T, ...]:
-        """Pods and Services by "address", and Services by "name"."""
-        ...
 
 
 @frozen(slots=True)
@@ -88,7 +74,7 @@ class Zone:
 
     def __init__(
         self,
-        view: View,
+        view: Snapshot,
         domain: str,
         *,
         blocks: tuple[str, ...],
@@ -132,7 +118,7 @@ class Zone:
         """Look a whole name up among the peers of a Compose pod, as Docker does. Such a pod asks
         for a name with a dot as it is, and musl then tries no search domain."""
         for pod in self._view.indexed(Pod, "address", ipv4_of(client)):
-            if has_docker_names(pod) and not pod.spec.host_network and not _finished(pod):
+            if has_docker_names(pod) and not pod.spec.host_network and not is_terminal(pod):
                 parts = [label.decode("latin-1") for label in m.split(lname)]
                 below = [] if parts[-1:] == ["svc"] else [pod.key.namespace, "svc"]
                 if parts and (found := self._inside(parts + below, qtype)).exists:
@@ -142,7 +128,7 @@ class Zone:
     def forwards_for(self, client: str) -> bool:
         """Return whether the host may ask other servers on behalf of this address."""
         pods = self._view.indexed(Pod, "address", ipv4_of(client))
-        return not any(has_own_name_servers(pod) and not _finished(pod) for pod in pods)
+        return not any(has_own_name_servers(pod) and not is_terminal(pod) for pod in pods)
 
     # --- below the cluster domain ------------------------------------------------------------
 
@@ -263,7 +249,7 @@ class Zone:
         address = _undashed(dashed)
         for pod in self._view.indexed(Pod, "address", ipv4_of(address)):
             ips = _ips(pod)
-            if pod.metadata.namespace == namespace and address in ips and not _finished(pod):
+            if pod.metadata.namespace == namespace and address in ips and not is_terminal(pod):
                 return self._have(_of_type(qtype, _addresses(ips)))
         return self._nothing()
 
@@ -306,7 +292,7 @@ class Zone:
             if address in (service.spec.cluster_ip, *service.spec.cluster_ips):
                 yield self._service_name(service)
         for pod in self._view.indexed(Pod, "address", ipv4_of(address)):
-            if _finished(pod) or address not in _ips(pod):
+            if is_terminal(pod) or address not in _ips(pod):
                 continue
             namespace = pod.metadata.namespace or ""
             host, subdomain = pod.spec.hostname, pod.spec.subdomain
@@ -327,7 +313,7 @@ class Zone:
             return []
         selector = LabelSelector(match_labels=spec.selector)
         pods = self._view.list(Pod, service.key.namespace, selector)
-        staying = (p for p in pods if p.status.pod_ip and not (_finished(p) or is_deleting(p)))
+        staying = (p for p in pods if p.status.pod_ip and not (is_terminal(p) or is_deleting(p)))
         return [pod for pod in staying if self._live(pod.spec.node_name or "")]
 
     def _slices(self, service: Service) -> tuple[EndpointSlice, ...]:
@@ -397,10 +383,6 @@ def _of_type(qtype: int, found: Iterable[bytes]) -> tuple[bytes, ...]:
     """The addresses that are asked for; () if none are."""
     size = _BYTES.get(qtype)
     return tuple(raw for raw in found if len(raw) == size) if size else ()
-
-
-def _finished(pod: Pod) -> bool:
-    return pod.status.phase in ("Succeeded", "Failed")
 
 
 def _addresses(texts: tuple[str, ...]) -> Iterator[bytes]:

@@ -9,7 +9,8 @@ from __future__ import annotations
 
 import contextlib
 import logging
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -234,26 +235,23 @@ class _Reconciler:
 
     async def _wait(self) -> None:
         """Until there is a reason to look again."""
-        reasons: list[Callable[[], object]] = [self._changed.wait]
+        reasons: list[Callable[[], Awaitable[object]]] = [self._changed.wait]
         if self._aliases:
             reasons.append(self._aliases.wait_changed)
         if self._missing:
             reasons.append(_installed)
         elif self._retry_s:
-            reasons.append(self._pause)
+            reasons.append(partial(trio.sleep, self._retry_s))
         elif self._host_ports.gateway:
             reasons.append(self._proxy.wait_ended)
         async with trio.open_nursery() as nursery:
 
-            async def until(reason: Callable[[], object]) -> None:
-                await reason()  # type: ignore[misc]
+            async def until(reason: Callable[[], Awaitable[object]]) -> None:
+                await reason()
                 nursery.cancel_scope.cancel()
 
             for reason in reasons:
                 nursery.start_soon(until, reason)
-
-    async def _pause(self) -> None:
-        await trio.sleep(self._retry_s)
 
 
 async def _installed() -> None:

@@ -17,6 +17,7 @@ from __future__ import annotations
 import math
 from collections.abc import Set
 from ipaddress import ip_address, ip_interface
+from typing import Any
 
 from edgek.errors import NetworkUnavailable
 from edgek.network.blocks import Spans, clip
@@ -58,11 +59,7 @@ class Announcer:
         """
         allowed = {a for a in addresses if clip(pool, int(ip_address(a)), int(ip_address(a)) + 1)}
         wanted = {device_of(a): a for a in allowed}
-        standing = {
-            m.get_attr("IFLA_IFNAME"): m
-            for m in self._links.read("get_links")
-            if is_ours(m.get_attr("IFLA_IFNAME") or "")
-        }
+        standing = self._devices()
         for name, link in standing.items():
             if name not in wanted:
                 self._links.do("delete", name, "link", "del", index=link["index"])
@@ -93,21 +90,21 @@ class Announcer:
         """The addresses that the kernel answers for, and whether each one's link is up."""
         return {
             address: bool(link["flags"] & IFF_LOWER_UP)
-            for link in self._links.read("get_links")
-            if is_ours(name := link.get_attr("IFLA_IFNAME") or "")
+            for name, link in self._devices().items()
             for found in self._links.read("get_addr", index=link["index"])
             if device_of(address := found.get_attr("IFA_ADDRESS")) == name
         }
 
     def remove(self) -> int:
         """All of them. Returns how many there were."""
-        found = [
-            m for m in self._links.read("get_links") if is_ours(m.get_attr("IFLA_IFNAME") or "")
-        ]
-        for link in found:
-            name = link.get_attr("IFLA_IFNAME")
+        found = self._devices()
+        for name, link in found.items():
             self._links.do("delete", name, "link", "del", index=link["index"])
         return len(found)
+
+    def _devices(self) -> dict[str, Any]:
+        links = self._links.read("get_links")
+        return {name: m for m in links if is_ours(name := m.get_attr("IFLA_IFNAME") or "")}
 
     def _carry(
         self, name: str, address: str, on: int, link: object, again: bool, lifetime_s: int
@@ -119,10 +116,7 @@ class Announcer:
             found = None
         if found is None:
             how = {"kind": "macvlan", "link": on, "macvlan_mode": MACVLAN_BRIDGE}
-            links.do("create", name, "link", "add", ifname=name, **how)
-            found = links.link(name)
-            if found is None:
-                raise NetworkUnavailable(f"create {name}: another program deleted it")
+            found = links.add_device(name, **how)
         index, ipv6 = int(found["index"]), ":" in address
         links.carry_ipv6(name, on=ipv6)
         if ipv6:

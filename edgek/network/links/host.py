@@ -119,7 +119,7 @@ class Links:
         own, that one is put back."""
         lan, shared = overlap.lan, (overlap.shared,)
         routes = [
-            (f"{m.get_attr('RTA_DST') or '0.0.0.0'}/{m['dst_len']}", m)
+            (destination(m), m)
             for m in self.read("get_routes", family=socket.AF_INET, table=RT_TABLE_MAIN)
         ]
         ours = [(dst, m) for dst, m in routes if m["proto"] in (RTPROT_EDGEK, RTPROT_PEER)]
@@ -182,10 +182,7 @@ class Links:
     def _node_device(self, *, dual: bool) -> int:
         link = self.link(NODE_DEVICE)
         if link is None:
-            self.do("create", NODE_DEVICE, "link", "add", ifname=NODE_DEVICE, kind="bridge")
-            link = self.link(NODE_DEVICE)
-            if link is None:
-                raise NetworkUnavailable(f"create {NODE_DEVICE}: another program deleted it")
+            link = self.add_device(NODE_DEVICE, kind="bridge")
         self.carry_ipv6(NODE_DEVICE, on=dual)
         for family in ("ipv4", "ipv6") if dual else ("ipv4",):
             switch = f"{family}/conf/{NODE_DEVICE}/ignore_routes_with_linkdown"
@@ -223,15 +220,12 @@ class Links:
 
     def uplink_mtu(self) -> int:
         """The MTU of the device that the default route leaves through; 1500 without one."""
-        best: tuple[int, int] | None = None
-        for route in self.read("get_default_routes", family=socket.AF_INET):
-            oif = route.get_attr("RTA_OIF")
-            if oif is not None:
-                rank = (int(route.get_attr("RTA_PRIORITY") or 0), int(oif))
-                best = rank if best is None or rank < best else best
-        if best is None:
-            return MTU_DEFAULT
-        links = self.read("get_links", best[1])
+        ranks = [
+            (int(route.get_attr("RTA_PRIORITY") or 0), int(oif))
+            for route in self.read("get_default_routes", family=socket.AF_INET)
+            if (oif := route.get_attr("RTA_OIF")) is not None
+        ]
+        links = self.read("get_links", min(ranks)[1]) if ranks else ()
         return int(links[0].get_attr("IFLA_MTU") or MTU_DEFAULT) if links else MTU_DEFAULT
 
     def path_mtu(self, addresses: Iterable[str]) -> int:
@@ -353,11 +347,7 @@ class Links:
     def remove_node(self) -> bool:
         """Deletes the node device with its addresses and routes. False when there is none."""
         self._forget_blocks(frozenset())
-        link = self.link(NODE_DEVICE)
-        if link is None:
-            return False
-        self.do("delete", NODE_DEVICE, "link", "del", index=link["index"])
-        return True
+        return self.remove_device(NODE_DEVICE)
 
     # --- below ---------------------------------------------------------------------------------
 
@@ -370,6 +360,22 @@ class Links:
                 return None
             raise refused("look up", name, e) from e
         return found[0] if found else None
+
+    def add_device(self, name: str, **how: Any) -> Any:
+        """Create a device, and return its message."""
+        self.do("create", name, "link", "add", ifname=name, **how)
+        link = self.link(name)
+        if link is None:
+            raise NetworkUnavailable(f"create {name}: another program deleted it")
+        return link
+
+    def remove_device(self, name: str) -> bool:
+        """Return False if there is none of that name."""
+        link = self.link(name)
+        if link is None:
+            return False
+        self.do("delete", name, "link", "del", index=link["index"])
+        return True
 
     def read(self, call: str, *args: Any, **kw: Any) -> tuple[Any, ...]:
         """List links, addresses, routes or neighbours. It starts again if the kernel says that they
@@ -421,6 +427,15 @@ def _host_end(link: Any) -> HostEnd | None:
         netns_id=number,
         up=bool(link["flags"] & IFF_UP),
     )
+
+
+def destination(route: Any) -> str:
+    return f"{route.get_attr('RTA_DST') or '0.0.0.0'}/{route['dst_len']}"
+
+
+def is_of_kind(link: Any, kind: str) -> bool:
+    info = link.get_attr("IFLA_LINKINFO")
+    return info is not None and info.get_attr("IFLA_INFO_KIND") == kind
 
 
 def bits(address: str) -> int:

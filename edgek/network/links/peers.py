@@ -11,7 +11,7 @@ path MTU discovery. If only IPv6 uses the tunnel, only the pod's IPv6 route has 
 from __future__ import annotations
 
 import socket
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 from edgek.api.machinery import dualstack
@@ -27,6 +27,8 @@ from edgek.network.links.host import (
     RTPROT_PEER,
     SCOPE_LINK,
     Links,
+    destination,
+    is_of_kind,
 )
 from edgek.network.links.ipv6 import MTU_MIN
 from edgek.network.links.wireguard import WG_DEVICE, WireGuardLink
@@ -69,7 +71,7 @@ class PeerLinks:
         an address of DHCPv6 does not say its network, the router does."""
         usable = self._usable()
         return tuple(
-            Interface(int(m.get_attr("RTA_OIF")), _block(m))
+            Interface(int(m.get_attr("RTA_OIF")), destination(m))
             for m in self._dump(socket.AF_INET6, table=RT_TABLE_MAIN)
             if m["type"] == RTN_UNICAST
             and m.get_attr("RTA_OIF") in usable
@@ -93,27 +95,20 @@ class PeerLinks:
         wanted = plan.routes
         if refusal is not None:  # not reached, rather than in the clear by what stood before
             wanted = frozenset(map(_closed, wanted))
-        for family, routes in self._by_family(wanted):
+        ipv6 = route_plan.ipv6_routes(wanted, self._prefix) if self._prefix else frozenset()
+        for family, routes in ((socket.AF_INET, wanted), (socket.AF_INET6, ipv6)):
             standing = [r for r in routes if r.how is not How.TUNNEL or tunnel]
             own = source if family == socket.AF_INET else dualstack.ipv6_of(self._prefix, source)
             problems += self._routes(family, standing, devices, own)
         if tunnel is None and plan.device is None:
-            self._remove_device(TUNNEL_DEVICE)
+            self._links.remove_device(TUNNEL_DEVICE)
         if refusal is not None:
             raise refusal
         if self._wg_link is None:
-            self._remove_device(WG_DEVICE)
+            self._links.remove_device(WG_DEVICE)
         elif wg_link:
             self._wg_link.sweep(plan.wg_peers)
         return tuple(problems)
-
-    def _by_family(self, routes: frozenset[Route]) -> Iterator[tuple[int, frozenset[Route]]]:
-        """Without IPv6 none of its routes stays."""
-        yield socket.AF_INET, routes
-        yield (
-            socket.AF_INET6,
-            route_plan.ipv6_routes(routes, self._prefix) if self._prefix else frozenset(),
-        )
 
     def pod_mtu(self) -> int:
         """Of a pod made now. The encrypted link counts before it has peers: it was asked for."""
@@ -134,7 +129,7 @@ class PeerLinks:
         routes = [r for family in (socket.AF_INET, socket.AF_INET6) for r in self._ours(family)]
         for route in routes:
             self._delete(route)
-        devices = [self._remove_device(name) for name in (TUNNEL_DEVICE, WG_DEVICE)]
+        devices = [self._links.remove_device(name) for name in (TUNNEL_DEVICE, WG_DEVICE)]
         return any(devices) or bool(routes)
 
     def _leads_through(self, index: int) -> bool:
@@ -184,10 +179,7 @@ class PeerLinks:
                 "vxlan_port": TUNNEL_PORT,
                 "vxlan_learning": 0,
             }
-            links.do("create", TUNNEL_DEVICE, "link", "add", ifname=TUNNEL_DEVICE, **how)
-            link = links.link(TUNNEL_DEVICE)
-            if link is None:
-                raise NetworkUnavailable(f"create {TUNNEL_DEVICE}: another program deleted it")
+            link = links.add_device(TUNNEL_DEVICE, **how)
         index = int(link["index"])
         links.carry_ipv6(TUNNEL_DEVICE, on=bool(self._prefix))
         links.sysctl(f"ipv4/conf/{TUNNEL_DEVICE}/rp_filter", LOOSE)
@@ -231,13 +223,6 @@ class PeerLinks:
     def _frame(self, verb: str, index: int, mac: str, outer: str) -> None:
         self._links.do("tunnel to", outer, "fdb", verb, ifindex=index, lladdr=mac, dst=outer)
 
-    def _remove_device(self, name: str) -> bool:
-        link = self._links.link(name)
-        if link is None:
-            return False
-        self._links.do("delete", name, "link", "del", index=link["index"])
-        return True
-
     # --- routes --------------------------------------------------------------------------------
 
     def _routes(
@@ -247,7 +232,7 @@ class PeerLinks:
         usual = None if family == socket.AF_INET else IPV6_PRIORITY  # of routes as we make them
         for route in self._dump(family, table=RT_TABLE_MAIN):
             if (route.get_attr("RTA_PRIORITY") or None) == usual:
-                standing.setdefault(_block(route), []).append(route)
+                standing.setdefault(destination(route), []).append(route)
         problems, blocks = [], set()
         for route in sorted(wanted, key=lambda r: r.block):
             blocks.add(route.block)
@@ -257,7 +242,7 @@ class PeerLinks:
             elif not any(_matches(r, route, devices, source) for r in there):
                 self._put(route, devices, source)
         for route in self._ours(family):
-            if _block(route) not in blocks:
+            if destination(route) not in blocks:
                 self._delete(route)
         return problems
 
@@ -281,13 +266,9 @@ class PeerLinks:
         return [route for route in found if route["family"] == family]
 
     def _delete(self, route: Any) -> None:
-        how = {"dst": _block(route), "proto": RTPROT_PEER}
+        how = {"dst": destination(route), "proto": RTPROT_PEER}
         how |= {"type": route["type"], "scope": route["scope"]}
-        self._links.do("sweep route", _block(route), "route", "del", **how)
-
-
-def _block(route: Any) -> str:
-    return f"{route.get_attr('RTA_DST') or '0.0.0.0'}/{route['dst_len']}"
+        self._links.do("sweep route", destination(route), "route", "del", **how)
 
 
 def _matches(have: Any, want: Route, devices: Devices, source: str) -> bool:
@@ -313,10 +294,9 @@ def _leads_to_neighbours(link: Any) -> bool:
 
 
 def _is_as_wanted(link: Any, address: str, mac: str) -> bool:
-    info = link.get_attr("IFLA_LINKINFO")
-    if info is None or info.get_attr("IFLA_INFO_KIND") != "vxlan":
+    if not is_of_kind(link, "vxlan"):
         return False
-    data = info.get_attr("IFLA_INFO_DATA")
+    data = link.get_attr("IFLA_LINKINFO").get_attr("IFLA_INFO_DATA")
     have = (
         data.get_attr("IFLA_VXLAN_ID"),
         data.get_attr("IFLA_VXLAN_LOCAL"),

@@ -15,6 +15,7 @@ import os
 import socket
 import sys
 from collections.abc import Callable, Sequence
+from contextlib import closing
 from typing import TYPE_CHECKING, Protocol
 
 from edgek.api.machinery.dualstack import pair
@@ -26,6 +27,7 @@ from edgek.network.links.thread import LinkThread
 from edgek.util.classes import frozen
 
 if TYPE_CHECKING:
+    from edgek.host.runtime.exec.nsexec import Completed
     from edgek.network.links.lan_device import LanDevice
 
 ENTER_TIMEOUT_S = 10.0  # it takes 3 ms; a machine that swaps takes longer, a hung one for ever
@@ -42,23 +44,12 @@ def plugged() -> Callable[[str], bool]:
     return lambda uid: host_end(uid) in names
 
 
-class Done(Protocol):
-    """The part of `edgek.host.runtime.exec.nsexec.Completed` that is needed."""
-
-    @property
-    def exit_code(self) -> int: ...
-    @property
-    def output(self) -> bytes: ...
-    @property
-    def timed_out(self) -> bool: ...
-
-
 class NetworkNamespace(Protocol):
     """The part of `edgek.host.runtime.exec.nsexec.Zygote` that is needed."""
 
     async def run_in_netns(
         self, pid: int, argv: list[str], *, stdin: bytes, timeout_s: float
-    ) -> Done: ...
+    ) -> Completed: ...
 
 
 class PodNetwork:
@@ -125,11 +116,8 @@ class PodNetwork:
 
     def attached(self) -> dict[str, str]:
         """uid -> IPv4 address of every finished pair in the kernel."""
-        links = Links()  # the other one is the thread's
-        try:
+        with closing(Links()) as links:  # the other one is the thread's
             return {e.uid: e.addresses[0] for e in links.host_ends() if e.uid}
-        finally:
-            links.close()
 
     def lan(self, uid: str) -> LanDevice:
         from edgek.network.links.lan_device import LanDevice  # Few pods have a LAN address.

@@ -8,14 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from ipaddress import IPv4Network
-from typing import Protocol
 
 from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.kinds.addresspool import IPAddressPool
 from edgek.api.machinery.dualstack import FAMILIES, IPV4, family
 from edgek.api.meta import ObjectKey
-from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.cache.cache import Cache
 from edgek.cluster.membership import View
 from edgek.cluster.security.trust import chosen_network
 from edgek.cluster.security.wirekey import verified_offer
@@ -43,11 +42,6 @@ from edgek.network.pools import allowed_nodes, spans_of
 from edgek.network.route_plan import How, Neighbour, Offer, inner, neighbours, plan
 
 
-class Objects(Protocol):
-    @property
-    def snapshot(self) -> Snapshot: ...
-
-
 class RouteReconciler:
     """`wireguard` is None if encryption is off. `ipv6_prefix` is the cluster's prefix, or "" if
     this host has no IPv6."""
@@ -55,7 +49,7 @@ class RouteReconciler:
     def __init__(
         self,
         config: Config,
-        cache: Objects,
+        cache: Cache,
         links: Links,
         plane: Dataplane,
         wireguard: WireGuardConfig | None = None,
@@ -185,7 +179,8 @@ class RouteReconciler:
         snapshot, config = self._cache.snapshot, self._config
         nodes = {n.metadata.name: n for n in snapshot.list(Node)}
         members = snapshot.list(Member)
-        offered = _offered if self._wg_config is not None else _nothing
+        # Without encryption no offer is looked at: checking one loads `cryptography`.
+        offered = _offered if self._wg_config is not None else lambda _: None
         pods = config.pod_cidr
         return tuple(neighbours(config.node_name, members, nodes, view, pods, offered))
 
@@ -250,7 +245,3 @@ class RouteReconciler:
 def _offered(member: Member) -> Offer | None:
     found = verified_offer(member)
     return None if found is None else Offer(found.public_key, found.port)
-
-
-def _nothing(member: Member) -> None:
-    """Without encryption no offer is looked at: checking one loads `cryptography`."""

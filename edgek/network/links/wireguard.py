@@ -8,7 +8,8 @@ authenticated packets. The MTU is the smallest MTU towards the peers minus 60 by
 from __future__ import annotations
 
 import errno
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from typing import Any
 
 from edgek.api.cluster import WireGuard
@@ -16,7 +17,7 @@ from edgek.api.machinery.dualstack import ipv6_block_of, ipv6_of
 from edgek.cluster.security.wirekey import WireGuardKey
 from edgek.errors import NetworkUnavailable
 from edgek.host.facts.advertised_key import AdvertisedKey
-from edgek.network.links.host import IFF_UP, Links, cause
+from edgek.network.links.host import IFF_UP, Links, cause, is_of_kind
 from edgek.network.links.ipv6 import MTU_MIN
 from edgek.network.links.wireguard_netlink import PeerChange, WireGuardKernel
 from edgek.network.route_plan import WG_BYTES, WireGuardPeer
@@ -66,12 +67,14 @@ class WireGuardLink:
         index = int(link["index"])
         held = self._kernel.read(WG_DEVICE)
         if (held.public, held.port) != (self._key.public, self._port):
-            self._port_may_be_taken(self._set_key)
+            with self._port_may_be_taken():
+                self._kernel.set_device(WG_DEVICE, self._key.private, self._port)
         links = self._links
         links.carry_ipv6(WG_DEVICE, on=bool(self._prefix))
         links.sysctl(f"ipv4/conf/{WG_DEVICE}/rp_filter", LOOSE)
         if not link["flags"] & IFF_UP:
-            self._port_may_be_taken(lambda: self._raise(index))
+            with self._port_may_be_taken():
+                links.do("raise", WG_DEVICE, "link", "set", index=index, state="up")
         ours = (inner, ipv6_of(self._prefix, inner))  # what a stranger is masqueraded as
         links.only_addresses(WG_DEVICE, index, *filter(None, ours))
 
@@ -119,35 +122,23 @@ class WireGuardLink:
     def _device(self) -> Any:
         links = self._links
         link = links.link(WG_DEVICE)
-        if link is not None and not _is_of_kind(link, self._kernel.kind):
+        if link is not None and not is_of_kind(link, self._kernel.kind):
             links.do("delete", WG_DEVICE, "link", "del", index=link["index"])
             link = None
-        if link is None:
-            self._create()
-            link = links.link(WG_DEVICE)
-        if link is None:
-            raise NetworkUnavailable(f"create {WG_DEVICE}: another program deleted it")
-        return link
-
-    def _create(self) -> None:
-        how = {"ifname": WG_DEVICE, "kind": self._kernel.kind}
+        if link is not None:
+            return link
         try:
-            self._links.do("create", WG_DEVICE, "link", "add", **how)
+            return links.add_device(WG_DEVICE, kind=self._kernel.kind)
         except NetworkUnavailable as e:
             if cause(e) != errno.EOPNOTSUPP:
                 raise
             text = f"this kernel has no WireGuard ({e.message})"
             raise NetworkUnavailable(text, hint=MISSING_HINT) from e
 
-    def _set_key(self) -> None:
-        self._kernel.set_device(WG_DEVICE, self._key.private, self._port)
-
-    def _raise(self, index: int) -> None:
-        self._links.do("raise", WG_DEVICE, "link", "set", index=index, state="up")
-
-    def _port_may_be_taken(self, call: Callable[[], None]) -> None:
+    @contextmanager
+    def _port_may_be_taken(self) -> Iterator[None]:
         try:
-            call()
+            yield
         except NetworkUnavailable as e:
             if cause(e) != errno.EADDRINUSE:
                 raise
@@ -155,8 +146,3 @@ class WireGuardLink:
                 f"listen on UDP port {self._port} for WireGuard: the port is in use",
                 hint="set wireguard_port to a free port; other hosts learn it automatically",
             ) from e
-
-
-def _is_of_kind(link: Any, kind: str) -> bool:
-    info = link.get_attr("IFLA_LINKINFO")
-    return info is not None and info.get_attr("IFLA_INFO_KIND") == kind

@@ -51,9 +51,7 @@ class Conntrack:
         if not wanted:
             return 0
         found = [flow for flow in self._flows(UDP) if _is_stale(flow, wanted)]
-        for flow in found:
-            self._delete(flow)
-        return len(found)
+        return self._delete(found)
 
     def give_up(self, blocks: Iterable[str]) -> int:
         """Deletes the TCP flows to addresses in these blocks ("10.42.1.0/24") that were never
@@ -68,9 +66,7 @@ class Conntrack:
                 for first, size in spans
             )
         ]
-        for flow in found:
-            self._delete(flow)
-        return len(found)
+        return self._delete(found)
 
     def audit(self, allowed: Mapping[bytes, Set[bytes]], service_cidr: str) -> int:
         """Deletes every UDP flow that no present port would make: to a key of `allowed` but to
@@ -86,9 +82,7 @@ class Conntrack:
                 and port_key(flow.address, UDP, flow.port) not in allowed
             )
         ]
-        for flow in found:
-            self._delete(flow)
-        return len(found)
+        return self._delete(found)
 
     def established(self) -> Counter[tuple[bytes, int, bytes]]:
         """Count the established TCP connections that this host translated, by the address and port
@@ -116,10 +110,12 @@ class Conntrack:
                 if flow.protocol == protocol:
                     yield flow
 
-    def _delete(self, flow: _Flow) -> None:
-        code = self._netfilter.request(CTNETLINK, CT_DELETE, flow.name(), flow.family)
-        if code not in (0, ENOENT):
-            raise NetworkUnavailable(f"forget flow: errno {code}")
+    def _delete(self, flows: list[_Flow]) -> int:
+        for flow in flows:
+            code = self._netfilter.request(CTNETLINK, CT_DELETE, flow.name(), flow.family)
+            if code not in (0, ENOENT):
+                raise NetworkUnavailable(f"forget flow: errno {code}")
+        return len(flows)
 
 
 class _Flow:

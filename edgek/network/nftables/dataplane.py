@@ -50,9 +50,7 @@ class Health:
     firewall: tuple[str, ...] = ()  # what other firewalls block, each with its remedy
     peers: tuple[str, ...] = ()  # "n2 has no address yet: its pods are unreachable"
     encrypted: int = 0  # peers whose pods are reached through the encrypted link
-    plain: tuple[
-        str, ...
-    ] = ()  # "n3 does not use WireGuard: its pods are reached without encryption"
+    plain: tuple[str, ...] = ()  # which peers are reached without encryption, and why
     announced: tuple[str, ...] = ()  # external addresses that this host carries
     shadowed: tuple[str, ...] = ()  # "Service a/b takes port 30080 from a program of this host"
     cannot_wake: str = ""  # why sleeping Services refuse connections on this host

@@ -7,6 +7,7 @@ external IPv6 address can have any form, so the map `stand-ins` gives it a four-
 
 from __future__ import annotations
 
+import sys
 from hashlib import blake2b
 from ipaddress import IPv4Network, IPv6Network
 
@@ -15,6 +16,7 @@ from edgek.network.nftables.expressions import (
     IPV6,
     SURROGATES,
     Compare,
+    Ct,
     Dnat,
     Load,
     Lookup,
@@ -121,6 +123,11 @@ def map_address(address: bytes, prefix: bytes) -> bytes:
     if len(address) == 4:
         return address
     return address[12:] if address.startswith(prefix) else surrogate(address)
+
+
+def has_bit(key: str, bits: int) -> tuple[Step, ...]:
+    """Ends the rule unless the connection's "state" or "status" has one of these bits."""
+    return Ct(key, 0), Mask(0, bits.to_bytes(4, sys.byteorder)), Compare(0, bytes(4), negate=True)
 
 
 def _only(number: int) -> tuple[Step, ...]:

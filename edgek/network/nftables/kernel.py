@@ -93,12 +93,7 @@ class KernelTable(Table):
         batch = Batch(program.family)
         for family in {*self._tables()} - {program.family}:
             encoder.drop_table(batch, family)
-        # Create, delete, create: the delete then has something to delete, whatever stood before.
-        encoder.add_table(batch, program.marker)
-        encoder.drop_table(batch, program.family)
-        encoder.add_program(batch, program)
-        for k in counts:
-            encoder.add_chain(batch, count_chain(k, program.prefix))
+        _replace(batch, program, counts)
         by_map: dict[str, list[Element]] = {m.name: [] for m in MAPS}
         for name, key, data in elements:
             by_map[name].append((key, data))
@@ -113,11 +108,7 @@ class KernelTable(Table):
     def try_out(self, program: Program) -> None:
         """Raises NetworkUnavailable if the kernel would not take the program. Changes nothing."""
         batch = Batch(program.family)
-        encoder.add_table(batch, program.marker)
-        encoder.drop_table(batch, program.family)
-        encoder.add_program(batch, program)
-        for k in (chain_id(1), chain_id(1, 1)):
-            encoder.add_chain(batch, count_chain(k, program.prefix))
+        _replace(batch, program, (chain_id(1), chain_id(1, 1)))
         self._netfilter.transact(batch, trial=True)
 
     def change(self, program: Program, wanted: Changes, new_counts: Iterable[int]) -> None:
@@ -133,10 +124,7 @@ class KernelTable(Table):
         self._netfilter.transact(batch)
 
     def learned(self) -> Mapping[bytes, bytes]:
-        found: dict[bytes, bytes] = {}
-        for message in self._dump(GETSETELEM, list_elements(AFFINITY)):
-            found.update(elements_of(message, AFFINITY))
-        return found
+        return self._elements_once(AFFINITY)
 
     def unlearn(self, keys: Iterable[bytes]) -> None:
         batch = Batch(self._family)
@@ -201,18 +189,29 @@ class KernelTable(Table):
                 found.setdefault(named(parts[2]), []).append(why)
         return {name: tuple(whys) for name, whys in found.items()}
 
+    def _elements_once(self, map_: Map) -> dict[bytes, bytes]:
+        messages = self._dump(GETSETELEM, list_elements(map_))
+        return {key: data for message in messages for key, data in elements_of(message, map_)}
+
     def _elements(self, map_: Map) -> dict[bytes, bytes]:
         """A map that the kernel is still growing (for milliseconds after thousands were added) is
         dumped with holes and repetitions, and says nothing of it. So: until two agree."""
         held: dict[bytes, bytes] | None = None
         for _ in range(READ_RETRIES_MAX):
-            again: dict[bytes, bytes] = {}
-            for message in self._dump(GETSETELEM, list_elements(map_)):
-                again.update(elements_of(message, map_))
+            again = self._elements_once(map_)
             if again == held:
                 return again
             held = again
         raise NetworkUnavailable(f"read map {map_.name}: it keeps changing")
+
+
+def _replace(batch: Batch, program: Program, counts: Iterable[int]) -> None:
+    # Create, delete, create: the delete then has something to delete, whatever stood before.
+    encoder.add_table(batch, program.marker)
+    encoder.drop_table(batch, program.family)
+    encoder.add_program(batch, program)
+    for k in counts:
+        encoder.add_chain(batch, count_chain(k, program.prefix))
 
 
 FLUSH_ELEMENTS = 500  # handed to the encoder at once, so a load holds no second copy of all

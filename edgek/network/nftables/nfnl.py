@@ -15,6 +15,8 @@ import socket
 import struct
 import sys
 from collections.abc import Callable, Iterable, Iterator
+from itertools import islice
+from typing import NamedTuple
 
 from edgek.errors import NetworkUnavailable
 from edgek.network.nftables.expressions import IPV4, TABLE, Map
@@ -50,14 +52,11 @@ class Drifted(NetworkUnavailable):
     """The kernel does not hold what we believed (someone changed our table): read it again."""
 
 
-class Message:
+class Message(NamedTuple):
     """One message read from the kernel: its type and the bytes after nfgenmsg."""
 
-    __slots__ = ("body", "type")
-
-    def __init__(self, type_: int, body: memoryview) -> None:
-        self.type = type_
-        self.body = body
+    type: int
+    body: memoryview
 
 
 class Batch:
@@ -70,10 +69,6 @@ class Batch:
         self._what: list[str] = [""]  # by sequence number; 0 is the begin
         self._last = 0  # offset of the last message's header
         self._put(BATCH_BEGIN, REQUEST, 0, NFT, b"")
-
-    @property
-    def last_sequence(self) -> int:
-        return len(self._what) - 1
 
     def __len__(self) -> int:
         return len(self._what) - 1
@@ -100,8 +95,8 @@ class Batch:
 
     def _in_messages(self, type_: int, flags: int, map_: Map, packed: Iterator[bytes]) -> None:
         verb = "delete" if type_ == DELSETELEM else "add"
-        names = attr(1, _name(TABLE)) + attr(2, _name(map_.name))
-        while chunk := _take(packed, ELEMENTS_PER_MESSAGE_MAX):
+        names = list_elements(map_)
+        while chunk := list(islice(packed, ELEMENTS_PER_MESSAGE_MAX)):
             body = names + attr(3 | NESTED, b"".join(chunk))
             self.add(type_, flags, body, f"{verb} {len(chunk)} elements of {map_.name}")
 
@@ -154,11 +149,11 @@ class Netfilter:
         while True:
             for type_, _, sequence, body in self._receive():
                 if type_ == NLMSG_ERROR:
-                    code = -struct.unpack_from("=i", body)[0]
+                    code = error_of(body)
                     if code:
                         self._drain()
                         raise refused(batch.what(sequence), code)
-                    if sequence == batch.last_sequence:
+                    if sequence == len(batch):
                         return
 
     def dump(
@@ -184,7 +179,7 @@ class Netfilter:
                     continue
                 interrupted = interrupted or bool(flags & DUMP_INTR)
                 if kind == NLMSG_ERROR:
-                    code = -struct.unpack_from("=i", payload)[0]
+                    code = error_of(payload)
                     if code == errno.EINTR:
                         return None
                     raise refused("read table", code)
@@ -195,21 +190,22 @@ class Netfilter:
     def get(self, type_: int, body: bytes, family: int = IPV4) -> Message:
         """One object. Raises Drifted when it is not there."""
         mine = self._request(NFT << 8 | type_, REQUEST, family, body)
-        while True:
-            for kind, _, sequence, payload in self._receive():
-                if sequence != mine:
-                    continue
-                if kind == NLMSG_ERROR:
-                    raise refused("read table", -struct.unpack_from("=i", payload)[0])
-                return Message(kind & 0xFF, payload[4:])
+        kind, payload = next(self._replies(mine))
+        if kind == NLMSG_ERROR:
+            raise refused("read table", error_of(payload))
+        return Message(kind & 0xFF, payload[4:])
 
     def request(self, subsystem: int, type_: int, body: bytes, family: int = IPV4) -> int:
         """One change outside a batch (ctnetlink). Returns the errno, 0 when done."""
         mine = self._request(subsystem << 8 | type_, REQUEST | ACK, family, body)
+        return next(error_of(body) for kind, body in self._replies(mine) if kind == NLMSG_ERROR)
+
+    def _replies(self, mine: int) -> Iterator[tuple[int, memoryview]]:
+        """The type and body of each message that has this sequence number."""
         while True:
-            for kind, _, sequence, payload in self._receive():
-                if sequence == mine and kind == NLMSG_ERROR:
-                    return -int(struct.unpack_from("=i", payload)[0])
+            for kind, _, sequence, body in self._receive():
+                if sequence == mine:
+                    yield kind, body
 
     def _request(self, type_: int, flags: int, family: int, body: bytes) -> int:
         self._sequence = self._sequence % 0x7FFFFFFF + 1
@@ -268,6 +264,11 @@ def messages(data: memoryview) -> Iterator[tuple[int, int, int, memoryview]]:
         at += length + 3 & ~3
 
 
+def error_of(body: memoryview) -> int:
+    """The errno of an NLMSG_ERROR message; 0 if it is an ACK."""
+    return -int(struct.unpack_from("=i", body)[0])
+
+
 def attr(type_: int, value: bytes) -> bytes:
     return _ATTR.pack(4 + len(value), type_) + value + b"\0" * (-len(value) % 4)
 
@@ -324,15 +325,7 @@ def _inner(nest: memoryview, type_: int) -> memoryview:
 
 
 def list_elements(map_: Map) -> bytes:
-    return attr(1, _name(TABLE)) + attr(2, _name(map_.name))
-
-
-def _name(text: str) -> bytes:
-    return text.encode() + b"\0"
-
-
-def _take(items: Iterator[bytes], n: int) -> list[bytes]:
-    return [item for _, item in zip(range(n), items, strict=False)]
+    return text_attr(1, TABLE) + text_attr(2, map_.name)
 
 
 def _key_head(key_bytes: int, rest: int) -> bytes:
@@ -347,19 +340,12 @@ def _key_head(key_bytes: int, rest: int) -> bytes:
 def _packer(map_: Map) -> Callable[[bytes, bytes], bytes]:
     if map_.ranges:
         return _range_element
-    return _verdict_element if map_.verdicts else _data_element(map_)
-
-
-class _data_element:  # a closure with slots: called ninety thousand times
-    __slots__ = ("_between", "_head")
-
-    def __init__(self, map_: Map) -> None:
-        size = map_.data_bytes
-        self._head = _key_head(map_.key_bytes, 8 + size if size else 0)
-        self._between = _ATTR.pack(8 + size, 2 | NESTED) + _ATTR.pack(4 + size, 1) if size else b""
-
-    def __call__(self, key: bytes, data: bytes) -> bytes:
-        return self._head + key + self._between + data
+    if map_.verdicts:
+        return _verdict_element
+    size = map_.data_bytes  # The headers are made once, for what may be 90,000 elements.
+    head = _key_head(map_.key_bytes, 8 + size if size else 0)
+    between = _ATTR.pack(8 + size, 2 | NESTED) + _ATTR.pack(4 + size, 1) if size else b""
+    return lambda key, data: head + key + between + data
 
 
 def _verdict_element(key: bytes, chain: bytes) -> bytes:

@@ -31,20 +31,17 @@ from ipaddress import IPv4Network
 from edgek.network.nftables.expressions import (
     NEW,
     Chain,
-    Compare,
-    Ct,
     Drop,
     Jump,
     Load,
     Lookup,
-    Mask,
     Meta,
     Payload,
     Return,
     Rule,
     Step,
 )
-from edgek.network.nftables.headers import Family
+from edgek.network.nftables.headers import Family, has_bit
 
 INGRESS, EGRESS = ((n).to_bytes(4, sys.byteorder) for n in (1, 2))  # directions in the maps
 _NOTHING = b"\0\0\0\0"
@@ -69,7 +66,7 @@ def forwarded(f: Family) -> tuple[Rule, ...]:
 
 def sent(f: Family, pods: IPv4Network) -> Rule:
     """The rule for this host's own connections from an address outside the pod range."""
-    stranger = (*_new(), *f.within(f.source, pods, negate=True))
+    stranger = (*has_bit("state", NEW), *f.within(f.source, pods, negate=True))
     relayed = (*f.known(f.target, 0), Lookup("relayed", 0, into=2))
     return Rule("to an isolated pod elsewhere", (*stranger, *relayed, Jump(f.chain("ingress"))))
 
@@ -79,7 +76,7 @@ def received(f: Family) -> Rule:
     return Rule(
         "isolated pod asks the host's DNS",
         (
-            *_new(),
+            *has_bit("state", NEW),
             *_isolated(f, f.source, EGRESS),
             *f.known(f.target, 0),
             Lookup("peers", 0, into=0),
@@ -135,11 +132,6 @@ def _may(f: Family, own: int, direction: bytes) -> tuple[Step, ...]:
 def _denials(f: Family) -> tuple[Rule, ...]:
     """Reject new connections. Drop other packets, because a reset could end a live connection."""
     return (
-        Rule("a new connection", (*_new(), Jump(f.chain("refuse")))),
+        Rule("a new connection", (*has_bit("state", NEW), Jump(f.chain("refuse")))),
         Rule("a stray packet", (Drop(),)),
     )
-
-
-def _new() -> tuple[Step, ...]:
-    new = NEW.to_bytes(4, sys.byteorder)
-    return Ct("state", 0), Mask(0, new), Compare(0, b"\0\0\0\0", negate=True)

@@ -42,7 +42,6 @@ from edgek.network.nftables.expressions import (
     AddressType,
     Chain,
     Compare,
-    Ct,
     Drop,
     Goto,
     Jump,
@@ -60,7 +59,7 @@ from edgek.network.nftables.expressions import (
     Rule,
     Step,
 )
-from edgek.network.nftables.headers import SPARE, Family, families, prefix_of
+from edgek.network.nftables.headers import SPARE, Family, families, has_bit, prefix_of
 from edgek.network.route_plan import TUNNEL_PORT
 
 FORMAT = 14  # raised when a rule or what an element means changes: the table is replaced whole
@@ -182,12 +181,7 @@ def _host_but_loopback(f: Family) -> tuple[Step, ...]:
 
 
 def _source_rules(f: Family, pods: IPv4Network, services: IPv4Network) -> tuple[Rule, ...]:
-    translated = (
-        Ct("status", 0),
-        Mask(0, DST_NAT.to_bytes(4, sys.byteorder)),
-        Compare(0, b"\0\0\0\0", negate=True),
-        *f.within(f.source, pods, negate=True),
-    )
+    translated = (*has_bit("status", DST_NAT), *f.within(f.source, pods, negate=True))
     away = (
         Meta("oifname", 0),
         Compare(0, b"ek", negate=True),
@@ -195,6 +189,7 @@ def _source_rules(f: Family, pods: IPv4Network, services: IPv4Network) -> tuple[
         Compare(0, b"lo\0", negate=True),
         Masquerade(),
     )
+    outsider = (*translated, *f.key(f.target, 0), Lookup("outsiders", 0), *away)
     addresses = (*f.known(f.source, 0), *f.known(f.target, 1))
     return (
         loopback.leaving(f),
@@ -222,13 +217,7 @@ def _source_rules(f: Family, pods: IPv4Network, services: IPv4Network) -> tuple[
         ),
         # So would a machine that is an endpoint itself: one in the host's network, or that a person
         # named. Only these: others' translations are none of our business.
-        *(
-            Rule(
-                "stranger to an endpoint that is no pod",
-                (*translated, *f.key(f.target, 0), Lookup("outsiders", 0), *away),
-            )
-            for _ in range(not f.ipv6)
-        ),
+        *(() if f.ipv6 else (Rule("stranger to an endpoint that is no pod", outsider),)),
         # The other end takes only what comes from our pod block, which the link's address is of.
         Rule(
             "stranger into the encrypted link",
@@ -285,9 +274,7 @@ def _in_the_clear(f: Family, pods: IPv4Network) -> tuple[Rule, ...]:
 
 def _established() -> Rule:
     """Nothing below concerns a connection that was let through: most packets end here."""
-    old = (ESTABLISHED | RELATED).to_bytes(4, sys.byteorder)
-    state = (Ct("state", 0), Mask(0, old), Compare(0, b"\0\0\0\0", negate=True))
-    return Rule("established connection", (*state, Accept()))
+    return Rule("established connection", (*has_bit("state", ESTABLISHED | RELATED), Accept()))
 
 
 def _still_vip(f: Family, pods: IPv4Network, services: IPv4Network) -> Rule:
@@ -303,9 +290,7 @@ def _refused_node_port(f: Family) -> Rule:
     return Rule(
         "node port without endpoints",
         (
-            Ct("state", 0),
-            Mask(0, NEW.to_bytes(4, sys.byteorder)),
-            Compare(0, b"\0\0\0\0", negate=True),
+            *has_bit("state", NEW),
             *_host_but_loopback(f),
             Load(0, NODE_PORT_ADDRESS),
             Meta("l4proto", 1),
@@ -322,9 +307,7 @@ def _refused_external(f: Family) -> Rule:
     return Rule(
         "no such port of an external address",
         (
-            Ct("state", 0),
-            Mask(0, NEW.to_bytes(4, sys.byteorder)),
-            Compare(0, b"\0\0\0\0", negate=True),
+            *has_bit("state", NEW),
             *_is_external(f),
             Meta("l4proto", 0),
             Compare(0, bytes([ICMP6 if f.ipv6 else ICMP]), negate=True),

@@ -92,20 +92,17 @@ def opened(profile: Profile, class_: Class) -> tuple[Span, ...]:
             return EVERY_PORT
         ports = resolved(rule.ports, names)
         spans |= {(protocol, int(first), last) for protocol, first, last in ports if last}
-    return tuple(_merged(spans))
+    return _merged(spans)
 
 
-def _merged(spans: Iterable[tuple[int, int, int]]) -> Iterator[Span]:
-    open_: tuple[int, int, int] | None = None
+def _merged(spans: Iterable[tuple[int, int, int]]) -> tuple[Span, ...]:
+    merged: list[Span] = []
     for protocol, first, last in sorted(spans):
-        if open_ is not None and open_[0] == protocol and first <= open_[2] + 1:
-            open_ = protocol, open_[1], max(open_[2], last)
-            continue
-        if open_ is not None:
-            yield open_[0], *open_
-        open_ = protocol, first, last
-    if open_ is not None:
-        yield open_[0], *open_
+        if merged and merged[-1][0] == protocol and first <= merged[-1][3] + 1:
+            _, _, first, before = merged.pop()
+            last = max(before, last)
+        merged.append((protocol, protocol, first, last))
+    return tuple(merged)
 
 
 def with_dns_rules(allowed: Iterable[Span], dns_port: int) -> tuple[Span, ...]:

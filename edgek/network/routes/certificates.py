@@ -7,7 +7,6 @@ one further on need not matter.
 from __future__ import annotations
 
 import base64
-import binascii
 import os
 import re
 import ssl
@@ -92,10 +91,10 @@ def pem_of(namespace: str, name: str, snapshot: Snapshot) -> tuple[str, Problem 
         remedy = f"create it: {store_command(key)}"
         return "", Problem("SecretMissing", f"there is no Secret {name}", remedy, HTTPS, about=key)
     pem, wrong = pair(secret.data.get("tls.crt", ""), secret.data.get("tls.key", ""))
+    if not wrong:
+        return pem, None
     remedy = f"replace it: {store_command(key)}"
-    return pem, Problem(
-        "SecretInvalid", f"Secret {name}: {wrong}", remedy, HTTPS, about=key
-    ) if wrong else None
+    return pem, Problem("SecretInvalid", f"Secret {name}: {wrong}", remedy, HTTPS, about=key)
 
 
 def store_command(secret: ObjectKey) -> str:
@@ -118,7 +117,7 @@ def pair(certificate: str, key: str) -> tuple[str, str]:
     try:
         chain, private = base64.b64decode(certificate), base64.b64decode(key)
         first = x509.load_pem_x509_certificates(chain)[0]
-    except (binascii.Error, ValueError):
+    except ValueError:
         return "", "tls.crt is not a PEM certificate"
     try:
         loaded = load_pem_private_key(private, password=None, unsafe_skip_rsa_key_validation=True)
