@@ -434,7 +434,7 @@ class Leases:
     def _pass_on(self) -> None:
         if self._fencing is None or not self._adopted:
             return
-        from edgek.cluster.fencing.task import Fenced
+        from edgek.cluster.fencing.coverage import Fenced
 
         self._fencing.set_pods(
             Fenced(**asdict(pod, recurse=False)) for pod in self._wanted.values()

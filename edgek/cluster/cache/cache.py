@@ -326,12 +326,10 @@ class Cache:
         if key.kind == Node.KIND:
             self._nodes[key] = doc
             shown, before = present_node(doc, self._index.presence), None
-        held = None if before is None else self._index.find(key)
-        if before is not None and held is not None:
+        known = None
+        if before is not None and (held := self._index.find(key)) is not None:
             same = before["metadata"]["resourceVersion"] == held.metadata.resource_version
             known = (before, held) if same else None
-        else:
-            known = None
         try:
             obj = structure_lenient(shown, known)
             prev = self._index.put(obj)

@@ -30,32 +30,24 @@ async def run(
 
     The task reports as started after its first check, so that no Node is read without its liveness.
     """
-    changed = [trio.Event()]
-    membership.listen(lambda _: changed[0].set())
-    cache.observe(lambda obj, _: changed[0].set() if isinstance(obj, Member) else None)
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(clock_jump.run, lambda: changed[0].set())
-        await _track(membership, cache, clock, changed, task_status)
+    changed = trio.Event()
 
+    def wake() -> None:
+        changed.set()
 
-async def _track(
-    membership: Membership,
-    cache: Cache,
-    clock: Callable[[], float],
-    changed: list[trio.Event],
-    task_status: trio.TaskStatus[None],
-) -> None:
+    membership.listen(lambda _: wake())
+    cache.observe(lambda obj, _: wake() if isinstance(obj, Member) else None)
     tracker = LivenessTracker(membership.view.me, trio.current_time())
-    while True:
-        event = changed[0] = trio.Event()
-        staying = (m for m in cache.snapshot.list(Member) if m.metadata.deletion_timestamp is None)
-        members = [m.metadata.name for m in staying]
-        view = membership.view
-        off = failovers.off_among(cache.snapshot.list(Member))
-        mono = trio.current_time()
-        cache.present(tracker.look(view, members, wall=clock(), mono=mono, said_off=off))
-        task_status.started()
-        task_status = trio.TASK_STATUS_IGNORED
-        due = tracker.due()
-        with trio.move_on_at(math.inf if due is None else due):
-            await event.wait()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(clock_jump.run, wake)
+        while True:
+            changed = trio.Event()
+            every = cache.snapshot.list(Member)
+            members = [m.metadata.name for m in every if m.metadata.deletion_timestamp is None]
+            view, off, mono = membership.view, failovers.off_among(every), trio.current_time()
+            cache.present(tracker.look(view, members, wall=clock(), mono=mono, said_off=off))
+            task_status.started()
+            task_status = trio.TASK_STATUS_IGNORED
+            due = tracker.due()
+            with trio.move_on_at(math.inf if due is None else due):
+                await changed.wait()

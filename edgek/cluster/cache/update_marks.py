@@ -22,8 +22,6 @@ from edgek.util.classes import asdict, evolve, frozen
 # On a workload, after `rollout undo --with-data`: the revision to restore, the number of the
 # update before the undo, and the names of the snapshots.
 RESTORE_RECORD = "record.edgek.dev/restore"
-# The message of a container that waits for a person. The cause, "; " and the remedy follow.
-
 Find = Callable[[ObjectKey], Object | None]
 
 

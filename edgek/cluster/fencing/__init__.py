@@ -1,15 +1,7 @@
 """Fencing leases ensure that an identity runs on one node at a time, even during a partition.
 
-    epochs.py   the voter list and how a majority changes it
-    voter.py    grants each identity to one node for a limited time
-    claim.py    counts grants and chooses the fencing token
-    holder.py   acquires and renews this node's leases and tracks their expiry
-    coverage.py tracks which lease covers a pod while its identity changes
-    messages.py the protocol's messages, which `wire.py` encodes
-    record.py   a voter's durable state, which `disk.py` stores
-    stream.py   carries messages over a byte stream (ALPN edgek-fence/1)
-    link.py     the client of `edgek.fencer`, which kills pods whose lease has expired
-    task.py     the trio task that runs these modules
+`task.py` runs the state machines `voter.py`, `holder.py` and `proposer.py`, and `link.py` is the
+client of `edgek.fencer`, which kills pods whose lease has expired.
 
 The state machines are pure. `now` is the node's own CLOCK_BOOTTIME in seconds, which advances
 during suspend and cannot be set. Messages carry durations, never timestamps.

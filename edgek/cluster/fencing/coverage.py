@@ -10,20 +10,24 @@ observed before its lease ends. Two pods on this node never share a lease.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import Protocol
+
+from edgek.util.classes import frozen
 
 
-class Pod(Protocol):
-    """`edgek.cluster.fencing.task.Fenced`."""
+@frozen
+class Fenced:
+    """A pod that needs a lease. Keep it in the set until all its processes have ended.
 
-    @property
-    def uid(self) -> str: ...
-    @property
-    def identity(self) -> str: ...
-    @property
-    def groups(self) -> tuple[str, ...]: ...
-    @property
-    def pids(self) -> tuple[int, ...]: ...
+    `groups` and `pids` say what to kill: cgroups of its containers (whole paths, or names such as
+    "libpod-<container id>", which are known before they start) and their main processes, which
+    must be given for every running container. With neither, it cannot be fenced and may not start.
+    """
+
+    uid: str
+    identity: str  # "StatefulSet/namespace/name-0": what must run once in the cluster
+    grace_s: float
+    groups: tuple[str, ...] = ()
+    pids: tuple[int, ...] = ()
 
 
 class LeaseCoverage:
@@ -35,7 +39,7 @@ class LeaseCoverage:
         self._running: frozenset[str] = frozenset()
 
     def look(
-        self, pods: Mapping[str, Pod], deadline: Callable[[str], float | None], now: float
+        self, pods: Mapping[str, Fenced], deadline: Callable[[str], float | None], now: float
     ) -> None:
         """Applies changes to the pods. `deadline` returns the expiry of an identity's lease."""
         self._by = {uid: by for uid, by in self._by.items() if uid in pods}
@@ -50,11 +54,11 @@ class LeaseCoverage:
                 self._by[uid] = pod.identity
             self._starting.pop(uid, None)
 
-    def by(self, pod: Pod) -> str:
+    def by(self, pod: Fenced) -> str:
         """The identity whose lease covers the pod."""
         return self._by.get(pod.uid, pod.identity)
 
-    def is_free(self, pod: Pod) -> bool:
+    def is_free(self, pod: Fenced) -> bool:
         """Whether no other running pod on this node uses the lease of this pod's identity."""
         return not any(
             by == pod.identity and uid != pod.uid and uid in self._running

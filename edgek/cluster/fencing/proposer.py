@@ -118,8 +118,6 @@ class Proposer:
                 if ballot == self._ballot and self._phase is not Phase.IDLE:
                     pause_s = response.wait_s or self._rng.uniform(0, BACKOFF_S)
                     self._phase, self._start_at = Phase.IDLE, now + pause_s
-            case _:
-                pass
 
     def to_send(self, now: float) -> list[tuple[str, m.Request]]:
         out = list(self._out)

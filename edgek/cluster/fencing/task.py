@@ -25,7 +25,7 @@ import trio
 
 from edgek.cluster.fencing import messages as m
 from edgek.cluster.fencing import stream as streams
-from edgek.cluster.fencing.coverage import LeaseCoverage
+from edgek.cluster.fencing.coverage import Fenced, LeaseCoverage
 from edgek.cluster.fencing.disk import Disk
 from edgek.cluster.fencing.epochs import NONE, Epoch, first
 from edgek.cluster.fencing.holder import Held, Holder, Lease, Lost, Stopping
@@ -42,22 +42,6 @@ log = logging.getLogger(__name__)
 ADOPT_S = 1.0  # the time that a running pod without a lease has to acquire one
 SAVE_RETRY_S = 1.0  # the pause after the record could not be saved
 CHANGE_S = 120.0  # a change of voters that takes longer is reported as failed
-
-
-@frozen
-class Fenced:
-    """A pod that needs a lease. Keep it in the set until all its processes have ended.
-
-    `groups` and `pids` say what to kill: cgroups of its containers (whole paths, or names such as
-    "libpod-<container id>", which are known before they start) and their main processes, which
-    must be given for every running container. With neither, it cannot be fenced and may not start.
-    """
-
-    uid: str
-    identity: str  # "StatefulSet/namespace/name-0": what must run once in the cluster
-    grace_s: float
-    groups: tuple[str, ...] = ()
-    pids: tuple[int, ...] = ()
 
 
 @frozen

@@ -95,8 +95,6 @@ class Voter:
             case m.Accept(epoch, ballot, value) if epoch == self.epoch.number > 0:
                 refusal = self._acceptor.accept(ballot, value, now)
                 return _refused(epoch, ballot, refusal) or m.Accepted(epoch, ballot)
-            case _:
-                pass
         return m.Known(self.epoch)
 
     def learn(self, epoch: Epoch, now: float) -> bool:

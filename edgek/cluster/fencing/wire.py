@@ -54,7 +54,8 @@ def encode(cluster: str, message: m.Message) -> bytes:
     """One frame, its length included. `cluster`: the cluster's uuid."""
     kind = _KINDS.index(type(message))
     out = _Writer()
-    _WRITERS[kind](out, message)
+    write, _ = _CODECS[type(message)]
+    write(out, message)
     body = _HEAD.pack(VERSION, kind, uuid.UUID(cluster).bytes) + b"".join(out.parts)
     assert len(body) <= FRAME_BYTES_MAX, "messages are bounded where they are made"
     return LENGTH.pack(len(body)) + body
@@ -72,9 +73,9 @@ def decode(cluster: str, body: bytes) -> m.Message:
         )
     if owner != uuid.UUID(cluster).bytes:
         raise BadRequest("read fencing message: it is from another cluster")
-    if kind >= len(_READERS):
+    if kind >= len(_KINDS):
         raise BadRequest(f"read fencing message: unknown kind {kind}")
-    reader: Callable[[_Reader], m.Message] = _READERS[kind]
+    _, reader = _CODECS[_KINDS[kind]]
     return _read(body[_HEAD.size :], reader, "fencing message")
 
 
@@ -317,43 +318,19 @@ def _write_refused(w: _Writer, refused: m.Refused) -> None:
     w.duration(refused.wait_s)
 
 
-# A type's index is its `kind` on the wire, so only append to this list.
-_KINDS: tuple[type, ...] = (
-    m.Ask,
-    m.Release,
-    m.Query,
-    m.Learn,
-    m.Prepare,
-    m.Accept,
-    m.Answer,
-    m.Known,
-    m.Promise,
-    m.Accepted,
-    m.Refused,
-)
-_WRITERS: tuple[Callable[[_Writer, Any], None], ...] = (
-    _write_ask,
-    _write_release,
-    lambda w, message: None,
-    lambda w, learn: w.epoch(learn.epoch),
-    _write_prepare,
-    _write_accept,
-    _write_answer,
-    lambda w, known: w.epoch(known.epoch),
-    _write_promise,
-    _write_prepare,
-    _write_refused,
-)
-_READERS: tuple[Callable[[_Reader], m.Message], ...] = (
-    _read_ask,
-    _read_release,
-    lambda r: m.Query(),
-    lambda r: m.Learn(r.epoch()),
-    lambda r: m.Prepare(r.u32(), r.ballot()),
-    lambda r: m.Accept(r.u32(), r.ballot(), r.epoch()),
-    _read_answer,
-    lambda r: m.Known(r.epoch(none=True)),
-    _read_promise,
-    lambda r: m.Accepted(r.u32(), r.ballot()),
-    lambda r: m.Refused(r.u32(), r.ballot(), r.ballot(), r.duration()),
-)
+_Codec = tuple[Callable[[_Writer, Any], None], Callable[[_Reader], m.Message]]
+# A type's index is its `kind` on the wire, so only append to this table.
+_CODECS: dict[type, _Codec] = {
+    m.Ask: (_write_ask, _read_ask),
+    m.Release: (_write_release, _read_release),
+    m.Query: (lambda w, query: None, lambda r: m.Query()),
+    m.Learn: (lambda w, learn: w.epoch(learn.epoch), lambda r: m.Learn(r.epoch())),
+    m.Prepare: (_write_prepare, lambda r: m.Prepare(r.u32(), r.ballot())),
+    m.Accept: (_write_accept, lambda r: m.Accept(r.u32(), r.ballot(), r.epoch())),
+    m.Answer: (_write_answer, _read_answer),
+    m.Known: (lambda w, known: w.epoch(known.epoch), lambda r: m.Known(r.epoch(none=True))),
+    m.Promise: (_write_promise, _read_promise),
+    m.Accepted: (_write_prepare, lambda r: m.Accepted(r.u32(), r.ballot())),
+    m.Refused: (_write_refused, lambda r: m.Refused(r.u32(), r.ballot(), r.ballot(), r.duration())),
+}
+_KINDS = tuple(_CODECS)

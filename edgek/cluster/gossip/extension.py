@@ -34,10 +34,8 @@ def away_s(alive: Alive) -> int:
 
 def with_away(alive: Alive, seconds: float) -> Alive:
     """Sets the restart time, or removes it for 0. Changes nothing if the field does not fit."""
-    kept = _without(alive.extension, AWAY)
-    field = _encode(AWAY, _AWAY.pack(min(int(seconds), AWAY_S_MAX))) if seconds >= 1 else b""
-    whole = field + kept  # first: what follows may be of a layout that we do not know
-    return evolve(alive, extension=whole) if len(whole) <= EXTENSION_BYTES_MAX else alive
+    value = _AWAY.pack(min(int(seconds), AWAY_S_MAX)) if seconds >= 1 else None
+    return _with(alive, AWAY, value)
 
 
 def moved(alive: Alive) -> bool:
@@ -46,7 +44,7 @@ def moved(alive: Alive) -> bool:
 
 def with_moved(alive: Alive, present: bool = True) -> Alive:
     """Sets or removes the `moved` field. Changes nothing if the field does not fit."""
-    return _with(alive, MOVED, present)
+    return _with(alive, MOVED, b"" if present else None)
 
 
 def adrift(alive: Alive) -> bool:
@@ -55,7 +53,7 @@ def adrift(alive: Alive) -> bool:
 
 def with_adrift(alive: Alive, present: bool) -> Alive:
     """Sets or removes the `adrift` field. Changes nothing if the field does not fit."""
-    return _with(alive, ADRIFT, present)
+    return _with(alive, ADRIFT, b"" if present else None)
 
 
 def level(alive: Alive) -> int:
@@ -72,8 +70,9 @@ def _has(alive: Alive, wanted: int) -> bool:
     return any(tag == wanted for tag, _ in _fields(alive.extension))
 
 
-def _with(alive: Alive, tag: int, present: bool) -> Alive:
-    whole = (_encode(tag, b"") if present else b"") + _without(alive.extension, tag)
+def _with(alive: Alive, tag: int, value: bytes | None) -> Alive:
+    """The field comes first: what follows may be of a layout that we do not know."""
+    whole = (b"" if value is None else _encode(tag, value)) + _without(alive.extension, tag)
     return evolve(alive, extension=whole) if len(whole) <= EXTENSION_BYTES_MAX else alive
 
 

@@ -222,7 +222,7 @@ class Prober:
         relay = self._relays.get(ack.seq)
         if relay is not None and relay.target == sender:
             self._pass_on(relay, ack, now)
-            self._forget_relay(ack.seq)
+            self.end_relay(ack.seq)
         probe = self._probes.get(ack.seq)
         if probe is None:
             return
@@ -277,9 +277,6 @@ class Prober:
         if relay is not None:
             self._outbox.send(relay.asker, Nack(relay.seq))
 
-    def end_relay(self, seq: int) -> None:
-        self._forget_relay(seq)
-
     # ---------------------------------------------------------------------------------------------
 
     def _next(self) -> Member | None:
@@ -307,7 +304,7 @@ class Prober:
         self._timers.cancel(("ping", seq))
         self._timers.cancel(("probe", seq))
 
-    def _forget_relay(self, seq: int) -> None:
+    def end_relay(self, seq: int) -> None:
         self._relays.pop(seq, None)
         self._timers.cancel(("nack", seq))
         self._timers.cancel(("relay", seq))

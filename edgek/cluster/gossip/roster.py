@@ -147,12 +147,11 @@ class Roster:
             self._suspect(member, suspect, now)
 
     def hear_dead(self, dead: Dead, now: float) -> None:
+        state = State.LEFT if dead.left else State.DEAD
         if dead.node_id == self.me.node_id:
-            state = State.LEFT if dead.left else State.DEAD
             self._hear_of_me(state, dead.incarnation, None, now)
             return
         member = self.members.get(dead.node_id)
-        state = State.LEFT if dead.left else State.DEAD
         if member is None or member.supersedes(state, dead.incarnation):
             return
         if not dead.left and member.announced_restart(dead.incarnation):

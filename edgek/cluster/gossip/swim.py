@@ -259,9 +259,8 @@ class Swim:
                 if message.target == self.roster.me.node_id:
                     self.roster.hear_claim(message.claim, now)
                     if not self.roster.is_current(message.claim):  # the sender missed an update
-                        answers.append(
-                            self.roster.my_announcement(now)
-                        )  # first: a helper passes it on
+                        # It comes first, so that a helper passes it on.
+                        answers.append(self.roster.my_announcement(now))
                     answers.append(Ack(message.seq, self.awareness.score))
             case PingReq():
                 if source is not None:

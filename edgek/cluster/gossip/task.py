@@ -125,19 +125,19 @@ class Gossip:
 
         Cancel `run` afterwards.
         """
-        self._told = trio.Event()
         self._core.leave(trio.current_time())
-        self._flush()
-        with trio.move_on_after(self._settings.leave_timeout_s):
-            await self._told.wait()
+        await self._tell()
 
     async def pause(self, seconds: float) -> None:
         """Announces a restart and waits, for a bounded time, until that is sent.
 
         Cancel `run` afterwards.
         """
-        self._told = trio.Event()
         self._core.pause(seconds, trio.current_time())
+        await self._tell()
+
+    async def _tell(self) -> None:
+        self._told = trio.Event()
         self._flush()
         with trio.move_on_after(self._settings.leave_timeout_s):
             await self._told.wait()

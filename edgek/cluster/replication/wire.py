@@ -200,7 +200,7 @@ Message = (
 
 def encode(message: Message) -> bytes:
     """One frame."""
-    code, dump = _DUMP[type(message)]
+    code, dump, _ = _CODECS[type(message)]
     payload = dump(message)
     return _FRAME.pack(VERSION, code, len(payload)) + payload
 
@@ -492,60 +492,39 @@ def _slice(data: bytes, at: int, length: int) -> bytes:
     return data[at : at + length]
 
 
-def _json(**types: Callable[[Any], Any]) -> tuple[Callable[[Any], bytes], Callable[[Any], Any]]:
-    """Dump and load of a message whose fields are its JSON."""
+_Codec = tuple[int, Callable[[Any], bytes], Callable[[bytes], Message]]  # type code, dump, load
+
+
+def _json(code: int, kind: Callable[..., Message], **types: Callable[[Any], Any]) -> _Codec:
+    """For a message whose fields are its JSON."""
 
     def dump(message: Any) -> bytes:
         return orjson.dumps({name: getattr(message, name) for name in types})
 
-    def load(data: bytes) -> dict[str, Any]:
+    def load(data: bytes) -> Message:
         doc = orjson.loads(data)
-        return {name: check(doc[name]) for name, check in types.items()}
+        return kind(**{name: check(doc[name]) for name, check in types.items()})
 
-    return dump, load
+    return code, dump, load
 
 
-_FLAT: dict[type, tuple[int, tuple[Callable[[Any], bytes], Callable[[Any], Any]]]] = {
-    Want: (3, _json(origin=_text, after=_seq)),
-    Unwant: (4, _json(origin=_text)),
-    WantSnapshot: (7, _json()),
-    SnapshotAck: (9, _json(batches=_seq)),
-    Trace: (10, _json(origin=_text)),
-    Ping: (12, _json(nonce=_seq)),
-    Pong: (13, _json(nonce=_seq)),
-    Bye: (14, _json(reason=_text)),
+_CODECS: dict[type, _Codec] = {
+    Hello: (1, _dump_hello, _load_hello),
+    Have: (2, _dump_have, _load_have),
+    Want: _json(3, Want, origin=_text, after=_seq),
+    Unwant: _json(4, Unwant, origin=_text),
+    Entries: (5, _dump_entries, _load_entries),
+    Status: (6, _dump_status, _load_status),
+    WantSnapshot: _json(7, WantSnapshot),
+    Snapshot: (8, _dump_snapshot, _load_snapshot),
+    SnapshotAck: _json(9, SnapshotAck, batches=_seq),
+    Trace: _json(10, Trace, origin=_text),
+    Traced: (11, _dump_traced, _load_traced),
+    Ping: _json(12, Ping, nonce=_seq),
+    Pong: _json(13, Pong, nonce=_seq),
+    Bye: _json(14, Bye, reason=_text),
+    Compare: (15, _dump_compare, _load_compare),
+    Compared: (16, _dump_compared, _load_compared),
+    Repair: (17, _dump_repair, _load_repair),
 }
-_DUMP: dict[type, tuple[int, Callable[[Any], bytes]]] = {
-    Hello: (1, _dump_hello),
-    Have: (2, _dump_have),
-    Entries: (5, _dump_entries),
-    Status: (6, _dump_status),
-    Snapshot: (8, _dump_snapshot),
-    Traced: (11, _dump_traced),
-    Compare: (15, _dump_compare),
-    Compared: (16, _dump_compared),
-    Repair: (17, _dump_repair),
-    **{kind: (code, dump) for kind, (code, (dump, _)) in _FLAT.items()},
-}
-
-
-def _flat_loader(kind: type, load: Callable[[Any], Any]) -> Callable[[bytes], Message]:
-    def build(data: bytes) -> Message:
-        message: Message = kind(**load(data))
-        return message
-
-    return build
-
-
-_LOAD: dict[int, Callable[[bytes], Message]] = {
-    1: _load_hello,
-    2: _load_have,
-    5: _load_entries,
-    6: _load_status,
-    8: _load_snapshot,
-    11: _load_traced,
-    15: _load_compare,
-    16: _load_compared,
-    17: _load_repair,
-    **{code: _flat_loader(kind, load) for kind, (code, (_, load)) in _FLAT.items()},
-}
+_LOAD = {code: load for code, _, load in _CODECS.values()}

@@ -16,7 +16,6 @@ message of another version is refused with an error that says so.
 from __future__ import annotations
 
 import base64
-import binascii
 import re
 import struct
 from collections.abc import Mapping
@@ -299,7 +298,7 @@ def _ranges(found: dict[str, Any]) -> dict[str, str]:
 def _bytes(found: dict[str, Any], name: str) -> bytes:
     try:
         return base64.b64decode(_text(found, name), validate=True)
-    except (binascii.Error, ValueError) as error:
+    except ValueError as error:
         raise BadRequest(f"read message: {name} is not base64") from error
 
 

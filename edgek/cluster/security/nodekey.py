@@ -12,7 +12,6 @@ Sources: RFC 8032, RFC 8410.
 from __future__ import annotations
 
 import base64
-import binascii
 from hashlib import blake2b
 from pathlib import Path
 
@@ -54,10 +53,10 @@ def make() -> NodeKey:
     return NodeKey(public, _HEAD + public.encode() + b"\n" + pem)
 
 
-def ensure(state_dir: Path) -> NodeKey:
+def ensure(state_dir: Path, name: str = FILE) -> NodeKey:
     """The key on disk, or a new one written (synced) before it is returned. Raises Invalid for a
     file that is not one, StoreUnavailable when the disk refuses."""
-    path = state_dir / FILE
+    path = state_dir / name
     data = read_private(path)
     if data is not None:
         return parse(data, str(path))
@@ -80,7 +79,7 @@ def public_bytes(public: str) -> bytes:
     """The 32 bytes of a public key. Raises Invalid."""
     try:
         raw = base64.b64decode(public, validate=True)
-    except (binascii.Error, ValueError) as error:
+    except ValueError as error:
         raise Invalid("read public key: not base64") from error
     if len(raw) != PUBLIC_BYTES:
         raise Invalid(f"read public key: expected {PUBLIC_BYTES} bytes, got {len(raw)}")

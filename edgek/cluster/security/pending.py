@@ -41,22 +41,14 @@ log = logging.getLogger(__name__)
 FILE, FORMAT = "join.pending", 1
 KEY_FILE = "join.key"  # the key to join with, reused if the join is retried
 IMPORT_FILE, AGREED_FILE = "join.import", "join.import.agreed"
-FENCING_FILE = (
-    "fencing.record"  # as edgek.cluster.fencing.disk, which is loaded only where it is used
-)
+FENCING_FILE = "fencing.record"  # as in `fencing/disk.py`, which is loaded only where it is used
 STORE, STORE_BEFORE = "store", "store.before-join"
 FORMER_FILE, FORMER_MAX = "former.json", 16  # clusters this host was in; older ones are forgotten
 
 
 def next_key(state_dir: Path) -> NodeKey:
     """Returns the key pair to join with, saved on disk so that a retried join uses the same key."""
-    path = state_dir / KEY_FILE
-    data = files.read_private(path)
-    if data is not None:
-        return nodekey.parse(data, str(path))
-    made = nodekey.make()
-    files.write_private(path, made.file)
-    return made
+    return nodekey.ensure(state_dir, KEY_FILE)
 
 
 def write(

@@ -14,7 +14,6 @@ list or an object. Sources: RFC 7748; wg(8) for the base64 form.
 from __future__ import annotations
 
 import base64
-import binascii
 from functools import lru_cache
 from pathlib import Path
 
@@ -80,7 +79,7 @@ def is_key(text: str) -> bool:
     """Whether the text is the canonical base64 form of 32 bytes."""
     try:
         raw = base64.b64decode(text, validate=True)
-    except (binascii.Error, ValueError):
+    except ValueError:
         return False
     return len(raw) == nodekey.PUBLIC_BYTES and base64.b64encode(raw).decode() == text
 
@@ -107,7 +106,7 @@ def verified_offer(member: Member) -> WireGuard | None:
 def _checked(identity: str, signature: str, node_id: str, public: str, port: int) -> bool:
     try:
         raw = base64.b64decode(signature, validate=True)
-    except (binascii.Error, ValueError):
+    except ValueError:
         return False
     return nodekey.signed(identity, _message(node_id, public, port), raw)
 

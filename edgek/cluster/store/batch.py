@@ -180,9 +180,8 @@ class Batch:
     rows: list[tuple[bytes, bytes]] = field(factory=list)  # of the replication log, foreign
     dropped: list[tuple[str, int, int]] = field(factory=list)  # to drop: origin, after, until
     showed: set[bytes] = field(factory=set)  # keys of which only a foreign status changed
-    notes: list[tuple[int, bytes, bytes]] = field(
-        factory=list
-    )  # own log, no event: seq, key, delta
+    # Entries of our own log that have no event: seq, key, delta.
+    notes: list[tuple[int, bytes, bytes]] = field(factory=list)
     floor: int = 0  # of incarnation numbers, as a peer has it
     reopened: Position | None = None  # where the previous epoch's log was truncated
     born: str = field(init=False)

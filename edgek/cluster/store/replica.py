@@ -43,7 +43,7 @@ Present = Callable[[], tuple[Reader, Meta, Mapping[ObjectKey, Document]]]
 
 
 class ReplicaSide:
-    """The store's interface for replication, available as `store.replica`."""
+    """`store.replica`, the store's interface for replication. `foreign.Source` describes it."""
 
     def __init__(
         self, core: Core, present: Present, get: Callable[[ObjectKey], Document | None]
@@ -69,7 +69,6 @@ class ReplicaSide:
         return self.origin.partition(".")[0]
 
     def positions(self) -> dict[str, Position]:
-        """The position in every origin's log, including this node's own."""
         out = dict(self._foreign)
         if self._own.seq:
             out[self.origin] = self._own
@@ -81,7 +80,6 @@ class ReplicaSide:
     def entries(
         self, origin: str, after: int, *, count_max: int, bytes_max: int
     ) -> list[tuple[int, bytes]]:
-        """A log's entries after seq `after`: at least one if any exist, none if compacted."""
         position = self.position(origin)
         if not position.base_seq <= after < position.seq:
             return []
@@ -98,7 +96,6 @@ class ReplicaSide:
         return out
 
     def hash_at(self, origin: str, seq: int) -> bytes | None:
-        """The chain's hash after entry `seq`, if it is known here."""
         position = self.position(origin)
         if seq == position.seq:
             return position.head
@@ -114,7 +111,6 @@ class ReplicaSide:
     def snapshot(
         self, cursor: Cursor, *, count_max: int, bytes_max: int
     ) -> tuple[list[SnapshotItem], Cursor | None]:
-        """One snapshot batch from `cursor`, and the next cursor, which is None at the end."""
         reader, _, _ = self._present()
         stage, start = cursor
         items: list[SnapshotItem] = []
@@ -132,7 +128,6 @@ class ReplicaSide:
     def records(
         self, start: bytes, *, count_max: int, bytes_max: int
     ) -> tuple[dict[bytes, bytes], bool]:
-        """Visible, replicated records by key from `start` on, and whether more follow."""
         bodies: dict[bytes, bytes] = {}
         size = 0
         for key, item in _items(self._present()[0], layout.RECORDS, start):
@@ -145,18 +140,15 @@ class ReplicaSide:
         return bodies, False
 
     def replicated(self) -> Iterator[bytes]:
-        """The encoded keys of all visible, replicated objects."""
         reader, _, _ = self._present()
         for key, _ in reader.range(layout.RECORDS, b"", b"\xff" * 8):
             if _is_replicated(key):
                 yield key
 
     def collected(self) -> dict[str, int]:
-        """For each origin, the seq of its newest tombstone that this node has dropped."""
         return dict(self._present()[1].collected)
 
     def alone_from(self) -> int:
-        """A lower bound on how much of this node's log other nodes had before this run."""
         return self._alone_from
 
     def is_edit(self, entry: bytes) -> bool:
@@ -167,20 +159,16 @@ class ReplicaSide:
         return any(self.uid(claim) and not self.uid(volume) for volume, claim in claims.items())
 
     def floor(self) -> int:
-        """All dropped tombstones had incarnation numbers below this."""
         return self._present()[1].incarnation_floor
 
     def uid(self, key: ObjectKey) -> str:
-        """The uid of the object with that key, or "" if there is none."""
         doc = self._get(key)
         return "" if doc is None else str(doc["metadata"]["uid"])
 
     def status(self, key: ObjectKey) -> ForeignStatus | None:
-        """The object's status, if it is in no log yet."""
         return self._statuses.get(key)
 
     def statuses(self) -> dict[ObjectKey, ForeignStatus]:
-        """Statuses that are in no log yet, both this node's own and those received from peers."""
         return dict(self._statuses)
 
     def parked(self) -> list[ObjectKey]:
@@ -225,7 +213,6 @@ class ReplicaSide:
         self._core.acknowledged = everywhere
 
     def note_met(self) -> None:
-        """Record contact with a peer whose copy of this node's log matches."""
         self._core.met = True
 
     # --- the store's side ----------------------------------------------------------------

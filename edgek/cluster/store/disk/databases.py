@@ -198,8 +198,7 @@ class Environment:
         has_errno = any(os.strerror(number) in reason for number in _DISK_ERRNOS)
         if not has_errno and not isinstance(error, _DISK_ERRORS):
             raise error
-        disk = os.statvfs(self._folder)
-        if os.strerror(errno.EIO) in reason and disk.f_bavail * disk.f_frsize < FULL_BYTES:
+        if self.is_full() and os.strerror(errno.EIO) in reason:
             reason = os.strerror(errno.ENOSPC)  # LMDB calls a short write an I/O error
         reason = reason.removeprefix("mdb_txn_commit: ")
         return StoreUnavailable(

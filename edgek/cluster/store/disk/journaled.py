@@ -29,6 +29,7 @@ from __future__ import annotations
 import logging
 import os
 from collections.abc import Callable
+from contextlib import closing
 from hashlib import blake2b
 from pathlib import Path
 from typing import Protocol
@@ -194,13 +195,10 @@ class Journaled:
 
     def _recover(self) -> None:
         """Read the current generation from the databases, and replay its records."""
-        reader = self._databases.read()
-        try:
+        with closing(self._databases.read()) as reader:
             marker = reader.get(layout.META, _MARKER_KEY)
             generation = b"" if marker is None else marker[1 : 1 + GENERATION_BYTES]
             counts = marker == _marker(reader, generation)
-        finally:
-            reader.close()
         if self._journal is None or not generation:
             self._databases.check()  # it is unknown how the last run ended
             return
@@ -228,12 +226,9 @@ class Journaled:
                 "does not have",
                 hint="it was written by a newer edgek: run that version or newer",
             )
-        staging = self.write()
-        try:
+        with closing(self.write()) as staging:
             _write(staging, changes)
             self._memtable.apply(staging.changes, staging.counts)
-        finally:
-            staging.close()
 
 
 def _marker(reader: Reader, generation: bytes) -> bytes:

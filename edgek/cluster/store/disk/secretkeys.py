@@ -14,7 +14,6 @@ key, put a new one before the old one and restart the agent. Each host has its o
 from __future__ import annotations
 
 import base64
-import binascii
 import os
 from collections.abc import Mapping
 from pathlib import Path
@@ -81,6 +80,6 @@ def _key(line: bytes) -> bytes:
     """The decoded key, or empty bytes if it is not valid."""
     try:
         raw = base64.b64decode(line, validate=True)
-    except (binascii.Error, ValueError):
+    except ValueError:
         return b""
     return raw if len(raw) == KEY_BYTES else b""

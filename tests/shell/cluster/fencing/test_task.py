@@ -22,10 +22,11 @@ from edgek.cluster.fencing import disk as disks
 from edgek.cluster.fencing import lines, task, wire
 from edgek.cluster.fencing import messages as m
 from edgek.cluster.fencing import stream as streams
+from edgek.cluster.fencing.coverage import Fenced
 from edgek.cluster.fencing.epochs import first
 from edgek.cluster.fencing.link import Link, boottime
 from edgek.cluster.fencing.record import Record
-from edgek.cluster.fencing.task import Fenced, Fencing
+from edgek.cluster.fencing.task import Fencing
 from edgek.cluster.fencing.times import LEASE_S_MAX
 from edgek.errors import BadRequest, Invalid, StoreUnavailable, Unavailable
 from tests.support.paths import ROOT

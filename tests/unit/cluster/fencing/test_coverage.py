@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from edgek.cluster.fencing.coverage import LeaseCoverage
-from edgek.cluster.fencing.task import Fenced
+from edgek.cluster.fencing.coverage import Fenced, LeaseCoverage
 
 OLD, NEW = "Pod/default/web", "ReplicaSet/default/web/0"
 

@@ -174,7 +174,7 @@ def test_the_bytes_of_version_1_are_understood_for_ever():
     rows = [row for path in FIXTURES.glob("v1*.json") for row in json.loads(path.read_text())]
     heard = [m for row in rows for m in Decoder().receive(b64decode(row["frame"]))]
     assert [type(m).__name__ for m in heard] == [row["type"] for row in rows]
-    assert {type(m) for m in heard} == set(wire._DUMP)
+    assert {type(m) for m in heard} == set(wire._CODECS)
     # These four fields came later.
     abilities = ", compares=False, reports_logs=False"
     sent = [repr(m).replace(", floor=0", "").replace(abilities, "") for m in heard]
