@@ -59,7 +59,7 @@ def with_updates(controller: Controller, cls: type[Workload], node_name: str) ->
         return save(snapshot, key, now)
 
     def save(snapshot: Snapshot, key: ObjectKey, now: float) -> Result:
-        """Save copies of the workload's configuration if that is due, or else go on to `roll`."""
+        """Save the workload's ConfigMaps and Secrets if that is due, or else go on to `roll`."""
         workload = snapshot.get(cls, key.namespace, key.name)
         if workload is None or not _may_have_saved_config(workload, snapshot):
             return roll(snapshot, key, now)
@@ -135,7 +135,7 @@ def _starts_with_update(workload: Workload, snapshot: Snapshot) -> bool:
 
 
 def _may_have_saved_config(workload: Workload, snapshot: Snapshot) -> bool:
-    """Return whether the workload may have copies of its configuration to save or remove."""
+    """Return whether the workload may have ConfigMaps and Secrets to save, or saved ones."""
     if workload.metadata.deletion_timestamp is not None:
         return False
     if takes_points(workload, snapshot):

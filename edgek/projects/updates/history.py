@@ -47,11 +47,11 @@ class Overtaken:
 
     @property
     def key(self) -> str:
-        """The name of its annotation."""
+        """The name of the annotation that stores this record."""
         return OVERTAKEN + short_hash(self.service, length=12)
 
     def text(self) -> str:
-        """Return the value of its annotation."""
+        """Return this record as JSON, for its annotation."""
         images = {"old": asdict(self.old), "new": asdict(self.new)}
         return orjson.dumps({"service": self.service, "point": self.point, **images}).decode()
 
@@ -109,7 +109,7 @@ def inherited_entry(workload: Workload, snapshot: Snapshot) -> WorkloadVersion |
 
 
 def images_in(template: PodTemplateSpec, record: Digests) -> tuple[ImageVersion, ...]:
-    """Return the digests and ids of the template's images, according to this record."""
+    """Return the digests and ids of the template's images, as `record` has pinned them."""
     pinned = digests.run_by(template, record)
     images = []
     for name in sorted(digests.names_in(template)):
@@ -143,7 +143,7 @@ def is_among(image: ImageVersion, others: Iterable[ImageVersion]) -> bool:
 
 
 def started(history: ProjectHistory) -> list[ImageVersion]:
-    """Return the image that nodes last started on the data under each name."""
+    """Return, for each image name, the image that last started on the project's data."""
     return list(_images(history, STARTED).values())
 
 
@@ -168,7 +168,7 @@ def overtaken(holder: Object) -> list[Overtaken]:
 
 
 def has_run(history: ProjectHistory, image: ImageVersion) -> bool:
-    """Return whether the image has run on the present data."""
+    """Return whether the image has run on the project's present data."""
     good = (each for entry in history.spec.workloads for each in entry.images)
     return is_among(image, (*good, *started(history)))
 
@@ -188,7 +188,7 @@ def substitute_for(history: ProjectHistory, name: str) -> ImageVersion | None:
 
 
 def record_start(history: ProjectHistory, image: ImageVersion) -> tuple[Write, ...]:
-    """Return the write which notes that the image starts on the data."""
+    """Return the write that records this image as the latest started on the project's data."""
     return edit(history, with_started(history, [image]))
 
 
@@ -200,7 +200,7 @@ def forbid_rewind(history: ProjectHistory, group: Group | None, reason: str) -> 
 
 
 def with_started(history: ProjectHistory, images: Iterable[ImageVersion]) -> ProjectHistory:
-    """Return the history with these images in place of the started ones of the same names."""
+    """Return the history with each image recorded as the latest of its name to have started."""
     for image in images:
         key = STARTED + short_hash(image.image, length=12)
         history = with_annotations(history, {key: _encode(image)})
@@ -240,11 +240,9 @@ def _images(history: ProjectHistory, mark: str) -> dict[str, ImageVersion]:
 
 
 def _encode(image: ImageVersion) -> str:
-    """Return the image as the value of an annotation."""
     return orjson.dumps(asdict(image)).decode()
 
 
 @lru_cache(128)
 def _decode(text: str) -> ImageVersion:
-    """Return the image in the value of an annotation."""
     return decode_image(orjson.loads(text))

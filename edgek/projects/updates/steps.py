@@ -87,7 +87,7 @@ class Step:
 
     @property
     def annotation(self) -> str:
-        """The key of the annotation that holds the workload's marks on a volume."""
+        """The key of the volume annotation with the workload's snapshots and permitted revision."""
         assert self.workload is not None
         return f"{UPDATES_PREFIX}{self.workload.metadata.uid}"
 
@@ -279,7 +279,7 @@ def _revision_step(
 
 
 def _assigned(marks: Marks, revision: str, undone: Sequence[Taken] = ()) -> Marks:
-    """Return the marks with `revision` as the one that may run on the volume.
+    """Return a volume's update annotation with `revision` as the one that may run on it.
 
     Once a revision runs again, its earlier snapshot must never be restored automatically."""
     stale = {t for t in marks.snapshots if revision in ("", t.revision) or t in undone}
@@ -291,7 +291,7 @@ def _assigned(marks: Marks, revision: str, undone: Sequence[Taken] = ()) -> Mark
 
 
 def record_marks(step: Step, problem: str = "") -> list[Write]:
-    """Return the commit that stores the step's marks, and any problem, on its volumes."""
+    """Return the commit of the step's update annotations, with any problem, on its volumes."""
     return [w for i in step.items for w in _store(step, i, evolve(i.marks, problem=problem))]
 
 
@@ -334,6 +334,6 @@ def record_restore(
 
 
 def _store(step: Step, item: Item, marks: Marks) -> tuple[Write, ...]:
-    """Return the write of the marks on the item's volume, which fails if the volume has changed."""
+    """Return the write of a volume's update annotation, which fails if the volume has changed."""
     marked = with_annotations(item.volume, {step.annotation: marks.encoded()})
     return edit(item.volume, marked, expected=True)

@@ -203,7 +203,6 @@ def _unfit_members(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
 
 
 def _container_names(jobs: Iterable[Job]) -> set[str]:
-    """Return the names of the Jobs' containers."""
     return {name for job in jobs for name in groups.container_names(job.template().spec)}
 
 

@@ -176,14 +176,14 @@ class Attempt:
         return all(volume.node() != node for volume in self.volumes(snapshot).values())
 
     def hosts(self, snapshot: Snapshot) -> list[str]:
-        """Return the nodes with its data, and then those with its pods."""
+        """Return the nodes with the attempt's volumes, and then those with its pods."""
         data = sorted(volume.node() for volume in self.volumes(snapshot).values())
         pods = sorted(pod.spec.node_name or "" for pod in self.pods(snapshot))
         return [name for name in dict.fromkeys((*data, *pods)) if snapshot.get(Node, "", name)]
 
 
 def current(namespace: str, policy: str, snapshot: Snapshot) -> Attempt | None:
-    """Return the open attempt, or else the pending one, or else the last."""
+    """Return the group's open update attempt, or else the pending one, or else the last."""
     last = recorded(namespace, policy, snapshot) if policy else None
     if not policy or (last and last.group.is_led):
         return last
@@ -397,8 +397,8 @@ def has_run(pod: Pod) -> bool:
 
 
 def marks_id(group: Group) -> str:
-    """Return the id under which the group's marks are stored on a volume. It takes the place of a
-    workload's uid in `cache/update_marks.py`."""
+    """Return the suffix of the volume annotation that lists the group's snapshots. It takes the
+    place of a workload's uid in `cache/update_marks.py`."""
     if group.purpose:
         return "points"
     return f"group-{short_hash(group.policy, length=10)}"

@@ -137,7 +137,7 @@ def delete_failed_pods(attempt: groups.Attempt, snapshot: Snapshot) -> Iterator[
 
 
 def is_newer_than_record(job: Job, workload: Workload) -> bool:
-    """Return whether this node has the Job's copy, but not yet the update record that made it."""
+    """Return whether this node has the recreated Job, but not yet the update record behind it."""
     number, _, phase = job.metadata.annotations.get(MADE_IN, "").partition(" ")
     update = update_of(workload)
     if not (update and number.isdecimal() and phase in PHASES):

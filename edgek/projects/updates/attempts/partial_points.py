@@ -66,7 +66,7 @@ def left_out(attempt: Attempt, snapshot: Snapshot) -> set[str]:
 
 
 def coverage_id(namespace: str, snapshot: Snapshot) -> str:
-    """Return an id of the project's next point and of what it covers.
+    """Return an id of the project's next restore point and of what it covers.
 
     A report of too little space has it, and so expires with a new setting or another update."""
     claims = [(claim.name, claim.left_out) for claim in coverage.of(namespace, snapshot).claims]

@@ -16,7 +16,8 @@ from edgek.util.classes import evolve
 def apply_early(
     plan: Attempt, waiting: Attempt, snapshot: Snapshot, *, is_stuck: bool
 ) -> Attempt | None:
-    """Return the plan with such edits in its good templates, or None if there are none.
+    """Return the plan with the edits that need not wait for the update's new images applied to its
+    good templates, or None if there are none.
 
     An edit skips the probation of a rollback policy only if the update `is_stuck`."""
     if waiting.group.phase != FETCHING or plan.keeps_images():
@@ -59,5 +60,4 @@ def _with_images_of(source: PodTemplateSpec, template: PodTemplateSpec) -> PodTe
 
 
 def _mount_paths(template: PodTemplateSpec) -> set[str]:
-    """Return the paths at which the template's containers mount volumes."""
     return {mount.mount_path for c in template.spec.every_container for mount in c.volume_mounts}

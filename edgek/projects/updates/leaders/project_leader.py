@@ -241,5 +241,4 @@ class ProjectLeader:
         return Result(writes)
 
     def _enter(self, attempt: Attempt, phase: str) -> tuple[Write, ...]:
-        """Return the write that records the attempt in this phase."""
         return project_attempts.enter(self.history, attempt, phase, self.now, self.me)

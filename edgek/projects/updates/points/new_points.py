@@ -29,7 +29,7 @@ def create_point(
     now: float,
     next_images: Iterable[ImageVersion] = (),
 ) -> tuple[Write, ...]:
-    """Return the writes that create the attempt's point, with its copies of values and files."""
+    """Return the writes that create a RestorePoint with its saved configuration and files."""
     namespace = attempt.namespace
     name = attempt.group.snapshot
     claims = []
@@ -141,5 +141,5 @@ def past_restores(namespace: str, snapshot: Snapshot) -> list[tuple[float, float
 
 
 def taken_at(point: RestorePoint) -> float:
-    """Return the point's instant in seconds since the epoch."""
+    """Return when the restore point was taken, in seconds since the epoch."""
     return times.to_epoch(point.spec.taken_at) if point.spec.taken_at else 0.0

@@ -40,7 +40,7 @@ class Plan:
 
 
 def named(namespace: str, name: str, snapshot: Snapshot) -> Plan:
-    """Return the plan for going back to the point of this name, which may not exist."""
+    """Return the plan for restoring the restore point of this name, which may not exist."""
     point = snapshot.get(RestorePoint, namespace, name)
     if point is None:
         remedy = f"`edgek project history {namespace}` lists the points"
@@ -49,7 +49,7 @@ def named(namespace: str, name: str, snapshot: Snapshot) -> Plan:
 
 
 def of(point: RestorePoint, snapshot: Snapshot) -> Plan:
-    """Return the plan for going back to the point."""
+    """Return the plan for restoring the project to this restore point."""
     namespace = point.key.namespace
     covered = coverage.of(namespace, snapshot)
     left_out = {lack.name for lack in covered.lacks if lack.is_accepted}

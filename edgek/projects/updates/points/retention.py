@@ -37,7 +37,7 @@ DAY_S = 24 * 3600
 
 
 def removable(namespace: str, snapshot: Snapshot) -> list[RestorePoint]:
-    """Return the project's points that may be removed when disk space is short, oldest first."""
+    """Return the restore points that may be removed when disk space is short, oldest first."""
     points = sorted(snapshot.list(RestorePoint, namespace), key=taken_at)
     needed = {point.key.name for point in (*points[-1:], *_before_last_change(points, snapshot))}
     needed |= point_requests.points_in_use(namespace, snapshot)
@@ -48,7 +48,7 @@ def removable(namespace: str, snapshot: Snapshot) -> list[RestorePoint]:
 
 
 def surplus(namespace: str, snapshot: Snapshot) -> list[RestorePoint]:
-    """Return the points that exceed the number which a project keeps, oldest first."""
+    """Return the restore points that exceed the number which a project keeps, oldest first."""
     points = sorted(filter(_is_automatic, snapshot.list(RestorePoint, namespace)), key=taken_at)
     rules = (policy.spec.rollback for policy in snapshot.list(WorkloadPolicy, namespace))
     limits = [rule.keep_snapshots for rule in rules if rule and rule.keep_snapshots]

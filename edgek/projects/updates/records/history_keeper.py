@@ -36,7 +36,7 @@ DELETING_S = 60.0
 
 
 def reconcile(snapshot: Snapshot, key: ObjectKey, now: float) -> Result:
-    """Bring the history's entries up to date, and remove the copies that nothing needs."""
+    """Update a ProjectHistory's entries, and delete unneeded saved files and configuration."""
     if snapshot.presence.back or snapshot.presence.starting:
         return Result(requeue_after_s=BACK_S)
     writes = saved_files.remove_surplus(key.namespace, snapshot)

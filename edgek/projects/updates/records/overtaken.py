@@ -22,7 +22,7 @@ from edgek.util.classes import evolve
 
 
 def pending(own: ProjectHistory, snapshot: Snapshot) -> list[Overtaken]:
-    """Return the marks of the services that still have their old images."""
+    """Return the `Overtaken` records of the services that still have their old images."""
     marks = history.overtaken(own)
     present = versions.present(own.key.namespace, snapshot).values() if marks else ()
     return [mark for mark in marks if any(_has_old_image(version, mark) for version in present)]
@@ -31,7 +31,7 @@ def pending(own: ProjectHistory, snapshot: Snapshot) -> list[Overtaken]:
 def caused_by(
     pod: Pod, image: ImageVersion, own: ProjectHistory, snapshot: Snapshot
 ) -> Overtaken | None:
-    """Return the mark to record when the pod starts this image, unless the history has it."""
+    """Return a new `Overtaken` record if the pod runs this image ahead of its service's update."""
     if any(history.is_same(image, mark.new) for mark in pending(own, snapshot)):
         return None
     namespace = own.key.namespace
@@ -57,7 +57,7 @@ def caused_by(
 
 
 def record(own: ProjectHistory, mark: Overtaken, point: str) -> tuple[Write, ...]:
-    """Return the write that stores the mark. A further new image keeps the first one's point."""
+    """Return the write that adds `mark` to the history. An earlier one's restore point is kept."""
     for earlier in history.overtaken(own):
         if history.is_same(earlier.old, mark.old):
             point = earlier.point
@@ -65,14 +65,14 @@ def record(own: ProjectHistory, mark: Overtaken, point: str) -> tuple[Write, ...
 
 
 def restore_marks(own: ProjectHistory, point: RestorePoint) -> tuple[Write, ...]:
-    """Return the write that replaces the history's marks with those of the point."""
+    """Return the write that replaces the history's `Overtaken` records with the restore point's."""
     changes: dict[str, str | None] = {mark.key: None for mark in history.overtaken(own)}
     changes |= {mark.key: mark.text() for mark in history.overtaken(point)}
     return edit(own, with_annotations(own, changes))
 
 
 def forget_finished(own: ProjectHistory, snapshot: Snapshot) -> tuple[Write, ...]:
-    """Return the write that removes the marks of services whose old image can no longer return."""
+    """Return the write that removes each `Overtaken` record whose old image cannot return."""
     still_old = pending(own, snapshot)
     finished = [
         mark.key
@@ -83,7 +83,7 @@ def forget_finished(own: ProjectHistory, snapshot: Snapshot) -> tuple[Write, ...
 
 
 def problem(mark: Overtaken) -> str:
-    """Return the sentence that says what the mark means."""
+    """Return the message that says why the service's old image may not start again."""
     return (
         f'the new image "{mark.new.image}" has run on the data, '
         f"so the old version of {mark.service} does not start again"
@@ -91,7 +91,7 @@ def problem(mark: Overtaken) -> str:
 
 
 def remedy(mark: Overtaken, namespace: str, snapshot: Snapshot) -> str:
-    """Return the advice to finish the update or, if the mark's point exists, to restore that."""
+    """Return the advice to finish the update, or to restore the data from before the new image."""
     forward = "finish the update with `edgek compose up -d`"
     if snapshot.get(RestorePoint, namespace, mark.point) is None:
         return forward
@@ -101,7 +101,7 @@ def remedy(mark: Overtaken, namespace: str, snapshot: Snapshot) -> str:
 
 
 def _has_old_image(version: WorkloadVersion, mark: Overtaken) -> bool:
-    """Return whether the version has the mark's service with its old image."""
+    """Return whether the workload's version runs `mark.service` with the image `mark.old`."""
     image = _images_by_service(version).get(mark.service)
     return image is not None and history.is_same(image, mark.old)
 

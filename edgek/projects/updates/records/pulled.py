@@ -103,5 +103,4 @@ def _key(name: str) -> str:
 
 
 def _read(text: str) -> Pull:
-    """Return the pull in the value of an annotation."""
     return Pull(**{k: v for k, v in orjson.loads(text).items() if k in fields_dict(Pull)})

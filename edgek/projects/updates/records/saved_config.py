@@ -48,7 +48,7 @@ ValuesByKey = dict[ObjectKey, saved_config.Values]
 
 
 def step(workload: Workload, snapshot: Snapshot, now: float, me: str) -> Result:
-    """Return the writes that save and remove copies, if any are due."""
+    """Return the writes that are due to save ConfigMaps and Secrets, or to delete saved ones."""
     own = history.of(workload.key.namespace, snapshot)
     if own and is_busy(own):  # A restore's copies arrive before the records that need them.
         return DONE
@@ -104,7 +104,7 @@ def for_pod(
 
 
 def may_lack_copies(pod: Pod, workload: Workload, snapshot: Snapshot) -> bool:
-    """Return whether the pod may have copies that this node, which is catching up, still lacks."""
+    """Return whether this node, still catching up, may lack the pod's saved configuration."""
     template = _template_of(pod, workload, snapshot) if is_saving(workload, snapshot) else None
     return bool(
         template and _is_superseded(workload, template) and unsaved(workload, template, snapshot)
@@ -114,7 +114,7 @@ def may_lack_copies(pod: Pod, workload: Workload, snapshot: Snapshot) -> bool:
 def copies_in_use(
     workload: Workload, template: PodTemplateSpec, snapshot: Snapshot
 ) -> dict[ObjectKey, Secret]:
-    """Return the copies that the template's pods use."""
+    """Return the saved ConfigMaps and Secrets that the template's pods use."""
     copies = _copies(workload.key, template, snapshot)
     is_left = _is_superseded(workload, template)
     return {
@@ -131,13 +131,13 @@ def differs(copy: Secret, snapshot: Snapshot) -> bool:
 
 
 def unsaved(workload: Workload, template: PodTemplateSpec, snapshot: Snapshot) -> list[ObjectKey]:
-    """Return the template's objects that have no copy."""
+    """Return the template's ConfigMaps and Secrets that have not been saved for it."""
     copies = _copies(workload.key, template, snapshot)
     return [key for key in _used(workload.key, template, snapshot) if key not in copies]
 
 
 def _used(workload: ObjectKey, template: PodTemplateSpec, snapshot: Snapshot) -> list[ObjectKey]:
-    """Return the template's objects, without certificates: a rollback never undoes a renewal."""
+    """Return the template's ConfigMaps and Secrets, less certificates: no renewal is undone."""
     refs = references.of_pod(template.spec)
     used = {ObjectKey(ref.kind, workload.namespace, ref.name) for ref in refs}
     found = ((key, snapshot.find(key)) for key in sorted(used))
@@ -145,13 +145,13 @@ def _used(workload: ObjectKey, template: PodTemplateSpec, snapshot: Snapshot) ->
 
 
 def _is_superseded(workload: Workload, template: PodTemplateSpec) -> bool:
-    """Return whether the stored values belong to another template, or to a failed update."""
+    """Return whether the live configuration belongs to another template, or to a failed update."""
     is_wanted = probation.template_id(template) == probation.template_id(wanted(workload))
     return not is_wanted or _state(workload) == ROLLED_BACK
 
 
 def _changes_with_template(workload: Workload, key: ObjectKey, snapshot: Snapshot) -> bool:
-    """Return whether a change of the object comes with a new template that is on probation."""
+    """Return whether editing this ConfigMap or Secret puts a new template on probation."""
     if history.takes_points(workload, snapshot) and not _has_group_rule(workload, snapshot):
         return False
     obj = snapshot.find(key)
@@ -161,7 +161,7 @@ def _changes_with_template(workload: Workload, key: ObjectKey, snapshot: Snapsho
 
 
 def _save_applied(workload: Workload, snapshot: Snapshot) -> Iterator[Write]:
-    """Yield the writes that save the values applied with a service's template, which may be deleted
+    """Yield the writes that save a service's ConfigMaps and Secrets at once, as it may be deleted
     or updated before it is ready. An edit made while an update waits is in the good template."""
     if not history.takes_points(workload, snapshot) or _state(workload) == ROLLED_BACK:
         return
@@ -176,14 +176,14 @@ def _save_applied(workload: Workload, snapshot: Snapshot) -> Iterator[Write]:
 
 
 def _has_stored_values(workload: Workload, template: PodTemplateSpec) -> bool:
-    """Return whether the template was applied with the same values as the spec's."""
+    """Return whether the template was applied with the same configuration as the spec's."""
     stored_for = workload.template().metadata.annotations.get(CONFIG_HASH)
     return template.metadata.annotations.get(CONFIG_HASH) == stored_for
 
 
 def _save_restored(workload: Workload, snapshot: Snapshot) -> Iterator[Write]:
-    """Yield the writes that recreate a restored workload's missing copies from its restore point. A
-    node that had not heard of the restore may have removed them."""
+    """Yield the writes that recreate a restored workload's saved ConfigMaps and Secrets from its
+    restore point. A node that had not heard of the restore may have removed them."""
     update = update_of(workload)
     group = update.group if update and update.state == ROLLED_BACK else None
     if update and update.good and group and group.purpose == RESTORE:
@@ -194,7 +194,7 @@ def _save_restored(workload: Workload, snapshot: Snapshot) -> Iterator[Write]:
 
 
 def _objects_to_save(workload: Workload, snapshot: Snapshot) -> tuple[list[ObjectKey], float]:
-    """Return the objects to save for the wanted template, and for how long they must not change."""
+    """Return the ConfigMaps and Secrets to save, and for how long they must first be unchanged."""
     template = wanted(workload)
     state = _state(workload)
     if state == ROLLED_BACK or restarts_of(workload).pending:
@@ -220,7 +220,7 @@ def _objects_to_save(workload: Workload, snapshot: Snapshot) -> tuple[list[Objec
 
 
 def _save(workload: Workload, due: list[ObjectKey], snapshot: Snapshot) -> Iterator[Write]:
-    """Yield the writes that create or refresh the copies of the `due` objects."""
+    """Yield the writes that save the `due` ConfigMaps and Secrets for the wanted template."""
     values = {key: _stored(key, snapshot) for key in due}
     return save_values(values, workload.key, wanted(workload), snapshot, Room(snapshot))
 
@@ -233,7 +233,7 @@ def save_values(
     room: Room,
     point: str = "",
 ) -> Iterator[Write]:
-    """Yield the writes that save these values for a workload's template, or for a restore point.
+    """Yield the writes that save these ConfigMaps and Secrets for a template or a restore point.
 
     A copy that would exceed a quota is left out, so that the workload is not held up."""
     owner = snapshot.find(workload)
@@ -257,7 +257,7 @@ def save_values(
 
 
 def values_of(key: ObjectKey, template: PodTemplateSpec, snapshot: Snapshot) -> ValuesByKey:
-    """Return the values that a workload's template runs on, as far as they are known."""
+    """Return the ConfigMaps and Secrets that a template runs on, as far as they are known."""
     workload = snapshot.find(key)
     if not isinstance(workload, Workload):
         return _originals(_copies(key, template, snapshot).values())
@@ -270,14 +270,14 @@ def values_of(key: ObjectKey, template: PodTemplateSpec, snapshot: Snapshot) -> 
 
 
 def of_point(workload: ObjectKey, point: str, snapshot: Snapshot) -> ValuesByKey:
-    """Return the values that a restore point has for a workload."""
+    """Return the ConfigMaps and Secrets that a restore point has saved for a workload."""
     return _originals(_in_history(workload, point, snapshot))
 
 
 def not_in_point(
     workload: ObjectKey, template: PodTemplateSpec, point: str, snapshot: Snapshot
 ) -> list[ObjectKey]:
-    """Return the template's objects of which a restore point has no copy."""
+    """Return the template's ConfigMaps and Secrets that a restore point has not saved."""
     saved = of_point(workload, point, snapshot)
     return [key for key in _used(workload, template, snapshot) if key not in saved]
 
@@ -289,7 +289,7 @@ def any_changed(values: ValuesByKey, snapshot: Snapshot) -> bool:
 
 
 def remove_orphans(own: ProjectHistory, snapshot: Snapshot) -> Iterator[Write]:
-    """Yield the deletions of the copies of deleted restore points and of forgotten workloads."""
+    """Yield the deletions of configuration saved for deleted points and forgotten workloads."""
     namespace = own.key.namespace
     for copy in _owned_by(own, snapshot):
         kind, _, name = copy.metadata.annotations.get(saved_config.WORKLOAD, "").partition(" ")
@@ -301,7 +301,8 @@ def remove_orphans(own: ProjectHistory, snapshot: Snapshot) -> Iterator[Write]:
 
 
 def _transfer_to_history(workload: Workload, snapshot: Snapshot) -> Iterator[Write]:
-    """Yield the writes that give a service's copies to the history, so that they outlast it."""
+    """Yield the writes that make the ProjectHistory the owner of a service's saved ConfigMaps and
+    Secrets, so that they outlast the service."""
     own = history.of(workload.key.namespace, snapshot)
     if own and history.takes_points(workload, snapshot):
         for copy in _owned_by(workload, snapshot):
@@ -309,7 +310,8 @@ def _transfer_to_history(workload: Workload, snapshot: Snapshot) -> Iterator[Wri
 
 
 def _with_owner(owner: Object, copy: Secret, workload: ObjectKey, point: str) -> Secret:
-    """Return the copy with this owner. A history's copy also names its workload and its point."""
+    """Return a saved ConfigMap or Secret with this owner. If that is the ProjectHistory,
+    annotations name the workload and the restore point."""
     if isinstance(owner, ProjectHistory):
         title = f"{workload.kind} {workload.name}"
         copy = with_annotations(
@@ -321,24 +323,23 @@ def _with_owner(owner: Object, copy: Secret, workload: ObjectKey, point: str) ->
 def _with_values(
     copy: Secret, template: str, key: ObjectKey, values: saved_config.Values
 ) -> Secret:
-    """Return the copy with these values of the object at `key`."""
+    """Return the Secret `copy`, filled with the `values` of the ConfigMap or Secret at `key`."""
     record = saved_config.record_of(template, key, values)
     marked: Secret = with_annotations(copy, {saved_config.RECORD: record})
     return evolve(marked, data=saved_config.data_of(values))
 
 
 def _stored(key: ObjectKey, snapshot: Snapshot) -> saved_config.Values:
-    """Return the stored ConfigMap or Secret, if it exists."""
     return cast("saved_config.Values", snapshot.find(key))
 
 
 def _originals(copies: Iterable[Secret]) -> ValuesByKey:
-    """Return the objects as they were when these copies were saved."""
+    """Return the ConfigMaps and Secrets as they were when they were saved in `copies`."""
     return {saved_config.source_of(copy)[1]: saved_config.original(copy) for copy in copies}
 
 
 def _surplus(workload: Workload, snapshot: Snapshot, saves: bool) -> list[Secret]:
-    """Return the saved copies that no template needs any more.
+    """Return the workload's saved ConfigMaps and Secrets that no template needs any more.
 
     A rollback outlasts its policy, and so do its values."""
     update = update_of(workload)
@@ -359,7 +360,7 @@ def _surplus(workload: Workload, snapshot: Snapshot, saves: bool) -> list[Secret
 def _copies(
     workload: ObjectKey, template: PodTemplateSpec, snapshot: Snapshot
 ) -> dict[ObjectKey, Secret]:
-    """Return the copies that were saved for this template, by the keys of their originals."""
+    """Return the ConfigMaps and Secrets saved for this template, by the keys of their originals."""
     identity = probation.template_id(template)
     copies = {}
     for copy in _owned(workload, snapshot):
@@ -370,12 +371,12 @@ def _copies(
 
 
 def _owned(workload: ObjectKey, snapshot: Snapshot) -> list[Secret]:
-    """Return all of the workload's saved copies, except those of restore points."""
+    """Return the workload's saved ConfigMaps and Secrets, except those of restore points."""
     return [*_owned_by(snapshot.find(workload), snapshot), *_in_history(workload, "", snapshot)]
 
 
 def _in_history(workload: ObjectKey, point: str, snapshot: Snapshot) -> list[Secret]:
-    """Return the workload's copies that the history owns for this restore point, or for none."""
+    """Return the workload's saved configuration that the history owns for this point, or none."""
     return [
         copy
         for copy in _owned_by(history.of(workload.namespace, snapshot), snapshot)
@@ -386,7 +387,7 @@ def _in_history(workload: ObjectKey, point: str, snapshot: Snapshot) -> list[Sec
 
 
 def _owned_by(owner: Object | None, snapshot: Snapshot) -> list[Secret]:
-    """Return the saved copies that have this owner."""
+    """Return the saved ConfigMaps and Secrets that have this owner."""
     secrets = snapshot.owned(Secret, owner.metadata.uid or "") if owner else ()
     return [
         secret

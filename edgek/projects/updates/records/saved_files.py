@@ -23,7 +23,7 @@ LAST_RUN = "last.run"
 
 
 def read(project: str, point: str, snapshot: Snapshot) -> ProjectRecord | None:
-    """Return the files of a restore point, if they were recorded."""
+    """Return the project's Compose files as a restore point has saved them, if it has."""
     copy = _find(project, point, snapshot)
     if copy is None:
         return None
@@ -32,17 +32,17 @@ def read(project: str, point: str, snapshot: Snapshot) -> ProjectRecord | None:
 
 
 def last_run(project: str, snapshot: Snapshot) -> ProjectRecord | None:
-    """Return the files of the versions that last ran, if they were recorded."""
+    """Return the Compose files of the versions that last ran, if they were recorded."""
     return read(project, CURRENT if _runs_current(project, snapshot) else LAST_RUN, snapshot)
 
 
 def save_before_apply(project: str, snapshot: Snapshot) -> tuple[Write, ...]:
-    """Return the write that keeps the files which run, for an apply that replaces their record."""
+    """Return the write that saves the running versions' Compose files before an apply."""
     return _copy(project, CURRENT, LAST_RUN, snapshot) if _runs_current(project, snapshot) else ()
 
 
 def capture(project: str, point: str, snapshot: Snapshot) -> tuple[Write, ...]:
-    """Return the write that gives a new restore point the files of the versions that last ran."""
+    """Return the write that saves the Compose files that last ran with a new restore point."""
     source = CURRENT if _runs_current(project, snapshot) else LAST_RUN
     return _copy(project, source, point, snapshot)
 
@@ -53,7 +53,7 @@ def record_restore(project: str, point: str, snapshot: Snapshot) -> tuple[Write,
 
 
 def remove_surplus(project: str, snapshot: Snapshot) -> list[Write]:
-    """Return the deletions of the copies whose restore point or history has been deleted."""
+    """Return the deletions of the saved Compose files whose restore point or history is deleted."""
     prefix = _name(project, CURRENT) + "."
     is_gone = snapshot.is_deleted(ObjectKey(ProjectHistory.KIND, project, HISTORY))
     writes = list[Write]()
@@ -74,7 +74,7 @@ def _runs_current(project: str, snapshot: Snapshot) -> bool:
 
 
 def _copy(project: str, source: str, target: str, snapshot: Snapshot) -> tuple[Write, ...]:
-    """Return the write that makes one copy equal to another, if that other exists."""
+    """Return the write that copies the Compose files saved as `source`, if any, to `target`."""
     original = _find(project, source, snapshot)
     if original is None or project_record.MARK not in original.metadata.annotations:
         return ()
@@ -86,11 +86,11 @@ def _copy(project: str, source: str, target: str, snapshot: Snapshot) -> tuple[W
 
 
 def _find(project: str, point: str, snapshot: Snapshot) -> Secret | None:
-    """Return the Secret with a point's files, if it exists."""
+    """Return the Secret with a restore point's Compose files, if it exists."""
     return snapshot.get(Secret, NAMESPACE, _name(project, point))
 
 
 def _name(project: str, point: str) -> str:
-    """Return the name of the Secret with a point's files."""
+    """Return the name of the Secret with a restore point's Compose files."""
     name = project_record.key_of(project).name
     return f"{name}.{point}" if point else name

@@ -131,7 +131,7 @@ def _failed_digests(workload: Workload) -> Iterator[tuple[str, str]]:
 def _with_running_image(
     record: digests.Digests, named: Named, workload: Workload, running: PodTemplateSpec
 ) -> digests.Digests:
-    """Return the record with the running image in place of one that is undone."""
+    """Return the record of digests with the running image in place of one that is undone."""
     name = named.running.image
     if named.image.image != name:
         pair = [named.image.image, name]
@@ -150,7 +150,7 @@ def _with_running_image(
 
 
 def _key(workload: Workload, named: Named) -> str | None:
-    """Return the record's key for the running image in the spec's template, if that is a tag."""
+    """Return the running image's key in the record of digests, if the image is named by a tag."""
     template = digests.with_images(workload.template(), {named.container: named.running.image})
     return digests.keys_of(template).get(named.running.image)
 

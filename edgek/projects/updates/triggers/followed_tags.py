@@ -41,7 +41,7 @@ def by_policy(snapshot: Snapshot, project: str | None = None) -> dict[ObjectKey,
 
 
 def record(workload: Workload, changes: Mapping[str, Offer], node: str) -> tuple[Write, ...]:
-    """Return the write that records these offers on the workload, or none if nothing changes."""
+    """Return the write that notes on the workload which newer images its tags offer, if changed."""
     old = offers.known(workload)
     new = {image: entry for image, entry in {**old, **changes}.items() if entry != Offer()}
     if new == old:

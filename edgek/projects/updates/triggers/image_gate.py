@@ -65,7 +65,7 @@ def history_to_check(pod: Pod, container: str, snapshot: Snapshot) -> ProjectHis
 def decide(
     pod: Pod, image: ImageVersion, project: ProjectHistory, snapshot: Snapshot, now: float
 ) -> Decision:
-    """Return whether the pod may start the image, with the request or the record that is due."""
+    """Decide whether the pod may start the image, or a restore point must be requested first."""
     namespace = pod.key.namespace
     if history.is_undone(project, image):
         # Under a new name, only the node can tell. The mark lets the controllers see it too.
@@ -225,7 +225,7 @@ def _await_point(
 
 
 def _wait(image: ImageVersion, detail: str = "", remedy: str = "") -> Decision:
-    """Return the decision that the image waits for its point."""
+    """Return the decision that the image waits until a restore point has been taken."""
     message = f'the image "{image.image}" is new to the data, so a restore point comes first'
     return Decision(
         reason=podstate.NO_POINT if remedy else podstate.AWAITS_POINT,

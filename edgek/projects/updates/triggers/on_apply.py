@@ -189,5 +189,4 @@ def _last_point_with(image: str, service: Workload, snapshot: Snapshot) -> Resto
 
 
 def _taken_at(point: RestorePoint) -> float:
-    """Return the point's time in seconds since the epoch."""
     return times.to_epoch(point.spec.taken_at) if point.spec.taken_at else 0.0

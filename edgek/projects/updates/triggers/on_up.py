@@ -25,7 +25,7 @@ from edgek.util.classes import evolve
 def with_next_images(
     service: Workload, snapshot: Snapshot, node: str, warn: Callable[[str], None]
 ) -> Workload:
-    """Return the service with a record that asks for its new images, or itself if it has none.
+    """Return the service with its new images requested in its digests, or itself if it has none.
 
     `service` is as the apply leaves it. `warn` is told of each image that stays undone."""
     own = history.of(service.key.namespace, snapshot)
