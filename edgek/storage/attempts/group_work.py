@@ -285,7 +285,7 @@ def _may_fail_over(namespace: str, snapshot: Snapshot) -> bool:
 
 
 def _with_snapshot(volume: PersistentVolume, group: Group, now: float) -> PersistentVolume:
-    """Return the volume with the attempt's snapshot added to its record."""
+    """Return the volume with the attempt's snapshot added to its update annotation."""
     marks = groups.marks_of(volume, group)
     taken = Taken(name=group.snapshot, epoch=volume.epoch(), at=now, attempt=1)
     earlier = (each for each in marks.snapshots if each.name != taken.name)

@@ -16,7 +16,7 @@ from edgek.storage.programs import Send
 async def points(
     context: Context, access: Access, schedule: str | None = None
 ) -> list[RepositoryPoint]:
-    """Return the points in time, oldest first."""
+    """Return a summary of each backup in the restic repository, oldest first."""
     cluster = cluster_of(context).describe()["cluster"]
     saved = await sender.listing(context.pod_io.start_as_root, access)
     return [_described(cluster, schedule, point) for point in layout.points(saved)]
@@ -31,7 +31,7 @@ async def dump(context: Context, access: Access, snapshot: str, file: str, outpu
 async def fetch(
     context: Context, access: Access, snapshot: str, volume: str, directory: str, size: str = ""
 ) -> str:
-    """Stage the files of a volume's snapshot, as `volumes.unpack` does those of an archive.
+    """Download a volume's restic snapshot into a staging folder, and return that folder's name.
 
     `size` is the snapshot's entry in a point's `sizes`, or ""."""
     start = context.pod_io.start_as_root
@@ -40,7 +40,7 @@ async def fetch(
 
 
 def _described(cluster: str, schedule: str | None, point: layout.Point) -> RepositoryPoint:
-    """Return the JSON summary of a point in time.
+    """Return the JSON summary of one backup in the repository.
 
     A point is `own` if this cluster has made it, by the schedule if one is named."""
     saved = point.saved

@@ -71,7 +71,7 @@ class Run:
         return [each for each in saved if set(self._own) <= set(each.tags)]
 
     def missing(self, errors: Mapping[str, EdgekError]) -> dict[str, Document]:
-        """Return a sentence and its facts for everything that the point lacks."""
+        """Return a sentence and its facts for everything that this backup lacks."""
         facts: dict[str, Document] = self._about["missingFacts"] | _absent(
             self._schedule, self._docs
         )
@@ -81,7 +81,7 @@ class Run:
         return facts
 
     def marks(self, ids: Mapping[str, str], missing: Mapping[str, Document]) -> list[str]:
-        """Return the point's tags, without those that all snapshots of the attempt have."""
+        """Return the restic tags of the backup as a whole, without those that all parts have."""
         marks = [layout.POINT, *(f"part={id_}" for id_ in ids.values())]
         if missing:
             marks.append(layout.PARTIAL)
@@ -92,7 +92,7 @@ class Run:
     def lines(
         self, ids: Mapping[str, str], missing: Mapping[str, Document], saved: Sequence[Saved]
     ) -> list[Document]:
-        """Return the lines of the point's file. `saved` includes the projects' parts."""
+        """Return the lines of the backup's `cluster.jsonl`. `saved` has the projects' parts too."""
         parts: dict[str, list[Document]] = {"volumes": [], "paths": [], "images": []}
         for source in self.sources:
             if id_ := ids.get(source.tags[0]):

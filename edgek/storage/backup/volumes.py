@@ -94,7 +94,7 @@ async def pack(context: Context, volume: PersistentVolume, send: Send) -> None:
 async def unpack(
     context: Context, volume: str, backup: str, directory: str, archive: Source
 ) -> str:
-    """Stage the files of a tar archive, and return their name. `backup` identifies the archive."""
+    """Unpack a tar archive, identified by `backup`, into a staging folder, and return its name."""
     local = await node_volumes(context)
     name = restoring.name_of(volume, backup or os.urandom(8).hex())
     await restoring.stage(
@@ -118,7 +118,7 @@ async def staged(
 
 
 async def activate(local: NodeVolumes, filled: Mapping[str, Document]) -> None:
-    """Move each staged copy into place as the directory of its volume, which is not stored yet."""
+    """Move each staging folder's files into place for its volume, which is not stored yet."""
     async with AsyncExitStack() as stack:
         moves = []
         for name, doc in filled.items():  # None is moved unless all are there.
@@ -176,9 +176,9 @@ def _is_unreadable(volume: PersistentVolume, snapshot: Snapshot) -> bool:
 async def pack_replica(
     context: Context, volume: PersistentVolume, replica: VolumeReplica, send: Send
 ) -> None:
-    """Write a line of JSON that describes the replica, and then its tar archive. The copy's lock
-    keeps passes from replacing the generation. It would also keep a promotion waiting, so a
-    promotion aborts the backup."""
+    """Write a line of JSON that describes the replica, and then its tar archive. The replica's lock
+    keeps a refresh from replacing its files. It would also keep a promotion waiting, so a promotion
+    aborts the backup."""
     copies = (await node_volumes(context)).copies
     name = replicas.copy_name(replica, context.cache.snapshot)
     # The record is read first, so the files are never older than it says.

@@ -107,7 +107,7 @@ class FolderRestore:
             await self._make_draft(volume, await volumes.as_pods_see(path), source)
 
     async def _make_draft(self, volume: PersistentVolume, folder: str, source: str) -> None:
-        """Duplicate the copy beside the folder. If that fails, the pods only wait for longer."""
+        """Duplicate a move's data beside the folder. If that fails, the pods only wait longer."""
         copy = volume.metadata.annotations[pv.FROM_COPY]
         draft = _draft_path(folder, copy)
         await self._snapshots.note(draft, move.id_in(copy))
@@ -119,7 +119,7 @@ class FolderRestore:
             await self._snapshots.discard(draft)
 
     async def discard_draft(self, copy: str) -> None:
-        """Remove the draft that was made from a move's copy, if there is one."""
+        """Remove the duplicate of a move's data that was made beside the folder, if any."""
         for draft in self._drafts(copy):
             await self._snapshots.discard(draft)
 
@@ -127,7 +127,7 @@ class FolderRestore:
         return [key for key in self._volumes.state.snapshots if key == _draft_path(key, copy)]
 
     def _draft_argument(self, volume: PersistentVolume, folder: str) -> dict[str, str]:
-        """Return the argument that tells a worker of the volume's draft, or {} if it has none."""
+        """Return the worker's argument for the duplicate that `_make_draft` has made, or {}."""
         draft = _draft_path(folder, volume.metadata.annotations.get(pv.FROM_COPY, ""))
         return {"draft": draft} if draft in self._volumes.state.snapshots else {}
 
@@ -537,8 +537,8 @@ class FolderRestore:
             )
 
     async def _trash(self, folder: PersistentVolume, stale_since: float) -> None:
-        """Put a copy of the folder into the trash. It stays until it is dismissed, but that of a
-        stale folder only if a reported loss names it."""
+        """Copy a host folder's files to the trash before a restore overwrites them. The entry stays
+        until it is dismissed, but with `stale_since` only if a report of lost writes names it."""
         volumes = self._volumes
         name = _copy_name(folder)
         async with self._snapshots.temporary(name):
@@ -568,7 +568,7 @@ class FolderRestore:
 
 
 def _draft_path(folder: str, copy: str) -> str:
-    """Return the path beside a folder at which a move's copy is duplicated."""
+    """Return the path beside a folder at which a move's data is duplicated."""
     return f"{os.path.dirname(folder)}/{DRAFT}-{copy}"
 
 

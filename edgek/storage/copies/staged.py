@@ -29,7 +29,7 @@ class StagedCopies:
         self._kept = list[str]()
 
     async def stored(self) -> Stored:
-        """Return the records from the disks that respond, after finishing an interrupted switch."""
+        """Return the metadata of replicas and snapshots, after finishing an interrupted switch."""
         stored, staged = await self._read()
         if not (_half_switched(stored, staged) or self._unfinished):
             return stored
@@ -40,7 +40,7 @@ class StagedCopies:
         return stored
 
     async def expect(self, name: str, point: str) -> None:
-        """Record that a transfer is about to write the copy. Raises Conflict if it must not."""
+        """Note that a transfer is about to write to `name`. Raises Conflict if it must not."""
         async with self._lock:
             self._refuse_kept([name])
             if name in self._unfinished:
@@ -50,7 +50,7 @@ class StagedCopies:
                 self._expected[name] = point
 
     async def switch(self, names: Collection[str], point: str) -> None:
-        """Make these copies complete. Raises Conflict unless all are staged for the point."""
+        """Commit these replicas' staged versions. Raises Conflict unless all belong to `point`."""
         async with self._lock:
             self._refuse_kept(names)
             _, staged = await self._read()
@@ -77,7 +77,7 @@ class StagedCopies:
             raise Conflict("the project's copies are in use for a recovery", hint="try again")
 
     async def _switch(self, staged: Staged) -> None:
-        """Rename the records of these staged copies. The caller has the lock."""
+        """Rename each of these replicas' `staged.json` to commit it. The caller has the lock."""
         self._unfinished = {name for copies in staged.values() for name in copies}
         with trio.CancelScope(shield=True):  # The helper must not outlast the lock.
             for directory, points in staged.items():
@@ -99,13 +99,13 @@ class StagedCopies:
 
 
 def _half_switched(stored: Stored, staged: Staged) -> Staged:
-    """Return the staged copies of those points of which another copy is complete already."""
+    """Return the staged replicas of those restore points that are partly committed."""
     records = (record for copies in stored.values() for record in copies.values() if record)
     return _of_points(staged, {record.get("point", "") for record in records})
 
 
 def _of_points(staged: Staged, points: Collection[str]) -> Staged:
-    """Return the staged copies of these points, without the directories that have none."""
+    """Return the staged replicas of these restore points, without directories that have none."""
     selected = Staged()
     for directory, copies in staged.items():
         for name, point in copies.items():

@@ -100,7 +100,7 @@ def prepare(path: str) -> None:
 
 
 def copies(path: str) -> dict[str, Any]:
-    """Return the record of each copy in a class directory, or None if it is not complete."""
+    """Return the metadata of each replica or snapshot in a class directory, None if incomplete."""
     records = {}
     for name in _directories(f"{path}/{COPIES}"):
         place = f"{path}/{COPIES}/{name}"
@@ -117,7 +117,7 @@ def copies(path: str) -> dict[str, Any]:
 
 
 def copies_and_staged(path: str) -> dict[str, Any]:
-    """Return the result of `copies`, and the point of each copy that has a staged generation."""
+    """Return the result of `copies`, and the restore point of each replica's staged version."""
     staged = {}
     for name in _directories(f"{path}/{COPIES}"):
         record = read_copy(f"{path}/{COPIES}/{name}", STAGED_RECORD)
@@ -127,8 +127,8 @@ def copies_and_staged(path: str) -> dict[str, Any]:
 
 
 def switch_copies(path: str, points: Mapping[str, str]) -> None:
-    """Make each named copy's staged generation the complete one, if it belongs to that point. This
-    only renames, so it works on a full disk."""
+    """Make each named replica's staged version the current one, if it belongs to that restore
+    point. This only renames, so it works on a full disk."""
     for name, point in points.items():
         place = f"{path}/{COPIES}/{name}"
         record = read_copy(place, STAGED_RECORD)
@@ -139,14 +139,14 @@ def switch_copies(path: str, points: Mapping[str, str]) -> None:
 
 
 def to_trash(place: str) -> list[str]:
-    """Return the generations of a copy that must go to the trash once they have been replaced."""
+    """Return the numbered versions of a replica that go to the trash once they are replaced."""
     marked = (g for g in _directories(place) if os.path.exists(f"{place}/{g}/{TO_TRASH}"))
     return [name for name in marked if os.path.lexists(f"{place}/{name}/data")]
 
 
 def trash_replaced(path: str, name: str) -> None:
-    """Move a copy's replaced generations into the trash, if they are marked for it. The caller has
-    the copy's lock."""
+    """Move a replica's replaced versions into the trash, if they are flagged for it. The caller has
+    the replica's lock."""
     place = f"{path}/{COPIES}/{name}"
     current = read_copy(place)
     for generation in to_trash(place):
@@ -156,14 +156,14 @@ def trash_replaced(path: str, name: str) -> None:
 
 
 def trash_copy(path: str, record: Mapping[str, Any]) -> None:
-    """Move the generation that the record's "copy" describes into the trash."""
+    """Move the version of a replica or snapshot that `record["copy"]` names into the trash."""
     name, generation, time = (record["copy"][key] for key in ("name", "generation", "taken_at"))
     source = f"{path}/{COPIES}/{name}/{generation}/data"
     _move_to_trash(path, source, record.get("entry") or f"pvc-{name[:200]}-{int(time)}", record)
 
 
 def read_copy(place: str, record_name: str = COPY_RECORD) -> dict[str, Any] | None:
-    """Return the record of the copy in a directory, or None if the copy is not complete."""
+    """Return the metadata of the replica or snapshot at `place`, or None if it is incomplete."""
     missing = contextlib.suppress(FileNotFoundError, ValueError, KeyError)
     with missing, open(f"{place}/{record_name}", "rb") as file:
         record = dict(json.load(file))
@@ -183,12 +183,12 @@ def create_host_path(path: str, file: bool, mode: int = VOLUME_MODE) -> None:
 
 
 def write_record(path: str, name: str, record: Mapping[str, Any]) -> None:
-    """Store the record of the volume `name` in the class directory `path`."""
+    """Write the JSON metadata of the volume `name` in the class directory `path`."""
     write(f"{path}/{MARKER}/{name}.json", record)
 
 
 def write_entry(path: str, entry: str, record: Mapping[str, Any]) -> None:
-    """Store the record of an entry in the trash of the class directory `path`."""
+    """Write the JSON metadata of an entry in the trash of the class directory `path`."""
     write(f"{path}/{TRASH}/{entry}.json", record)
 
 

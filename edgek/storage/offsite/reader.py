@@ -21,7 +21,7 @@ _FILLS_HOLES = "this restic fills the holes of sparse files, which 0.15 and newe
 
 
 async def objects(start: Start, access: Access, point: str) -> bytes:
-    """Return a point's file with the CA and the objects."""
+    """Return a backup's `cluster.jsonl`, which has the CA and the objects."""
     dump = "dump", "--no-lock", point, f"/{layout.OBJECTS}"
     with progress.step("Reading the backup"):
         return await _cached(start, access, *dump)
@@ -53,7 +53,7 @@ async def fetch(
     directory: str,
     known: Size | None = None,
 ) -> str:
-    """Stage a snapshot's files for `restoring.taken`, and return their name.
+    """Download a restic snapshot into a staging folder, and return its name for `restoring`.
 
     A caller that has its size from a listing passes it as `known`, which saves a request."""
     name = restoring.name_of(volume, snapshot)

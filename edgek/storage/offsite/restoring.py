@@ -42,8 +42,8 @@ async def is_complete(local: NodeVolumes, directory: str, name: str) -> bool:
 async def stage(
     local: NodeVolumes, directory: str, name: str, fill: Callable[[Path], Awaitable[None]]
 ) -> None:
-    """Have `fill` create or complete `data`, and sync it, unless that is done. What was fetched of
-    the volume from another backup is removed first, and all is removed if the disk is full."""
+    """Have `fill` download into the staging folder `name` and sync it, unless that is done. The
+    volume's download from another backup is removed first, and all if the disk is full."""
     folder = _folder(directory, name)
     snapshots = local.snapshots
     await local.copies.prepare(directory, shared=local.directories().get(directory, False))
@@ -67,7 +67,7 @@ async def stage(
 
 @asynccontextmanager
 async def taken(local: NodeVolumes, directory: str, name: str) -> AsyncIterator[Path]:
-    """Yield the files that `stage` has made, for the block to move away."""
+    """Yield the directory of files that `stage` has downloaded, for the block to move away."""
     folder = _folder(directory, name)
     async with local.snapshots.resumable(str(folder)):
         if not await is_complete(local, directory, name):

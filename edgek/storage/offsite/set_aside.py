@@ -44,14 +44,14 @@ Extras = tuple[bytes, Extended]  # what a listing lacks: a symlink's target, and
 
 
 def is_drafted(old: Entry | None, new: Entry | None) -> bool:
-    """Return whether the draft certainly has this version of a file."""
+    """Return whether the preliminary restic snapshot certainly has this version of a file."""
     if old is None or new is None:
         return False
     return old.is_same_version(new) and not (old.unstable or new.unstable)
 
 
 def record(only: str, spare_bytes: int, frozen_at: float | None) -> bool:
-    """List the volume and copy what the draft lacks. Return whether the draft differs at all.
+    """Copy aside what the preliminary restic snapshot lacks. Return whether the volume differs.
 
     It is called while the pods run, and again once they are frozen. The second call then has only
     the blocks to write that have changed in between. Raises Failed or OSError."""

@@ -42,13 +42,13 @@ class Tally:
             self._add(entry)
 
     def counting(self, entries: Iterable[Entry]) -> Iterator[Entry]:
-        """Add the entries, and pass them on."""
+        """Yield the entries, and add their sizes to the total."""
         for entry in entries:
             self._add(entry)
             yield entry
 
     def tag(self) -> str:
-        """Return the tag. Only a snapshot without any content has a size of 0."""
+        """Return the restic tag with the size. Only a snapshot without any content has 0."""
         used_bytes = max(self._used_bytes, min(1, self._full_bytes))
         return f"size={self._full_bytes}:{used_bytes}"
 

@@ -25,7 +25,8 @@ _VERSION = 3
 
 
 def snapshots(program: Restic, repository: str, ids: Sequence[str]) -> None:
-    """Remove the snapshots with these short ids. Raises Failure or OSError."""
+    """Delete these restic snapshots' files directly, because the repository is too full for restic
+    to lock it. `ids` are short ids. Raises Failure or OSError."""
     names = _names(program, ids)
     if repository.startswith("/"):
         for name in names:

@@ -43,7 +43,7 @@ class Fetch:
     read_replica: ReadReplica
 
     async def as_snapshots(self, name: str, *, only_stages: bool) -> None:
-        """Give this node's claims the snapshot `name`, or only prepare that."""
+        """Fetch the restore point as snapshot `name` of this node's claims, or only stage it."""
         me = self.context.config.node_name
         every = fetched_points.volumes_of(self.other.project, self.context.cache.snapshot)
         kept = {copy.name for _, copy in await self.local.snapshots.kept()}

@@ -41,7 +41,7 @@ def command(
 
 
 async def has(context: Context, argv: Sequence[str]) -> Doc:
-    """Run the program's verb `has`, and return its answer."""
+    """Ask the program `argv` whether a restore point has a path, and return its answer."""
 
     async def request(send: Send) -> None:
         await send(b'{"op": "request"}\n')

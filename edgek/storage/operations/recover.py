@@ -79,7 +79,7 @@ class LocalCopy:
 async def listing(
     context: Context, key: ObjectKey, others: Others, *, with_backups: bool = True
 ) -> Document:
-    """Return the copies on all nodes, best first. `others` give their `own_items`."""
+    """List what a claim can be recovered from, best first. `others` give their `own_items`."""
 
     async def off_site() -> None:
         """Collect the claim's off-site backups, and the problems of unreadable repositories."""
@@ -149,7 +149,7 @@ async def own_items(context: Context, key: ObjectKey) -> Items:
 
 
 async def local_copies(context: Context, key: ObjectKey) -> list[LocalCopy]:
-    """Return the claim's copies on this node."""
+    """Return the claim's volumes, snapshots, replicas, trash entries and orphans on this node."""
     if context.volumes is None:
         return []
     volumes = await context.volumes()

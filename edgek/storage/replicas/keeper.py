@@ -79,8 +79,8 @@ class Keeper:
 
     @asynccontextmanager
     async def kept_point(self, namespace: str, source: str = "") -> AsyncIterator[KeptPoint | None]:
-        """Yield the project's point on this node, or None if it has no copy here. No pass refreshes
-        the copies during the block. `source` is as for `replica_points.of`."""
+        """Yield the restore point that the project's replicas on this node form, or None. They are
+        not refreshed during the block. `source` is as for `replica_points.of`."""
         snapshot = self._context.snapshot
         every = snapshot.list(VolumeReplica, namespace)
         by_name = {replicas.copy_name(replica, snapshot): replica for replica in every}
@@ -101,7 +101,7 @@ class Keeper:
         return stored.spec.workloads
 
     def source_of(self, name: str) -> PersistentVolume | None:
-        """Return the volume of a copy's claim as this node last saw it."""
+        """Return the volume that the replica `name` was copied from, as this node last saw it."""
         return records.volume_in(self._records.get(name))
 
     def _change_key(self) -> object:
@@ -121,7 +121,7 @@ class Keeper:
         return states, disks, sorted(self._records)
 
     def _remember(self) -> None:
-        """Record the volume and the claim of each copy that is or will be on this node."""
+        """Note the volume and the claim of each replica that is or will be on this node."""
         snapshot = self._context.snapshot
         me = self._context.config.node_name
         for replica in snapshot.list(VolumeReplica):

@@ -31,7 +31,7 @@ _STATX = struct.Struct("=I76xqI164x")  # the mask, and the seconds and nanosecon
 
 
 def make(folder: str, source: str, draft: str) -> None:
-    """Create the draft for a folder from scratch. Both have the same parent."""
+    """Duplicate `source` as `draft`, beside the folder that it will replace by a rename."""
     if _must_stay(folder):
         raise Failed("a mount point or a link cannot be replaced", "")
     os.umask(0o022)

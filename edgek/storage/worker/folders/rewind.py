@@ -49,7 +49,7 @@ class Cost(TypedDict):
 
 
 def snapshot_cost(folder: str, only: str, basis: str, left_out: Sequence[str]) -> Cost:
-    """Estimate a snapshot that shares files with the generation `basis`, which may be ""."""
+    """Estimate a new snapshot that shares files with the snapshot at `basis`, which may be ""."""
     _enter(folder, basis=basis)
     before = Generation("basis").entries() if basis else iter(())
     present = listing.walk(only=os.fsencode(only), left_out=set(map(path_of, left_out)))
@@ -117,9 +117,9 @@ def rewind(
     own: Sequence[str],
     is_remote: bool,
 ) -> None:
-    """Make the parts of a folder equal to the generation `target`.
+    """Make the parts of a folder equal to the snapshot at `target`.
 
-    Raises Failed at a file whose content is in none of the generations `target`, `saved` and
+    Raises Failed at a file whose content is in none of the snapshots `target`, `saved` and
     `abandoned`, unless `saved` is "". The project's `own` files are never absent, even briefly.
     """
     os.makedirs(folder, exist_ok=True)
@@ -293,8 +293,8 @@ class _Total:
 
 
 def _enter(folder: str, **generations: str) -> None:
-    """Enter a directory that has the volume as ROOT, and each given generation under its name.
-    A missing volume looks empty."""
+    """Enter a directory that has the volume as ROOT, and each given snapshot under its name. A
+    missing volume looks empty."""
     trees = {name: path for name, path in generations.items() if path}
     if os.path.exists(folder):
         trees[ROOT.decode()] = folder
@@ -351,7 +351,7 @@ def _check_closed(replaced: Iterable[Row]) -> None:
 
 
 def _new_draft(path: bytes) -> bytes:
-    """Return the name of a file's draft, after removing what an earlier attempt left there."""
+    """Return a file's temporary name, after removing what an earlier attempt left there."""
     listing.delete(_draft_path(path))
     return _draft_path(path)
 

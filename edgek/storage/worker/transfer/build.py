@@ -87,12 +87,12 @@ class Build:
 
     @property
     def is_new(self) -> bool:
-        """Whether a new generation has been started."""
+        """Whether the next version of the replica or snapshot has been created."""
         return self.generation != self._previous
 
     def _unfinished(self) -> Iterator[Entry]:
-        """List what an earlier pass has left. A power cut may have left any content in a file, so
-        only those that it shares with the complete generation are trusted."""
+        """List the files that an interrupted transfer has left. A power cut may have left any
+        content in a file, so only those shared with the last complete version are trusted."""
         old = f"{PLACE}/{self._previous}/"
         before = listing.read(old + LISTING) if self._previous else iter(())
         after = listing.walk() if os.path.lexists(ROOT) else iter(())
@@ -104,7 +104,8 @@ class Build:
                 yield entry._replace(inode=0, unstable=True)
 
     def branch(self) -> None:
-        """Start the new generation. Its name marks it as unfinished, and is synced first."""
+        """Create the replica's or snapshot's next version from hard links and enter it, if not yet
+        done. No record names it, so it counts as unfinished. Its name is synced first."""
         if not self.is_new:
             spare.mirror(self._previous)
             new = f"{PLACE}/{self._previous + 1}"
@@ -113,7 +114,8 @@ class Build:
             self.generation += 1
 
     def compare(self, *, last: bool) -> tuple[Entries, Entries]:
-        """Get a new listing. Return what is gone, and what is new or may have changed."""
+        """Get the sender's listing. Return the files that are gone, and the new or maybe
+        changed."""
         self._phase = "Finishing" if last else "Copying"
         self._total = self._done
         self._wire.send("list", last=last)
@@ -181,12 +183,11 @@ class Build:
             self._show()
 
     def _show(self) -> None:
-        """Send the progress to the sender."""
         self._shown = time.monotonic()
         self._wire.send("progress", phase=self._phase, done=self._done, total=self._total)
 
     def start_sync(self) -> None:
-        """Start syncing the new generation in the background, while more files arrive."""
+        """Start syncing the new version to the disk in the background, while more files arrive."""
         from concurrent.futures import ThreadPoolExecutor  # It is slow to import.
 
         if self.is_new and (self._syncing is None or self._syncing.done()):
@@ -209,8 +210,8 @@ class Build:
     def guard(
         self, previous: Mapping[str, Any], record: Mapping[str, Any], moved: str, is_inbox: bool
     ) -> None:
-        """Mark the previous generation for the trash if it may be better than the new one. An
-        inbox may lose any share of its files."""
+        """Flag the replica's previous version for the trash if it may be better than the new one. A
+        volume that `is_inbox` may lose any share of its files."""
         old = f"{PLACE}/{self._previous}"
         host.remove(f"{old}/{TO_TRASH}")  # A crash may have come before the commit.
         if not self.is_new:
@@ -234,8 +235,8 @@ class Build:
         on_disk.write(f"{old}/{TO_TRASH}", kept)
 
     def commit(self, record: Mapping[str, Any]) -> dict[str, Any]:
-        """Sync the generation, and write and return its record. That makes it complete, unless
-        it is part of a point and so is only staged."""
+        """Sync the received files, and write and return the JSON record that makes them the current
+        version. As part of a project's restore point, they are only staged."""
         if self.is_new:
             self._listing.seek(0)
             with open(LISTING, "wb") as file:
@@ -252,7 +253,7 @@ class Build:
 
 
 def read_unsure(generation: str) -> set[bytes]:
-    """Return the paths in a generation's directory that may not match its listing."""
+    """Return the paths in one version of a replica or snapshot that may not match its listing."""
     with open(f"{generation}/{UNSURE}", "rb") as file:
         return set(file.read().split(b"\0")[:-1])
 

@@ -15,7 +15,7 @@ GENERATION = 1
 
 
 def keep(directory: str, name: str, source: str, only: str, record: Mapping[str, Any]) -> None:
-    """Move the synced tree `source`, which is in the class directory, into the new copy `name`."""
+    """Move the synced tree `source`, in the class directory, into the new snapshot `name`."""
     place = stored.lock(directory, name)
     if on_disk.read_copy(place):
         return

@@ -312,7 +312,6 @@ class Patcher:
         return fd, None
 
     def _close(self, *fds: int) -> None:
-        """Close descriptors, so that `abandon` no longer has to."""
         for fd in fds:
             self._fds.remove(fd)
             os.close(fd)
@@ -324,8 +323,8 @@ class Patcher:
             self._build.unsure.add(entry.path)
 
     def _touch(self, path: bytes) -> None:
-        """Prepare for a change at a path, which must never be made without this. It starts the new
-        generation, drops the path's digests, and remembers the time of its directory."""
+        """Prepare for a change at a path, which must never be made without this. It calls
+        `Build.branch`, drops the path's digests, and remembers the time of its directory."""
         self._build.branch()
         self._sums.pop(path, None)
         parent = path.rpartition(b"/")[0]
@@ -335,7 +334,7 @@ class Patcher:
                 self._times[parent] = status.st_mtime_ns
 
     def _remove(self, path: bytes) -> None:
-        """Remove a file or a tree from the new generation."""
+        """Remove a file or a tree from the version that is being received."""
         self._touch(path)
         self._times.pop(path, None)
         listing.delete(path)

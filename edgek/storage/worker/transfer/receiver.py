@@ -46,7 +46,7 @@ class Job(NamedTuple):
 
 
 def receive(wire: Wire, job: Job) -> None:
-    """Make or renew a copy from what the sender has.
+    """Create or update a replica or snapshot on this disk from the sender's volume.
 
     If the record names a point, the first message has that point's spec, and the copy is only
     staged. The generation that it replaces is then cleared away by the next pass.
@@ -86,7 +86,7 @@ def receive(wire: Wire, job: Job) -> None:
 
 
 def _seed(job: Job, place: str) -> bool:
-    """Fill a new copy with hard links to the job's basis, and return whether that was done."""
+    """Fill a new snapshot with hard links to the job's basis, and return whether that was done."""
     if not job.basis or on_disk.read_copy(place) is not None:
         return False
     host.remove(f"{place}/{on_disk.COPY_RECORD}")  # It must not vouch for the seeded files.
@@ -107,7 +107,7 @@ def _confine(job: Job, place: str) -> str:
 def _commit(
     job: Job, build: Build, previous: dict[str, Any] | None, taken_at: float, spec: dict[str, Any]
 ) -> dict[str, Any]:
-    """Check the new generation and write its record. Return that without the point's spec."""
+    """Check the received files and commit them. Return their metadata without the point's spec."""
     if job.verify and build.unsure:
         path = os.fsdecode(min(build.unsure).removeprefix(ROOT)) or "/"
         hint = "stop whatever writes to the volume outside of its pods, and try again"
@@ -122,8 +122,8 @@ def _commit(
 
 
 def _previous(place: str, record: Mapping[str, Any]) -> dict[str, Any] | None:
-    """Return the record of the complete copy, if there is one. Raises Failed if a copy with the new
-    `record` must not replace it."""
+    """Return the metadata of the replica's or snapshot's complete version, if any. Raises Failed if
+    the version that `record` describes must not replace it."""
     previous = on_disk.read_copy(PLACE)
     if previous is None:
         host.remove(f"{PLACE}/{on_disk.COPY_RECORD}")
@@ -135,7 +135,7 @@ def _previous(place: str, record: Mapping[str, Any]) -> dict[str, Any] | None:
 
 
 def _copy(wire: Wire, build: Build, fetcher: Patcher | Rsync, pauses: bool) -> float:
-    """Make all passes, and return when the last one began."""
+    """Transfer the files in repeated passes, and return when the last one began."""
 
     def run_pass(*, last: bool) -> float:
         """Compare the listings and fetch what differs. Return the seconds that fetching took."""

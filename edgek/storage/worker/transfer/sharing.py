@@ -22,7 +22,7 @@ _NO_LINK = (errno.EMLINK, errno.EPERM, errno.EOPNOTSUPP, errno.EXDEV, errno.ENAM
 
 
 def seed(place: str, basis: str) -> bool:
-    """Fill the first generation of the copy at `place` with hard links to the copy at `basis`.
+    """Fill the new snapshot at `place` with hard links to the files of the one at `basis`.
 
     Return False if the basis is gone or the file system refuses the links.
     """
@@ -47,7 +47,7 @@ def seed(place: str, basis: str) -> bool:
 
 @contextmanager
 def _locked(place: str) -> Iterator[None]:
-    """Keep other workers from renewing or removing a copy during the block."""
+    """Keep other workers from renewing or removing the snapshot at `place` during the block."""
     fd = os.open(place, os.O_RDONLY | os.O_DIRECTORY)
     try:
         fcntl.flock(fd, fcntl.LOCK_SH)

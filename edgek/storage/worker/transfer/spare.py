@@ -26,14 +26,14 @@ FREE_SHARE, FREE_BYTES = 0.2, 2 << 30  # With less than both free, no versions a
 
 
 def mirror(generation: int) -> None:
-    """Make the spare tree equal to a generation."""
+    """Make the spare directory a tree of hard links to this numbered version of the replica."""
     os.makedirs(VERSIONS, exist_ok=True)
     link_tree(f"{PLACE}/{generation}", TREE, keeps_versions=True)
 
 
 def link_tree(generation: str, twin: str, *, keeps_versions: bool = False) -> None:
-    """Make `twin` a tree of hard links to a generation's files. This writes to no file, only to
-    directories. With `keeps_versions`, the large files that it replaces become spare versions."""
+    """Make `twin` a tree of hard links to the directory `generation`. This writes only to
+    directories. With `keeps_versions`, the large files that it replaces are kept for reuse."""
     ours = os.fsencode(f"{generation}/")
     theirs = os.fsencode(f"{twin}/")
     os.makedirs(theirs + listing.ROOT, exist_ok=True)
@@ -60,7 +60,7 @@ def link_tree(generation: str, twin: str, *, keeps_versions: bool = False) -> No
 
 
 def renew(replaced: int, generation: int) -> None:
-    """Make the spare out of the generation that has been replaced."""
+    """Recycle the replica's `replaced` version as a tree of hard links to the current one."""
     try:
         if os.path.lexists(f"{PLACE}/{replaced}/data"):  # It may have gone to the trash.
             host.remove(TREE)
@@ -71,14 +71,14 @@ def renew(replaced: int, generation: int) -> None:
 
 
 def renew_if_due(generation: int) -> None:
-    """Make the spare for a generation that was staged, so that no pause has to link every file."""
+    """Prepare the spare hard links after a staged transfer, so that no pause has to make them."""
     has_successor = os.path.isdir(TREE) or os.path.isdir(f"{PLACE}/{generation + 1}")
     if os.path.isdir(f"{PLACE}/{generation - 1}") or not has_successor:
         renew(generation - 1, generation)
 
 
 def prune(large: Iterable[bytes]) -> None:
-    """Keep versions only of these files, and only while they are used and the disk has room."""
+    """Keep older versions only of these large files, while they are used and the disk has room."""
     disk = shutil.disk_usage(PLACE)
     has_room = disk.free >= min(FREE_SHARE * disk.total, FREE_BYTES)
     wanted = set(map(_version, large)) if has_room else set()

@@ -26,13 +26,13 @@ from edgek.storage.worker.wire import Failed
 
 
 def lock(directory: str, name: str) -> str:
-    """Create a copy's directory, lock it until this process ends, and return its path."""
+    """Create and lock a replica's or snapshot's directory until exit, and return its path."""
     place, _ = lock_with_descriptor(directory, name)
     return place
 
 
 def lock_with_descriptor(directory: str, name: str) -> tuple[str, int]:
-    """Lock a copy as `lock` does, and also return the descriptor that can unlock it earlier."""
+    """Do as `lock`, and also return the descriptor that can unlock the directory earlier."""
     on_disk.make_directories(f"{directory}/{COPIES}", 0o700)
     place = f"{directory}/{COPIES}/{name}"
     on_disk.make_directories(place, 0o700)
@@ -43,8 +43,8 @@ def lock_with_descriptor(directory: str, name: str) -> tuple[str, int]:
 
 
 def unstage(place: str) -> int:
-    """Delete a copy's staged record durably, before its generation changes. Return that generation,
-    or 0."""
+    """Delete a replica's `staged.json` durably, before the staged files change. Return the number
+    of the version that it named, or 0."""
     staged = on_disk.read_copy(place, STAGED_RECORD)
     with suppress(FileNotFoundError):
         os.unlink(f"{place}/{STAGED_RECORD}")
@@ -53,18 +53,18 @@ def unstage(place: str) -> int:
 
 
 def keep_only(place: str, *generations: int | str) -> None:
-    """Remove all of a copy but its record, these generations and those marked for the trash."""
+    """Empty `place`, except for `record.json`, these versions and those bound for the trash."""
     kept = {COPY_RECORD, *map(str, generations), *on_disk.to_trash(place)}
     host.remove(*(f"{place}/{name}" for name in os.listdir(place) if name not in kept))
 
 
 def remove(directory: str, name: str) -> None:
-    """Lock a copy and remove it for good."""
+    """Lock a replica or snapshot, and delete it without the trash."""
     _remove(lock(directory, name))
 
 
 def discard(directory: str, name: str, owner: Mapping[str, Any]) -> None:
-    """Move the copy into the trash if it is complete, and remove the rest."""
+    """Move a replica's or snapshot's complete version to the trash, and delete the rest."""
     place = lock(directory, name)
     copy = on_disk.read_copy(place)
     if copy is not None:
@@ -74,7 +74,7 @@ def discard(directory: str, name: str, owner: Mapping[str, Any]) -> None:
 
 
 def trash_record(copy: Mapping[str, Any], owner: Mapping[str, Any]) -> dict[str, Any]:
-    """Return a copy's record for the trash: its volume's record, with its own under "copy"."""
+    """Return a trash entry's metadata: the volume's, with the replica's or snapshot's as "copy"."""
     own = {key: value for key, value in copy.items() if key not in ("owner", "spec")}
     return {**owner, "copy": own}
 
@@ -85,7 +85,7 @@ def record_if_kept(
     moved: str,
     counts: Iterable[tuple[int, int]],
 ) -> dict[str, Any] | None:
-    """Return the trash record for a replica's previous generation if that must be kept: the new one
+    """Return the trash metadata for a replica's previous version if that must be kept: the new one
     may be of older data, or one of the `counts` (new, previous) has fallen below half."""
     kept = trash_record(previous, previous.get("owner", record["owner"]))
     # Both sides of a partition may have a volume of one epoch.
@@ -101,7 +101,7 @@ def record_if_kept(
 def activate(
     directory: str, name: str, target: str, record: Mapping[str, Any], keep: bool, in_use: bool
 ) -> None:
-    """Make the copy the volume at `target`. `in_use` says that a PersistentVolume names that."""
+    """Make a replica or snapshot the volume at `target`, which a PV names if it is `in_use`."""
     place = lock(directory, name)
     home, volume = os.path.split(target)
     copy = on_disk.read_copy(place)
@@ -132,7 +132,7 @@ def activate(
 
 
 def _is_shared_snapshot(name: str, data: str) -> bool:
-    """Return whether a copy is a snapshot with files that another snapshot has too."""
+    """Return whether `name` is a snapshot that shares hard-linked files with another."""
     return name.startswith("snapshot-") and on_disk.shares_files(data)
 
 
@@ -148,7 +148,7 @@ def duplicate(source: str, draft: str) -> None:
 
 
 def _remove(place: str) -> None:
-    """Remove a copy's directory, the record first, so that no remainder counts as complete."""
+    """Delete a replica or snapshot, `record.json` first, so that no rest counts as complete."""
     with suppress(FileNotFoundError):
         os.unlink(f"{place}/{COPY_RECORD}")
     on_disk.sync(place)
