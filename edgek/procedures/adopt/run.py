@@ -98,12 +98,11 @@ class _Adoption:
         for each in self.plan.projects_of(*self.movable):
             with messages.reporting(self.console, self.failed, each.record.project):
                 step(each)
+        flags = self.plan.options.flags()
         self.movable = [
             group
             for group in self.movable
-            if not messages.is_held_back(
-                self.console, group, self.failed, *self.plan.options.flags()
-            )
+            if not messages.is_held_back(self.console, group, self.failed, *flags)
         ]
 
     def _say(self, made: ProjectPlan) -> messages.Say:
@@ -142,19 +141,17 @@ class _Adoption:
         """Return whether an earlier command was interrupted while it moved the group."""
         return any(self.plan.records[p].is_moving for p in group if p in self.plan.records)
 
-    def _record(self, project: str, *states: str) -> Record | None:
-        """Return a project's newest record, if it has one of these states."""
-        is_prepared = project in self.docs
-        saved = (
-            self.plan.projects[project].record if is_prepared else self.plan.records.get(project)
-        )
-        return saved if saved and saved.state in states else None
+    def _record(self, project: str) -> Record | None:
+        """Return a project's newest record."""
+        if project in self.docs:
+            return self.plan.projects[project].record
+        return self.plan.records.get(project)
 
     def _move(self, group: Sequence[str]) -> None:
         """Move a group from Docker to edgek, and back again if it does not serve as before."""
         plans = self.plan.projects_of(group)
-        found = (self._record(project, IN_DOCKER, ADOPTING) for project in group)
-        records = [saved for saved in found if saved]
+        found = filter(None, map(self._record, group))
+        records = [saved for saved in found if saved.state in (IN_DOCKER, ADOPTING)]
         if not records:
             return
         copies = {} if self._is_resumed(group) else take_over.copy_first(plans, self.console)
@@ -216,11 +213,8 @@ class _Adoption:
         """Say why a group is not adopted, and give it back to Docker."""
         begun = [saved for saved in records if saved.state == ADOPTING]
         if begun:
-            messages.say(
-                self.console,
-                ", ".join(saved.project for saved in begun),
-                str(error) or "interrupted",
-            )
+            projects = ", ".join(saved.project for saved in begun)
+            messages.say(self.console, projects, str(error) or "interrupted")
             undo.give_back(begun, watching, self.plan.options.timeout_s, self.console)
             if isinstance(error, Failure | EdgekError | OSError):
                 raise Failure("not adopted, for the reason above") from None

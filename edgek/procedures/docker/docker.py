@@ -104,6 +104,25 @@ class Container:
         """The networks in which containers know each other by name."""
         return {*self.doc["NetworkSettings"]["Networks"]} - {"bridge", "host", "none"}
 
+    @property
+    def volume_names(self) -> set[str]:
+        return {mount["Name"] for mount in self.mounts("volume").values()}
+
+    @property
+    def variables(self) -> dict[str, str]:
+        return dict(entry.partition("=")[::2] for entry in self.doc["Config"].get("Env") or ())
+
+    @property
+    def bindings(self) -> list[tuple[str, Doc]]:
+        """Each published port, as NUMBER/PROTOCOL, with each of its places on the host."""
+        published = self.doc["HostConfig"]["PortBindings"] or {}
+        return [(port, binding) for port in published for binding in published[port] or ()]
+
+    def file_options(self) -> Iterator[str]:
+        """Yield the options with which `docker compose` finds the project's files."""
+        for flag, label in (("-f", "config_files"), ("--env-file", "environment_file")):
+            yield from (word for path in self.paths(f"project.{label}") for word in (flag, path))
+
     def paths(self, key: str) -> list[str]:
         """Return the paths that a Compose label lists, joined to the project's folder."""
         return [os.path.join(self.folder, path) for path in self.label(key).split(",") if path]
@@ -142,6 +161,12 @@ def containers(*options: str, timeout_s: float | None = None) -> list[Container]
     """Return the containers that `docker ps` lists with these options, sorted by name."""
     ids = run("ps", "--quiet", "--no-trunc", *options, timeout_s=timeout_s).split()
     return sorted(map(Container, inspect("container", ids)), key=lambda container: container.name)
+
+
+def volume_paths(container: Container) -> Iterator[str]:
+    """Yield the host's paths to which a container's volumes are bound."""
+    volumes = inspect("volume", container.volume_names)
+    return filter(os.path.isabs, ((each["Options"] or {}).get("device", "") for each in volumes))
 
 
 def of_project(name: str) -> list[Container]:

@@ -80,9 +80,7 @@ def dockers_in(text: str, subnets: Mapping[IPv4Network, str], pods: Sequence[IPv
 def _about_addresses(container: Container) -> Iterator[str]:
     """Yield a note for each variable, and the command, with an address of Docker's. No value is
     quoted, since it may hold a password."""
-    config = container.doc["Config"]
-    texts = dict(entry.partition("=")[::2] for entry in config.get("Env") or ())
-    texts["command"] = " ".join(config["Cmd"] or ())
+    texts = container.variables | {"command": " ".join(container.doc["Config"]["Cmd"] or ())}
     own = container.doc["NetworkSettings"]["Networks"]
     subnets = dict(sorted(_docker_subnets().items(), key=lambda item: item[1] not in own))
     for name, text in texts.items():

@@ -63,11 +63,8 @@ def _sources(containers: Sequence[Container]) -> Iterator[_Source]:
     for container in containers:
         for mount in container.mounts("bind").values():
             yield _Source(container.service, Path(mount["Source"]), mount.get("RW", True))
-        names = (mount["Name"] for mount in container.mounts("volume").values())
-        for volume in docker.inspect("volume", names):
-            device = (volume["Options"] or {}).get("device", "")
-            if os.path.isabs(device):
-                yield _Source(container.service, Path(device), is_writable=True)
+        for path in docker.volume_paths(container):
+            yield _Source(container.service, Path(path), is_writable=True)
 
 
 def _links_in(path: Path) -> Iterator[Path]:
@@ -105,7 +102,5 @@ def _changed_at(link: Path, writable: Sequence[Path]) -> float:
 
 def _last_start(record: Record, containers: Sequence[Container]) -> float:
     """Return when Docker last started one of the containers before the take-over."""
-    times = list(record.started.values())
-    if not times:
-        times = [container.doc["State"]["StartedAt"] for container in containers]
+    times = record.started.values() or [each.doc["State"]["StartedAt"] for each in containers]
     return max(datetime.fromisoformat(time).timestamp() for time in times)

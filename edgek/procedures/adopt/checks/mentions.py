@@ -57,8 +57,7 @@ def jobs() -> list[Job]:
 
 def notes(containers: Sequence[Container], among: Sequence[Job]) -> list[str]:
     """Return a note on the jobs that mention a project's containers, volumes or folder, if any."""
-    names = {each.name for each in containers}
-    names |= {mount["Name"] for each in containers for mount in each.mounts("volume").values()}
+    names = {name for each in containers for name in (each.name, *each.volume_names)}
     of_compose = {word for c in containers for word in (c.project, os.path.basename(c.folder))}
     lines = []
     for job in among:

@@ -36,17 +36,15 @@ def ports(container: Container) -> dict[tuple[str, int], int]:
     """Return the container's port for each address and TCP port of the host that leads to it.
 
     The address "" stands for all. A port that Docker chose is left out, since edgek has none."""
-    config = container.doc["HostConfig"]
-    if config["NetworkMode"] == "host":
+    if container.doc["HostConfig"]["NetworkMode"] == "host":
         return {place: place[1] for place in processes.listening(container)}
     found = {}
-    for inside, bindings in (config["PortBindings"] or {}).items():
+    for inside, binding in container.bindings:
         number, _, protocol = inside.partition("/")
-        for binding in bindings or ():
-            port = binding["HostPort"].partition("-")[0]
-            address = binding.get("HostIp", "")
-            if protocol == "tcp" and port.strip("0"):
-                found["" if address == "0.0.0.0" else address, int(port)] = int(number)
+        port = binding["HostPort"].partition("-")[0]
+        address = binding.get("HostIp", "")
+        if protocol == "tcp" and port.strip("0"):
+            found["" if address == "0.0.0.0" else address, int(port)] = int(number)
     return found
 
 

@@ -65,6 +65,12 @@ def host(namespace: str) -> Host:
         return survey.host(client, local_node(), namespace, pulls=None)
 
 
+def manifest(kind: str, namespace: str, name: str, **fields: object) -> Doc:
+    """Return the manifest of an object of the core group."""
+    metadata = {"name": name, "namespace": namespace}
+    return {"apiVersion": "v1", "kind": kind, "metadata": metadata, **fields}
+
+
 def apply(docs: Sequence[Doc], *own_files: ProjectRecord, **how: bool) -> Doc:
     """Send objects to the agent to be applied, and return its answer."""
     records = list(map(project_record.encode, own_files))

@@ -138,16 +138,12 @@ def _copy_logins(wanted: Sequence[Login], namespace: str, say: Say) -> None:
     docs: list[Doc] = [{"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}}]
     for name, entries in auths.items():
         data = {KEYS[CONFIG_JSON]: json.dumps({"auths": entries})}
-        docs.append(_object("Secret", namespace, name, type=CONFIG_JSON, stringData=data))
+        docs.append(cluster.manifest("Secret", namespace, name, type=CONFIG_JSON, stringData=data))
     references = [{"name": name} for name in dict.fromkeys(names)]
-    docs.append(_object("ServiceAccount", namespace, "default", imagePullSecrets=references))
+    docs.append(
+        cluster.manifest("ServiceAccount", namespace, "default", imagePullSecrets=references)
+    )
     cluster.apply(docs)
-
-
-def _object(kind: str, namespace: str, name: str, **fields: object) -> Doc:
-    """Return the manifest of an object of the core group."""
-    metadata = {"name": name, "namespace": namespace}
-    return {"apiVersion": "v1", "kind": kind, "metadata": metadata, **fields}
 
 
 def settings(hosts: Collection[str]) -> dict[str, list[str]]:

@@ -164,8 +164,7 @@ def _pod(name: str, arguments: Sequence[str]) -> Doc:
         "dnsConfig": {"options": [{"name": "timeout", "value": "1"}]},
         "containers": [container],
     }
-    metadata = {"name": name, "namespace": NAMESPACE}
-    return {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}
+    return cluster.manifest("Pod", NAMESPACE, name, spec=spec)
 
 
 def _writing_pod(name: str, write: _Write) -> Doc:
@@ -183,8 +182,7 @@ def _writing_pod(name: str, write: _Write) -> Doc:
         "runAsGroup": user.gid,
         "supplementalGroups": [*user.groups],
     }
-    entries = write.container.doc["Config"]["Env"] or ()  # Docker gives null for none.
-    variables = dict(entry.partition("=")[::2] for entry in entries)
+    variables = write.container.variables
     env = {key: variables[key] for key in ("PUID", "PGID") if key in variables}
     env["NAME"] = f".edgek-trial-{os.urandom(4).hex()}"
     spec["containers"][0]["env"] = [{"name": key, "value": env[key]} for key in env]
@@ -196,12 +194,7 @@ def _outputs(pods: Sequence[Doc]) -> dict[str, list[str]]:
     """Run the pods. Return by name the lines that each has printed, or why it did not run."""
     metadata = {"name": NAMESPACE, "annotations": {TOKEN: "trial"}}
     namespace = {"apiVersion": "v1", "kind": "Namespace", "metadata": metadata}
-    service = {
-        "apiVersion": "v1",
-        "kind": "Service",
-        "metadata": {"name": "trial", "namespace": NAMESPACE},
-        "spec": {"ports": [{"port": 80}]},
-    }
+    service = cluster.manifest("Service", NAMESPACE, "trial", spec={"ports": [{"port": 80}]})
     _remove()  # An interrupted command may have left them.
     try:
         _import_image()

@@ -32,7 +32,7 @@ SETTLED_S = 60.0  # A first copy leaves out the files that have changed within t
 def find(plan: ProjectPlan, docs: Sequence[Doc]) -> None:
     """Match each of Docker's volumes with the claim that is mounted at the same path."""
     kept = plan.source.containers
-    names = (mount["Name"] for each in kept for mount in each.mounts("volume").values())
+    names = (name for each in kept for name in each.volume_names)
     volumes = {volume["Name"]: volume for volume in docker.inspect("volume", names)}
     in_place = {
         d["metadata"]["name"] for d in docs if FOLDER in d["metadata"].get("annotations", ())

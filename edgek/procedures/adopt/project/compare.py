@@ -34,8 +34,7 @@ def differences(project: Project, container: Container, image: Doc) -> Iterator[
         yield "the files give another command"
     if (service.get("user") or image.get("User", "")) != config["User"]:
         yield "the files give another user"
-    bindings = container.doc["HostConfig"]["PortBindings"] or {}
-    bound = {(at["HostPort"], port) for port, hosts in bindings.items() for at in hosts or ()}
+    bound = {(binding["HostPort"], port) for port, binding in container.bindings}
     ports = service.get("ports", ())
     if bound != {(p.get("published", ""), f"{p['target']}/{p['protocol']}") for p in ports}:
         yield "the files publish other ports"

@@ -13,7 +13,7 @@ import re
 import shlex
 import subprocess
 import tarfile
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from typing import IO, NamedTuple
 from urllib.parse import urlencode
@@ -82,9 +82,7 @@ def _recreation(container: Container) -> str:
     """Say how to replace a container with one of its tag's present image."""
     if not all(map(os.path.isfile, container.paths("project.config_files"))):
         return "update the stack in Portainer"
-    words = ["docker", "compose", "-p", container.project]
-    for flag, label in (("-f", "config_files"), ("--env-file", "environment_file")):
-        words += (word for path in container.paths(f"project.{label}") for word in (flag, path))
+    words = ["docker", "compose", "-p", container.project, *container.file_options()]
     return shlex.join([*words, "up", "-d", container.service])
 
 
@@ -114,12 +112,11 @@ def choose(
             raise Failure(f"the image {written} is for {built_for}, and this host is {OWN}", hint)
         may_pin = has_records and service.get("pull_policy") != "never"
         may_be_pulled = may_pin and container.service not in project.built
+        name = None
         if "@" in written:
             name = storable(written)
         elif may_be_pulled and (digest := _registry_digest(about, written, console)):
             name = BY_DIGEST + digest
-        else:
-            name = None
         chosen[container.service] = Image(
             about["Id"],
             written,
@@ -227,14 +224,9 @@ def _saved(id: str) -> Iterator[IO[bytes]]:
 
 
 def _archive(id: str, console: Console) -> _Archive:
-    """Return the tables of an image, which is read only once. Raises Failure."""
-    if id not in _archives:
-        _archives[id] = _read_archive(id, console)
-    return _archives[id]
-
-
-def _read_archive(id: str, console: Console) -> _Archive:
-    """Read through an image of containerd's store for its tables. Raises Failure."""
+    """Return the tables of an image of containerd's store, reading it once. Raises Failure."""
+    if id in _archives:
+        return _archives[id]
     tables: Doc = {}
     names = set()
     try:
@@ -260,12 +252,8 @@ def _read_archive(id: str, console: Console) -> _Archive:
         if key.startswith(_SOURCE)
         for path in paths.split(",")
     ]
-    return _Archive(f"sha256:{config.rpartition('/')[2]}", sources, is_whole)
-
-
-def total_bytes(images: Iterable[Image]) -> int:
-    """Return the room that the copies of these images take at most."""
-    return sum({image.id: image.size_bytes for image in images}.values())
+    _archives[id] = _Archive(f"sha256:{config.rpartition('/')[2]}", sources, is_whole)
+    return _archives[id]
 
 
 def copy(images: Mapping[str, Image], record: Record, console: Console) -> dict[str, list[str]]:

@@ -15,7 +15,7 @@ from edgek.client.failure import Failure
 from edgek.errors import FieldError, Invalid
 from edgek.host.runtime.image_names import BY_DIGEST
 from edgek.procedures.adopt.common import cluster, messages
-from edgek.procedures.adopt.project import images, source
+from edgek.procedures.adopt.project import source
 from edgek.procedures.adopt.project.images import Image
 from edgek.procedures.docker.docker import Container
 from edgek.procedures.docker.record import Record
@@ -145,6 +145,6 @@ def lines(plan: ProjectPlan) -> Iterator[str]:
 
 def room_needed(*plans: ProjectPlan) -> int:
     """Return the bytes that the copies of the images and volumes will take."""
-    own = (image for plan in plans for image in plan.images.values())
+    by_id = {image.id: image.size_bytes for plan in plans for image in plan.images.values()}
     copied = (volume.size_bytes for plan in plans for volume in plan.volumes.values())
-    return images.total_bytes(own) + sum(copied)
+    return sum(by_id.values()) + sum(copied)

@@ -189,7 +189,8 @@ def find(found: Sequence[Container], every: Sequence[Container], name: str) -> S
     stored = _stored(directory, newest, every)
     owner = pwd.getpwuid(int(os.environ.get("SUDO_UID", 0)))
     home = _home(owner, name, newest.project)
-    sources = [Path(source).resolve() for source in _mounted_paths(found)]
+    paths = (path for each in found for path in (*each.folders, *docker.volume_paths(each)))
+    sources = [Path(path).resolve() for path in paths]
     is_in_place = any(source.is_relative_to(directory.parent.resolve()) for source in sources)
     top = directory.resolve() if is_in_place else home.resolve()
     root = top / version if is_in_place else top  # It corresponds to the root of a git repository.
@@ -202,15 +203,6 @@ def find(found: Sequence[Container], every: Sequence[Container], name: str) -> S
     stack = Stack(newest.project, containers, owner, home, top, folder, copies, is_shared)
     _gather_variables(stack, root, [*map(str, files)], name)
     return stack
-
-
-def _mounted_paths(containers: Sequence[Container]) -> Iterator[str]:
-    """Yield the host's paths that the containers mount, also by way of a volume."""
-    for container in containers:
-        yield from container.folders
-        names = (mount["Name"] for mount in container.mounts("volume").values())
-        devices = ((v["Options"] or {}).get("device", "") for v in docker.inspect("volume", names))
-        yield from filter(os.path.isabs, devices)
 
 
 def _stored(directory: Path, container: Container, every: Sequence[Container]) -> Path:

@@ -97,8 +97,7 @@ def _pattern(text: str, unknown: set[str], values: Mapping[str, str], repeat: st
 def _clues(service: Doc, container: Container) -> Iterator[_Clue]:
     """Yield the texts of a service, each with what it may have become in the container."""
     config = container.doc["Config"]
-    environment = dict(entry.partition("=")[::2] for entry in config.get("Env") or ())
-    for key, actual in (("environment", environment), ("labels", config["Labels"])):
+    for key, actual in (("environment", container.variables), ("labels", config["Labels"])):
         for name, text in (service.get(key) or {}).items():
             if name in actual:
                 written = f"${{{name}}}" if text is None else str(text)
@@ -142,8 +141,7 @@ def _port_clue(port: Any, container: Container) -> _Clue:
     text = port if port.endswith(("/tcp", "/udp")) else f"{port}/tcp"
     results = [
         ":".join(filter(None, (binding.get("HostIp"), binding["HostPort"], target)))
-        for target, bindings in (container.doc["HostConfig"]["PortBindings"] or {}).items()
-        for binding in bindings or ()
+        for target, binding in container.bindings
     ]
     return _Clue(text, results)
 

@@ -47,13 +47,12 @@ def make(
     omitted = {*without, *replaced}
     try:
         if replaced and running <= omitted:
-            plan = ProjectPlan(record, found, replacement.without_services(record, name))
+            loaded = replacement.without_services(record, name)
         else:
-            plan = ProjectPlan(
-                record, found, source.read(newest, found, running, stack, name, omitted)
-            )
+            loaded = source.read(newest, found, running, stack, name, omitted)
     except Invalid as invalid:
         raise as_failure(invalid) from None
+    plan = ProjectPlan(record, found, loaded)
     with plan.checking():
         _check_namespace(record, old, records)
     plan.problems += _conflicts(plan, every)
@@ -98,10 +97,7 @@ def _new_record(
     record.links = links.present(found)
     record.running = sorted(running)
     record.token = os.urandom(8).hex()
-    for flag, label in (("-f", "config_files"), ("--env-file", "environment_file")):
-        record.options += (
-            word for path in newest.paths(f"project.{label}") for word in (flag, path)
-        )
+    record.options = list(newest.file_options())
     return record
 
 
@@ -129,12 +125,11 @@ def _conflicts(plan: ProjectPlan, every: Sequence[Container]) -> Iterator[Failur
     for each in (c for c in kept if c.is_running and c.health in ("unhealthy", "restarting")):
         hint = f"mend it or its `healthcheck`, or add `--without {each.service}`"
         yield Failure(f"{each.service} is {each.health} in Docker, so it would not be ready", hint)
-    names = {mount["Name"] for each in kept for mount in each.mounts("volume").values()}
+    names = {name for each in kept for name in each.volume_names}
     for other in (c for c in every if c.project != project):
         if not other.is_running and other.policy != "always":
             continue
-        shared = names & {mount["Name"] for mount in other.mounts("volume").values()}
-        if shared:
+        if shared := names & other.volume_names:
             hint = "stop it for good, or share a folder in place of the volume"
             yield Failure(f"the container {other.name} uses its volume {min(shared)} too", hint)
         joined = other.doc["HostConfig"]["NetworkMode"].removeprefix("container:")

@@ -82,7 +82,7 @@ def carry(
             )
         else:
             outcome.notes.append(text)
-    outcome.reminders = list(dict.fromkeys(outcome.reminders))[:1]
+    outcome.reminders = outcome.reminders[:1]
     return outcome
 
 

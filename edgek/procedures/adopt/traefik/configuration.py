@@ -148,14 +148,10 @@ def _command(container: Container) -> list[str]:
     return [*(config.get("Entrypoint") or ()), *(config.get("Cmd") or ())]
 
 
-def _variables(container: Container) -> dict[str, str]:
-    return dict(entry.partition("=")[::2] for entry in container.doc["Config"].get("Env") or ())
-
-
 def _static(container: Container) -> Settings:
     """Return the static configuration. Of a file, flags and variables, only the first counts."""
     flags = _flags(_command(container))
-    variables = _variables(container)
+    variables = container.variables
     home = variables.get("HOME", "/root")
     folders = ("/etc/traefik", variables.get("XDG_CONFIG_HOME", "/"), f"{home}/.config", ".")
     usual = (f"{folder}/traefik{ending}" for folder in folders for ending in _ENDINGS)
@@ -203,7 +199,7 @@ def _files(container: Container, path: str) -> dict[str, bytes]:
 
 def _filled(name: str, data: bytes, container: Container) -> str:
     """Return a file of the file provider with its variables filled in. Raises Failure."""
-    variables = _variables(container)
+    variables = container.variables
     text = _VARIABLE.sub(lambda found: variables.get(found[1], ""), data.decode(errors="replace"))
     if re.search(r"^[^#\n]*\{\{", text, re.MULTILINE):
         hint = "write out what the template gives"
