@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from datetime import datetime
-from functools import lru_cache
+from functools import cache, lru_cache
 from typing import Any, cast, get_args, get_origin
 
 import attrs
@@ -37,7 +37,7 @@ def structure(doc: Any) -> Object:
     Raises Invalid with every FieldError (unknown field, wrong type, missing field)."""
     kind = kind_of(doc)
     try:
-        return cast("Object", _STRICT_OF[kind.name](doc, kind.cls))
+        return cast("Object", _strict_of(kind.name)(doc, kind.cls))
     except strict.Wrong as wrong:
         raise Invalid(f"read {kind.name}: {wrong.summary()}", wrong.errors) from None
 
@@ -49,7 +49,7 @@ def structure_partial(doc: Any) -> tuple[Object | None, list[FieldError]]:
     """
     try:
         kind = kind_of(doc)
-        return cast("Object", _STRICT_OF[kind.name](doc, kind.cls)), []
+        return cast("Object", _strict_of(kind.name)(doc, kind.cls)), []
     except strict.Wrong as wrong:
         understood = None if wrong.partial is attrs.NOTHING else wrong.partial
         return understood, list(wrong.errors)
@@ -77,7 +77,7 @@ def structure_lenient(
     try:
         kind = KINDS.by_name[doc["kind"]]
         if before is None:
-            return cast("Object", _LENIENT_OF[kind.name](doc, kind.cls))
+            return cast("Object", _lenient_of(kind.name)(doc, kind.cls))
         return _structure_changed(doc, *before)
     except (KeyError, TypeError, ValueError, AttributeError) as error:
         raise Invalid(f"read stored {doc.get('kind', 'object')}: {error!r}") from error
@@ -86,13 +86,13 @@ def structure_lenient(
 def unstructure(obj: Object) -> dict[str, Any]:
     """Returns the document of an object, without unset or empty fields, except `always` ones."""
     doc: dict[str, Any] = {"apiVersion": obj.API_VERSION, "kind": obj.KIND}
-    doc.update(_OUT_OF[type(obj)](obj))
+    doc.update(_out_of(type(obj))(obj))
     return doc
 
 
 def unstructure_part(value: Any) -> Any:
     """The document of a part (a spec, a status, a condition): no apiVersion and kind."""
-    return _OUT_OF[type(value)](value)
+    return _out_of(type(value))(value)
 
 
 def dumps(doc: Any) -> bytes:
@@ -139,7 +139,8 @@ def _refuse(path: str, message: str, reason: str = "FieldValueInvalid", hint: st
 
 def _structure_changed(doc: Mapping[str, Any], old: Mapping[str, Any], made: Object) -> Object:
     values = {}
-    rows = _ROWS_OF[type(made)]
+    cls: type = type(made)
+    rows = _rows_of(cls)
     for key, entry in doc.items():
         row = rows.get(key)
         if row is None or entry is None:
@@ -309,30 +310,22 @@ _STRICT = _converter(checked=True)
 _LENIENT = _converter(checked=False)
 
 
-class _Hooks(dict[str, Hook]):
-    """kind name -> hook, built on first use (building all costs the start 15 ms)."""
-
-    def __init__(self, converter: Converter) -> None:
-        super().__init__()
-        self._converter = converter
-
-    def __missing__(self, name: str) -> Hook:
-        hook = self[name] = self._converter.get_structure_hook(KINDS.by_name[name].cls)
-        return hook
+# These hooks are built on first use, because building all costs the start 15 ms.
 
 
-class _RowsOf(dict[type, Rows]):
-    def __missing__(self, cls: type) -> Rows:
-        rows = self[cls] = _rows(cls, _LENIENT.get_structure_hook)
-        return rows
+@cache
+def _strict_of(kind: str) -> Hook:
+    return _STRICT.get_structure_hook(KINDS.by_name[kind].cls)
 
 
-class _Outs(dict[type, Out]):
-    def __missing__(self, cls: type) -> Out:
-        out = self[cls] = _STRICT.get_unstructure_hook(cls)
-        return out
+@cache
+def _lenient_of(kind: str) -> Hook:
+    return _LENIENT.get_structure_hook(KINDS.by_name[kind].cls)
 
 
-_OUT_OF = _Outs()
-_ROWS_OF = _RowsOf()
-_STRICT_OF, _LENIENT_OF = _Hooks(_STRICT), _Hooks(_LENIENT)
+@cache
+def _rows_of(cls: type) -> Rows:
+    return _rows(cls, _LENIENT.get_structure_hook)
+
+
+_out_of: Callable[[type], Out] = cache(_STRICT.get_unstructure_hook)

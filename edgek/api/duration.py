@@ -7,7 +7,6 @@ a millisecond. Two durations are equal when their lengths are.
 from __future__ import annotations
 
 import re
-from functools import total_ordering
 
 from edgek.util.classes import field, frozen
 
@@ -16,10 +15,9 @@ _PART = re.compile(r"(\d{1,9})(ms|h|m|s)", re.ASCII)
 _WHOLE = re.compile(rf"(?:{_PART.pattern}){{1,4}}", re.ASCII)
 
 
-@total_ordering
-@frozen(eq=False)
+@frozen(order=True)
 class Duration:
-    text: str
+    text: str = field(eq=False)
     ms: int = field(repr=False)
 
     @classmethod
@@ -38,12 +36,3 @@ class Duration:
 
     def __str__(self) -> str:
         return self.text
-
-    def __eq__(self, other: object) -> bool:
-        return isinstance(other, Duration) and self.ms == other.ms
-
-    def __lt__(self, other: Duration) -> bool:
-        return self.ms < other.ms
-
-    def __hash__(self) -> int:
-        return hash(self.ms)

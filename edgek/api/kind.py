@@ -11,13 +11,23 @@ from operator import attrgetter
 from typing import Any, TypeVar, cast
 
 from edgek.api.document import Document
+from edgek.api.machinery.fields import camel
 from edgek.api.machinery.rules import Findings, subdomain_problem
 from edgek.api.meta import Object
 from edgek.api.podspec.spec import PodTemplateSpec
 from edgek.api.workload import Workload
-from edgek.util.classes import evolve, field, frozen
+from edgek.util.classes import Factory, evolve, field, fields_dict, frozen
 
 T = TypeVar("T")
+
+
+def _of_class(default: Callable[[Any], Any]) -> Any:
+    """A field whose default follows from the kind's class."""
+    return Factory(lambda kind: default(kind.cls), takes_self=True)
+
+
+def _payload(cls: type[Object]) -> tuple[str, ...]:
+    return tuple(camel(name) for name in fields_dict(cls) if name not in ("metadata", "status"))
 
 
 @frozen
@@ -25,13 +35,15 @@ class Kind:
     """One entry of the registry."""
 
     cls: type[Object]
-    plural: str
-    singular: str
+    plural: str = _of_class(lambda cls: f"{cls.KIND.lower()}s")
+    singular: str = _of_class(lambda cls: cls.KIND.lower())
     short: tuple[str, ...] = ()
     namespaced: bool = True
-    status: bool = False  # has a status register and a /status subresource
-    scale: bool = field()  # spec.replicas (default 1) is the `scale` register, served at /scale
-    payload: tuple[str, ...] = ("spec",)  # top-level wire fields of the `spec` register
+    # It has a status register and a /status subresource.
+    status: bool = _of_class(lambda cls: hasattr(cls, "status"))
+    # spec.replicas (default 1) is the `scale` register, served at /scale.
+    scale: bool = _of_class(lambda cls: issubclass(cls, Workload) and cls.SCALES)
+    payload: tuple[str, ...] = _of_class(_payload)  # top-level wire fields of the `spec` register
     binding: tuple[str, ...] = ()  # wire paths that are written once for each uid
     # Wire paths of the `allocation` register. "*" walks a list of objects, matched by position.
     allocation: tuple[str, ...] = ()
@@ -39,7 +51,8 @@ class Kind:
     categories: tuple[str, ...] = ()
     level: int = 1  # the feature level that every member needs for this kind; 1 is the release
     home: bool = False  # each object records a home node (`controllers/partition/home.py`)
-    template: str = ""  # attribute path of the pod template, if the kind creates pods
+    # The attribute path of the pod template, if the kind creates pods.
+    template: str = _of_class(lambda cls: "spec.template" if issubclass(cls, Workload) else "")
     # Returns the object with its defaults filled in. Applying it twice changes nothing more.
     default: Callable[[Any], Any] | None = None
     name_problem: Callable[[str], str | None] = subdomain_problem  # checks metadata.name
@@ -56,10 +69,6 @@ class Kind:
     # Cache indexes besides "owner": name -> function that returns the values for an object.
     indexes: Mapping[str, Callable[[Any], Iterable[str]]] = field(factory=dict, eq=False)
     openapi_package: str = ""  # of the nested classes, if it does not follow from the API group
-
-    @scale.default
-    def _scales(self) -> bool:
-        return issubclass(self.cls, Workload) and self.cls.SCALES
 
     def all_categories(self) -> list[str]:
         """Returns the categories for discovery, from which clients learn what a kind can do."""

@@ -153,16 +153,7 @@ def _twice(manifests: list[Manifest]) -> list[FieldError]:
         before = first.setdefault(m.key, m.place)
         if before is not m.place and m.key.name:
             line, column = before.value("metadata.name")
-            here = m.place.value("metadata.name")
             message = f"{m.key} is defined twice, first at {line}:{column}"
-            errors.append(
-                FieldError(
-                    "metadata.name",
-                    message,
-                    file=getattr(here, "file", ""),
-                    line=here[0],
-                    column=here[1],
-                    reason="FieldValueDuplicate",
-                )
-            )
+            error = FieldError("metadata.name", message, reason="FieldValueDuplicate")
+            errors.append(_placed(error, m.place, ""))
     return errors

@@ -11,7 +11,6 @@ import re
 from collections.abc import Mapping
 from decimal import Context, Decimal
 from fractions import Fraction
-from functools import total_ordering
 
 from edgek.util.classes import field, frozen
 
@@ -40,12 +39,11 @@ _GRAMMAR = re.compile(GRAMMAR, re.ASCII)
 _EXACT = Context(prec=80)  # 24 digits before the point, 24 behind it, times 2**60: never rounded
 
 
-@total_ordering
-@frozen(eq=False)
+@frozen(order=True)
 class Quantity:
     """An exact amount. `text` is its original spelling, and `value` is in base units."""
 
-    text: str
+    text: str = field(eq=False)
     value: Decimal = field(repr=False)
 
     @classmethod
@@ -87,15 +85,6 @@ class Quantity:
 
     def __str__(self) -> str:
         return self.text
-
-    def __eq__(self, other: object) -> bool:
-        return isinstance(other, Quantity) and self.value == other.value
-
-    def __lt__(self, other: Quantity) -> bool:
-        return self.value < other.value
-
-    def __hash__(self) -> int:
-        return hash(Fraction(self.value))
 
 
 Resources = Mapping[str, Quantity]  # resource name -> amount

@@ -21,6 +21,14 @@ from edgek.util.classes import frozen
 
 SELECTOR_CHARS_MAX = 8192  # of a typed selector; a request line cannot carry more either
 NOTHING_SAID: StrMap = {}
+_FORMS = {
+    "In": "{key} in ({values})",
+    "NotIn": "{key} notin ({values})",
+    "Exists": "{key}",
+    "DoesNotExist": "!{key}",
+    "Gt": "{key}>{values}",
+    "Lt": "{key}<{values}",
+}
 # Kubernetes' field selectors that are not simply a stored field, by kind and name. Each has the
 # paths of which the first with a value counts, and the value for an object that has none of them.
 _SELECTABLE: Mapping[tuple[str, str], tuple[tuple[str, ...], str]] = {
@@ -79,21 +87,11 @@ def selector_text(selector: LabelSelector | StrMap | None) -> str:
     if selector is None:
         return ""
     if not isinstance(selector, LabelSelector):
-        return ",".join(f"{k}={v}" for k, v in sorted(selector.items()))
+        selector = LabelSelector(match_labels=selector)
     parts = [f"{k}={v}" for k, v in sorted(selector.match_labels.items())]
     for r in selector.match_expressions:
-        values = ",".join(sorted(r.values))
-        match r.operator:
-            case "In":
-                parts.append(f"{r.key} in ({values})")
-            case "NotIn":
-                parts.append(f"{r.key} notin ({values})")
-            case "Exists":
-                parts.append(r.key)
-            case "DoesNotExist":
-                parts.append(f"!{r.key}")
-            case "Gt" | "Lt":
-                parts.append(f"{r.key}{'>' if r.operator == 'Gt' else '<'}{values}")
+        if form := _FORMS.get(r.operator):
+            parts.append(form.format(key=r.key, values=",".join(sorted(r.values))))
     return ",".join(parts)
 
 

@@ -6,6 +6,7 @@ import re
 
 from edgek.api import schedule
 from edgek.api.container import SecretKeySelector
+from edgek.api.machinery import fields
 from edgek.api.machinery.rules import (
     Findings,
     data_key_problem,
@@ -44,17 +45,7 @@ _LABEL_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 
 def sensor(found: Findings, path: str, sensor: Sensor) -> None:
     """Adds every broken rule of the sensor at `path`, such as spec.sensors[0]."""
-    found.exactly_one(
-        path,
-        queueDepth=sensor.queue_depth,
-        openConnections=sensor.open_connections,
-        requestRate=sensor.request_rate,
-        responseLatency=sensor.response_latency,
-        metric=sensor.metric,
-        cpu=sensor.cpu,
-        memory=sensor.memory,
-        schedule=sensor.schedule,
-    )
+    found.exactly_one(path, **fields.values(sensor))
     if sensor.queue_depth:
         _queue_depth(found, f"{path}.queueDepth", sensor.queue_depth)
     if sensor.open_connections:
@@ -137,8 +128,7 @@ def _open_connections(found: Findings, path: str, spec: OpenConnectionsSensor) -
 
 def _requests(found: Findings, path: str, spec: RequestRateSensor | ResponseLatencySensor) -> None:
     found.exactly_one(path, ingress=spec.ingress, histogram=spec.histogram)
-    if spec.ingress is not None:
-        found.check(f"{path}.ingress", subdomain_problem(spec.ingress), spec.ingress)
+    found.valid(f"{path}.ingress", spec.ingress, subdomain_problem)
     _pod_metric(found, f"{path}.histogram", spec.histogram)
     if spec.histogram and spec.histogram.name.endswith("_bucket"):
         problem = "expected the histogram's name without _bucket"
@@ -234,7 +224,7 @@ def _login(found: Findings, path: str, spec: RedisQueue | RabbitMQQueue | NATSQu
 def _secret(found: Findings, path: str, key: SecretKeySelector | None) -> None:
     if key is None:
         return
-    found.check(f"{path}.name", subdomain_problem(key.name), key.name)
-    found.check(f"{path}.key", data_key_problem(key.key), key.key)
+    found.valid(f"{path}.name", key.name, subdomain_problem)
+    found.valid(f"{path}.key", key.key, data_key_problem)
     if key.optional:
         found.forbidden(f"{path}.optional", "a sensor's Secret cannot be optional", "remove it")

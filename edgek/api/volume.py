@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from edgek.api.claimspec import PersistentVolumeClaimTemplate
 from edgek.api.container import ObjectFieldSelector, ResourceFieldSelector
+from edgek.api.meta import wire
 from edgek.api.quantity import Quantity
-from edgek.util.classes import field, frozen
+from edgek.util.classes import frozen
 
 NO_DRIVERS = "edgek has no cloud or storage drivers"
 
@@ -126,9 +127,7 @@ class VolumeProjection:
 
     config_map: ConfigMapProjection | None = None
     secret: SecretProjection | None = None
-    downward_api: DownwardAPIProjection | None = field(
-        default=None, metadata={"wire": "downwardAPI"}
-    )
+    downward_api: DownwardAPIProjection | None = wire("downwardAPI")
     service_account_token: ServiceAccountTokenProjection | None = None
 
     UNSUPPORTED = {
@@ -152,9 +151,7 @@ class Volume:
     host_path: HostPathVolumeSource | None = None
     config_map: ConfigMapVolumeSource | None = None
     secret: SecretVolumeSource | None = None
-    downward_api: DownwardAPIVolumeSource | None = field(
-        default=None, metadata={"wire": "downwardAPI"}
-    )
+    downward_api: DownwardAPIVolumeSource | None = wire("downwardAPI")
     projected: ProjectedVolumeSource | None = None
     persistent_volume_claim: PersistentVolumeClaimVolumeSource | None = None
     ephemeral: EphemeralVolumeSource | None = None

@@ -88,16 +88,14 @@ def replicas_max(old: Mapping[str, Any]) -> int:
 def _metadata(found: Findings, meta: ObjectMeta, kind: Kind) -> None:
     problem = kind.name_problem
     if meta.name:
-        found.check("metadata.name", problem(meta.name), meta.name)
+        found.valid("metadata.name", meta.name, problem)
     elif meta.generate_name:
         stem = meta.generate_name + "x" * GENERATED_SUFFIX_CHARS
         found.check("metadata.generateName", problem(stem), meta.generate_name)
     else:
         found.missing("metadata.name")
-    if kind.namespaced and not meta.namespace:
-        found.missing("metadata.namespace")
-    elif kind.namespaced:
-        found.check("metadata.namespace", label_problem(meta.namespace or ""), meta.namespace)
+    if kind.namespaced:
+        found.required("metadata.namespace", meta.namespace, label_problem)
     elif meta.namespace:
         found.forbidden("metadata.namespace", f"a {kind.name} is not namespaced")
     if meta.labels or meta.annotations or meta.finalizers or meta.owner_references:
@@ -127,8 +125,7 @@ def _labels_and_owners(found: Findings, meta: ObjectMeta) -> None:
 def _finalizers_and_owners(found: Findings, meta: ObjectMeta) -> None:
     if not meta.finalizers and not meta.owner_references:
         return
-    for n, name in enumerate(meta.finalizers):
-        found.check(f"metadata.finalizers[{n}]", qualified_problem(name), name)
+    found.all_valid("metadata.finalizers", meta.finalizers, qualified_problem)
     found.unique(
         ((f"metadata.finalizers[{n}]", f) for n, f in enumerate(meta.finalizers)), "finalizer"
     )

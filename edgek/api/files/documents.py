@@ -98,12 +98,10 @@ def duplicate_keys(data: bytes, *, nodes_max: int = 0) -> list[FieldError]:
     return list(filter(_is_duplicate_key, errors))
 
 
-def read_one(
-    data: bytes, *, bytes_max: int = FILE_BYTES_MAX, nodes_max: int = 0
-) -> tuple[Any, Place]:
+def read_one(data: bytes, *, nodes_max: int = 0) -> tuple[Any, Place]:
     """Returns the single document of a text, unchecked, with its positions. Raises Invalid."""
     errors: list[FieldError] = []
-    docs = list(_documents(data, bytes_max, errors, nodes_max=nodes_max))
+    docs = list(_documents(data, FILE_BYTES_MAX, errors, nodes_max=nodes_max))
     if not errors and len(docs) != 1:
         errors.append(FieldError("", f"expected one document, got {len(docs)}", line=1, column=1))
     if errors:

@@ -133,8 +133,6 @@ def _warnings(doc: Mapping[str, Any]) -> Iterator[str]:
 KINDS = (
     Kind(
         IPAddressPool,
-        "ipaddresspools",
-        "ipaddresspool",
         namespaced=False,
         level=3,
         default=lambda pool: evolve(pool, spec=fill(pool.spec, auto_assign=True)),
@@ -143,8 +141,6 @@ KINDS = (
     ),
     Kind(
         L2Advertisement,
-        "l2advertisements",
-        "l2advertisement",
         namespaced=False,
         level=3,
         validate=_validate_advertisement,

@@ -82,7 +82,7 @@ def validate_target(found: Findings, path: str, target: Any) -> None:
         found.missing(path)
         return
     found.one_of(f"{path}.kind", target.kind, tuple(scalable()))
-    found.check(f"{path}.name", subdomain_problem(target.name), target.name)
+    found.valid(f"{path}.name", target.name, subdomain_problem)
 
 
 def validate_bounds(found: Findings, spec: Any) -> None:
@@ -136,10 +136,7 @@ def _validate(found: Findings, autoscaler: Autoscaler) -> None:
 
 KIND = Kind(
     Autoscaler,
-    "autoscalers",
-    "autoscaler",
-    ("as",),
-    status=True,
+    short=("as",),
     categories=("all",),
     level=2,
     validate=_validate,

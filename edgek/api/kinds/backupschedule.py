@@ -159,14 +159,12 @@ def _validate(found: rules.Findings, schedule: BackupSchedule) -> None:
     elif problem := rules.subdomain_problem(spec.secret_ref.name):
         found.bad("spec.secretRef.name", problem)
     validate_schedule(found, spec.schedule, spec.time_zone)
-    for n, name in enumerate(spec.namespaces):
-        found.check(f"spec.namespaces[{n}]", rules.label_problem(name), name)
-    if spec.selector is not None:
-        rules.selector(found, "spec.selector", spec.selector)
+    found.all_valid("spec.namespaces", spec.namespaces, rules.label_problem)
+    rules.selector(found, "spec.selector", spec.selector)
     found.unique(((f"spec.paths[{n}]", each) for n, each in enumerate(spec.paths)), "path")
     for n, each in enumerate(spec.paths):
-        found.check(f"spec.paths[{n}].node", rules.subdomain_problem(each.node), each.node)
-        found.check(f"spec.paths[{n}].path", rules.absolute_path_problem(each.path), each.path)
+        found.valid(f"spec.paths[{n}].node", each.node, rules.subdomain_problem)
+        found.valid(f"spec.paths[{n}].path", each.path, rules.absolute_path_problem)
     for name in ("last", "daily", "weekly", "monthly"):
         found.at_least(f"spec.keep.{name}", getattr(spec.keep, name), int(name == "last"))
     found.at_least("spec.checkParts", spec.check_parts, 1, 256)  # restic's limit
@@ -180,10 +178,7 @@ def _validate(found: rules.Findings, schedule: BackupSchedule) -> None:
 
 KIND = Kind(
     BackupSchedule,
-    "backupschedules",
-    "backupschedule",
     namespaced=False,
-    status=True,
     level=3,
     home=True,
     default=_default,

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from datetime import datetime
-from ipaddress import ip_address
 
 from edgek.api.duration import Duration
 from edgek.api.kind import Kind
 from edgek.api.kinds.issuer import GROUP, ClusterIssuer, Issuer
+from edgek.api.machinery.dualstack import parse_address
 from edgek.api.machinery.rules import Findings, annotation_map, labels, subdomain_problem
 from edgek.api.meta import Condition, Object, ObjectKey, StrMap, wire
 from edgek.util.classes import field, frozen
@@ -156,8 +156,8 @@ def implied_secret(ingress: Object) -> str:
 
 def _validate(found: Findings, certificate: Certificate) -> None:
     spec, ref = certificate.spec, certificate.spec.issuer_ref
-    found.check("spec.secretName", subdomain_problem(spec.secret_name), spec.secret_name)
-    found.check("spec.issuerRef.name", subdomain_problem(ref.name), ref.name)
+    found.valid("spec.secretName", spec.secret_name, subdomain_problem)
+    found.valid("spec.issuerRef.name", ref.name, subdomain_problem)
     found.one_of("spec.issuerRef.kind", ref.kind or None, (Issuer.KIND, ClusterIssuer.KIND))
     found.one_of("spec.issuerRef.group", ref.group or None, (GROUP,))
     if template := spec.secret_template:
@@ -192,9 +192,7 @@ def _validate_names(found: Findings, spec: CertificateSpec) -> None:
         problem = subdomain_problem(name.lower().removeprefix("*.") if name.isascii() else name)
         found.check(f"spec.dnsNames[{index}]", problem, name)
     for index, address in enumerate(spec.ip_addresses):
-        try:
-            ip_address(address)
-        except ValueError:
+        if parse_address(address) is None:
             found.check(f"spec.ipAddresses[{index}]", "expected an IP address", address)
     for path, texts in others.items():
         for index, text in enumerate(texts):
@@ -207,10 +205,7 @@ def _validate_names(found: Findings, spec: CertificateSpec) -> None:
 
 KIND = Kind(
     Certificate,
-    "certificates",
-    "certificate",
-    ("cert", "certs"),
-    status=True,
+    short=("cert", "certs"),
     level=3,
     home=True,
     validate=_validate,

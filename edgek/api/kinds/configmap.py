@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from edgek.api.kind import Kind
 from edgek.api.machinery import fields
-from edgek.api.machinery.data import check_immutable, check_keys, check_size, decoded_size
+from edgek.api.machinery.data import DATA_BYTES_MAX, check_immutable, check_keys, decoded_size
 from edgek.api.machinery.rules import Findings
 from edgek.api.meta import Object, StrMap
 from edgek.util.classes import field, frozen
@@ -23,7 +23,7 @@ def _validate(found: Findings, c: ConfigMap) -> None:
     size = sum(map(len, map(str.encode, c.data.values())))
     if c.binary_data:
         size += _binary_data(found, c)
-    check_size(found, "data", size)
+    found.size("data", size, DATA_BYTES_MAX)
 
 
 def _binary_data(found: Findings, c: ConfigMap) -> int:
@@ -42,10 +42,7 @@ def _validate_update(found: Findings, old: ConfigMap, new: ConfigMap) -> None:
 
 KIND = Kind(
     ConfigMap,
-    "configmaps",
-    "configmap",
-    ("cm",),
-    payload=("data", "binaryData", "immutable"),
+    short=("cm",),
     validate=_validate,
     validate_update=_validate_update,
     accepts_update=lambda old, _: not old.get("immutable"),

@@ -7,7 +7,7 @@ uses it.
 from __future__ import annotations
 
 from edgek.api.kind import Kind
-from edgek.api.machinery.rules import IMMUTABLE, Findings
+from edgek.api.machinery.rules import Findings
 from edgek.api.meta import Object, ObjectMeta, always, wire
 from edgek.api.podspec.spec import PodSpec
 from edgek.util.classes import field, frozen
@@ -45,20 +45,12 @@ def _validate(found: Findings, revision: ControllerRevision) -> None:
 
 
 def _validate_update(found: Findings, old: ControllerRevision, new: ControllerRevision) -> None:
-    if old.data != new.data:
-        found.bad(
-            "data",
-            IMMUTABLE,
-            "change the template of its DaemonSet or StatefulSet instead",
-            code="Immutable",
-        )
+    hint = "change the template of its DaemonSet or StatefulSet instead"
+    found.unchanged("data", old.data, new.data, hint)
 
 
 KIND = Kind(
     ControllerRevision,
-    "controllerrevisions",
-    "controllerrevision",
-    payload=("data", "revision"),
     level=2,
     validate=_validate,
     validate_update=_validate_update,

@@ -105,10 +105,7 @@ def _validate(found: Findings, cron: CronJob) -> None:
 
 KIND = Kind(
     CronJob,
-    "cronjobs",
-    "cronjob",
-    ("cj",),
-    status=True,
+    short=("cj",),
     categories=("all",),
     level=2,
     home=True,

@@ -108,13 +108,9 @@ def _rolling_update(found: Findings, at: str, rolling: RollingUpdateDaemonSet) -
 
 KIND = Kind(
     DaemonSet,
-    "daemonsets",
-    "daemonset",
-    ("ds",),
-    status=True,
+    short=("ds",),
     categories=("all",),
     level=2,
-    template="spec.template",
     default=_default,
     validate=_validate,
     validate_update=replicated.validate_update,

@@ -135,12 +135,8 @@ def _warnings(doc: Document) -> Iterator[str]:
 
 KIND = Kind(
     Deployment,
-    "deployments",
-    "deployment",
-    ("deploy",),
-    status=True,
+    short=("deploy",),
     categories=("all",),
-    template="spec.template",
     default=_default,
     validate=_validate,
     validate_update=replicated.validate_update,

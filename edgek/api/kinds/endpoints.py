@@ -6,10 +6,11 @@ Service's EndpointSlices.
 
 from __future__ import annotations
 
-from ipaddress import IPv4Address, IPv6Address, ip_address
+from ipaddress import IPv6Address
 
 from edgek.api.kind import Kind, fill
 from edgek.api.kinds.endpointslice import ENDPOINTS_MAX, EndpointPort
+from edgek.api.machinery.dualstack import parse_address
 from edgek.api.machinery.rules import Findings, label_problem, show
 from edgek.api.meta import Object, ObjectReference
 from edgek.api.podspec.validation import PROTOCOLS_REFUSED
@@ -42,9 +43,7 @@ class Endpoints(Object):
 
 def address_problem(text: str) -> str | None:
     """Says why traffic must not be sent to this address, if that is so."""
-    try:
-        address: IPv4Address | IPv6Address = ip_address(text)
-    except ValueError:
+    if (address := parse_address(text)) is None:
         return "expected an IP address"
     if isinstance(address, IPv6Address):
         address = address.ipv4_mapped or address
@@ -79,10 +78,8 @@ def _validate(found: Findings, endpoints: Endpoints) -> None:
         found.unique(names, "port name")
         for m, port in enumerate(subset.ports):
             path = f"{at}.ports[{m}]"
-            if port.name:
-                found.check(f"{path}.name", label_problem(port.name), port.name)
-            elif len(subset.ports) > 1:
-                found.missing(f"{path}.name")
+            if port.name or len(subset.ports) > 1:
+                found.required(f"{path}.name", port.name, label_problem)
             found.one_of(f"{path}.protocol", port.protocol, ("TCP", "UDP"), PROTOCOLS_REFUSED)
             found.port(f"{path}.port", port.port or 0)
 
@@ -93,16 +90,13 @@ def _validate_address(found: Findings, at: str, address: EndpointAddress) -> Non
         problem = "expected an IPv4 address (it also serves the Service's IPv6 address)"
     if problem is not None:
         found.bad(f"{at}.ip", f"{problem}, got {show(address.ip)}")
-    if address.hostname:
-        found.check(f"{at}.hostname", label_problem(address.hostname), address.hostname)
+    found.valid(f"{at}.hostname", address.hostname or None, label_problem)
 
 
 KIND = Kind(
     Endpoints,
-    "endpoints",
-    "endpoints",
-    ("ep",),
-    payload=("subsets",),
+    plural="endpoints",
+    short=("ep",),
     level=2,
     default=_default,
     validate=_validate,

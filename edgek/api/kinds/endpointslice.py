@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import ipaddress
 from collections.abc import Iterator
 
 from edgek.api.kind import Kind, fill
 from edgek.api.kinds.service import Service
-from edgek.api.machinery.dualstack import IPV4, IPV6
+from edgek.api.machinery.dualstack import IPV4, IPV6, parse_address
 from edgek.api.machinery.indexes import label_pair
-from edgek.api.machinery.rules import IMMUTABLE, Findings, label_problem, show
+from edgek.api.machinery.rules import Findings, label_problem, show
 from edgek.api.meta import Object, ObjectReference, always
 from edgek.api.podspec.validation import PROTOCOLS_REFUSED
 from edgek.util.classes import evolve, field, frozen
@@ -69,10 +68,7 @@ def _validate(found: Findings, s: EndpointSlice) -> None:
     for n, endpoint in enumerate(s.endpoints):
         if not endpoint.addresses:
             found.missing(f"endpoints[{n}].addresses")
-        if endpoint.hostname is not None:
-            found.check(
-                f"endpoints[{n}].hostname", label_problem(endpoint.hostname), endpoint.hostname
-            )
+        found.valid(f"endpoints[{n}].hostname", endpoint.hostname, label_problem)
         for m, address in enumerate(endpoint.addresses):
             if not _is_address(address, 6 if six else 4):
                 at = f"endpoints[{n}].addresses[{m}]"
@@ -83,16 +79,13 @@ def _validate(found: Findings, s: EndpointSlice) -> None:
         found.port(f"ports[{n}].port", port.port)
 
 
-def _is_address(text: str, version: int = 4) -> bool:
-    try:
-        return ipaddress.ip_address(text).version == version and "%" not in text
-    except ValueError:
-        return False
+def _is_address(text: str, version: int) -> bool:
+    address = parse_address(text)
+    return address is not None and address.version == version and "%" not in text
 
 
 def _validate_update(found: Findings, old: EndpointSlice, new: EndpointSlice) -> None:
-    if old.address_type != new.address_type:
-        found.bad("addressType", IMMUTABLE, code="Immutable")
+    found.unchanged("addressType", old.address_type, new.address_type)
 
 
 def _service_name(s: EndpointSlice) -> Iterator[str]:
@@ -103,9 +96,6 @@ def _service_name(s: EndpointSlice) -> Iterator[str]:
 
 KIND = Kind(
     EndpointSlice,
-    "endpointslices",
-    "endpointslice",
-    payload=("addressType", "endpoints", "ports"),
     default=_default,
     validate=_validate,
     validate_update=_validate_update,

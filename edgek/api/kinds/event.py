@@ -47,23 +47,7 @@ def _validate(found: Findings, event: Event) -> None:
 
 KIND = Kind(
     Event,
-    "events",
-    "event",
-    ("ev",),
-    payload=(
-        "involvedObject",
-        "reason",
-        "message",
-        "source",
-        "firstTimestamp",
-        "lastTimestamp",
-        "count",
-        "type",
-        "reportingComponent",
-        "reportingInstance",
-        "action",
-        "related",
-    ),
+    short=("ev",),
     volatile=True,
     validate=_validate,
 )

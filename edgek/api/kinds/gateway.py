@@ -15,7 +15,7 @@ from edgek.api.document import Document
 from edgek.api.kind import Kind
 from edgek.api.kinds.ingress import DEFAULT_CERTIFICATE, host_problem
 from edgek.api.machinery import rules
-from edgek.api.machinery.rules import IMMUTABLE, Findings, label_problem, subdomain_problem
+from edgek.api.machinery.rules import Findings, label_problem, subdomain_problem
 from edgek.api.meta import Condition, LabelSelector, Object, ObjectKey, always, wire
 from edgek.util.classes import field, frozen
 
@@ -242,7 +242,7 @@ def check_reference(found: Findings, at: str, ref: Any) -> None:
         ("section_name", subdomain_problem),
     ):
         if (value := getattr(ref, name, None)) is not None and (value or name != "group"):
-            found.check(f"{at}.{name.replace('_n', 'N')}", problem(value), value)
+            found.valid(f"{at}.{name.replace('_n', 'N')}", value, problem)
     found.port(f"{at}.port", getattr(ref, "port", None))
 
 
@@ -254,19 +254,13 @@ def _validate_class(found: Findings, c: GatewayClass) -> None:
 
 
 def _validate_class_update(found: Findings, old: GatewayClass, new: GatewayClass) -> None:
-    if old.spec.controller_name != new.spec.controller_name:
-        hint = f"run `edgek delete gatewayclass/{old.key.name}`, and apply again"
-        found.bad(
-            "spec.controllerName",
-            f"{IMMUTABLE} (it is {old.spec.controller_name})",
-            hint,
-            code="Immutable",
-        )
+    had, wanted = old.spec.controller_name, new.spec.controller_name
+    hint = f"run `edgek delete gatewayclass/{old.key.name}`, and apply again"
+    found.unchanged("spec.controllerName", had, wanted, hint, shows_old=True)
 
 
 def _validate_gateway(found: Findings, gateway: Gateway) -> None:
-    name = gateway.spec.gateway_class_name
-    found.check("spec.gatewayClassName", subdomain_problem(name), name)
+    found.valid("spec.gatewayClassName", gateway.spec.gateway_class_name, subdomain_problem)
     check_list(found, "spec.listeners", gateway.spec.listeners, 1, 64)
     listeners = [(f"spec.listeners[{n}]", each) for n, each in enumerate(gateway.spec.listeners)]
     found.unique(((f"{at}.name", each.name) for at, each in listeners), "the name")
@@ -282,9 +276,8 @@ def _validate_gateway(found: Findings, gateway: Gateway) -> None:
             why = "the proxy does not check client certificates"
             found.forbidden(f"{at}.tls.options", why, "use a Middleware with a login instead")
         check_reference(found, at, listener)
-        found.check(f"{at}.protocol", rules.qualified_problem(listener.protocol), listener.protocol)
-        if listener.hostname is not None:
-            found.check(f"{at}.hostname", host_problem(listener.hostname), listener.hostname)
+        found.valid(f"{at}.protocol", listener.protocol, rules.qualified_problem)
+        found.valid(f"{at}.hostname", listener.hostname, host_problem)
         if listener.protocol == "HTTP" and listener.tls:
             found.forbidden(f"{at}.tls", "an HTTP listener has no TLS", "use protocol HTTPS")
         if listener.protocol == "HTTPS":
@@ -331,13 +324,12 @@ def to_v1(doc: dict[str, Any]) -> dict[str, Any]:
     return {**doc, "apiVersion": f"{GROUP}/v1"} if is_older else doc
 
 
-gateway_kind = partial(Kind, level=3, status=True, upgrade=to_v1, categories=("gateway-api",))
+gateway_kind = partial(Kind, level=3, upgrade=to_v1, categories=("gateway-api",))
 KINDS = (
     gateway_kind(
         GatewayClass,
-        "gatewayclasses",
-        "gatewayclass",
-        ("gc",),
+        plural="gatewayclasses",
+        short=("gc",),
         namespaced=False,
         validate=_validate_class,
         validate_update=_validate_class_update,
@@ -345,9 +337,7 @@ KINDS = (
     ),
     gateway_kind(
         Gateway,
-        "gateways",
-        "gateway",
-        ("gtw",),
+        short=("gtw",),
         validate=_validate_gateway,
         warnings=_warnings,
         indexes={
@@ -357,10 +347,7 @@ KINDS = (
     ),
     gateway_kind(
         ReferenceGrant,
-        "referencegrants",
-        "referencegrant",
-        ("refgrant",),
-        status=False,
+        short=("refgrant",),
         validate=_validate_grant,
     ),
 )

@@ -87,12 +87,10 @@ def _validate(found: rules.Findings, source: GitSource) -> None:
     for name, ref in (("branch", spec.branch), ("tag", spec.tag)):
         if ref and not re.fullmatch(_REF, ref):
             found.check(f"spec.{name}", f"expected the name of a {name}", ref)
-    if spec.path:
-        found.check("spec.path", rules.relative_path_problem(spec.path), spec.path)
+    found.valid("spec.path", spec.path or None, rules.relative_path_problem)
     if spec.interval is not None and spec.interval.seconds < 1:
         found.bad("spec.interval", f"expected at least 1s, got {spec.interval}")
-    if spec.namespace:
-        found.check("spec.namespace", rules.label_problem(spec.namespace), spec.namespace)
+    found.valid("spec.namespace", spec.namespace or None, rules.label_problem)
     for name, secret in (("secretRef", spec.secret_ref), ("variablesRef", spec.variables_ref)):
         if secret and (problem := rules.subdomain_problem(secret.name)):
             found.bad(f"spec.{name}.name", problem)
@@ -103,10 +101,7 @@ def _validate(found: rules.Findings, source: GitSource) -> None:
 
 KIND = Kind(
     GitSource,
-    "gitsources",
-    "gitsource",
     namespaced=False,
-    status=True,
     level=3,
     home=True,
     default=_default,

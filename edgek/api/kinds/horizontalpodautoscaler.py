@@ -209,10 +209,7 @@ def _rules(found: Findings, path: str, rules: HPAScalingRules) -> None:
 
 KIND = Kind(
     HorizontalPodAutoscaler,
-    "horizontalpodautoscalers",
-    "horizontalpodautoscaler",
-    ("hpa",),
-    status=True,
+    short=("hpa",),
     categories=("all",),
     level=2,
     upgrade=from_v1,

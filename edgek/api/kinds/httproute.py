@@ -250,8 +250,7 @@ def _validate_route(found: Findings, route: HTTPRoute) -> None:
         check_reference(found, at, parent)
         found.one_of(f"{at}.group", parent.group, (GROUP,))
         found.one_of(f"{at}.kind", parent.kind, ("Gateway",))
-    for n, host in enumerate(spec.hostnames):
-        found.check(f"spec.hostnames[{n}]", host_problem(host), host)
+    found.all_valid("spec.hostnames", spec.hostnames, host_problem)
     for n, rule in enumerate(spec.rules):
         _rule(found, f"spec.rules[{n}]", rule)
 
@@ -261,7 +260,7 @@ def _rule(found: Findings, at: str, rule: HTTPRouteRule) -> None:
     for n, match in enumerate(rule.matches):
         here = f"{at}.matches[{n}]"
         found.one_of(f"{here}.path.type", match.path.type, ("PathPrefix", "Exact"), _NO_PATTERNS)
-        found.check(f"{here}.path.value", _path_problem(match.path.value), match.path.value)
+        found.valid(f"{here}.path.value", match.path.value, _path_problem)
         found.one_of(f"{here}.method", match.method, _METHODS)
         _pairs(found, f"{here}.headers", match.headers)
         _pairs(found, f"{here}.queryParams", match.query_params)
@@ -295,8 +294,7 @@ def _filter(found: Findings, at: str, given: HTTPRouteFilter, rule: HTTPRouteRul
             _pairs(found, f"{here}.set", part.set)
             _pairs(found, f"{here}.add", part.add)
             check_list(found, f"{here}.remove", part.remove, 0, 16)
-            for n, header in enumerate(part.remove):
-                found.check(f"{here}.remove[{n}]", _name_problem(header), header)
+            found.all_valid(f"{here}.remove", part.remove, _name_problem)
             for header in (*part.remove, *(each.name for each in (*part.set, *part.add))):
                 if header.lower() in _FRAMING:
                     found.forbidden(here, f"only the proxy may change {header}", "remove it")
@@ -307,8 +305,7 @@ def _filter(found: Findings, at: str, given: HTTPRouteFilter, rule: HTTPRouteRul
 
 
 def _new_url(found: Findings, at: str, new: NewUrl, rule: HTTPRouteRule) -> None:
-    if new.hostname is not None:
-        found.check(f"{at}.hostname", subdomain_problem(new.hostname), new.hostname)
+    found.valid(f"{at}.hostname", new.hostname, subdomain_problem)
     if isinstance(new, HTTPRequestRedirectFilter):
         found.one_of(f"{at}.scheme", new.scheme, ("http", "https"))
         found.port(f"{at}.port", new.port)
@@ -331,7 +328,7 @@ def _new_url(found: Findings, at: str, new: NewUrl, rule: HTTPRouteRule) -> None
 def _pairs(found: Findings, at: str, pairs: tuple[HTTPValueMatch | HTTPHeader, ...]) -> None:
     check_list(found, at, pairs, 0, 16)
     for n, pair in enumerate(pairs):
-        found.check(f"{at}[{n}].name", _name_problem(pair.name), pair.name)
+        found.valid(f"{at}[{n}].name", pair.name, _name_problem)
         if not (0 < len(pair.value) <= 4096 and pair.value.isprintable()):
             # The value is not quoted, because it may be a token.
             found.bad(f"{at}[{n}].value", "expected 1 to 4096 printable characters")
@@ -355,7 +352,7 @@ def _validate_policy(found: Findings, policy: BackendTLSPolicy) -> None:
         found.one_of(f"spec.targetRefs[{n}].kind", target.kind, ("Service",))
     asked, at = policy.spec.validation, "spec.validation"
     refs, known = asked.ca_certificate_refs, asked.well_known_ca_certificates
-    found.check(f"{at}.hostname", subdomain_problem(asked.hostname), asked.hostname)
+    found.valid(f"{at}.hostname", asked.hostname, subdomain_problem)
     found.exactly_one(at, caCertificateRefs=refs or None, wellKnownCACertificates=known)
     found.one_of(f"{at}.wellKnownCACertificates", known, ("System",))
     check_list(found, f"{at}.caCertificateRefs", refs, 0, 8)
@@ -370,8 +367,6 @@ def _place(key: ObjectKey) -> str:
 KINDS = (
     gateway_kind(
         HTTPRoute,
-        "httproutes",
-        "httproute",
         validate=_validate_route,
         indexes={
             "name": lambda route: route.spec.hostnames or (ANY_HOST,),
@@ -381,9 +376,8 @@ KINDS = (
     ),
     gateway_kind(
         BackendTLSPolicy,
-        "backendtlspolicies",
-        "backendtlspolicy",
-        ("btlspolicy",),
+        plural="backendtlspolicies",
+        short=("btlspolicy",),
         validate=_validate_policy,
     ),
 )

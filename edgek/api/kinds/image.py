@@ -65,9 +65,9 @@ def _validate(found: Findings, image: Image) -> None:
 
 KIND = Kind(
     Image,
-    "clusterimages",  # The path "images" is taken by the route that imports and lists images.
-    "clusterimage",
-    ("images",),
+    singular="clusterimage",  # The path "images" is the route that imports and lists images.
+    plural="clusterimages",
+    short=("images",),
     namespaced=False,
     level=2,
     validate=_validate,

@@ -7,13 +7,13 @@ Source: k8s.io/kubernetes/pkg/apis/networking/validation.
 
 from __future__ import annotations
 
-import ipaddress
 import re
 from collections.abc import Iterator
 
 from edgek.api.kind import Kind
 from edgek.api.kinds import ingress_annotations
 from edgek.api.kinds.ingress_annotations import RESTRICTING
+from edgek.api.machinery.dualstack import parse_address
 from edgek.api.machinery.rules import (
     Findings,
     label_1035_problem,
@@ -141,28 +141,21 @@ def host_names(ingress: Ingress) -> Iterator[tuple[str, str]]:
 
 def _validate(found: Findings, i: Ingress) -> None:
     spec = i.spec
-    if spec.ingress_class_name is not None:
-        problem = subdomain_problem(spec.ingress_class_name)
-        found.check("spec.ingressClassName", problem, spec.ingress_class_name)
+    found.valid("spec.ingressClassName", spec.ingress_class_name, subdomain_problem)
     if not spec.rules and spec.default_backend is None:
         found.missing("spec.rules", "one of rules and defaultBackend is required")
     if spec.default_backend is not None:
         _backend(found, "spec.defaultBackend", spec.default_backend)
     for n, tls in enumerate(spec.tls):
-        for m, host in enumerate(tls.hosts):
-            found.check(f"spec.tls[{n}].hosts[{m}]", host_problem(host), host)
-        if tls.secret_name:
-            at = f"spec.tls[{n}].secretName"
-            found.check(at, subdomain_problem(tls.secret_name), tls.secret_name)
+        found.all_valid(f"spec.tls[{n}].hosts", tls.hosts, host_problem)
+        found.valid(f"spec.tls[{n}].secretName", tls.secret_name or None, subdomain_problem)
     for n, rule in enumerate(spec.rules):
         _rule(found, f"spec.rules[{n}]", rule)
 
 
 def host_problem(host: str) -> str | None:
     """A DNS name, or one whose first label is '*'."""
-    try:
-        ipaddress.ip_address(host)
-    except ValueError:
+    if parse_address(host) is None:
         return subdomain_problem(host.removeprefix("*."))
     return "expected a DNS name, not an address"
 
@@ -181,8 +174,7 @@ def path_problem(path: str) -> str | None:
 
 
 def _rule(found: Findings, at: str, rule: IngressRule) -> None:
-    if rule.host:
-        found.check(f"{at}.host", host_problem(rule.host), rule.host)
+    found.valid(f"{at}.host", rule.host or None, host_problem)
     if rule.http is None:
         return
     if not rule.http.paths:
@@ -202,22 +194,20 @@ def _backend(found: Findings, at: str, backend: IngressBackend) -> None:
     if service is None:
         found.missing(f"{at}.service")
         return
-    found.check(f"{at}.service.name", label_1035_problem(service.name), service.name)
+    found.valid(f"{at}.service.name", service.name, label_1035_problem)
     name, number = service.port.name, service.port.number
     if bool(name) == bool(number):
         found.bad(f"{at}.service.port", "expected either a name or a number")
     elif name:
-        found.check(f"{at}.service.port.name", port_name_problem(name), name)
+        found.valid(f"{at}.service.port.name", name, port_name_problem)
     else:
         found.port(f"{at}.service.port.number", number)
 
 
 KIND = Kind(
     Ingress,
-    "ingresses",
-    "ingress",
-    ("ing",),
-    status=True,
+    plural="ingresses",
+    short=("ing",),
     validate=_validate,
     warnings=ingress_annotations.warnings,
     openapi_package="io.k8s.api.apps.v1",  # the schema names that edgek has always served

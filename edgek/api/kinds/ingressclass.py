@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from edgek.api.kind import Kind
-from edgek.api.machinery.rules import IMMUTABLE, Findings, qualified_problem, show
+from edgek.api.machinery.rules import Findings, qualified_problem, show
 from edgek.api.meta import Object
 from edgek.util.classes import field, frozen
 
@@ -33,18 +33,16 @@ def _validate(found: Findings, c: IngressClass) -> None:
     elif "/" not in controller:
         found.bad("spec.controller", f"expected domain/name, got {show(controller)}")
     else:
-        found.check("spec.controller", qualified_problem(controller), controller)
+        found.valid("spec.controller", controller, qualified_problem)
 
 
 def _validate_update(found: Findings, old: IngressClass, new: IngressClass) -> None:
-    if old.spec.controller != new.spec.controller:
-        found.bad("spec.controller", f"{IMMUTABLE} (it is {old.spec.controller})", code="Immutable")
+    found.unchanged("spec.controller", old.spec.controller, new.spec.controller, shows_old=True)
 
 
 KIND = Kind(
     IngressClass,
-    "ingressclasses",
-    "ingressclass",
+    plural="ingressclasses",
     namespaced=False,
     validate=_validate,
     validate_update=_validate_update,

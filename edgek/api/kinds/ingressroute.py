@@ -141,7 +141,7 @@ def _validate(found: Findings, route: IngressRoute) -> None:
     elif not route.ports():
         found.bad("spec.tls", "TLS is served only on port 443", "name the entry point websecure")
     if spec.tls and (secret := spec.tls.secret_name):
-        found.check("spec.tls.secretName", subdomain_problem(secret), secret)
+        found.valid("spec.tls.secretName", secret, subdomain_problem)
     if not spec.routes:
         found.missing("spec.routes")
     for n, rule in enumerate(spec.routes):
@@ -166,9 +166,8 @@ def _validate_service(found: Findings, at: str, ref: IngressRouteService) -> Non
         if ref.name != NO_SERVICE:
             found.bad(at, "edgek has none of Traefik's own services", "name a Service")
         return
-    found.check(f"{at}.name", label_problem(ref.name), ref.name)
-    if ref.namespace:
-        found.check(f"{at}.namespace", label_problem(ref.namespace), ref.namespace)
+    found.valid(f"{at}.name", ref.name, label_problem)
+    found.valid(f"{at}.namespace", ref.namespace or None, label_problem)
     if not ref.port:
         found.missing(f"{at}.port")
     found.one_of(f"{at}.scheme", ref.scheme, ("http", "https", "h2c"))
@@ -177,8 +176,6 @@ def _validate_service(found: Findings, at: str, ref: IngressRouteService) -> Non
 
 KIND = Kind(
     IngressRoute,
-    "ingressroutes",
-    "ingressroute",
     level=4,
     validate=_validate,
     upgrade=from_older_group,

@@ -294,8 +294,8 @@ def _validate_dns(found: Findings, at: str, dns: DNS01Solver) -> None:
         found.check(f"{at}.lexicon.provider", "expected a provider's name, such as hetzner", name)
 
 
-_BOTH: dict[str, Any] = {"status": True, "level": 3, "home": True, "validate": _validate}
+_BOTH: dict[str, Any] = {"level": 3, "home": True, "validate": _validate}
 KINDS = (
-    Kind(Issuer, "issuers", "issuer", ("iss",), **_BOTH),
-    Kind(ClusterIssuer, "clusterissuers", "clusterissuer", ("ciss",), namespaced=False, **_BOTH),
+    Kind(Issuer, short=("iss",), **_BOTH),
+    Kind(ClusterIssuer, short=("ciss",), namespaced=False, **_BOTH),
 )

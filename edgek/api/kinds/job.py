@@ -36,10 +36,10 @@ COMPLETION_INDEX = "batch.kubernetes.io/job-completion-index"  # a pod's label a
 RULES_MAX = 20  # of a policy, as in Kubernetes
 _IMMUTABLE = (
     "selector",
-    "completion_mode",
-    "pod_failure_policy",
-    "backoff_limit_per_index",
-    "success_policy",
+    "completionMode",
+    "podFailurePolicy",
+    "backoffLimitPerIndex",
+    "successPolicy",
     "completions",
     "template",
 )
@@ -152,16 +152,7 @@ def default_spec(spec: JobSpec) -> JobSpec:
         spec = fill(spec, completions=1)
     policy = spec.pod_failure_policy
     if policy is not None:
-        rules = (
-            evolve(
-                r,
-                on_pod_conditions=tuple(
-                    evolve(c, status=c.status or "True") for c in r.on_pod_conditions
-                ),
-            )
-            for r in policy.rules
-        )
-        policy = PodFailurePolicy(rules=tuple(rules))
+        policy = PodFailurePolicy(rules=tuple(map(_default_rule, policy.rules)))
     return fill(
         evolve(spec, template=defaults.template(spec.template), pod_failure_policy=policy),
         parallelism=1,
@@ -171,6 +162,11 @@ def default_spec(spec: JobSpec) -> JobSpec:
         suspend=False,
         manual_selector=False,
     )
+
+
+def _default_rule(rule: PodFailurePolicyRule) -> PodFailurePolicyRule:
+    patterns = (fill(pattern, status="True") for pattern in rule.on_pod_conditions)
+    return evolve(rule, on_pod_conditions=tuple(patterns))
 
 
 def with_defaults(job: Job) -> Job:
@@ -265,7 +261,7 @@ def _failure_policy(found: Findings, at: str, spec: JobSpec, policy: PodFailureP
         found.exactly_one(here, onExitCodes=rule.on_exit_codes, onPodConditions=patterns or None)
         for i, pattern in enumerate(patterns):
             where = f"{here}.onPodConditions[{i}]"
-            found.check(f"{where}.type", qualified_problem(pattern.type), pattern.type)
+            found.valid(f"{where}.type", pattern.type, qualified_problem)
             found.one_of(f"{where}.status", pattern.status, ("True", "False", "Unknown"))
         if rule.on_exit_codes is not None:
             _exit_codes(found, f"{here}.onExitCodes", spec, rule.on_exit_codes)
@@ -306,11 +302,10 @@ def _validate_update(found: Findings, old: Job, new: Job) -> None:
         before = evolve(before, completions=after.completions)
     if before.suspend and old.status.start_time is None:
         before = evolve(before, template=_with_placement(before.template, after.template))
-    for f in fields.table(JobSpec):
-        if f.name in _IMMUTABLE and getattr(before, f.name) != getattr(after, f.name):
-            found.bad(
-                f"spec.{f.wire}", IMMUTABLE, "delete the Job and create it again", code="Immutable"
-            )
+    hint = "delete the Job and create it again"
+    for wire in fields.changed(before, after):
+        if wire in _IMMUTABLE:
+            found.bad(f"spec.{wire}", IMMUTABLE, hint, code="Immutable")
 
 
 def _with_placement(old: PodTemplateSpec, new: PodTemplateSpec) -> PodTemplateSpec:
@@ -326,13 +321,9 @@ def _with_placement(old: PodTemplateSpec, new: PodTemplateSpec) -> PodTemplateSp
 
 KIND = Kind(
     Job,
-    "jobs",
-    "job",
-    status=True,
     categories=("all",),
     level=2,
     home=True,
-    template="spec.template",
     indexes={"selector": selector_pair},
     default=with_defaults,
     name_problem=_name_problem,

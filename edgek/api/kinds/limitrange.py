@@ -90,9 +90,7 @@ def _validate_item(found: Findings, at: str, item: LimitRangeItem) -> None:
 
 KIND = Kind(
     LimitRange,
-    "limitranges",
-    "limitrange",
-    ("limits",),
+    short=("limits",),
     level=2,
     default=_default,
     validate=_validate,

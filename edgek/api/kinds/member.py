@@ -80,8 +80,6 @@ class Member(Object):
 
 KIND = Kind(
     Member,
-    "members",
-    "member",
     namespaced=False,
     allocation=(
         "spec.blocks.pods",

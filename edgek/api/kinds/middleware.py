@@ -220,8 +220,7 @@ class MiddlewareRef:
         if problem and "@" in self.name:
             problem = f"expected a Middleware's name, or NAMESPACE-NAME{PROVIDER}"
         found.check(f"{at}.name", problem, self.name)
-        if self.namespace:
-            found.check(f"{at}.namespace", label_problem(self.namespace), self.namespace)
+        found.valid(f"{at}.namespace", self.namespace or None, label_problem)
 
 
 @frozen(kw_only=True)
@@ -299,18 +298,17 @@ def _validate(found: Findings, middleware: Middleware) -> None:
         else:
             found.check("spec.redirectScheme.port", "expected a port number", port)
     if basic := spec.basic_auth:
-        found.check("spec.basicAuth.secret", subdomain_problem(basic.secret), basic.secret)
+        found.valid("spec.basicAuth.secret", basic.secret, subdomain_problem)
         found.check("spec.basicAuth.realm", _value_problem(basic.realm or ""), basic.realm)
     if forward := spec.forward_auth:
         if not re.fullmatch(r"https?://[!-~]+", forward.address):
             found.bad("spec.forwardAuth.address", "expected a URL such as http://login:9091/verify")
-        for n, name in enumerate(forward.auth_response_headers):
-            at = f"spec.forwardAuth.authResponseHeaders[{n}]"
-            found.check(at, _name_problem(name), name)
+        at = "spec.forwardAuth.authResponseHeaders"
+        found.all_valid(at, forward.auth_response_headers, _name_problem)
     if headers := spec.headers:
         found.at_least("spec.headers.stsSeconds", headers.sts_seconds, 0)
         for name, value in (*headers.custom_request_headers.items(), *headers.response().items()):
-            found.check("spec.headers", _name_problem(name), name)
+            found.valid("spec.headers", name, _name_problem)
             if name.lower() == "host" and not re.fullmatch(_HOST, value.strip(), re.ASCII):
                 found.check("spec.headers", "expected a host name in the header Host", value)
             if problem := _value_problem(value):  # The value is not quoted: it may be a token.
@@ -321,12 +319,12 @@ def _validate(found: Findings, middleware: Middleware) -> None:
         except ValueError as error:
             at = f"spec.{'ipAllowList' if spec.ip_allow_list else 'ipWhiteList'}.sourceRange"
             found.bad(at, f"the list {error}", "write addresses or ranges like 192.0.2.0/24")
-    if spec.strip_prefix and not spec.strip_prefix.prefixes:
-        found.missing("spec.stripPrefix.prefixes")
-    for n, prefix in enumerate(spec.strip_prefix.prefixes if spec.strip_prefix else ()):
-        found.check(f"spec.stripPrefix.prefixes[{n}]", path_problem(prefix), prefix)
+    if strip := spec.strip_prefix:
+        if not strip.prefixes:
+            found.missing("spec.stripPrefix.prefixes")
+        found.all_valid("spec.stripPrefix.prefixes", strip.prefixes, path_problem)
     if added := spec.add_prefix:
-        found.check("spec.addPrefix.prefix", path_problem(added.prefix), added.prefix)
+        found.valid("spec.addPrefix.prefix", added.prefix, path_problem)
     if body := spec.buffering:
         found.at_least("spec.buffering.maxRequestBodyBytes", body.max_request_body_bytes, 0)
     for n, ref in enumerate(spec.chain.middlewares if spec.chain else ()):
@@ -345,9 +343,8 @@ def _validate_errors(found: Findings, errors: MiddlewareErrors) -> None:
     if not re.fullmatch(r"[!-~]{0,1024}", errors.query):
         found.bad("spec.errors.query", "expected a URL-encoded path of at most 1024 characters")
     at, service = "spec.errors.service", errors.service
-    found.check(f"{at}.name", label_problem(service.name), service.name)
-    if service.namespace:
-        found.check(f"{at}.namespace", label_problem(service.namespace), service.namespace)
+    found.valid(f"{at}.name", service.name, label_problem)
+    found.valid(f"{at}.namespace", service.namespace or None, label_problem)
     if not service.port:
         found.missing(f"{at}.port")
 
@@ -378,8 +375,6 @@ def from_older_group(doc: dict[str, Any]) -> dict[str, Any]:
 
 KIND = Kind(
     Middleware,
-    "middlewares",
-    "middleware",
     level=3,
     validate=_validate,
     upgrade=from_older_group,

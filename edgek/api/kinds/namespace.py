@@ -37,11 +37,8 @@ def _default(n: Namespace) -> Namespace:
 
 KIND = Kind(
     Namespace,
-    "namespaces",
-    "namespace",
-    ("ns",),
+    short=("ns",),
     namespaced=False,
-    status=True,
     default=_default,
     name_problem=label_problem,
 )

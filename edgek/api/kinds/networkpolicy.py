@@ -110,7 +110,7 @@ def _rule(
 def _port(found: Findings, at: str, port: NetworkPolicyPort) -> None:
     found.one_of(f"{at}.protocol", port.protocol, PROTOCOLS)
     if isinstance(port.port, str):
-        found.check(f"{at}.port", port_name_problem(port.port), port.port)
+        found.valid(f"{at}.port", port.port, port_name_problem)
     else:
         found.port(f"{at}.port", port.port)
     if port.end_port is None:
@@ -127,10 +127,8 @@ def _peer(found: Findings, at: str, peer: NetworkPolicyPeer) -> None:
         found.missing(at, "expected podSelector, namespaceSelector or ipBlock")
     if peer.ip_block is not None and selects:
         found.forbidden(f"{at}.ipBlock", "cannot be combined with a selector; use two peers")
-    if peer.pod_selector is not None:
-        selector(found, f"{at}.podSelector", peer.pod_selector)
-    if peer.namespace_selector is not None:
-        selector(found, f"{at}.namespaceSelector", peer.namespace_selector)
+    selector(found, f"{at}.podSelector", peer.pod_selector)
+    selector(found, f"{at}.namespaceSelector", peer.namespace_selector)
     if peer.ip_block is not None:
         _ip_block(found, f"{at}.ipBlock", peer.ip_block)
 
@@ -170,9 +168,8 @@ def _warnings(doc: Mapping[str, Any]) -> Iterator[str]:
 
 KIND = Kind(
     NetworkPolicy,
-    "networkpolicies",
-    "networkpolicy",
-    ("netpol",),
+    plural="networkpolicies",
+    short=("netpol",),
     default=_default,
     validate=_validate,
     warnings=_warnings,

@@ -221,17 +221,14 @@ def _validate(found: Findings, node: Node) -> None:
     taints = [(f"spec.taints[{n}]", taint) for n, taint in enumerate(node.spec.taints)]
     found.unique(((at, (t.key, t.effect)) for at, t in taints), "key with this effect")
     for at, taint in taints:
-        found.check(f"{at}.key", qualified_problem(taint.key), taint.key)
+        found.valid(f"{at}.key", taint.key, qualified_problem)
         found.one_of(f"{at}.effect", taint.effect, EFFECTS)
 
 
 KIND = Kind(
     Node,
-    "nodes",
-    "node",
-    ("no",),
+    short=("no",),
     namespaced=False,
-    status=True,
     allocation=("spec.podCIDR", "spec.podCIDRs"),
     validate=_validate,
     indexes={"podCIDR": lambda node: filter(None, (node.spec.pod_cidr,))},

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import re
-from contextlib import suppress
 from datetime import datetime
-from ipaddress import ip_address
 
 from edgek.api.container import SecretKeySelector
 from edgek.api.duration import Duration
 from edgek.api.kind import Kind
+from edgek.api.machinery.dualstack import parse_address
 from edgek.api.machinery.rules import Findings, data_key_problem, label_problem, subdomain_problem
 from edgek.api.meta import Condition, Object, wire
 from edgek.util.classes import field, frozen
@@ -147,8 +146,7 @@ def _validate(found: Findings, notifier: Notifier) -> None:
     if name is not None and not (name.isprintable() and 0 < len(name) <= CLUSTER_NAME_CHARS_MAX):
         problem = f"expected 1 to {CLUSTER_NAME_CHARS_MAX} printable characters"
         found.check("spec.clusterName", problem, name)
-    for index, namespace in enumerate(spec.namespaces):
-        found.check(f"spec.namespaces[{index}]", label_problem(namespace), namespace)
+    found.all_valid("spec.namespaces", spec.namespaces, label_problem)
     if (every := spec.remind_every) and every.ms and every.seconds < 60:
         found.bad("spec.remindEvery", f"expected at least 1m, or 0s for no reminders, got {every}")
     if spec.heartbeat and (every := spec.heartbeat.interval) and every.seconds < 10:
@@ -158,9 +156,7 @@ def _validate(found: Findings, notifier: Notifier) -> None:
 
 
 def _validate_email(found: Findings, email: EmailReceiver) -> None:
-    address = None
-    with suppress(ValueError):
-        address = ip_address(email.host)
+    address = parse_address(email.host)
     if not address and subdomain_problem(email.host.lower()):
         # The value is not quoted, because it may be a URL with a password.
         found.bad("spec.email.host", "expected a host name or an IP address, without a port")
@@ -180,4 +176,4 @@ def _validate_email(found: Findings, email: EmailReceiver) -> None:
         found.forbidden("spec.email.tls", problem, "use StartTLS or Implicit, or remove the login")
 
 
-KIND = Kind(Notifier, "notifiers", "notifier", status=True, level=2, validate=_validate)
+KIND = Kind(Notifier, level=2, validate=_validate)

@@ -10,6 +10,7 @@ from edgek.api.affinity import NodeSelector
 from edgek.api.document import Document
 from edgek.api.kind import Kind, fill
 from edgek.api.kinds.storageclass import StorageClass, directory, reclaim_policy
+from edgek.api.machinery import fields
 from edgek.api.machinery.rules import Findings, subdomain_problem
 from edgek.api.meta import Object, ObjectKey, ObjectReference, StrMap
 from edgek.api.podspec import validation_volumes as rules
@@ -198,8 +199,7 @@ def _validate(found: Findings, volume: PersistentVolume) -> None:
     reclaim_policy(
         found, "spec.persistentVolumeReclaimPolicy", spec.persistent_volume_reclaim_policy
     )
-    if name := spec.storage_class_name:
-        found.check("spec.storageClassName", subdomain_problem(name), name)
+    found.valid("spec.storageClassName", spec.storage_class_name or None, subdomain_problem)
     if spec.claim_ref is not None:
         for wire, value in (("namespace", spec.claim_ref.namespace), ("name", spec.claim_ref.name)):
             if not value:
@@ -236,13 +236,8 @@ def _validate_update(found: Findings, old: PersistentVolume, new: PersistentVolu
     """A volume can be corrected until it is bound for the first time."""
     if not (old.claim_uid() or old.is_provisioned()):
         return
-    for wire, name in (
-        ("hostPath", "host_path"),
-        ("local", "local"),
-        ("nfs", "nfs"),
-        ("nodeAffinity", "node_affinity"),
-    ):
-        if getattr(old.spec, name) != getattr(new.spec, name):
+    for wire in fields.changed(old.spec, new.spec):
+        if wire in ("hostPath", "local", "nfs", "nodeAffinity"):
             message = "cannot be changed, because a claim has used the volume"
             found.forbidden(f"spec.{wire}", message, "create another volume", code="Immutable")
 
@@ -260,11 +255,8 @@ def _claim(volume: PersistentVolume) -> Iterator[str]:
 
 KIND = Kind(
     PersistentVolume,
-    "persistentvolumes",
-    "persistentvolume",
-    ("pv",),
+    short=("pv",),
     namespaced=False,
-    status=True,
     allocation=("spec.claimRef",),
     level=2,
     home=True,

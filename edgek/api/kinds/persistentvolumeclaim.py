@@ -127,10 +127,7 @@ def _validate_update(
 
 KIND = Kind(
     PersistentVolumeClaim,
-    "persistentvolumeclaims",
-    "persistentvolumeclaim",
-    ("pvc",),
-    status=True,
+    short=("pvc",),
     allocation=("spec.volumeName",),
     level=2,
     home=True,

@@ -13,7 +13,7 @@ from edgek.api.machinery.indexes import all_labels
 from edgek.api.machinery.rules import Findings
 from edgek.api.meta import Condition, Object, StrMap, always, merged, wire
 from edgek.api.podspec import defaults, options
-from edgek.api.podspec.spec import PodSpec
+from edgek.api.podspec.spec import PodSpec, map_containers
 from edgek.api.podspec.validation import pod_spec
 from edgek.api.volume import Volume
 from edgek.util.classes import evolve, field, frozen
@@ -175,14 +175,7 @@ class Pod(Object):
 
 def _default(pod: Pod) -> Pod:
     spec = defaults.pod_spec(pod.spec)
-    return evolve(
-        pod,
-        spec=evolve(
-            spec,
-            containers=tuple(_requests_from_limits(c) for c in spec.containers),
-            init_containers=tuple(_requests_from_limits(c) for c in spec.init_containers),
-        ),
-    )
+    return evolve(pod, spec=map_containers(spec, _requests_from_limits))
 
 
 def _requests_from_limits(c: Container) -> Container:
@@ -210,32 +203,23 @@ def _validate_update(found: Findings, old: Pod, new: Pod) -> None:
         after = evolve(after, ephemeral_containers=before.ephemeral_containers)
     if new.spec.tolerations[: len(old.spec.tolerations)] != old.spec.tolerations:
         found.forbidden("spec.tolerations", "may only be added to")
-    if before == after:
-        return
-    for f in fields.table(PodSpec):
-        if getattr(before, f.name) != getattr(after, f.name):
-            found.forbidden(
-                f"spec.{f.wire}",
-                "cannot be changed in a pod (you can change images and add tolerations)",
-                "delete the pod, or change the template of its owner",
-                code="Immutable",
-            )
+    for name in fields.changed(before, after):
+        found.forbidden(
+            f"spec.{name}",
+            "cannot be changed in a pod (you can change images and add tolerations)",
+            "delete the pod, or change the template of its owner",
+            code="Immutable",
+        )
 
 
 def _fixed(spec: PodSpec) -> PodSpec:
     """Returns the spec without the fields that may change."""
     return evolve(
-        spec,
-        containers=tuple(_no_image(c) for c in spec.containers),
-        init_containers=tuple(_no_image(c) for c in spec.init_containers),
+        map_containers(spec, lambda container: evolve(container, image=None)),
         tolerations=(),
         active_deadline_seconds=None,
         enable_service_links=None,  # 2026.12.0 stored false where a manifest said true.
     )
-
-
-def _no_image(c: Container) -> Container:
-    return evolve(c, image=None)
 
 
 def _pending_with_affinity(pod: Pod) -> Iterator[str]:
@@ -247,10 +231,7 @@ def _pending_with_affinity(pod: Pod) -> Iterator[str]:
 
 KIND = Kind(
     Pod,
-    "pods",
-    "pod",
-    ("po",),
-    status=True,
+    short=("po",),
     binding=("spec.nodeName",),
     allocation=("status.podIP", "status.podIPs"),
     categories=("all",),

@@ -51,8 +51,7 @@ def _validate(found: Findings, pdb: PodDisruptionBudget) -> None:
         found.missing("spec.minAvailable", "one of minAvailable and maxUnavailable is required")
     _count_or_percent(found, "spec.minAvailable", spec.min_available)
     _count_or_percent(found, "spec.maxUnavailable", spec.max_unavailable)
-    if spec.selector is not None:
-        selector(found, "spec.selector", spec.selector)
+    selector(found, "spec.selector", spec.selector)
     found.one_of(
         "spec.unhealthyPodEvictionPolicy",
         spec.unhealthy_pod_eviction_policy,
@@ -71,9 +70,6 @@ def _count_or_percent(found: Findings, at: str, value: IntOrString | None) -> No
 
 KIND = Kind(
     PodDisruptionBudget,
-    "poddisruptionbudgets",
-    "poddisruptionbudget",
-    ("pdb",),
-    status=True,
+    short=("pdb",),
     validate=_validate,
 )

@@ -30,10 +30,8 @@ def _validate(found: Findings, pc: PriorityClass) -> None:
 
 KIND = Kind(
     PriorityClass,
-    "priorityclasses",
-    "priorityclass",
-    ("pc",),
+    plural="priorityclasses",
+    short=("pc",),
     namespaced=False,
-    payload=("value", "globalDefault", "description", "preemptionPolicy"),
     validate=_validate,
 )

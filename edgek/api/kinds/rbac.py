@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from typing import Any
+from functools import partial
 
 from edgek.api.kind import Kind, fill
-from edgek.api.machinery.rules import IMMUTABLE, Findings, selector, subdomain_problem
+from edgek.api.machinery.rules import Findings, selector, subdomain_problem
 from edgek.api.meta import LabelSelector, Object, wire
 from edgek.util.classes import evolve, field, frozen
 
@@ -129,7 +129,7 @@ def _validate_binding(found: Findings, binding: Binding) -> None:
     ref, namespaced = binding.role_ref, isinstance(binding, RoleBinding)
     found.one_of("roleRef.apiGroup", ref.api_group, (GROUP,))
     found.one_of("roleRef.kind", ref.kind, ("Role", "ClusterRole")[not namespaced :])
-    found.check("roleRef.name", _name_problem(ref.name), ref.name)
+    found.valid("roleRef.name", ref.name, _name_problem)
     for index, subject in enumerate(binding.subjects):
         at, account = f"subjects[{index}]", subject.kind == "ServiceAccount"
         found.one_of(f"{at}.kind", subject.kind, ("ServiceAccount", "User", "Group"))
@@ -137,30 +137,22 @@ def _validate_binding(found: Findings, binding: Binding) -> None:
         if not subject.name:
             found.missing(f"{at}.name")
         elif account:
-            found.check(f"{at}.name", subdomain_problem(subject.name), subject.name)
+            found.valid(f"{at}.name", subject.name, subdomain_problem)
         if account and not namespaced and not subject.namespace:
             found.missing(f"{at}.namespace")
 
 
 def _keep_role(found: Findings, old: Binding, new: Binding) -> None:
-    if old.role_ref != new.role_ref:
-        found.bad("roleRef", IMMUTABLE, "delete the binding and create it again", code="Immutable")
+    found.unchanged("roleRef", old.role_ref, new.role_ref, "delete the binding and create it again")
 
 
-def _kind(cls: type[Object], *payload: str, **more: Any) -> Kind:
-    name, namespaced = cls.KIND.lower(), not cls.KIND.startswith("Cluster")
-    more |= {"level": 2, "name_problem": _name_problem}
-    return Kind(cls, f"{name}s", name, namespaced=namespaced, payload=payload, **more)
-
-
-_BINDING = {
-    "default": _default_binding,
-    "validate": _validate_binding,
-    "validate_update": _keep_role,
-}
+_kind = partial(Kind, level=2, name_problem=_name_problem)
+_binding_kind = partial(
+    _kind, default=_default_binding, validate=_validate_binding, validate_update=_keep_role
+)
 KINDS = (
-    _kind(ClusterRole, "rules", "aggregationRule", validate=_validate_role),
-    _kind(Role, "rules", validate=_validate_role),
-    _kind(ClusterRoleBinding, "subjects", "roleRef", **_BINDING),
-    _kind(RoleBinding, "subjects", "roleRef", **_BINDING),
+    _kind(ClusterRole, namespaced=False, validate=_validate_role),
+    _kind(Role, validate=_validate_role),
+    _binding_kind(ClusterRoleBinding, namespaced=False),
+    _binding_kind(RoleBinding),
 )

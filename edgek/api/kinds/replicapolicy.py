@@ -38,8 +38,7 @@ def _default(policy: ReplicaPolicy) -> ReplicaPolicy:
 
 
 def _validate(found: rules.Findings, policy: ReplicaPolicy) -> None:
-    for n, name in enumerate(policy.spec.namespaces):
-        found.check(f"spec.namespaces[{n}]", rules.label_problem(name), name)
+    found.all_valid("spec.namespaces", policy.spec.namespaces, rules.label_problem)
     interval = policy.spec.interval
     if interval is not None and not 1 <= interval.seconds <= 720 * 3600:
         found.bad("spec.interval", f"expected 1s to 720h, got {interval}")
@@ -47,8 +46,7 @@ def _validate(found: rules.Findings, policy: ReplicaPolicy) -> None:
 
 KIND = Kind(
     ReplicaPolicy,
-    "replicapolicies",
-    "replicapolicy",
+    plural="replicapolicies",
     namespaced=False,
     level=LEVEL,
     default=_default,

@@ -46,12 +46,8 @@ class ReplicaSet(Workload):
 
 KIND = Kind(
     ReplicaSet,
-    "replicasets",
-    "replicaset",
-    ("rs",),
-    status=True,
+    short=("rs",),
     categories=("all",),
-    template="spec.template",
     default=replicated.default,
     validate=replicated.validate,
     validate_update=replicated.validate_update,

@@ -60,13 +60,9 @@ def _prepare_update(doc: Document, old: Document) -> Document:
 
 KIND = Kind(
     ReplicationController,
-    "replicationcontrollers",
-    "replicationcontroller",
-    ("rc",),
-    status=True,
+    short=("rc",),
     categories=("all",),
     level=2,
-    template="spec.template",
     default=_default,
     validate=replicated.validate,
     prepare_update=_prepare_update,

@@ -101,7 +101,7 @@ def check_resources(found: Findings, at: str, amounts: Resources, known: Sequenc
     for name, amount in amounts.items():
         path = f"{at}[{name}]"
         if "/" in name or name.removeprefix("requests.").startswith("hugepages-"):
-            found.check(path, qualified_problem(name), name)
+            found.valid(path, name, qualified_problem)
         elif name not in known:
             hint = did_you_mean(name, known) or f"use {', '.join(known)}, or a name with a slash"
             found.bad(path, "unknown resource", hint)
@@ -110,21 +110,13 @@ def check_resources(found: Findings, at: str, amounts: Resources, known: Sequenc
 
 
 def _validate_update(found: Findings, old: ResourceQuota, new: ResourceQuota) -> None:
-    if set(old.spec.scopes) != set(new.spec.scopes):
-        found.bad(
-            "spec.scopes",
-            "cannot be changed",
-            "delete the quota and create it again",
-            code="Immutable",
-        )
+    hint = "delete the quota and create it again"
+    found.unchanged("spec.scopes", set(old.spec.scopes), set(new.spec.scopes), hint)
 
 
 KIND = Kind(
     ResourceQuota,
-    "resourcequotas",
-    "resourcequota",
-    ("quota",),
-    status=True,
+    short=("quota",),
     level=2,
     validate=_validate,
     validate_update=_validate_update,

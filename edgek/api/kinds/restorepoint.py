@@ -46,7 +46,6 @@ class WorkloadVersion:
     records: StrMap = field(factory=dict)  # In a history: its update, if that is open or undone.
 
     def key_in(self, namespace: str) -> ObjectKey:
-        """Return the workload's key."""
         return ObjectKey(self.kind, namespace, self.name)
 
 
@@ -100,6 +99,6 @@ class ProjectHistory(Object):
 
 
 KINDS = (
-    Kind(RestorePoint, "restorepoints", "restorepoint", level=LEVEL),
-    Kind(ProjectHistory, "projecthistories", "projecthistory", level=LEVEL),
+    Kind(RestorePoint, level=LEVEL),
+    Kind(ProjectHistory, plural="projecthistories", level=LEVEL),
 )

@@ -32,10 +32,7 @@ def handler_of(name: str, found: RuntimeClass | None) -> str:
 
 
 def _validate(found: Findings, runtime: RuntimeClass) -> None:
-    if runtime.handler:
-        found.check("handler", label_problem(runtime.handler), runtime.handler)
-    else:
-        found.missing("handler", "name an OCI runtime, such as crun")
+    found.required("handler", runtime.handler, label_problem, "name an OCI runtime, such as crun")
 
 
 def _validate_update(found: Findings, old: RuntimeClass, new: RuntimeClass) -> None:
@@ -47,10 +44,8 @@ def _validate_update(found: Findings, old: RuntimeClass, new: RuntimeClass) -> N
 
 KIND = Kind(
     RuntimeClass,
-    "runtimeclasses",
-    "runtimeclass",
+    plural="runtimeclasses",
     namespaced=False,
-    payload=("handler",),
     level=2,
     validate=_validate,
     validate_update=_validate_update,

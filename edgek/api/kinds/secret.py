@@ -8,8 +8,8 @@ from collections.abc import Iterator
 from edgek.api.document import Document
 from edgek.api.kind import Kind, fill
 from edgek.api.machinery import fields
-from edgek.api.machinery.data import check_immutable, check_keys, check_size, decoded_size
-from edgek.api.machinery.rules import IMMUTABLE, Findings
+from edgek.api.machinery.data import DATA_BYTES_MAX, check_immutable, check_keys, decoded_size
+from edgek.api.machinery.rules import Findings
 from edgek.api.meta import Object, StrMap
 from edgek.util.classes import evolve, field, frozen
 
@@ -43,15 +43,14 @@ def _validate(found: Findings, s: Secret) -> None:
     check_keys(found, "stringData", s.string_data)
     size = decoded_size(found, "data", s.data)
     size += sum(len(v.encode()) for v in s.string_data.values())
-    check_size(found, "data", size)
+    found.size("data", size, DATA_BYTES_MAX)
     for key in _KEYS_OF_TYPE.get(s.type or "", ()):
         if key not in s.data and key not in s.string_data:
             found.missing(fields.item("data", key), f"required in a Secret of type {s.type}")
 
 
 def _validate_update(found: Findings, old: Secret, new: Secret) -> None:
-    if old.type != new.type:
-        found.bad("type", f"{IMMUTABLE} (it is {old.type})", code="Immutable")
+    found.unchanged("type", old.type, new.type, shows_old=True)
     check_immutable(found, old, new, ("data",))
 
 
@@ -65,9 +64,7 @@ def _warnings(doc: Document) -> Iterator[str]:
 
 KIND = Kind(
     Secret,
-    "secrets",
-    "secret",
-    payload=("type", "data", "immutable"),
+    payload=("type", "data", "immutable"),  # stringData is never stored.
     default=_default,
     validate=_validate,
     validate_update=_validate_update,

@@ -14,7 +14,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from edgek.api.kind import Kind, fill
-from edgek.api.machinery.dualstack import FAMILIES, POLICIES, family, ipv4_of
+from edgek.api.machinery.dualstack import FAMILIES, POLICIES, family, ipv4_of, parse_address
 from edgek.api.machinery.indexes import selector_pair
 from edgek.api.machinery.rules import (
     IMMUTABLE,
@@ -151,10 +151,8 @@ def ip_families(spec: ServiceSpec) -> tuple[str, ...]:
 
 def requested_address(spec: ServiceSpec) -> str:
     """Returns loadBalancerIP in the pool's notation, since IPv6 has several spellings."""
-    try:
-        return str(ipaddress.ip_address(spec.load_balancer_ip)) if spec.load_balancer_ip else ""
-    except ValueError:
-        return spec.load_balancer_ip or ""
+    stated = spec.load_balancer_ip or ""
+    return str(parse_address(stated) or stated)
 
 
 def address_annotations(service: Service) -> list[str]:
@@ -308,10 +306,9 @@ def _external_name(found: Findings, spec: ServiceSpec) -> None:
     if spec.type != "ExternalName":
         if name:
             found.forbidden("spec.externalName", "is allowed only with type ExternalName")
-    elif not name:
-        found.missing("spec.externalName", "required with type ExternalName")
     else:
-        found.check("spec.externalName", subdomain_problem(name), name)
+        why = "required with type ExternalName"
+        found.required("spec.externalName", name, subdomain_problem, why)
 
 
 def _affinity(found: Findings, spec: ServiceSpec) -> None:
@@ -352,9 +349,7 @@ def _outside(found: Findings, spec: ServiceSpec) -> None:
 
 def is_outside(text: str) -> bool:
     """True for a routable unicast address."""
-    try:
-        address = ipaddress.ip_address(text)
-    except ValueError:
+    if (address := parse_address(text)) is None:
         return False
     odd = address.is_loopback or address.is_unspecified or address.is_link_local
     return not (odd or address.is_multicast) and "%" not in text
@@ -375,18 +370,16 @@ def _unique_ports(found: Findings, ports: tuple[ServicePort, ...]) -> None:
 def _service_port(
     found: Findings, at: str, port: ServicePort, type_: str | None, *, many: bool
 ) -> None:
-    if port.name:
-        found.check(f"{at}.name", label_problem(port.name), port.name)
-    elif many:
-        found.missing(f"{at}.name", "required when a Service has several ports")
+    if port.name or many:
+        why = "required when a Service has several ports"
+        found.required(f"{at}.name", port.name, label_problem, why)
     found.port(f"{at}.port", port.port)
     found.one_of(f"{at}.protocol", port.protocol, ("TCP", "UDP"), PROTOCOLS_REFUSED)
     if isinstance(port.target_port, str):
-        found.check(f"{at}.targetPort", port_name_problem(port.target_port), port.target_port)
+        found.valid(f"{at}.targetPort", port.target_port, port_name_problem)
     elif port.target_port != port.port:
         found.port(f"{at}.targetPort", port.target_port)
-    if port.app_protocol:
-        found.check(f"{at}.appProtocol", qualified_problem(port.app_protocol), port.app_protocol)
+    found.valid(f"{at}.appProtocol", port.app_protocol or None, qualified_problem)
     if port.node_port:
         found.port(f"{at}.nodePort", port.node_port)
         if type_ == "ClusterIP":
@@ -429,10 +422,7 @@ def _one_of_each(found: Findings, spec: ServiceSpec) -> None:
 
 def _problem(ip: str) -> bool:
     """True unless the text is "None" or an address without a zone."""
-    try:
-        return ip != HEADLESS and ("%" in ip or not ipaddress.ip_address(ip))
-    except ValueError:
-        return True
+    return ip != HEADLESS and ("%" in ip or parse_address(ip) is None)
 
 
 # --- updates ----------------------------------------------------------------------------------
@@ -513,10 +503,7 @@ def _names(service: Service) -> Iterator[str]:
 
 KIND = Kind(
     Service,
-    "services",
-    "service",
-    ("svc",),
-    status=True,
+    short=("svc",),
     allocation=(
         "spec.clusterIP",
         "spec.clusterIPs",

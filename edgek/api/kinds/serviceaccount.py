@@ -22,7 +22,7 @@ class ServiceAccount(Object):
 
 def _validate(found: Findings, account: ServiceAccount) -> None:
     for n, ref in enumerate(account.image_pull_secrets):
-        found.check(f"imagePullSecrets[{n}].name", subdomain_problem(ref.name), ref.name)
+        found.valid(f"imagePullSecrets[{n}].name", ref.name, subdomain_problem)
 
 
 def _warnings(doc: Document) -> Iterator[str]:
@@ -33,10 +33,7 @@ def _warnings(doc: Document) -> Iterator[str]:
 
 KIND = Kind(
     ServiceAccount,
-    "serviceaccounts",
-    "serviceaccount",
-    ("sa",),
-    payload=("automountServiceAccountToken", "imagePullSecrets", "secrets"),
+    short=("sa",),
     level=2,
     validate=_validate,
     warnings=_warnings,

@@ -26,7 +26,7 @@ ORDERED, PARALLEL = "OrderedReady", "Parallel"
 ROLLING, ON_DELETE = "RollingUpdate", "OnDelete"
 RETAIN, DELETE = "Retain", "Delete"
 NAME_CHARS_MAX = 52  # A dash and an ordinal of up to ten digits make it a host name.
-_FIXED = ("selector", "service_name", "pod_management_policy", "volume_claim_templates")
+_FIXED = ("selector", "serviceName", "podManagementPolicy", "volumeClaimTemplates")
 
 
 @frozen(kw_only=True)
@@ -154,8 +154,7 @@ def _name_problem(name: str) -> str | None:
 def _validate(found: Findings, sts: StatefulSet) -> None:
     spec = sts.spec
     replicated.validate(found, _with_claim_volumes(sts))
-    if spec.service_name:
-        found.check("spec.serviceName", label_problem(spec.service_name), spec.service_name)
+    found.valid("spec.serviceName", spec.service_name or None, label_problem)
     found.one_of("spec.podManagementPolicy", spec.pod_management_policy, (ORDERED, PARALLEL))
     found.at_least("spec.revisionHistoryLimit", spec.revision_history_limit, 0)
     found.at_least("spec.ordinals.start", spec.ordinals.start if spec.ordinals else None, 0)
@@ -200,10 +199,7 @@ def _claim_templates(found: Findings, claims: tuple[PersistentVolumeClaim, ...])
     places = {f"spec.volumeClaimTemplates[{n}]": claim for n, claim in enumerate(claims)}
     for at, claim in places.items():
         meta = claim.metadata
-        if meta.name:
-            found.check(f"{at}.metadata.name", label_problem(meta.name), meta.name)
-        else:
-            found.missing(f"{at}.metadata.name")
+        found.required(f"{at}.metadata.name", meta.name, label_problem)
         rules.labels(found, f"{at}.metadata.labels", meta.labels)
         rules.annotation_map(found, f"{at}.metadata.annotations", meta.annotations)
         claim_spec(found, f"{at}.spec", claim.spec)
@@ -212,21 +208,17 @@ def _claim_templates(found: Findings, claims: tuple[PersistentVolumeClaim, ...])
 
 def _validate_update(found: Findings, old: StatefulSet, new: StatefulSet) -> None:
     hint = "delete the StatefulSet with --cascade=orphan, which keeps its pods, and apply it again"
-    for f in fields.table(StatefulSetSpec):
-        if f.name in _FIXED and getattr(old.spec, f.name) != getattr(new.spec, f.name):
-            found.forbidden(f"spec.{f.wire}", IMMUTABLE, hint, code="Immutable")
+    for wire in fields.changed(old.spec, new.spec):
+        if wire in _FIXED:
+            found.forbidden(f"spec.{wire}", IMMUTABLE, hint, code="Immutable")
 
 
 KIND = Kind(
     StatefulSet,
-    "statefulsets",
-    "statefulset",
-    ("sts",),
-    status=True,
+    short=("sts",),
     categories=("all",),
     level=2,
     home=True,
-    template="spec.template",
     default=_default,
     name_problem=_name_problem,
     validate=_validate,

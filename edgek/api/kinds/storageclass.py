@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from edgek.api.document import Document
 from edgek.api.kind import Kind, fill
-from edgek.api.machinery.fields import did_you_mean
+from edgek.api.machinery import fields
 from edgek.api.machinery.rules import Findings, absolute_path_problem, qualified_problem, show
 from edgek.api.meta import Object, ObjectMeta, StrMap
 from edgek.util.classes import field, frozen
@@ -74,7 +74,7 @@ def reclaim_policy(found: Findings, at: str, policy: str | None) -> None:
 
 
 def directory(found: Findings, at: str, path: str) -> None:
-    found.check(at, absolute_path_problem(path), path)
+    found.valid(at, path, absolute_path_problem)
     if ":" in path or ".." in path.split("/"):
         found.bad(at, f"expected a path without ':' and '..', got {show(path)}")
 
@@ -95,7 +95,7 @@ def _validate(found: Findings, it: StorageClass) -> None:
         if not term.match_label_expressions:
             found.missing(at)
         for m, wanted in enumerate(term.match_label_expressions):
-            found.check(f"{at}[{m}].key", qualified_problem(wanted.key), wanted.key)
+            found.valid(f"{at}[{m}].key", wanted.key, qualified_problem)
             if not wanted.values:
                 found.missing(f"{at}[{m}].values")
     if it.provisions():
@@ -105,7 +105,7 @@ def _validate(found: Findings, it: StorageClass) -> None:
 def _validate_parameters(found: Findings, it: StorageClass) -> None:
     for name in it.parameters:
         if name not in PARAMETERS and it.provisioner == PROVISIONER:
-            hint = did_you_mean(name, PARAMETERS) or "the parameters are path and shared"
+            hint = fields.did_you_mean(name, PARAMETERS) or "the parameters are path and shared"
             found.bad(f"parameters.{name}", "unknown parameter", hint)
     found.one_of("parameters.shared", it.parameters.get("shared"), ("true", "false"))
     if "path" in it.parameters:
@@ -115,13 +115,8 @@ def _validate_parameters(found: Findings, it: StorageClass) -> None:
 
 
 def _validate_update(found: Findings, old: StorageClass, new: StorageClass) -> None:
-    for wire, name in (
-        ("provisioner", "provisioner"),
-        ("parameters", "parameters"),
-        ("reclaimPolicy", "reclaim_policy"),
-        ("volumeBindingMode", "volume_binding_mode"),
-    ):
-        if getattr(old, name) != getattr(new, name):
+    for wire in fields.changed(old, new):
+        if wire in ("provisioner", "parameters", "reclaimPolicy", "volumeBindingMode"):
             hint = "delete the class and create it again; its volumes stay"
             found.forbidden(wire, "cannot be changed", hint, code="Immutable")
 
@@ -139,19 +134,9 @@ def _warnings(doc: Document) -> Iterator[str]:
 
 KIND = Kind(
     StorageClass,
-    "storageclasses",
-    "storageclass",
-    ("sc",),
+    plural="storageclasses",
+    short=("sc",),
     namespaced=False,
-    payload=(
-        "provisioner",
-        "parameters",
-        "reclaimPolicy",
-        "allowVolumeExpansion",
-        "allowedTopologies",
-        "mountOptions",
-        "volumeBindingMode",
-    ),
     level=2,
     default=_default,
     validate=_validate,

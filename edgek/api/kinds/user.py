@@ -62,8 +62,6 @@ def _validate_update(found: Findings, old: User, new: User) -> None:
 
 KIND = Kind(
     User,
-    "users",
-    "user",
     namespaced=False,
     level=2,
     name_problem=name_problem,

@@ -83,11 +83,8 @@ def _default(replica: VolumeReplica) -> VolumeReplica:
 
 def _validate(found: Findings, replica: VolumeReplica) -> None:
     spec = replica.spec
-    if not spec.claim_name:
-        found.missing("spec.claimName")
-    for path, name in (("spec.claimName", spec.claim_name), ("spec.nodeName", spec.node_name)):
-        if name:
-            found.check(path, subdomain_problem(name), name)
+    found.required("spec.claimName", spec.claim_name, subdomain_problem)
+    found.valid("spec.nodeName", spec.node_name or None, subdomain_problem)
     for path, time, most in (
         ("spec.interval", spec.interval, "720h"),
         ("spec.freezeLimit", spec.freeze_limit, "10m"),
@@ -111,10 +108,7 @@ def _validate_update(found: Findings, old: VolumeReplica, new: VolumeReplica) ->
 
 KIND = Kind(
     VolumeReplica,
-    "volumereplicas",
-    "volumereplica",
-    ("vr",),
-    status=True,
+    short=("vr",),
     level=2,
     default=_default,
     validate=_validate,

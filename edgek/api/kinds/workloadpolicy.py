@@ -169,8 +169,7 @@ def _validate(found: Findings, policy: WorkloadPolicy) -> None:
         found.missing(
             "spec.targets.selector", "required field is missing; {} selects every pod here"
         )
-    else:
-        selector(found, "spec.targets.selector", spec.targets.selector)
+    selector(found, "spec.targets.selector", spec.targets.selector)
     found.one_of("spec.onPartition", spec.on_partition, ON_PARTITION)
     if spec.lost_after is not None and spec.lost_after.ms > LOST_AFTER_MS_MAX:
         found.bad("spec.lostAfter", f"expected at most 720h, got {spec.lost_after}")
@@ -288,4 +287,4 @@ def _validate_lan(found: Findings, lan: PolicyLan, pods: LabelSelector) -> None:
             found.bad("spec.lan.gateway", f"{expected}, got {show(lan.gateway)}")
 
 
-KIND = Kind(WorkloadPolicy, "workloadpolicies", "workloadpolicy", ("wp",), validate=_validate)
+KIND = Kind(WorkloadPolicy, plural="workloadpolicies", short=("wp",), validate=_validate)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import base64
-import binascii
 import re
 from typing import Any
 
@@ -21,7 +20,7 @@ _FORM = "write KEY: VALUE on each line below it, with a space after the colon"
 def check_keys(found: Findings, path: str, data: StrMap) -> None:
     for key in data:
         if data_key_problem(key):
-            found.check(fields.item(path, key), data_key_problem(key), key)
+            found.valid(fields.item(path, key), key, data_key_problem)
 
 
 def without_value(error: FieldError) -> FieldError:
@@ -36,21 +35,12 @@ def without_value(error: FieldError) -> FieldError:
     return error
 
 
-def check_size(found: Findings, path: str, size: int) -> None:
-    if size > DATA_BYTES_MAX:
-        found.bad(
-            path,
-            f"expected at most {DATA_BYTES_MAX} bytes in all, got {size}",
-            reason="FieldValueTooLong",
-        )
-
-
 def decoded_size(found: Findings, path: str, data: StrMap) -> int:
     size = 0
     for key, value in data.items():
         try:
             size += len(base64.b64decode("".join(value.split()), validate=True))
-        except (binascii.Error, ValueError):
+        except ValueError:
             found.bad(
                 fields.item(path, key),
                 "expected base64",

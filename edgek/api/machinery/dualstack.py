@@ -8,7 +8,7 @@ the last 32 bits in one map. The format is that of RFC 6052, with a unique local
 from __future__ import annotations
 
 from functools import lru_cache
-from ipaddress import AddressValueError, IPv4Address, IPv4Network, IPv6Address, IPv6Network
+from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address
 
 PREFIX_BITS = 96
 IPV4, IPV6 = "IPv4", "IPv6"
@@ -21,7 +21,7 @@ def ipv6_of(prefix: str, address: str) -> str:
     """Returns the IPv6 address for an IPv4 one, or "" without a prefix or a valid address."""
     try:
         low = int(IPv4Address(address))
-    except AddressValueError:
+    except ValueError:
         return ""
     return str(IPv6Address(_first(prefix) | low)) if prefix else ""
 
@@ -30,7 +30,7 @@ def origin(prefix: str, address: str) -> str:
     """Returns the IPv4 address for an IPv6 address of the cluster, or "" for other text."""
     try:
         value = int(IPv6Address(address))
-    except AddressValueError:
+    except ValueError:
         return ""
     if not prefix or value >> 32 != _first(prefix) >> 32:
         return ""
@@ -49,6 +49,14 @@ def pair(prefix: str, address: str) -> tuple[str, ...]:
     return tuple(filter(None, (address, ipv6_of(prefix, address))))
 
 
+def parse_address(text: str) -> IPv4Address | IPv6Address | None:
+    """Returns None for a text that is no address."""
+    try:
+        return ip_address(text)
+    except ValueError:
+        return None
+
+
 def family(address: str) -> str:
     """Returns IPv6 or IPv4 by the form of the text. "None" and "" count as IPv4."""
     return IPV6 if ":" in address else IPV4
@@ -60,7 +68,7 @@ def ipv4_of(address: str) -> str:
         return address
     try:
         return str(IPv4Address(int(IPv6Address(address)) & 0xFFFFFFFF))
-    except AddressValueError:
+    except ValueError:
         return address
 
 

@@ -32,6 +32,12 @@ class WireField:
     merge_key: str | None  # see `meta.merged`; None if a patch replaces the list
     patch: str  # Kubernetes' patch strategy besides merging: "retainKeys", "replace" or ""
 
+    @property
+    def inner_class(self) -> type | None:
+        """The class of its value, or of its entries; None for plain values and mappings."""
+        of = get_args(self.type)[0] if get_origin(self.type) is tuple else self.type
+        return of if isinstance(of, type) and attrs.has(of) else None
+
 
 @cache
 def table(cls: type) -> tuple[WireField, ...]:
@@ -57,15 +63,18 @@ def by_wire(cls: type) -> Mapping[str, WireField]:
     return {f.wire: f for f in table(cls)}
 
 
+def field_of(cls: type | None, wire: str) -> WireField | None:
+    return by_wire(cls).get(wire) if cls is not None else None
+
+
 def merge_key(cls: type | None, wire: str) -> str | None:
     """Returns the key by which a patch merges this list, or None if it replaces the list."""
-    field = by_wire(cls).get(wire) if cls is not None else None
-    return field.merge_key if field else None
+    return field.merge_key if (field := field_of(cls, wire)) else None
 
 
 def is_replaced(cls: type | None, wire: str) -> bool:
     """True if a patch replaces this mapping as a whole."""
-    field = by_wire(cls).get(wire) if cls is not None else None
+    field = field_of(cls, wire)
     return field is not None and field.patch == "replace"
 
 
@@ -74,6 +83,18 @@ def wire_names(cls: type) -> tuple[str, ...]:
     """Every name a document of this class may hold, apiVersion and kind of objects included."""
     head = ("apiVersion", "kind") if issubclass(cls, Object) else ()
     return head + tuple(f.wire for f in table(cls))
+
+
+def values(obj: Any) -> dict[str, Any]:
+    """Returns the object's fields by their wire names."""
+    cls: type = type(obj)
+    return {f.wire: getattr(obj, f.name) for f in table(cls)}
+
+
+def changed(old: Any, new: Any) -> list[str]:
+    """Returns the wire names of the fields in which two objects of one class differ."""
+    now = values(new)
+    return [wire for wire, value in values(old).items() if value != now[wire]]
 
 
 def camel(name: str) -> str:

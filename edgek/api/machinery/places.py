@@ -45,23 +45,17 @@ class Place:
         """Returns the position of the last key or list entry of a path.
 
         For a missing field, it returns the last step of the path that is in the text."""
-        place, spot, rest = self, self.spot, path
-        while rest:
-            step = place._step(rest)
-            if step is None:
-                break
-            spot, place, rest = step
-        return spot
+        return self._walk(path)[0]
 
     def value(self, path: str) -> Spot:
         """As `find`, but the spot of the value."""
-        place, rest = self, path
-        while rest:
-            step = place._step(rest)
-            if step is None:
-                break
-            _, place, rest = step
-        return place.spot
+        return self._walk(path)[1].spot
+
+    def _walk(self, path: str) -> tuple[Spot, Place]:
+        spot, place = self.spot, self
+        while path and (step := place._step(path)):
+            spot, place, path = step
+        return spot, place
 
     def _step(self, path: str) -> tuple[Spot, Place, str] | None:
         path = path.removeprefix(".")

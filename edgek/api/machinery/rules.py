@@ -8,7 +8,7 @@ Source: RFC 1123 §2.1, RFC 1035 §2.3.1, RFC 6335 §5.1, k8s.io/apimachinery/pk
 from __future__ import annotations
 
 import re
-from collections.abc import Hashable, Iterable, Mapping
+from collections.abc import Callable, Hashable, Iterable, Mapping
 from functools import lru_cache
 
 from edgek.api.machinery import fields
@@ -27,6 +27,9 @@ ANNOTATIONS_BYTES_MAX = 256 << 10  # of one object, keys and values, as Kubernet
 
 IMMUTABLE = "cannot be changed"
 
+Rule = Callable[[str], str | None]  # a `*_problem` function
+
+_MISSING = "required field is missing"
 _LABEL = re.compile(r"[a-z0-9](?:[a-z0-9-]*[a-z0-9])?")
 _LABEL_1035 = re.compile(r"[a-z](?:[a-z0-9-]*[a-z0-9])?")
 _SUBDOMAIN = re.compile(rf"{_LABEL.pattern}(?:\.{_LABEL.pattern})*")
@@ -60,7 +63,7 @@ class Findings:
                 FieldError(path, message, hint, reason=reason, code=code, redacted=redacted)
             )
 
-    def missing(self, path: str, message: str = "required field is missing") -> None:
+    def missing(self, path: str, message: str = _MISSING) -> None:
         self.bad(path, message, reason="FieldValueRequired")
 
     def forbidden(self, path: str, message: str, hint: str = "", *, code: str = "") -> None:
@@ -71,6 +74,28 @@ class Findings:
         if problem is not None:
             message = f"{problem}, got {show(value)}"
             self.bad(path, message, invisible_hint(value), redacted=f"{problem}, got text")
+
+    def valid(self, path: str, text: str | None, rule: Rule) -> None:
+        """Checks a text, unless it is unset."""
+        if text is not None:
+            self.check(path, rule(text), text)
+
+    def all_valid(self, path: str, texts: Iterable[str], rule: Rule) -> None:
+        for n, text in enumerate(texts):
+            self.valid(f"{path}[{n}]", text, rule)
+
+    def required(self, path: str, text: str | None, rule: Rule, message: str = _MISSING) -> None:
+        if text:
+            self.valid(path, text, rule)
+        else:
+            self.missing(path, message)
+
+    def unchanged(
+        self, path: str, old: object, new: object, hint: str = "", *, shows_old: bool = False
+    ) -> None:
+        if old != new:
+            message = f"{IMMUTABLE} (it is {old})" if shows_old else IMMUTABLE
+            self.bad(path, message, hint, code="Immutable")
 
     def one_of(
         self,
@@ -97,6 +122,11 @@ class Findings:
         if value is not None and not least <= value <= most:
             top = f" and at most {most}" if most < 2**31 - 1 or value > most else ""
             self.bad(path, f"expected a number of at least {least}{top}, got {value}")
+
+    def size(self, path: str, size_bytes: int, most: int) -> None:
+        if size_bytes > most:
+            message = f"expected at most {most} bytes in all, got {size_bytes}"
+            self.bad(path, message, reason="FieldValueTooLong")
 
     def port(self, path: str, value: int | None) -> None:
         if value is not None and not 1 <= value <= 65535:
@@ -236,8 +266,8 @@ def labels(found: Findings, path: str, given: StrMap) -> None:
     for key, value in given.items():
         if qualified_problem(key) or label_value_problem(value):
             at = fields.item(path, key)
-            found.check(at, qualified_problem(key), key)
-            found.check(at, label_value_problem(value), value)
+            found.valid(at, key, qualified_problem)
+            found.valid(at, value, label_value_problem)
 
 
 def annotation_map(found: Findings, path: str, given: StrMap) -> None:
@@ -246,24 +276,20 @@ def annotation_map(found: Findings, path: str, given: StrMap) -> None:
         if qualified_problem(key.lower()):
             found.check(fields.item(path, key), qualified_problem(key.lower()), key)
         size += len(key.encode()) + len(value.encode())
-    if size > ANNOTATIONS_BYTES_MAX:
-        found.bad(
-            path,
-            f"expected at most {ANNOTATIONS_BYTES_MAX} bytes in all, got {size}",
-            reason="FieldValueTooLong",
-        )
+    found.size(path, size, ANNOTATIONS_BYTES_MAX)
 
 
-def selector(found: Findings, path: str, given: LabelSelector) -> None:
-    """Syntax of a label selector; whether it may be empty is the caller's rule."""
+def selector(found: Findings, path: str, given: LabelSelector | None) -> None:
+    """Syntax of a label selector; whether it may be unset or empty is the caller's rule."""
+    if given is None:
+        return
     labels(found, fields.join(path, "matchLabels"), given.match_labels)
     for index, r in enumerate(given.match_expressions):
         at = f"{path}.matchExpressions[{index}]"
-        found.check(f"{at}.key", qualified_problem(r.key), r.key)
+        found.valid(f"{at}.key", r.key, qualified_problem)
         found.one_of(f"{at}.operator", r.operator, ("In", "NotIn", "Exists", "DoesNotExist"))
         if r.operator in ("In", "NotIn") and not r.values:
             found.missing(f"{at}.values", f"required with operator {r.operator}")
         if r.operator in ("Exists", "DoesNotExist") and r.values:
             found.forbidden(f"{at}.values", f"must be empty with operator {r.operator}")
-        for n, value in enumerate(r.values):
-            found.check(f"{at}.values[{n}]", label_value_problem(value), value)
+        found.all_valid(f"{at}.values", r.values, label_value_problem)

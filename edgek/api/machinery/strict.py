@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Mapping
 from datetime import datetime
-from typing import Any, get_args
+from typing import Any, TypeVar, get_args
 
 import attrs
 
@@ -22,6 +22,7 @@ from edgek.api.meta import Object
 from edgek.api.quantity import Quantity
 from edgek.errors import FieldError
 
+T = TypeVar("T")
 Hook = Callable[[Any, Any], Any]
 INT_MIN, INT_MAX = -(2**63), 2**63 - 1  # Kubernetes' widest integer, and JSON's in orjson
 FIELD_ERRORS_MAX = 200  # of one document; a person fixes the first ten, the rest is noise
@@ -138,32 +139,26 @@ def int_or_string(value: Any, _: Any) -> int | str:
 
 
 def quantity(value: Any, _: Any) -> Quantity:
-    if type(value) is str:
-        text = value
-    elif type(value) is int or type(value) is float:
-        text = repr(value)
-    else:
+    if type(value) not in (str, int, float):
         raise _wrong("a quantity such as 250m, 64Mi or 1.5", value)
-    try:
-        return Quantity.parse(text)
-    except ValueError as error:
-        raise Wrong(FieldError("", str(error))) from None
+    return _parsed(Quantity.parse, str(value))
 
 
 def duration(value: Any, _: Any) -> Duration:
     if type(value) is not str:
         raise _wrong("a duration such as 30s, 5m or 1h30m", value)
-    try:
-        return Duration.parse(value)
-    except ValueError as error:
-        raise Wrong(FieldError("", str(error))) from None
+    return _parsed(Duration.parse, value)
 
 
 def moment(value: Any, _: Any) -> datetime:
     if type(value) is not str:
         raise _wrong("a time such as 2026-11-23T05:23:00Z", value)
+    return _parsed(times.from_wire, value)
+
+
+def _parsed(parse: Callable[[str], T], value: str) -> T:
     try:
-        return times.from_wire(value)
+        return parse(value)
     except ValueError as error:
         raise Wrong(FieldError("", str(error))) from None
 

@@ -16,9 +16,7 @@ _RFC3339 = re.compile(
 
 def to_wire(moment: datetime) -> str:
     """An aware datetime as "2026-11-23T05:23:00Z". Fractions of a second are cut off."""
-    if moment.tzinfo is not UTC:
-        moment = moment.astimezone(UTC)
-    return moment.strftime("%Y-%m-%dT%H:%M:%SZ") if moment.year > 999 else _padded(moment)
+    return moment.astimezone(UTC).isoformat()[:19] + "Z"  # strftime would not pad a short year.
 
 
 def from_wire(text: str) -> datetime:
@@ -65,8 +63,3 @@ def left_s(since: float, wait_s: float, now: float) -> float:
     would otherwise never end."""
     age_s = now - since
     return 0.0 if age_s < -SKEW_S else min(max(0.0, wait_s - age_s), wait_s)
-
-
-def _padded(moment: datetime) -> str:
-    # strftime("%Y") does not pad years below 1000 on glibc
-    return moment.replace(tzinfo=None, microsecond=0).isoformat() + "Z"

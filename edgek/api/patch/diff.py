@@ -30,7 +30,7 @@ def _of_maps(old: Mapping[str, Any], new: Mapping[str, Any], cls: type | None) -
         if key in old and old[key] == value:
             continue
         before = old.get(key)
-        field = fields.by_wire(cls).get(key) if cls is not None else None
+        field = fields.field_of(cls, key)
         inner = held(field.type) if field is not None else None
         merge_key = fields.merge_key(cls, key)
         if isinstance(value, Mapping) and not fields.is_replaced(cls, key):

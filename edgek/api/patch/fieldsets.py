@@ -14,9 +14,8 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping
 from functools import cache
-from typing import Any, NamedTuple, get_args, get_origin
+from typing import Any, NamedTuple
 
-import attrs
 import orjson
 
 from edgek.api.document import Document
@@ -225,8 +224,7 @@ def _rules(cls: type | None) -> Mapping[str, Rule]:
 
 
 def _rule(field: fields.WireField) -> Rule:
-    of = get_args(field.type)[0] if get_origin(field.type) is tuple else field.type
-    cls = of if isinstance(of, type) and attrs.has(of) else None
+    cls = field.inner_class
     atomic = _IS_ATOMIC.get(field.wire, cls is not None and cls.__name__ in _ATOMIC_CLASSES)
     key = field.merge_key
     if key is None:

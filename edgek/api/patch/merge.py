@@ -11,19 +11,17 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Mapping
 from itertools import count
-from typing import Any, get_args, get_origin
-
-import attrs
+from typing import Any
 
 from edgek.api.machinery import fields
 from edgek.api.meta import PRIMITIVE
 from edgek.api.patch.jsonpatch import json_patch
 from edgek.api.registry import KINDS
 from edgek.errors import BadRequest
+from edgek.util.limits import DEPTH_MAX
 
-__all__ = ["json_merge", "json_patch", "strategic_merge"]
+__all__ = ["DEPTH_MAX", "json_merge", "json_patch", "strategic_merge"]
 
-DEPTH_MAX = 64  # of a patch; the deepest field of any kind is at 14
 _ORDER, _DELETE = "$setElementOrder/", "$deleteFromPrimitiveList/"
 
 
@@ -96,7 +94,8 @@ def _merge_map(
 
 def _merge_value(old: Any, new: Any, cls: type | None, key: str, path: str, depth: int) -> Any:
     """The value a field gets, or None to remove it."""
-    inner = _class_of(cls, key)
+    field = fields.field_of(cls, key)
+    inner = field.inner_class if field else None
     if isinstance(new, Mapping):
         base = old if isinstance(old, Mapping) else {}
         if new.get("$patch") == "delete":
@@ -114,15 +113,6 @@ def _merge_value(old: Any, new: Any, cls: type | None, key: str, path: str, dept
         had = {v for v in base_list if isinstance(v, str)}
         return [*base_list, *(v for v in dict.fromkeys(new) if v not in had)]
     return _merge_list(list(base_list), new, merge_key, inner, path, depth + 1)
-
-
-def _class_of(cls: type | None, key: str) -> type | None:
-    """The class of a field's value, or of its entries; None for plain values and mappings."""
-    field = fields.by_wire(cls).get(key) if cls is not None and attrs.has(cls) else None
-    if field is None:
-        return None
-    of = get_args(field.type)[0] if get_origin(field.type) is tuple else field.type
-    return of if isinstance(of, type) and attrs.has(of) else None
 
 
 def _plain(value: Any, depth: int) -> Any:

@@ -14,6 +14,7 @@ from edgek.api.container import (
     Container,
     ContainerPort,
     EnvVar,
+    EnvVarSource,
     Lifecycle,
     LifecycleHandler,
     PodSecurityContext,
@@ -22,12 +23,19 @@ from edgek.api.container import (
     VolumeMount,
 )
 from edgek.api.kind import fill
-from edgek.api.podspec.spec import DEFAULT_ACCOUNT, PodDNSConfig, PodSpec, PodTemplateSpec
+from edgek.api.podspec.spec import (
+    DEFAULT_ACCOUNT,
+    PodDNSConfig,
+    PodSpec,
+    PodTemplateSpec,
+    map_containers,
+)
 from edgek.api.podspec.validation_security import capability
 from edgek.api.volume import DownwardAPIVolumeFile, EmptyDirVolumeSource, Volume, VolumeProjection
 
 T = TypeVar("T")
 C = TypeVar("C", bound=Container)
+F = TypeVar("F", EnvVarSource, DownwardAPIVolumeFile)
 H = TypeVar("H", Probe, LifecycleHandler)
 FILE_MODE = 0o644  # of projected configMap and secret files
 TOKEN_LIFETIME_S = 3600
@@ -37,11 +45,7 @@ SCHEDULER = "default-scheduler"
 def pod_spec(spec: PodSpec) -> PodSpec:
     """Defaults of a pod's or a template's spec."""
     if spec.host_network:
-        spec = evolve(
-            spec,
-            containers=tuple(_with_host_ports(c) for c in spec.containers),
-            init_containers=tuple(_with_host_ports(c) for c in spec.init_containers),
-        )
+        spec = map_containers(spec, _with_host_ports)
     account = spec.service_account_name or spec.service_account
     grace_s = spec.termination_grace_period_seconds
     return evolve(
@@ -136,11 +140,12 @@ def _mount(m: VolumeMount) -> VolumeMount:
 
 
 def _env(env: EnvVar) -> EnvVar:
-    source = env.value_from
-    if source is None or source.field_ref is None:
-        return env
-    ref = fill(source.field_ref, api_version="v1")
-    return evolve(env, value_from=evolve(source, field_ref=ref))
+    return env if env.value_from is None else evolve(env, value_from=_field_ref(env.value_from))
+
+
+def _field_ref(source: F) -> F:
+    ref = source.field_ref
+    return source if ref is None else evolve(source, field_ref=fill(ref, api_version="v1"))
 
 
 def _lifecycle(value: Lifecycle | None) -> Lifecycle | None:
@@ -201,9 +206,4 @@ def _projection(p: VolumeProjection) -> VolumeProjection:
 
 
 def _own_fields(items: tuple[DownwardAPIVolumeFile, ...]) -> tuple[DownwardAPIVolumeFile, ...]:
-    return tuple(
-        item
-        if item.field_ref is None
-        else evolve(item, field_ref=fill(item.field_ref, api_version="v1"))
-        for item in items
-    )
+    return tuple(map(_field_ref, items))

@@ -12,7 +12,7 @@ from typing import Any
 
 from attrs import evolve
 
-from edgek.api.machinery.rules import IMMUTABLE, Findings, labels, selector, show
+from edgek.api.machinery.rules import Findings, labels, selector, show
 from edgek.api.meta import IntOrString, LabelSelector, StrMap
 from edgek.api.podspec import defaults
 from edgek.api.podspec.validation import pod_template
@@ -34,10 +34,8 @@ def validate(found: Findings, obj: Any) -> None:
 
 
 def validate_update(found: Findings, old: Any, new: Any) -> None:
-    if old.spec.selector != new.spec.selector:
-        found.bad(
-            "spec.selector", IMMUTABLE, "delete the object and create it again", code="Immutable"
-        )
+    hint = "delete the object and create it again"
+    found.unchanged("spec.selector", old.spec.selector, new.spec.selector, hint)
 
 
 def keeps_selector(old: Mapping[str, Any], new: Mapping[str, Any]) -> bool:

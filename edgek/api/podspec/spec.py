@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any, ClassVar
 
 from edgek.api.affinity import Affinity, TopologySpreadConstraint
 from edgek.api.container import Container, EphemeralContainer, PodSecurityContext
 from edgek.api.meta import ObjectMeta, StrMap, merged, wire
 from edgek.api.volume import ServiceAccountTokenProjection, Volume
-from edgek.util.classes import field, frozen
+from edgek.util.classes import evolve, field, frozen
 
 DEFAULT_ACCOUNT = "default"  # This ServiceAccount exists in every namespace.
 
@@ -143,3 +144,9 @@ class PodSpec:
 class PodTemplateSpec:
     metadata: ObjectMeta = field(factory=ObjectMeta)
     spec: PodSpec = field(factory=PodSpec)
+
+
+def map_containers(spec: PodSpec, change: Callable[[Container], Container]) -> PodSpec:
+    """Returns the spec with each regular and each init container changed."""
+    regular, init = map(change, spec.containers), map(change, spec.init_containers)
+    return evolve(spec, containers=tuple(regular), init_containers=tuple(init))

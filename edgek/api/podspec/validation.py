@@ -10,8 +10,6 @@ from collections.abc import Iterable
 from fractions import Fraction
 from signal import Signals
 
-import attrs
-
 from edgek.api.container import (
     Container,
     ContainerPort,
@@ -20,6 +18,7 @@ from edgek.api.container import (
     EphemeralContainer,
     ExecAction,
     HTTPGetAction,
+    HTTPHeader,
     Probe,
     ResourceRequirements,
 )
@@ -146,13 +145,12 @@ def _policies(found: Findings, path: str, spec: PodSpec) -> None:
     found.one_of(f"{path}.restartPolicy", spec.restart_policy, ("Always", "OnFailure", "Never"))
     names(found, path, spec)
     for n, ref in enumerate(spec.image_pull_secrets):
-        found.check(f"{path}.imagePullSecrets[{n}].name", subdomain_problem(ref.name), ref.name)
+        found.valid(f"{path}.imagePullSecrets[{n}].name", ref.name, subdomain_problem)
     found.at_least(
         f"{path}.terminationGracePeriodSeconds", spec.termination_grace_period_seconds, 0
     )
     found.at_least(f"{path}.activeDeadlineSeconds", spec.active_deadline_seconds, 1)
-    if account := spec.service_account_name:
-        found.check(f"{path}.serviceAccountName", subdomain_problem(account), account)
+    found.valid(f"{path}.serviceAccountName", spec.service_account_name or None, subdomain_problem)
 
 
 # --- scheduling -------------------------------------------------------------------------------
@@ -160,15 +158,10 @@ def _policies(found: Findings, path: str, spec: PodSpec) -> None:
 
 def _scheduling(found: Findings, path: str, spec: PodSpec) -> None:
     labels(found, f"{path}.nodeSelector", spec.node_selector)
-    if spec.node_name is not None:
-        found.check(f"{path}.nodeName", subdomain_problem(spec.node_name), spec.node_name)
-    if spec.runtime_class_name:
-        problem = subdomain_problem(spec.runtime_class_name)
-        found.check(f"{path}.runtimeClassName", problem, spec.runtime_class_name)
+    found.valid(f"{path}.nodeName", spec.node_name, subdomain_problem)
+    found.valid(f"{path}.runtimeClassName", spec.runtime_class_name or None, subdomain_problem)
     found.one_of(f"{path}.schedulerName", spec.scheduler_name, ("default-scheduler",))
-    if spec.priority_class_name:
-        problem = subdomain_problem(spec.priority_class_name)
-        found.check(f"{path}.priorityClassName", problem, spec.priority_class_name)
+    found.valid(f"{path}.priorityClassName", spec.priority_class_name or None, subdomain_problem)
     found.one_of(f"{path}.preemptionPolicy", spec.preemption_policy, PREEMPTION)
     if spec.affinity is not None:
         affinity(found, f"{path}.affinity", spec.affinity)
@@ -181,7 +174,7 @@ def _toleration(found: Findings, at: str, t: Toleration) -> None:
     found.one_of(f"{at}.operator", t.operator or None, ("Exists", "Equal"))
     found.one_of(f"{at}.effect", t.effect or None, EFFECTS)
     if t.key:
-        found.check(f"{at}.key", qualified_problem(t.key), t.key)
+        found.valid(f"{at}.key", t.key, qualified_problem)
     elif t.operator != "Exists":
         found.bad(
             f"{at}.operator",
@@ -197,7 +190,7 @@ def _toleration(found: Findings, at: str, t: Toleration) -> None:
 
 
 def _container(found: Findings, at: str, c: Container, volume_names: frozenset[str]) -> None:
-    found.check(f"{at}.name", label_problem(c.name), c.name)
+    found.valid(f"{at}.name", c.name, label_problem)
     _image(found, f"{at}.image", c.image)
     found.one_of(f"{at}.imagePullPolicy", c.image_pull_policy, ("Always", "IfNotPresent", "Never"))
     found.one_of(
@@ -205,9 +198,8 @@ def _container(found: Findings, at: str, c: Container, volume_names: frozenset[s
         c.termination_message_policy,
         ("File", "FallbackToLogsOnError"),
     )
-    if c.termination_message_path:
-        problem = absolute_path_problem(c.termination_message_path)
-        found.check(f"{at}.terminationMessagePath", problem, c.termination_message_path)
+    message_path = c.termination_message_path or None
+    found.valid(f"{at}.terminationMessagePath", message_path, absolute_path_problem)
     for wire, text in (("command", c.command), ("args", c.args)):
         for n, word in enumerate(text):
             found.no_nul(f"{at}.{wire}[{n}]", word)
@@ -270,8 +262,7 @@ def container_ports(found: Findings, path: str, ports: tuple[ContainerPort, ...]
     for n, p in enumerate(ports):
         found.port(f"{path}[{n}].containerPort", p.container_port)
         found.one_of(f"{path}[{n}].protocol", p.protocol, ("TCP", "UDP"), PROTOCOLS_REFUSED)
-        if p.name is not None:
-            found.check(f"{path}[{n}].name", port_name_problem(p.name), p.name)
+        found.valid(f"{path}[{n}].name", p.name, port_name_problem)
         if p.host_port:
             found.port(f"{path}[{n}].hostPort", p.host_port)
         host_address(found, f"{path}[{n}].hostIP", p.host_ip)
@@ -311,7 +302,7 @@ def _amount(found: Findings, at: str, name: str, amount: Quantity) -> None:
         )
         return
     if "/" in name:  # a class of devices, as the nodes' configuration names it
-        found.check(at, qualified_problem(name), name)
+        found.valid(at, name, qualified_problem)
         if amount.value < 0 or amount.value > AMOUNT_MAX or amount.value % 1:
             found.bad(at, f"expected a whole number of devices, got {amount}")
         return
@@ -339,19 +330,18 @@ def _environment(found: Findings, at: str, c: Container) -> None:
         _env(found, f"{at}.env[{n}]", e)
     for n, source in enumerate(c.env_from):
         here = f"{at}.envFrom[{n}]"
-        _exactly_one(found, here, configMapRef=source.config_map_ref, secretRef=source.secret_ref)
-        if source.prefix:
-            found.check(f"{here}.prefix", env_name_problem(source.prefix), source.prefix)
+        found.exactly_one(here, configMapRef=source.config_map_ref, secretRef=source.secret_ref)
+        found.valid(f"{here}.prefix", source.prefix or None, env_name_problem)
         for wire, ref in (
             ("configMapRef", source.config_map_ref),
             ("secretRef", source.secret_ref),
         ):
             if ref is not None:
-                found.check(f"{here}.{wire}.name", subdomain_problem(ref.name), ref.name)
+                found.valid(f"{here}.{wire}.name", ref.name, subdomain_problem)
 
 
 def _env(found: Findings, at: str, e: EnvVar) -> None:
-    found.check(f"{at}.name", env_name_problem(e.name), e.name)
+    found.valid(f"{at}.name", e.name, env_name_problem)
     found.no_nul(f"{at}.value", e.value)
     if e.value_from is None:
         return
@@ -361,20 +351,13 @@ def _env(found: Findings, at: str, e: EnvVar) -> None:
 
 
 def _env_source(found: Findings, at: str, source: EnvVarSource) -> None:
-    _exactly_one(
-        found,
-        at,
-        configMapKeyRef=source.config_map_key_ref,
-        secretKeyRef=source.secret_key_ref,
-        fieldRef=source.field_ref,
-        resourceFieldRef=source.resource_field_ref,
-    )
+    found.exactly_one(at, **fields.values(source))
     for wire, ref in (
         ("configMapKeyRef", source.config_map_key_ref),
         ("secretKeyRef", source.secret_key_ref),
     ):
         if ref is not None:
-            found.check(f"{at}.{wire}.name", subdomain_problem(ref.name), ref.name)
+            found.valid(f"{at}.{wire}.name", ref.name, subdomain_problem)
             if not ref.key:
                 found.missing(f"{at}.{wire}.key")
     if source.field_ref is not None:
@@ -396,7 +379,7 @@ def lifecycle(found: Findings, path: str, c: Container, grace_s: int | None) -> 
         at = f"{path}.{wire}"
         if hook is None:
             continue
-        _exactly_one(found, at, exec=hook.exec, httpGet=hook.http_get, sleep=hook.sleep)
+        found.exactly_one(at, exec=hook.exec, httpGet=hook.http_get, sleep=hook.sleep)
         _action(found, at, hook.exec, hook.http_get, c.ports)
         if hook.sleep is not None:
             most = 2**31 - 1 if grace_s is None else grace_s
@@ -433,7 +416,7 @@ def _action(
 
 
 def _probe(found: Findings, at: str, p: Probe, wire: str, ports: tuple[ContainerPort, ...]) -> None:
-    _exactly_one(found, at, exec=p.exec, httpGet=p.http_get, tcpSocket=p.tcp_socket, grpc=p.grpc)
+    found.exactly_one(at, exec=p.exec, httpGet=p.http_get, tcpSocket=p.tcp_socket, grpc=p.grpc)
     _action(found, at, p.exec, p.http_get, ports)
     if p.tcp_socket is not None:
         _probe_port(found, f"{at}.tcpSocket.port", p.tcp_socket.port, ports)
@@ -462,24 +445,19 @@ def _probe_port(
     if isinstance(port, int):
         found.port(at, port)
         return
-    problem = port_name_problem(port)
-    if problem is not None:
+    if problem := port_name_problem(port):
         found.check(at, problem, port)
     elif port not in (names := [p.name for p in ports if p.name]):
         message = f"the container has no port named {show(port)}"
         found.bad(at, message, fields.did_you_mean(port, names))
 
 
-def _headers(found: Findings, at: str, path: str | None, headers: Iterable[object]) -> None:
+def _headers(found: Findings, at: str, path: str | None, headers: Iterable[HTTPHeader]) -> None:
     if path is not None and re.search(r"[\s\0]", path):
         found.bad(f"{at}.path", f"expected a path without spaces, got {show(path)}")
     for n, header in enumerate(headers):
-        name, value = attrs.astuple(header)  # type: ignore[arg-type]
+        name = header.name
         if not re.fullmatch(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+", name):
             found.bad(f"{at}.httpHeaders[{n}].name", f"expected a header name, got {show(name)}")
-        if re.search(r"[\r\n\0]", value):
+        if re.search(r"[\r\n\0]", header.value):
             found.bad(f"{at}.httpHeaders[{n}].value", "expected a header value of one line")
-
-
-def _exactly_one(found: Findings, at: str, **value: object) -> None:
-    found.exactly_one(at, **value)

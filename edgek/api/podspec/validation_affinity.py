@@ -46,15 +46,14 @@ def spread_constraints(
 
 def _spread(found: Findings, at: str, c: TopologySpreadConstraint) -> None:
     found.at_least(f"{at}.maxSkew", c.max_skew, 1)
-    found.check(f"{at}.topologyKey", qualified_problem(c.topology_key), c.topology_key)
+    found.valid(f"{at}.topologyKey", c.topology_key, qualified_problem)
     found.one_of(
         f"{at}.whenUnsatisfiable", c.when_unsatisfiable, ("DoNotSchedule", "ScheduleAnyway")
     )
     found.at_least(f"{at}.minDomains", c.min_domains, 1)
     if c.min_domains is not None and c.when_unsatisfiable == "ScheduleAnyway":
         found.forbidden(f"{at}.minDomains", "is allowed only with DoNotSchedule")
-    if c.label_selector is not None:
-        selector(found, f"{at}.labelSelector", c.label_selector)
+    selector(found, f"{at}.labelSelector", c.label_selector)
 
 
 # --- nodes ------------------------------------------------------------------------------------
@@ -80,7 +79,7 @@ def _node_affinity(found: Findings, path: str, value: NodeAffinity) -> None:
 
 def _term(found: Findings, at: str, term: NodeSelectorTerm) -> None:
     for n, r in enumerate(term.match_expressions):
-        found.check(f"{at}.matchExpressions[{n}].key", qualified_problem(r.key), r.key)
+        found.valid(f"{at}.matchExpressions[{n}].key", r.key, qualified_problem)
         _requirement(found, f"{at}.matchExpressions[{n}]", r, OPERATORS)
     for n, r in enumerate(term.match_fields):
         where = f"{at}.matchFields[{n}]"
@@ -118,10 +117,7 @@ def _pod_affinity(found: Findings, path: str, value: PodAffinity | PodAntiAffini
 
 
 def _pod_term(found: Findings, at: str, term: PodAffinityTerm) -> None:
-    found.check(f"{at}.topologyKey", qualified_problem(term.topology_key), term.topology_key)
-    if term.label_selector is not None:
-        selector(found, f"{at}.labelSelector", term.label_selector)
-    if term.namespace_selector is not None:
-        selector(found, f"{at}.namespaceSelector", term.namespace_selector)
-    for n, name in enumerate(term.namespaces):
-        found.check(f"{at}.namespaces[{n}]", label_problem(name), name)
+    found.valid(f"{at}.topologyKey", term.topology_key, qualified_problem)
+    selector(found, f"{at}.labelSelector", term.label_selector)
+    selector(found, f"{at}.namespaceSelector", term.namespace_selector)
+    found.all_valid(f"{at}.namespaces", term.namespaces, label_problem)

@@ -24,7 +24,7 @@ def own_field(found: Findings, at: str, ref: ObjectFieldSelector, paths: Iterabl
     found.one_of(f"{at}.apiVersion", ref.api_version, ("v1",))
     keyed = _KEYED.fullmatch(ref.field_path)
     if keyed is not None:
-        found.check(f"{at}.fieldPath", qualified_problem(keyed[1]), keyed[1])
+        found.valid(f"{at}.fieldPath", keyed[1], qualified_problem)
     else:
         allowed = (*paths, "metadata.labels['KEY']", "metadata.annotations['KEY']")
         found.one_of(f"{at}.fieldPath", ref.field_path, allowed)

@@ -5,9 +5,9 @@ Source: k8s.io/kubernetes/pkg/apis/core/validation (validatePodDNSConfig, Valida
 
 from __future__ import annotations
 
-import ipaddress
 import re
 
+from edgek.api.machinery.dualstack import parse_address
 from edgek.api.machinery.rules import Findings, label_problem, show, subdomain_problem
 from edgek.api.podspec.spec import PodDNSConfig, PodSpec
 
@@ -29,11 +29,9 @@ def names(found: Findings, path: str, spec: PodSpec) -> None:
         _own_ports(found, path, spec)
     for n, alias in enumerate(spec.host_aliases):
         _address(found, f"{path}.hostAliases[{n}].ip", alias.ip)
-        for m, name in enumerate(alias.hostnames):
-            found.check(f"{path}.hostAliases[{n}].hostnames[{m}]", subdomain_problem(name), name)
-    for wire, label in (("hostname", spec.hostname), ("subdomain", spec.subdomain)):
-        if label is not None:
-            found.check(f"{path}.{wire}", label_problem(label), label)
+        found.all_valid(f"{path}.hostAliases[{n}].hostnames", alias.hostnames, subdomain_problem)
+    found.valid(f"{path}.hostname", spec.hostname, label_problem)
+    found.valid(f"{path}.subdomain", spec.subdomain, label_problem)
 
 
 def _own_ports(found: Findings, path: str, spec: PodSpec) -> None:
@@ -75,12 +73,9 @@ def _dns_config(found: Findings, at: str, config: PodDNSConfig) -> None:
 
 
 def _address(found: Findings, at: str, text: str) -> None:
-    try:
-        ipaddress.ip_address(text)
-    except ValueError:
+    if parse_address(text) is None:
         found.bad(at, f"expected an IP address, got {show(text)}")
-        return
-    if not is_word(text):  # Python takes any text for the zone of an IPv6 address
+    elif not is_word(text):  # Python takes any text for the zone of an IPv6 address
         found.bad(at, f"expected an interface's name or number after the %, got {show(text)}")
 
 

@@ -88,10 +88,9 @@ def _ids(found: Findings, at: str, value: PodSecurityContext | SecurityContext) 
 def _seccomp(found: Findings, at: str, value: SeccompProfile) -> None:
     found.one_of(f"{at}.type", value.type, ("RuntimeDefault", "Unconfined", "Localhost"))
     if value.type == "Localhost":
-        if not value.localhost_profile:
-            found.missing(f"{at}.localhostProfile", "required with type Localhost")
-        else:
-            problem = relative_path_problem(value.localhost_profile)
-            found.check(f"{at}.localhostProfile", problem, value.localhost_profile)
+        why = "required with type Localhost"
+        found.required(
+            f"{at}.localhostProfile", value.localhost_profile, relative_path_problem, why
+        )
     elif value.localhost_profile is not None:
         found.forbidden(f"{at}.localhostProfile", "is allowed only with type Localhost")

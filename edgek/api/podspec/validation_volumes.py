@@ -86,7 +86,7 @@ def volume_mounts(
                 hint,
                 "FieldValueNotFound",
             )
-        found.check(f"{at}.mountPath", absolute_path_problem(m.mount_path), m.mount_path)
+        found.valid(f"{at}.mountPath", m.mount_path, absolute_path_problem)
         if ":" in m.mount_path:
             found.bad(f"{at}.mountPath", f"expected a path without ':', got {show(m.mount_path)}")
         elif m.mount_path.strip("/") == "" and m.mount_path:
@@ -96,27 +96,15 @@ def volume_mounts(
 
 def _part(found: Findings, at: str, m: VolumeMount) -> None:
     found.one_of(f"{at}.mountPropagation", m.mount_propagation, PROPAGATIONS, PROPAGATIONS_REFUSED)
-    for wire, path in (("subPath", m.sub_path), ("subPathExpr", m.sub_path_expr)):
-        if path:
-            found.check(f"{at}.{wire}", relative_path_problem(path), path)
+    found.valid(f"{at}.subPath", m.sub_path or None, relative_path_problem)
+    found.valid(f"{at}.subPathExpr", m.sub_path_expr or None, relative_path_problem)
     if m.sub_path and m.sub_path_expr:
         found.bad(f"{at}.subPathExpr", "expected either subPath or subPathExpr, got both")
 
 
 def _volume(found: Findings, at: str, v: Volume, containers: frozenset[str]) -> None:
-    found.check(f"{at}.name", label_problem(v.name), v.name)
-    sources = {
-        "emptyDir": v.empty_dir,
-        "hostPath": v.host_path,
-        "configMap": v.config_map,
-        "secret": v.secret,
-        "downwardAPI": v.downward_api,
-        "projected": v.projected,
-        "persistentVolumeClaim": v.persistent_volume_claim,
-        "ephemeral": v.ephemeral,
-        "nfs": v.nfs,
-    }
-    given = [name for name, source in sources.items() if source is not None]
+    found.valid(f"{at}.name", v.name, label_problem)
+    given = [wire for wire, source in fields.values(v).items() if source and wire != "name"]
     if len(given) > 1:
         found.bad(at, f"expected only one source, got {' and '.join(given)}")
     if v.empty_dir is not None:
@@ -124,18 +112,18 @@ def _volume(found: Findings, at: str, v: Volume, containers: frozenset[str]) -> 
     if v.host_path is not None:
         _host_path(found, f"{at}.hostPath", v.host_path)
     if v.nfs is not None:
-        found.check(f"{at}.nfs.path", absolute_path_problem(v.nfs.path), v.nfs.path)
+        found.valid(f"{at}.nfs.path", v.nfs.path, absolute_path_problem)
         if ":" in v.nfs.path or ".." in v.nfs.path.split("/"):
             found.bad(f"{at}.nfs.path", "expected a path without ':' and '..'")
         if not re.fullmatch(r"[\w\[:][\w.:\]-]*", v.nfs.server, re.ASCII):
             found.bad(f"{at}.nfs.server", "expected a host name or an address")
     if v.config_map is not None:
         here, name = f"{at}.configMap", v.config_map.name
-        found.check(f"{here}.name", subdomain_problem(name), name)
+        found.valid(f"{here}.name", name, subdomain_problem)
         _projection(found, here, v.config_map.items, v.config_map.default_mode)
     if v.secret is not None:
         here, name = f"{at}.secret", v.secret.secret_name
-        found.check(f"{here}.secretName", subdomain_problem(name), name)
+        found.valid(f"{here}.secretName", name, subdomain_problem)
         _projection(found, here, v.secret.items, v.secret.default_mode)
     if v.downward_api is not None:
         here = f"{at}.downwardAPI"
@@ -146,7 +134,7 @@ def _volume(found: Findings, at: str, v: Volume, containers: frozenset[str]) -> 
         _projected(found, f"{at}.projected", v.projected, containers)
     if v.persistent_volume_claim is not None:
         name = v.persistent_volume_claim.claim_name
-        found.check(f"{at}.persistentVolumeClaim.claimName", subdomain_problem(name), name)
+        found.valid(f"{at}.persistentVolumeClaim.claimName", name, subdomain_problem)
     if v.ephemeral is not None:
         spec = v.ephemeral.volume_claim_template.spec
         claim_spec(found, f"{at}.ephemeral.volumeClaimTemplate.spec", spec)
@@ -156,14 +144,9 @@ def claim_spec(found: Findings, at: str, spec: PersistentVolumeClaimSpec) -> Non
     access_modes(found, f"{at}.accessModes", spec.access_modes)
     storage_size(found, f"{at}.resources.requests", spec.resources.requests)
     volume_mode(found, f"{at}.volumeMode", spec.volume_mode)
-    if spec.selector is not None:
-        selector(found, f"{at}.selector", spec.selector)
-    for wire, name in (
-        ("storageClassName", spec.storage_class_name),
-        ("volumeName", spec.volume_name),
-    ):
-        if name:
-            found.check(f"{at}.{wire}", subdomain_problem(name), name)
+    selector(found, f"{at}.selector", spec.selector)
+    found.valid(f"{at}.storageClassName", spec.storage_class_name or None, subdomain_problem)
+    found.valid(f"{at}.volumeName", spec.volume_name or None, subdomain_problem)
 
 
 def access_modes(found: Findings, at: str, modes: tuple[str, ...]) -> None:
@@ -195,13 +178,7 @@ def _projected(
     lists: dict[str, tuple[KeyToPath | DownwardAPIVolumeFile, ...]] = {}
     for n, part in enumerate(source.sources):
         here = f"{at}.sources[{n}]"
-        found.exactly_one(
-            here,
-            configMap=part.config_map,
-            secret=part.secret,
-            downwardAPI=part.downward_api,
-            serviceAccountToken=part.service_account_token,
-        )
+        found.exactly_one(here, **fields.values(part))
         if (token := part.service_account_token) is not None:
             there = f"{here}.serviceAccountToken"
             _path(found, f"{there}.path", token.path)
@@ -210,7 +187,7 @@ def _projected(
             )
         for wire, value in (("configMap", part.config_map), ("secret", part.secret)):
             if value is not None:
-                found.check(f"{here}.{wire}.name", subdomain_problem(value.name), value.name)
+                found.valid(f"{here}.{wire}.name", value.name, subdomain_problem)
                 _items(found, f"{here}.{wire}", value.items)
                 lists[f"{here}.{wire}"] = value.items
         if part.downward_api is not None:
@@ -266,7 +243,7 @@ def _empty_dir(found: Findings, at: str, source: EmptyDirVolumeSource) -> None:
 
 
 def _host_path(found: Findings, at: str, source: HostPathVolumeSource) -> None:
-    found.check(f"{at}.path", absolute_path_problem(source.path), source.path)
+    found.valid(f"{at}.path", source.path, absolute_path_problem)
     if ":" in source.path:
         found.bad(f"{at}.path", f"expected a path without ':', got {show(source.path)}")
     found.one_of(f"{at}.type", source.type, HOST_PATH_TYPES)
@@ -283,13 +260,13 @@ def _projection(
 def _items(found: Findings, at: str, items: tuple[KeyToPath, ...]) -> None:
     for n, item in enumerate(items):
         here = f"{at}.items[{n}]"
-        found.check(f"{here}.key", data_key_problem(item.key), item.key)
+        found.valid(f"{here}.key", item.key, data_key_problem)
         _path(found, f"{here}.path", item.path)
         _mode(found, f"{here}.mode", item.mode)
 
 
 def _path(found: Findings, at: str, path: str) -> None:
-    found.check(at, relative_path_problem(path), path)
+    found.valid(at, path, relative_path_problem)
     if path.startswith(".."):
         found.bad(at, f"expected a path that does not begin with '..', got {show(path)}")
 

@@ -10,8 +10,6 @@ from collections.abc import Mapping
 from datetime import datetime
 from typing import Any, get_args, get_origin
 
-import attrs
-
 from edgek.api.duration import Duration
 from edgek.api.machinery import fields
 from edgek.api.meta import Object
@@ -19,6 +17,14 @@ from edgek.api.quantity import Quantity
 from edgek.api.registry import KINDS, Kind
 from edgek.api.schema.descriptions import describe
 
+_PLAIN: Mapping[Any, dict[str, Any]] = {
+    str: {"type": "string"},
+    int: {"type": "integer", "format": "int64"},
+    bool: {"type": "boolean"},
+    datetime: {"type": "string", "format": "date-time"},
+    Duration: {"type": "string"},
+    Quantity: {"oneOf": [{"type": "string"}, {"type": "number"}]},
+}
 _PATCHES = (
     "application/json-patch+json",
     "application/merge-patch+json",
@@ -34,7 +40,7 @@ def openapi(group: str, version: str) -> dict[str, Any]:
     paths: dict[str, Any] = {}
     base = f"/apis/{group}/{version}" if group else f"/api/{version}"
     for kind in kinds:
-        _collect(kind.cls, schemas, "#/components/schemas/")
+        _collect(kind.cls, schemas)
         paths |= _paths(base, kind)
     return {
         "openapi": "3.0.0",
@@ -62,7 +68,7 @@ def schema_name(cls: type) -> str:
 # --- classes ----------------------------------------------------------------------------------
 
 
-def _collect(cls: type, schemas: dict[str, Any], ref: str) -> None:
+def _collect(cls: type, schemas: dict[str, Any]) -> None:
     """The schema of a class and of all it holds, into `schemas` by name."""
     name = schema_name(cls)
     if name in schemas:
@@ -75,7 +81,7 @@ def _collect(cls: type, schemas: dict[str, Any], ref: str) -> None:
         properties |= {w: {"type": "string", **describe(cls, w)} for w in ("apiVersion", "kind")}
         schema["x-kubernetes-group-version-kind"] = [gvk(kind)]
     for field in fields.table(cls):
-        properties[field.wire] = _value(field.type, schemas, ref)
+        properties[field.wire] = _value(field.type, schemas)
         properties[field.wire] |= _merging(field) | describe(cls, field.wire)
     if cls.__doc__ and not cls.__doc__.startswith("Method generated"):
         schema["description"] = " ".join(cls.__doc__.split())
@@ -95,32 +101,21 @@ def _merging(field: fields.WireField) -> dict[str, str]:
     return {name: value for name, value in extensions.items() if value}
 
 
-def _value(of: Any, schemas: dict[str, Any], ref: str) -> dict[str, Any]:
+def _value(of: Any, schemas: dict[str, Any]) -> dict[str, Any]:
     if get_origin(of) is tuple:
-        return {"type": "array", "items": _value(get_args(of)[0], schemas, ref)}
+        return {"type": "array", "items": _value(get_args(of)[0], schemas)}
     if get_origin(of) is Mapping:
-        return {"type": "object", "additionalProperties": _value(get_args(of)[1], schemas, ref)}
+        return {"type": "object", "additionalProperties": _value(get_args(of)[1], schemas)}
     if set(get_args(of)) == {int, str}:
         return {
             "oneOf": [{"type": "integer"}, {"type": "string"}],
             "x-kubernetes-int-or-string": True,
         }
-    if of is Quantity:
-        return {"oneOf": [{"type": "string"}, {"type": "number"}]}
-    if of is Duration:
-        return {"type": "string"}
-    if of is datetime:
-        return {"type": "string", "format": "date-time"}
-    if attrs.has(of):
-        _collect(of, schemas, ref)
-        # a reference may have no siblings in OpenAPI 3.0, hence allOf
-        return {"allOf": [{"$ref": f"{ref}{schema_name(of)}"}]}
-    plain: dict[Any, dict[str, Any]] = {
-        str: {"type": "string"},
-        int: {"type": "integer", "format": "int64"},
-        bool: {"type": "boolean"},
-    }
-    return dict(plain[of])
+    if of in _PLAIN:
+        return dict(_PLAIN[of])
+    _collect(of, schemas)
+    # a reference may have no siblings in OpenAPI 3.0, hence allOf
+    return {"allOf": [{"$ref": f"#/components/schemas/{schema_name(of)}"}]}
 
 
 # --- paths ------------------------------------------------------------------------------------
@@ -131,11 +126,8 @@ def gvk(kind: Kind) -> dict[str, str]:
 
 
 def _paths(base: str, kind: Kind) -> dict[str, Any]:
-    many = (
-        f"{base}/namespaces/{{namespace}}/{kind.plural}"
-        if kind.namespaced
-        else (f"{base}/{kind.plural}")
-    )
+    scope = "/namespaces/{namespace}" if kind.namespaced else ""
+    many = f"{base}{scope}/{kind.plural}"
     one = f"{many}/{{name}}"
     collection = {
         "parameters": _path_parameters(many),
@@ -152,21 +144,11 @@ def _paths(base: str, kind: Kind) -> dict[str, Any]:
     return {many: collection, one: item}
 
 
-_ACTIONS = {
-    "list": "list",
-    "create": "post",
-    "get": "get",
-    "replace": "put",
-    "patch": "patch",
-    "delete": "delete",
-}
-
-
 def _operation(kind: Kind, verb: str, body: tuple[str, ...] = ()) -> dict[str, Any]:
     ref = {"$ref": f"#/components/schemas/{schema_name(kind.cls)}"}
     operation: dict[str, Any] = {
         "operationId": f"{verb}{kind.name}",
-        "x-kubernetes-action": _ACTIONS[verb],
+        "x-kubernetes-action": {"create": "post", "replace": "put"}.get(verb, verb),
         "x-kubernetes-group-version-kind": gvk(kind),
         "responses": {"200": {"description": "OK"}},
     }

@@ -18,9 +18,9 @@ import orjson
 
 from edgek.api import records
 from edgek.api.codec import unstructure_part
-from edgek.api.container import Container
 from edgek.api.meta import Object
 from edgek.api.pod import Pod, PodTemplateSpec
+from edgek.api.podspec.spec import map_containers
 from edgek.api.stored import restarts
 from edgek.api.workload import Workload
 from edgek.util.classes import asdict, evolve, field, fields_dict, frozen
@@ -102,7 +102,6 @@ def pullable(template: Pod | PodTemplateSpec) -> list[str]:
 
 
 def names_in(template: PodTemplateSpec) -> set[str]:
-    """Return the names of the template's images."""
     return {container.image for container in template.spec.every_container if container.image}
 
 
@@ -113,15 +112,7 @@ def stamp_of(template: PodTemplateSpec) -> dict[str, str]:
 
 def with_images(template: PodTemplateSpec, images: Mapping[str, str]) -> PodTemplateSpec:
     """Return the template with these images, which are given by the names of their containers."""
-
-    def replaced(containers: tuple[Container, ...]) -> tuple[Container, ...]:
-        """Return the containers with their new images."""
-        return tuple(evolve(c, image=images.get(c.name, c.image)) for c in containers)
-
-    spec = template.spec
-    spec = evolve(
-        spec, containers=replaced(spec.containers), init_containers=replaced(spec.init_containers)
-    )
+    spec = map_containers(template.spec, lambda c: evolve(c, image=images.get(c.name, c.image)))
     return evolve(template, spec=spec)
 
 

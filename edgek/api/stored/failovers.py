@@ -44,7 +44,6 @@ class Order:
         return f"{ORDER_PREFIX}{zlib.crc32(f'{self.lost} {self.project}'.encode()):08x}"
 
     def annotations(self) -> dict[str, str | None]:
-        """Return the annotation that stores the order."""
         return {self.key: orjson.dumps(asdict(self)).decode()}
 
 

@@ -37,7 +37,6 @@ class PointRequest:
     remedy: str = ""
 
     def annotations(self) -> dict[str, str | None]:
-        """Return the annotation that stores the request."""
         return {PREFIX + self.id: orjson.dumps(asdict(self)).decode()}
 
 

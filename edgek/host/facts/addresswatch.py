@@ -62,7 +62,6 @@ class AddressWatch:
                 self.check()
 
     def check(self) -> None:
-        """Look now."""
         found = self._look()
         if not found or found == self.address:
             return

@@ -12,19 +12,16 @@ from pathlib import Path
 from edgek import __version__
 from edgek.api.core import NodeSystemInfo
 from edgek.api.quantity import Quantity, Resources
-from edgek.host.facts.usage import read_text
+from edgek.host.facts.usage import memory_info, read_number, read_text
 from edgek.util.classes import frozen
 
-# uname's names -> Go's, which Kubernetes manifests select by (kubernetes.io/arch)
+# uname's names -> Go's, which Kubernetes manifests select by (kubernetes.io/arch), if they differ
 ARCHITECTURES = {
     "x86_64": "amd64",
     "aarch64": "arm64",
     "armv7l": "arm",
     "armv6l": "arm",
     "i686": "386",
-    "riscv64": "riscv64",
-    "ppc64le": "ppc64le",
-    "s390x": "s390x",
 }
 
 
@@ -50,7 +47,7 @@ def read_facts(
     offers ephemeral storage and process IDs."""
     uname = os.uname()
     cpus = _cpus(root)
-    memory = _memory_bytes(root)
+    memory = memory_info(root).get("MemTotal", 0)
     slices = cgroup_ofs(root, os.getuid() if uid is None else uid)
     cpu_limits = [limit for path in slices if (limit := _cpu_limit_milli(path)) is not None]
     memory_limits = [limit for path in slices[1:] if (limit := _memory_limit(path)) is not None]
@@ -102,13 +99,6 @@ def _cpus(root: Path) -> int:
     return sum(line.startswith("processor") for line in lines) or os.cpu_count() or 1
 
 
-def _memory_bytes(root: Path) -> int:
-    for line in read_text(root / "proc/meminfo").splitlines():
-        if line.startswith("MemTotal:"):
-            return int(line.split()[1]) * 1024
-    return 0
-
-
 def _os_image(root: Path) -> str:
     for line in read_text(root / "etc/os-release").splitlines():
         name, _, value = line.partition("=")
@@ -132,5 +122,4 @@ def _cpu_limit_milli(path: Path) -> int | None:
 
 
 def _memory_limit(path: Path) -> int | None:
-    text = read_text(path / "memory.max")
-    return int(text) if text.isdigit() else None
+    return read_number(path / "memory.max")

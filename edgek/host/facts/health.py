@@ -134,8 +134,7 @@ class HealthRegistry:
         health = PartHealth(ok, reason, message, blocking, version, facts)
         if self._parts.get(part) != health:
             self._parts[part] = health
-            if self._listener is not None:
-                self._listener()
+            self.nudge()
 
     def nudge(self) -> None:
         """Something that no part reports has changed (this host's address): look again."""

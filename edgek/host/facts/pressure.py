@@ -20,7 +20,7 @@ import trio
 
 from edgek.host.facts.facts import cgroup_ofs
 from edgek.host.facts.health import MEMORY, PIDS, HealthRegistry, Shortage
-from edgek.host.facts.usage import read_text, working_set
+from edgek.host.facts.usage import memory_info, read_number, read_text, working_set
 from edgek.util.classes import frozen
 from edgek.util.humanize import binary_size
 
@@ -82,8 +82,8 @@ def read_left(root: Path = Path("/"), uid: int | None = None) -> Left:
     threads = read_text(root / "proc/loadavg").split()[3:4]
     running = int(threads[0].partition("/")[2]) if threads else 0
     kernel = root / "proc/sys/kernel"
-    limits = [_number(kernel / name, UNKNOWN) for name in ("pid_max", "threads-max")]
-    info = _memory_info(root)
+    limits = [read_number(kernel / name) or UNKNOWN for name in ("pid_max", "threads-max")]
+    info = memory_info(root)
     available = info.get("MemAvailable", UNKNOWN)
     machine = (available, max(0, info.get("MemTotal", 0) - available))
     memory, memory_used = min([machine, *_unused(groups, "memory", working_set)])
@@ -194,27 +194,15 @@ def _trigger(root: Path, name: str) -> int | None:
 # --- figures -------------------------------------------------------------------------------
 
 
-def _memory_info(root: Path) -> dict[str, int]:
-    """Return the figures of /proc/meminfo in bytes."""
-    lines = (line.split() for line in read_text(root / "proc/meminfo").splitlines())
-    return {words[0].rstrip(":"): int(words[1]) * 1024 for words in lines if len(words) > 1}
-
-
 def _unused(
     groups: Iterable[Path], what: str, used: Callable[[Path], int | None]
 ) -> Iterator[tuple[int, int]]:
     """Yield what is left and what is used in each cgroup that has a limit."""
     for group in groups:
-        limit = read_text(group / f"{what}.max")
-        if limit.isdigit():
+        if (limit := read_number(group / f"{what}.max")) is not None:
             taken = used(group) or 0
-            yield int(limit) - taken, taken
+            yield limit - taken, taken
 
 
-def _processes(group: Path) -> int:
-    return _number(group / "pids.current", 0)
-
-
-def _number(path: Path, otherwise: int) -> int:
-    text = read_text(path)
-    return int(text) if text.isdigit() else otherwise
+def _processes(group: Path) -> int | None:
+    return read_number(group / "pids.current")

@@ -52,12 +52,16 @@ def between(first: Sample, second: Sample, window_s: float) -> Use:
 
 
 def read_host(root: Path = Path("/")) -> Sample:
-    """The whole machine."""
     ticks = [int(n) for n in read_text(root / "proc/stat").partition("\n")[0].split()[1:9]]
     idle = sum(ticks[3:5])
-    memory = dict(_lines(root / "proc/meminfo"))
-    used = _kilobytes(memory.get("MemTotal")) - _kilobytes(memory.get("MemAvailable"))
+    memory = memory_info(root)
+    used = memory.get("MemTotal", 0) - memory.get("MemAvailable", 0)
     return Sample((sum(ticks) - idle) / os.sysconf("SC_CLK_TCK"), max(0, used))
+
+
+def memory_info(root: Path) -> dict[str, int]:
+    """Return the figures of /proc/meminfo in bytes."""
+    return {name: _kilobytes(value) for name, value in _lines(root / "proc/meminfo") if value}
 
 
 def read_container(pid: int, root: Path = Path("/")) -> Sample | None:
@@ -124,11 +128,10 @@ def _cpu_s(pid: int, root: Path) -> float:
 
 def working_set(group: Path) -> int | None:
     """Bytes; None for a cgroup that does not tell."""
-    charged = read_text(group / "memory.current")
-    if not charged.isdigit():
+    if (charged := read_number(group / "memory.current")) is None:
         return None
     stat = dict(line.split() for line in read_text(group / "memory.stat").splitlines())
-    return max(0, int(charged) - int(stat.get("inactive_file", 0)))
+    return max(0, charged - int(stat.get("inactive_file", 0)))
 
 
 def own_cgroup(pid: int, root: Path) -> Path | None:
@@ -161,6 +164,11 @@ def _lines(path: Path) -> Iterator[tuple[str, str]]:
 def _kilobytes(text: str | None) -> int:
     """ "12 kB" in bytes."""
     return int(text.split()[0]) * 1024 if text else 0
+
+
+def read_number(path: Path) -> int | None:
+    text = read_text(path)
+    return int(text) if text.isdigit() else None
 
 
 def read_text(path: Path) -> str:

@@ -21,9 +21,9 @@ from edgek.api.volume import (
     ServiceAccountTokenProjection,
     Volume,
 )
-from edgek.errors import ConfigError, ObjectMissing
+from edgek.errors import ConfigError
 from edgek.host.mounts.downward import downward_files
-from edgek.host.mounts.env import ConfigMaps, Secrets, decode_secret
+from edgek.host.mounts.env import ConfigMaps, Secrets, checked, decode_secret
 from edgek.host.mounts.projections import ProjectedFile, merge, project
 from edgek.util.classes import field, frozen
 
@@ -80,7 +80,8 @@ def _parts(pod: Pod, source: ProjectedVolumeSource, sources: Sources) -> Iterato
         if (token := part.service_account_token) is not None:
             assert sources.token is not None, "a pod with a token is prepared with an issuer"
             data, item = sources.token(token).encode(), KeyToPath(key="token", path=token.path)
-            yield _project({"token": data}, (item,), source.default_mode, False, "the token")
+            mode = source.default_mode
+            yield project({"token": data}, (item,), mode, optional=False, what="the token")
 
 
 def _configmap(
@@ -88,11 +89,9 @@ def _configmap(
 ) -> Files:
     namespace = pod.metadata.namespace or ""
     what = f"ConfigMap {namespace}/{source.name}"
-    found = by.configmaps(namespace, source.name)
-    if found is None and not source.optional:
-        raise ObjectMissing("configmap", source.name)
+    found = checked(by.configmaps(namespace, source.name), "configmap", source)
     data = {} if found is None else _configmap_data(found, what)
-    return _project(data, source.items, mode, source.optional, what)
+    return project(data, source.items, mode, optional=bool(source.optional), what=what)
 
 
 def _configmap_data(found: ConfigMap, what: str) -> dict[str, bytes]:
@@ -107,18 +106,7 @@ def _configmap_data(found: ConfigMap, what: str) -> dict[str, bytes]:
 
 def _secret(pod: Pod, source: SecretProjection, mode: int | None, by: Sources) -> Files:
     namespace = pod.metadata.namespace or ""
-    found = by.secrets(namespace, source.name)
-    if found is None and not source.optional:
-        raise ObjectMissing("secret", source.name)
+    found = checked(by.secrets(namespace, source.name), "secret", source)
     data = {} if found is None else {key: decode_secret(found, key) for key in found.data}
-    return _project(data, source.items, mode, source.optional, f"Secret {namespace}/{source.name}")
-
-
-def _project(
-    data: dict[str, bytes],
-    items: tuple[KeyToPath, ...],
-    mode: int | None,
-    optional: bool | None,
-    what: str,
-) -> Files:
-    return project(data, items, mode, optional=bool(optional), what=what)
+    what = f"Secret {namespace}/{source.name}"
+    return project(data, source.items, mode, optional=bool(source.optional), what=what)

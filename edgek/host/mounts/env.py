@@ -11,9 +11,9 @@ Source: Kubernetes API reference, EnvVar and EnvFromSource; ObjectFieldSelector.
 from __future__ import annotations
 
 import base64
-import binascii
 import re
 from collections.abc import Callable, Mapping
+from typing import Any, TypeVar
 
 from edgek.api.container import (
     ConfigMapKeySelector,
@@ -28,7 +28,9 @@ from edgek.api.quantity import Quantity
 from edgek.errors import ConfigError, KeyMissing, ObjectMissing
 from edgek.host.mounts.amounts import resolve_amount
 from edgek.host.mounts.expansion import expand
+from edgek.util.limits import utf8_bytes
 
+T = TypeVar("T")
 ConfigMaps = Callable[[str, str], ConfigMap | None]  # (namespace, name) -> object
 Secrets = Callable[[str, str], Secret | None]
 
@@ -92,12 +94,19 @@ def resolve_field(pod: Pod, path: str) -> str:
     return _field(pod, path, _fields(pod, (), "", ""))
 
 
+def checked(found: T | None, kind: str, ref: Any) -> T | None:
+    """Return what a reference has found. Raises ObjectMissing for None, unless it is optional."""
+    if found is None and not ref.optional:
+        raise ObjectMissing(kind, ref.name)
+    return found
+
+
 def decode_secret(secret: Secret, key: str) -> bytes:
     """The bytes of one key. Raises ConfigError if they are not base64 (validation says so
     earlier; a store may still hold such a document)."""
     try:
         return base64.b64decode(secret.data[key], validate=True)
-    except (binascii.Error, ValueError) as error:
+    except ValueError as error:
         where = f"{secret.metadata.namespace}/{secret.metadata.name}"
         raise ConfigError(f"key {key} in Secret {where} is not base64: {error}") from error
 
@@ -105,22 +114,12 @@ def decode_secret(secret: Secret, key: str) -> bytes:
 def _from_whole(
     namespace: str, source: EnvFromSource, configmaps: ConfigMaps, secrets: Secrets
 ) -> Mapping[str, str]:
-    if source.config_map_ref is not None:
-        ref = source.config_map_ref
-        configmap = configmaps(namespace, ref.name)
-        if configmap is None:
-            if ref.optional:
-                return {}
-            raise ObjectMissing("configmap", ref.name)
-        return configmap.data
-    if source.secret_ref is not None:
-        secret_ref = source.secret_ref
-        secret = secrets(namespace, secret_ref.name)
-        if secret is None:
-            if secret_ref.optional:
-                return {}
-            raise ObjectMissing("secret", secret_ref.name)
-        return {key: _secret_text(secret, key) for key in sorted(secret.data)}
+    if (ref := source.config_map_ref) is not None:
+        configmap = checked(configmaps(namespace, ref.name), "configmap", ref)
+        return configmap.data if configmap else {}
+    if (named := source.secret_ref) is not None:
+        secret = checked(secrets(namespace, named.name), "secret", named)
+        return {key: _secret_text(secret, key) for key in sorted(secret.data)} if secret else {}
     return {}
 
 
@@ -142,24 +141,20 @@ def _from_one(
 
 
 def _configmap_key(namespace: str, ref: ConfigMapKeySelector, lookup: ConfigMaps) -> str | None:
-    configmap = lookup(namespace, ref.name)
+    configmap = checked(lookup(namespace, ref.name), "configmap", ref)
     if configmap is not None and ref.key in configmap.data:
         return configmap.data[ref.key]
     if ref.optional:
         return None
-    if configmap is None:
-        raise ObjectMissing("configmap", ref.name)
     raise KeyMissing("ConfigMap", namespace, ref.name, ref.key)
 
 
 def _secret_key(namespace: str, ref: SecretKeySelector, lookup: Secrets) -> str | None:
-    secret = lookup(namespace, ref.name)
+    secret = checked(lookup(namespace, ref.name), "secret", ref)
     if secret is not None and ref.key in secret.data:
         return _secret_text(secret, ref.key)
     if ref.optional:
         return None
-    if secret is None:
-        raise ObjectMissing("secret", ref.name)
     raise KeyMissing("Secret", namespace, ref.name, ref.key)
 
 
@@ -207,8 +202,7 @@ def _check(env: Mapping[str, str]) -> None:
             raise ConfigError(f"environment variable name {name!r} is not usable")
         if "\0" in value:
             raise ConfigError(f"environment variable {name}: the value holds a NUL byte")
-        size = len(name.encode(errors="surrogatepass")) + len(value.encode(errors="surrogatepass"))
-        size += 2  # "=" and the NUL
+        size = utf8_bytes(name) + utf8_bytes(value) + 2  # "=" and the NUL
         if size > ENV_ENTRY_BYTES_MAX:
             raise ConfigError(
                 f"environment variable {name} is {size} bytes; the limit is {ENV_ENTRY_BYTES_MAX}",

@@ -9,8 +9,7 @@ Source: resolv.conf(5), hosts(5); k8s.io/kubernetes/pkg/kubelet/network/dns and 
 
 from __future__ import annotations
 
-import ipaddress
-
+from edgek.api.machinery.dualstack import parse_address
 from edgek.api.pod import Pod, PodDNSConfig
 from edgek.api.podspec.options import HOSTNAME, entries
 from edgek.api.podspec.validation_names import is_word
@@ -187,7 +186,5 @@ def _valid(texts: tuple[str, ...]) -> list[str]:
 
 
 def _is_loopback(address: str) -> bool:
-    try:
-        return ipaddress.ip_address(address.split("%", 1)[0]).is_loopback
-    except ValueError:
-        return False
+    parsed = parse_address(address.split("%", 1)[0])
+    return parsed is not None and parsed.is_loopback

@@ -329,12 +329,8 @@ def _mode_of(path: Path, kind: str, root: Root | None) -> int:
     return int(answer["ok"])
 
 
-def _anything(mode: int) -> bool:
-    return True
-
-
 HOST_PATH_TYPES: Mapping[str, Callable[[int], bool]] = {
-    "": _anything,
+    "": lambda mode: True,
     "DirectoryOrCreate": stat.S_ISDIR,
     "Directory": stat.S_ISDIR,
     "FileOrCreate": stat.S_ISREG,

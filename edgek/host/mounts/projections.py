@@ -152,7 +152,7 @@ def _check_limits(files: Mapping[str, ProjectedFile], what: str) -> None:
 def _current_version(target: Path) -> str | None:
     try:
         name = os.readlink(target / _DATA)
-    except (FileNotFoundError, OSError):
+    except OSError:
         return None
     return name if name.startswith("..") and "/" not in name and name != ".." else None
 

@@ -15,6 +15,7 @@ from fnmatch import fnmatchcase
 from typing import Any
 
 from edgek.api.core import Secret
+from edgek.host.runtime.image_names import HUB, is_short
 from edgek.util.classes import evolve, field, frozen
 
 CONFIG_JSON, CONFIG = "kubernetes.io/dockerconfigjson", "kubernetes.io/dockercfg"
@@ -53,9 +54,8 @@ def credentials_for(image: str, secrets: Iterable[Secret]) -> tuple[Credentials,
 
 def _repository(image: str) -> tuple[str, str]:
     """Return the image's (host with port, path), without tag and digest."""
-    first, slash, rest = image.partition("@")[0].partition("/")
-    if not slash or not ("." in first or ":" in first or first == "localhost"):
-        first, rest = "docker.io", image.partition("@")[0]
+    name = image.partition("@")[0]
+    first, _, rest = (f"{HUB}/{name}" if is_short(name) else name).partition("/")
     head, _, last = rest.rpartition("/")
     last = last.partition(":")[0]
     return first, f"{head}/{last}" if head else last

@@ -106,53 +106,42 @@ class Runtime(Protocol):
         """Return every container with edgek's labels, of any cluster and in any state.
 
         With a `uid`, return only those of that pod."""
-        ...
 
     async def create_pod(self, payload: Mapping[str, Any]) -> Created: ...
 
     async def create_container(self, payload: Mapping[str, Any]) -> str:
         """The new container's id."""
-        ...
 
     async def init(self, id: str) -> int:
         """Set up a container's namespaces without running its command, and return its host pid."""
-        ...
 
     async def start(self, id: str) -> int:
         """Start a container and return its host pid, or 0 if it has already exited. Starting a
         running container is not an error."""
-        ...
 
     async def remove_pod(self, id: str) -> None:
         """Force-remove the pod and its containers, if it exists."""
-        ...
 
     async def remove_container(self, id: str) -> None:
         """Force-remove the container and its anonymous volumes, if it exists."""
-        ...
 
     async def layer(self, id: str) -> Path | None:
         """Return the directory of the container's writable layer, or None if it is unknown."""
-        ...
 
     async def mount(self, id: str) -> Path:
         """Mount the container's file system in Podman's mount namespace, without its volumes."""
-        ...
 
     async def unmount(self, id: str) -> None: ...
 
     async def uid_of(self, id: str, user: str) -> int | None:
         """Look up a user in the container's /etc/passwd. The container need not be running."""
-        ...
 
     async def image(self, reference: str) -> Image | None:
         """Return the image if it is in local storage. A short name refers to Docker Hub."""
-        ...
 
     def digests(self, image_id: str) -> tuple[str, ...]:
         """Return the cached "repository@sha256:..." names of an image that `image` found or a
         listed container uses. For an image without a name, return only "@sha256:..."."""
-        ...
 
     async def pull(
         self,
@@ -162,16 +151,13 @@ class Runtime(Protocol):
     ) -> Image:
         """Pull an image. Cancelling the call stops the pull. `heard` is called on progress, with
         True while downloading and False while only unpacking."""
-        ...
 
     async def images(self) -> tuple[StoredImage, ...]:
         """Return all images in local storage, including those that edgek did not pull."""
-        ...
 
     async def load(self, tar: Iterable[bytes], names: Sequence[str]) -> Sequence[tuple[str, str]]:
         """Store the images of an archive, which is read in a worker thread. `names` holds their
         full names once it has been read. Returns each name's image id and architecture."""
-        ...
 
     async def save(self, id: str, send: Send) -> None:
         """Send the image in chunks: as a Docker archive, or as an OCI archive if only that can hold
@@ -191,29 +177,23 @@ class Runtime(Protocol):
 
     async def tag(self, id: str, name: str) -> None:
         """Give the image a full name, which any other image loses."""
-        ...
 
     async def untag(self, name: str) -> None:
         """Remove the full name if it exists, and keep the image."""
-        ...
 
     async def remove_image(self, name: str) -> None:
         """Remove the name if it exists, and the image with its last name. This fails while a
         container uses the image."""
-        ...
 
     async def wait_exit(self, id: str, pid: int) -> Exit:
         """Wait for the exit of a container that ran as `pid` (0 if it may already have exited). The
         runtime is only asked if there is no exit file."""
-        ...
 
     def signal(self, id: str, pid: int, number: int) -> None:
         """Signal the container's main process directly, if it still exists."""
-        ...
 
     @property
     def health(self) -> RuntimeHealth: ...
 
     async def wait_health(self, seen: RuntimeHealth) -> RuntimeHealth:
         """Wait until the health differs from `seen`, and return it."""
-        ...

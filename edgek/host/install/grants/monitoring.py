@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Sequence
 from pathlib import Path
 
 from edgek.api import grant as types
@@ -21,7 +20,7 @@ def _is_ours(link: Path) -> bool:
     return link.is_symlink() and link.readlink().match(f"{LOG_LINKS}/{link.name}")
 
 
-def _check(*_: Grant | Sequence[Grant]) -> None:
+def _check(*_: object) -> None:
     for link in _LINKS:
         if os.path.lexists(link) and not _is_ours(link):
             raise InstallError(f"{link} exists, and edgek did not make it. Move it away first.")

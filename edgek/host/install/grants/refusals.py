@@ -86,9 +86,8 @@ def _mounted() -> Iterator[str]:
     """Yield the devices of the file systems that are mounted at, above or in a refused folder."""
     for line in _lines(_PROC / "self/mountinfo"):
         fields = line.split(" ")
-        if why_not_granted(
-            Path(record.unescaped(fields[4]))
-        ):  # btrfs has a number that is no device's.
+        if why_not_granted(Path(record.unescaped(fields[4]))):
+            # btrfs has a number that is no device's.
             yield from filter(None, (fields[2], _number(record.unescaped(fields[-2]))))
 
 
