@@ -17,32 +17,29 @@ from edgek.client.failure import Failure
 F = TypeVar("F", bound=Callable[..., Any])
 
 
-def namespace_option(command: F) -> F:
-    return click.option(
-        "-n",
-        "--namespace",
-        metavar="NAME",
-        envvar="EDGEK_NAMESPACE",
-        default=destination.namespace,
-        help="The namespace.  [env: EDGEK_NAMESPACE; default: the context's, or default]",
-        shell_complete=complete.namespaces,
-    )(command)
+namespace_option = click.option(
+    "-n",
+    "--namespace",
+    metavar="NAME",
+    envvar="EDGEK_NAMESPACE",
+    default=destination.namespace,
+    help="The namespace.  [env: EDGEK_NAMESPACE; default: the context's, or default]",
+    shell_complete=complete.namespaces,
+)
 
 
-def all_namespaces_option(command: F) -> F:
-    return click.option(
-        "-A", "--all-namespaces", "everywhere", is_flag=True, help="In all namespaces."
-    )(command)
+all_namespaces_option = click.option(
+    "-A", "--all-namespaces", "everywhere", is_flag=True, help="In all namespaces."
+)
 
 
-def selector_option(command: F) -> F:
-    return click.option(
-        "-l",
-        "--selector",
-        metavar="LABELS",
-        default="",
-        help="Only objects with these labels: app=web,tier in (a,b),!old",
-    )(command)
+selector_option = click.option(
+    "-l",
+    "--selector",
+    metavar="LABELS",
+    default="",
+    help="Only objects with these labels: app=web,tier in (a,b),!old",
+)
 
 
 def trust_option(**how: Any) -> Callable[[F], F]:
@@ -50,18 +47,36 @@ def trust_option(**how: Any) -> Callable[[F], F]:
     return click.option("--trust-files", is_flag=True, help=text, **how)
 
 
-def all_option(command: F) -> F:
-    return click.option(
-        "--all", "everything", is_flag=True, help="All objects of the kind in the namespace."
-    )(command)
+all_option = click.option(
+    "--all", "everything", is_flag=True, help="All objects of the kind in the namespace."
+)
 
 
-def change_options(command: F) -> F:
-    dry_run = click.option("--dry-run", is_flag=True, help="Check the change, but do not make it.")
-    form = click.option(
-        "-o", "--output", "form", default="", metavar="FORM", help="yaml, json, name"
+def objects_argument(metavar: str, *, required: bool = False) -> Callable[[F], F]:
+    """The argument `args`, which names objects as `client/targets.py` reads them."""
+    return click.argument(
+        "args", metavar=metavar, nargs=-1, required=required, shell_complete=complete.objects
     )
-    return dry_run(form(command))
+
+
+def stacked(*decorators: Callable[[Any], Any]) -> Callable[[Any], Any]:
+    """Return one decorator that does what these do when they stand above each other."""
+
+    def decorate(command: Any) -> Any:
+        for decorator in reversed(decorators):
+            command = decorator(command)
+        return command
+
+    return decorate
+
+
+output_option = click.option(
+    "-o", "--output", "form", default="", metavar="FORM", help="yaml, json, name"
+)
+change_options = stacked(
+    click.option("--dry-run", is_flag=True, help="Check the change, but do not make it."),
+    output_option,
+)
 
 
 def timeout_option(default: str) -> Callable[[F], F]:

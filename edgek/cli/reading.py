@@ -9,7 +9,7 @@ from typing import Any
 import click
 
 from edgek.cli.console import Terminal
-from edgek.cli.options import F, trust_option
+from edgek.cli.options import F, stacked, trust_option
 from edgek.procedures.manifests.read_options import ReadOptions
 from edgek.procedures.manifests.reader import Reader
 
@@ -53,42 +53,41 @@ def files_option(command: Callable[..., None]) -> Callable[..., None]:
     )(recursive_option(trust_option()(pass_reader(command))))
 
 
-def recursive_option(command: F) -> F:
-    return click.option(
-        "-R",
-        "--recursive",
-        is_flag=True,
-        help="Also read the subdirectories of a directory of manifests.",
-    )(command)
-
-
-def values_options(command: F) -> F:
-    for flag, name, metavar, text in (
-        ("--values", "values_files", "FILE", "A YAML file with an application's parameters."),
-        ("--set", "sets", "NAME=VALUE", "Set a parameter of an application."),
-    ):
-        command = _repeatable(flag, name, metavar, text)(command)
-    return command
-
-
-def compose_options(command: F) -> F:
-    for flag, name, metavar, text in (
-        ("--env-file", "env_files", "FILE", "Compose variables, in place of .env."),
-        ("--without", "without", "SERVICE", "Leave a Compose service out."),
-        ("--profile", "profiles", "NAME", "Include the services of a Compose profile."),
-    ):
-        command = _repeatable(flag, name, metavar, text)(command)
-    text = "The Compose project's name, which is its namespace."
-    return click.option("-p", "--project-name", metavar="NAME", help=text)(command)
+recursive_option = click.option(
+    "-R",
+    "--recursive",
+    is_flag=True,
+    help="Also read the subdirectories of a directory of manifests.",
+)
 
 
 def _repeatable(flag: str, name: str, metavar: str, text: str) -> Callable[[F], F]:
     return click.option(flag, name, metavar=metavar, multiple=True, help=f"{text} May be repeated.")
 
 
-def prune_option(command: F) -> F:
-    return click.option(
-        "--prune",
-        is_flag=True,
-        help="Delete what an earlier apply of the same files made and this one does not.",
-    )(command)
+values_options = stacked(
+    _repeatable("--set", "sets", "NAME=VALUE", "Set a parameter of an application."),
+    _repeatable(
+        "--values", "values_files", "FILE", "A YAML file with an application's parameters."
+    ),
+)
+
+
+compose_options = stacked(
+    click.option(
+        "-p",
+        "--project-name",
+        metavar="NAME",
+        help="The Compose project's name, which is its namespace.",
+    ),
+    _repeatable("--profile", "profiles", "NAME", "Include the services of a Compose profile."),
+    _repeatable("--without", "without", "SERVICE", "Leave a Compose service out."),
+    _repeatable("--env-file", "env_files", "FILE", "Compose variables, in place of .env."),
+)
+
+
+prune_option = click.option(
+    "--prune",
+    is_flag=True,
+    help="Delete what an earlier apply of the same files made and this one does not.",
+)

@@ -27,6 +27,19 @@ class Failure(Exception):
         return f"{self.message}\n  {self.hint}" if self.hint else self.message
 
 
+class tolerating:
+    """Like `contextlib.suppress`, for the Failures that have one of these reasons."""
+
+    def __init__(self, *reasons: str) -> None:
+        self._reasons = reasons
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, _type: object, error: BaseException | None, _traceback: object) -> bool:
+        return isinstance(error, Failure) and error.reason in self._reasons
+
+
 def from_os_error(error: OSError) -> Failure:
     """Name the file and the cause of an error that no verb has explained."""
     if isinstance(error, FileNotFoundError) and not error.filename and _current_folder_is_gone():

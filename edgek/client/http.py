@@ -18,7 +18,7 @@ from contextlib import suppress
 
 from edgek.api import released_texts
 from edgek.client import caller, destination
-from edgek.client.failure import Failure
+from edgek.client.failure import Failure, tolerating
 
 SOCKET_DEFAULT = "/run/edgek/edgek.sock"
 CONNECT_TIMEOUT_S = 5.0
@@ -114,13 +114,10 @@ class Client:
         return self.request("PATCH", path, _encoded(changes), kind=MERGE_PATCH).json()
 
     def exists(self, path: str) -> bool:
-        try:
+        with tolerating("NotFound"):
             self.request("GET", path).body()
-        except Failure as failure:
-            if failure.reason != "NotFound":
-                raise
-            return False
-        return True
+            return True
+        return False
 
     def stream(self, path: str, accept: str = "application/json") -> Answer:
         """Send a GET whose body has no timeout."""

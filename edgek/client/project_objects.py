@@ -9,7 +9,7 @@ from edgek.api.codec import structure_lenient
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.registry import KINDS
 from edgek.client import kinds
-from edgek.client.failure import Failure
+from edgek.client.failure import tolerating
 from edgek.client.http import Client
 from edgek.cluster.cache.index import Index, Table
 from edgek.projects.project import Project, T
@@ -61,9 +61,6 @@ class _RemoteIndex(Index):
     def find(self, key: ObjectKey) -> Object | None:
         """Fetch one object. It may be in another namespace, as a project's record is."""
         path = kinds.find(key.kind).path(key.namespace, key.name)
-        try:
+        with tolerating("NotFound"):
             return structure_lenient(self._client.get(path))
-        except Failure as failure:
-            if failure.reason != "NotFound":
-                raise
-            return None
+        return None

@@ -13,7 +13,7 @@ from urllib.parse import quote, urlencode
 
 from edgek.client import following
 from edgek.client.console import Console
-from edgek.client.failure import INTERRUPTED, Failure, one_line
+from edgek.client.failure import INTERRUPTED, Failure, one_line, tolerating
 from edgek.client.http import Client
 from edgek.client.watching import Deadline
 from edgek.util.humanize import binary_size
@@ -64,12 +64,8 @@ def recorded_files(client: Client, project: str) -> ProjectRecord:
     from edgek.api.stored import project_record
 
     key = project_record.key_of(project)
-    try:
+    with tolerating("NotFound"):
         secret = client.get(f"/api/v1/namespaces/{key.namespace}/secrets/{key.name}")
-    except Failure as failure:
-        if failure.reason != "NotFound":
-            raise
-    else:
         if project_record.MARK in secret["metadata"].get("annotations", {}):
             with suppress(ValueError):
                 return project_record.decode(secret.get("data"))
@@ -171,12 +167,9 @@ def _pending(project: str, state: answers.RequestProgress) -> list[str]:
 def next_point(client: Client, project: str, **more: Sequence[str]) -> answers.NextPoint | None:
     """Return the project's next point, or None if the agent is older or may not tell."""
     query = urlencode({"namespace": project, **more}, doseq=True, errors="replace")
-    try:
+    with tolerating("NotFound", "Forbidden"):
         return cast("answers.NextPoint", client.get(f"{_BASE}/data/next-point?{query}"))
-    except Failure as failure:
-        if failure.reason not in ("NotFound", "Forbidden"):
-            raise
-        return None
+    return None
 
 
 def point_size(client: Client, project: str, node: str, claims: Sequence[str]) -> answers.PointSize:

@@ -131,5 +131,7 @@ def condition_is(doc: Doc | None, name: str, value: str = "True") -> bool:
     return False
 
 
-def timed_out(what: str) -> Failure:
-    return Failure(f"timed out waiting for {what}", reason="Timeout")
+def timed_out(what: str, about: str = "") -> Failure:
+    """`about` is the object that `edgek why` can explain, as that command takes it."""
+    hint = f"find out why: edgek why {about}" if about else ""
+    return Failure(f"timed out waiting for {what}", hint, reason="Timeout")

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
 import click
 
+from edgek.cli import options
 from edgek.client.backups import Access
 from edgek.client.failure import Failure
 from edgek.procedures.backups import age
@@ -42,19 +41,16 @@ def passphrase(path: str | None) -> bytes:
     return age.read_passphrase(path)
 
 
-def source_options(command: Callable[..., None]) -> Callable[..., None]:
-    for option in (
-        click.option(
-            "--credentials",
-            metavar="DIR",
-            type=click.Path(exists=True, file_okay=False),
-            help="A folder with a file for each key of the repository's Secret.",
-        ),
-        click.option("--repository", metavar="ADDRESS", help="Read this restic repository."),
-        click.option("--schedule", metavar="NAME", help="Read this BackupSchedule's repository."),
-    ):
-        command = option(command)
-    return command
+source_options = options.stacked(
+    click.option("--schedule", metavar="NAME", help="Read this BackupSchedule's repository."),
+    click.option("--repository", metavar="ADDRESS", help="Read this restic repository."),
+    click.option(
+        "--credentials",
+        metavar="DIR",
+        type=click.Path(exists=True, file_okay=False),
+        help="A folder with a file for each key of the repository's Secret.",
+    ),
+)
 
 
 def access(

@@ -17,12 +17,12 @@ from edgek.client.http import Client, failure_of
 _RULE_HEADS = ("Resources", "Non-Resource URLs", "Resource Names", "Verbs")
 
 
-def _as_options(command: Any) -> Any:
-    user = click.option("--as", "user", metavar="USER", help="Ask as this user.")
-    groups = click.option(
+_as_options = options.stacked(
+    click.option("--as", "user", metavar="USER", help="Ask as this user."),
+    click.option(
         "--as-group", "groups", metavar="GROUP", multiple=True, help="A group of that user."
-    )
-    return user(groups(command))
+    ),
+)
 
 
 @click.group(epilog=options.examples("edgek auth whoami\nedgek auth can-i delete pods -n shop"))

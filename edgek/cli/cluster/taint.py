@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 from edgek.api.document import Doc
-from edgek.cli import complete, options
+from edgek.cli import options
 from edgek.cli.objects.updating import update_all
 from edgek.client.failure import Failure
 from edgek.client.http import Client
@@ -27,12 +27,7 @@ edgek taint node attic gpu:NoSchedule-        remove it
 edgek taint nodes --all gpu-                  remove the key, whatever its effect
 """)
 )
-@click.argument(
-    "args",
-    metavar="node NAME... KEY[=VALUE]:EFFECT... KEY[:EFFECT]-...",
-    nargs=-1,
-    shell_complete=complete.objects,
-)
+@options.objects_argument("node NAME... KEY[=VALUE]:EFFECT... KEY[:EFFECT]-...")
 @options.selector_option
 @click.option("--all", "everything", is_flag=True, help="All nodes.")
 @click.option("--overwrite", is_flag=True, help="Allow changing existing taints.")

@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from edgek.api.document import Doc
 from edgek.cli.output.formats import warn
-from edgek.client.failure import Failure
+from edgek.client.failure import Failure, tolerating
 from edgek.client.http import Client
 from edgek.procedures.manifests import locating
 from edgek.projects.compose.names import dns_name, project_name
@@ -156,9 +156,6 @@ def _items(implied: Implied, api: str, plural: str) -> list[Doc]:
 
 def _get_if_allowed(client: Client, path: str) -> Doc:
     """Fetch a document, or return {} if it is missing or forbidden."""
-    try:
+    with tolerating("NotFound", "Forbidden"):
         return client.get(path)
-    except Failure as failure:
-        if failure.reason not in ("NotFound", "Forbidden"):
-            raise
-        return {}
+    return {}

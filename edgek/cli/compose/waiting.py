@@ -17,7 +17,7 @@ from edgek.cli.compose.context import Context
 from edgek.cli.compose.inspect import logs
 from edgek.cli.output.formats import warn
 from edgek.client import kinds, watching
-from edgek.client.failure import Failure, printable
+from edgek.client.failure import Failure, printable, tolerating
 from edgek.client.http import MERGE_PATCH, Client
 from edgek.client.targets import Target
 from edgek.projects.compose.names import dns_name
@@ -51,11 +51,8 @@ def change_pod(context: Context, pod: str, method: str, patch: Doc | None = None
     """Patch or delete a pod, unless it is gone."""
     path = kinds.find("pods").path(context.namespace, pod)
     body = json.dumps(patch).encode() if patch else None
-    try:
+    with tolerating("NotFound"):
         context.client.request(method, path, body, kind=MERGE_PATCH)
-    except Failure as failure:
-        if failure.reason != "NotFound":
-            raise
 
 
 class StartWait:

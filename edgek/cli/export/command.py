@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
 import click
 
 from edgek.api.document import Doc
@@ -12,7 +10,7 @@ from edgek.cli.export import convert
 from edgek.cli.host.image import PATH as IMAGES
 from edgek.cli.output import formats as output
 from edgek.client import destination, kinds
-from edgek.client.failure import Failure, printable
+from edgek.client.failure import Failure, printable, tolerating
 from edgek.client.http import Client
 
 
@@ -83,16 +81,13 @@ class _Reader:
         ]
 
     def of_namespace(self, wanted: list[kinds.Kind], namespace: str) -> list[Doc]:
-        docs = list(self._get(kinds.find("ns").path(name=namespace), "the Namespace's labels"))
+        docs = self._get(kinds.find("ns").path(name=namespace), "the Namespace's labels")
         docs += self.everything([kind for kind in wanted if kind.namespaced], namespace)
         by_name = {kind.name: kind for kind in wanted}
         for kind, name in convert.cluster_wide_references(docs):
-            try:
+            with tolerating("NotFound"):
                 if kind in by_name:
                     docs += self._get(by_name[kind].path(name=name), f"the fields of {kind} {name}")
-            except Failure as failure:
-                if failure.reason != "NotFound":
-                    raise
         return docs
 
     def imported_images(self) -> set[str]:
@@ -102,10 +97,8 @@ class _Reader:
         except Failure:
             return set()
 
-    def _get(self, path: str, what: str) -> Iterator[Doc]:
-        try:
-            yield self._client.get(path)
-        except Failure as failure:
-            if failure.reason != "Forbidden":
-                raise
-            self.refused.append(what)
+    def _get(self, path: str, what: str) -> list[Doc]:
+        with tolerating("Forbidden"):
+            return [self._client.get(path)]
+        self.refused.append(what)
+        return []

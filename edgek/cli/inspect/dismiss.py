@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 
 import click
 
-from edgek.cli import complete, options
+from edgek.cli import options
 from edgek.cli.inspect.status import PATH
 from edgek.cli.output import formats as output
 from edgek.client import kinds
@@ -29,9 +29,7 @@ edgek dismiss pvc/data        you accept that it lacks the writes that `edgek st
 edgek dismiss --all           everything that `edgek status` shows as oscillating
 """)
 )
-@click.argument(
-    "args", metavar="[KIND NAME... | KIND/NAME...]", nargs=-1, shell_complete=complete.objects
-)
+@options.objects_argument("[KIND NAME... | KIND/NAME...]")
 @click.option("--all", "everything", is_flag=True, help="All objects that oscillate.")
 @options.namespace_option
 def dismiss(args: tuple[str, ...], everything: bool, namespace: str) -> None:

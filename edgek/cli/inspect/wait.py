@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from edgek.cli import complete, options, reading
+from edgek.cli import options, reading
 from edgek.cli.output import formats as output
 from edgek.client.failure import Failure
 from edgek.client.http import Client
@@ -30,9 +30,7 @@ edgek wait --for condition=Available -f web/
 edgek wait --for jsonpath='{.status.phase}'=Running pod -l app=web
 """)
 )
-@click.argument(
-    "args", metavar="[KIND [NAME...] | KIND/NAME...]", nargs=-1, shell_complete=complete.objects
-)
+@options.objects_argument("[KIND [NAME...] | KIND/NAME...]")
 @click.option("--settled", is_flag=True, help="Wait until the named objects, or all, settle.")
 @click.option(
     "--fail-fast", is_flag=True, help="With --settled, exit with 3 as soon as one is Unsettled."
@@ -116,9 +114,7 @@ def _wait_for(client: Client, wanted: list[Chosen], what: str, deadline: Deadlin
         if not until(
             client, target.kind, where, target.name, _existing(test, target, ever), deadline
         ):
-            failure = timed_out(f"{what} of {target}")
-            failure.hint = f"find out why: edgek why {target.at(where)}"
-            raise failure
+            raise timed_out(f"{what} of {target}", target.at(where))
         output.write(f"{target} {'deleted' if what == 'delete' else 'condition met'}\n")
 
 

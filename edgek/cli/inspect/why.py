@@ -8,7 +8,7 @@ from urllib.parse import quote
 
 import click
 
-from edgek.cli import complete, options, pod_arguments
+from edgek.cli import options, pod_arguments
 from edgek.cli.output import formats as output
 from edgek.client.causes import age, named
 from edgek.client.failure import one_line
@@ -23,13 +23,7 @@ edgek why pod web-7d4b9-x2x1a
 edgek why node attic
 """)
 )
-@click.argument(
-    "args",
-    metavar="KIND NAME | KIND/NAME",
-    nargs=-1,
-    required=True,
-    shell_complete=complete.objects,
-)
+@options.objects_argument("KIND NAME | KIND/NAME", required=True)
 @options.namespace_option
 def why(args: tuple[str, ...], namespace: str) -> None:
     """Explain the state of an object: what it is waiting for, and why it runs where it does."""

@@ -30,7 +30,7 @@ edgek apply -f app.py --set replicas=3 --values site.yaml --prune
 @reading.prune_option
 @options.namespace_option
 @click.option("--dry-run", is_flag=True, help="Show what would change, but change nothing.")
-@click.option("-o", "--output", "form", default="", metavar="FORM", help="yaml, json, name")
+@options.output_option
 @click.option("--wait", is_flag=True, help="Wait until the applied objects have settled.")
 @options.timeout_option("5m")
 def apply(

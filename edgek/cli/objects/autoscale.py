@@ -7,7 +7,7 @@ from urllib.parse import quote
 
 import click
 
-from edgek.cli import complete, options, pod_arguments
+from edgek.cli import options, pod_arguments
 from edgek.cli.output import formats as output
 from edgek.client.failure import Failure
 from edgek.client.http import Client
@@ -20,13 +20,7 @@ edgek autoscale deploy/web --min 2 --max 10 --cpu 60%
 edgek autoscale sts/cache --max 5 --memory 200Mi
 """)
 )
-@click.argument(
-    "args",
-    metavar="KIND NAME | KIND/NAME",
-    nargs=-1,
-    required=True,
-    shell_complete=complete.objects,
-)
+@options.objects_argument("KIND NAME | KIND/NAME", required=True)
 @click.option("--min", "least", type=int, default=1, metavar="N", help="The fewest replicas.")
 @click.option("--max", "most", type=int, required=True, metavar="N", help="The most replicas.")
 @click.option("--cpu", metavar="TARGET", help="Such as 60% of the request, or 200m. Default: 80%.")

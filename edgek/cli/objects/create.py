@@ -16,47 +16,37 @@ from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.procedures.manifests.reader import Reader
 
-
-def creation_options(command: Any) -> Any:
-    """Add the options that every command that creates objects has."""
-    for option in (
-        click.option("-o", "--output", "form", default="", metavar="FORM", help="yaml, json, name"),
-        click.option(
-            "--dry-run", is_flag=True, help="Create nothing. With -o yaml, print a manifest."
-        ),
-        options.namespace_option,
-    ):
-        command = option(command)
-    return command
+creation_options = options.stacked(
+    options.namespace_option,
+    click.option("--dry-run", is_flag=True, help="Create nothing. With -o yaml, print a manifest."),
+    options.output_option,
+)
 
 
-def _data(command: Any) -> Any:
-    """Where the values of a ConfigMap or Secret come from."""
-    for option in (
-        click.option(
-            "--from-env-file",
-            "env_files",
-            metavar="FILE",
-            multiple=True,
-            help="Add a key for each KEY=VALUE line of the file.",
-        ),
-        click.option(
-            "--from-file",
-            "files",
-            metavar="[KEY=]FILE|DIR",
-            multiple=True,
-            help="Add a file's content under its name, or under KEY.",
-        ),
-        click.option(
-            "--from-literal",
-            "literals",
-            metavar="KEY=VALUE",
-            multiple=True,
-            help="Add a key with this value.",
-        ),
-    ):
-        command = option(command)
-    return command
+# Where the values of a ConfigMap or Secret come from.
+_data = options.stacked(
+    click.option(
+        "--from-literal",
+        "literals",
+        metavar="KEY=VALUE",
+        multiple=True,
+        help="Add a key with this value.",
+    ),
+    click.option(
+        "--from-file",
+        "files",
+        metavar="[KEY=]FILE|DIR",
+        multiple=True,
+        help="Add a file's content under its name, or under KEY.",
+    ),
+    click.option(
+        "--from-env-file",
+        "env_files",
+        metavar="FILE",
+        multiple=True,
+        help="Add a key for each KEY=VALUE line of the file.",
+    ),
+)
 
 
 @click.group(

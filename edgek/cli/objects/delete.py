@@ -12,11 +12,11 @@ from typing import Any
 import click
 
 from edgek.api.document import Doc
-from edgek.cli import complete, options, reading
+from edgek.cli import options, reading
 from edgek.cli.objects import ending
 from edgek.cli.output import formats as output
 from edgek.client import kinds, pods
-from edgek.client.failure import Failure
+from edgek.client.failure import Failure, tolerating
 from edgek.client.http import Client
 from edgek.client.targets import Target
 from edgek.client.watching import Deadline, across_restart, timed_out, until
@@ -39,9 +39,7 @@ edgek delete -f compose.yaml        a Compose project, but not its data
 edgek delete ns staging             a namespace and everything in it
 """)
 )
-@click.argument(
-    "args", metavar="[KIND [NAME...] | KIND/NAME...]", nargs=-1, shell_complete=complete.objects
-)
+@options.objects_argument("[KIND [NAME...] | KIND/NAME...]")
 @reading.files_option
 @reading.values_options
 @reading.compose_options
@@ -156,11 +154,8 @@ def delete_all(client: Client, docs: Sequence[Doc], *, dry_run: bool = False) ->
     body = {"propagationPolicy": "Background", "dryRun": ["All"] if dry_run else []}
     for doc in docs:
         meta = doc["metadata"]
-        try:
+        with tolerating("NotFound"):
             _delete(client, Target(kinds.find(doc["kind"]), meta["name"]), meta["namespace"], body)
-        except Failure as failure:
-            if failure.reason != "NotFound":
-                raise
 
 
 def warn_of_pull(client: Client, doc: Doc) -> None:
@@ -200,16 +195,11 @@ def _wait_gone(client: Client, going: list[tuple[Target, str, str]], timeout_s: 
                 continue
             _say_why(client, target, namespace)
         if not until(client, target.kind, namespace, target.name, gone, deadline):
-            failure = timed_out(f"{target} to be deleted")
-            failure.hint = f"find out why: edgek why {target.at(namespace)}"
-            raise failure
+            raise timed_out(f"{target} to be deleted", target.at(namespace))
 
 
 def _say_why(client: Client, target: Target, namespace: str) -> None:
     from edgek.cli.inspect.why import explain
 
-    try:
+    with tolerating("NotFound"):
         sys.stderr.write(f"{explain(client, target, namespace)[0]}\n")
-    except Failure as failure:
-        if failure.reason != "NotFound":
-            raise

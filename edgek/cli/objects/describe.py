@@ -6,7 +6,7 @@ from urllib.parse import quote
 
 import click
 
-from edgek.cli import complete, options, reading
+from edgek.cli import options, reading
 from edgek.cli.output import formats as output
 from edgek.client.http import Client
 from edgek.procedures.manifests.reader import Reader
@@ -21,12 +21,7 @@ edgek describe pods -l app=web
 edgek describe node attic
 """)
 )
-@click.argument(
-    "args",
-    metavar="KIND [NAME...] | KIND/NAME...",
-    nargs=-1,
-    shell_complete=complete.objects,
-)
+@options.objects_argument("KIND [NAME...] | KIND/NAME...")
 @reading.files_option
 @options.namespace_option
 @options.all_namespaces_option

@@ -20,7 +20,7 @@ from pathlib import Path
 import click
 
 from edgek.api.document import Doc
-from edgek.cli import complete, options
+from edgek.cli import options
 from edgek.cli.output import formats as output
 from edgek.client import targets
 from edgek.client.failure import INTERRUPTED, Failure
@@ -41,13 +41,7 @@ edgek edit svc web -o json
 KUBE_EDITOR="code --wait" edgek edit cm settings
 """)
 )
-@click.argument(
-    "args",
-    metavar="KIND NAME... | KIND/NAME...",
-    nargs=-1,
-    required=True,
-    shell_complete=complete.objects,
-)
+@options.objects_argument("KIND NAME... | KIND/NAME...", required=True)
 @options.namespace_option
 @click.option(
     "-o", "--output", "form", type=click.Choice(["yaml", "json"]), default="yaml", show_default=True

@@ -10,7 +10,7 @@ from edgek.api.document import Doc
 from edgek.cli.output.formats import warn
 from edgek.cli.output.live import Live
 from edgek.client import kinds, pods
-from edgek.client.failure import Failure
+from edgek.client.failure import Failure, tolerating
 from edgek.client.following import poll
 from edgek.client.http import Client
 from edgek.client.watching import Deadline, across_restart, timed_out, until
@@ -56,9 +56,7 @@ def wait_for_pods(
             message = f"{title} may still be running: node {node} is unreachable"
             raise Failure(message, hint, reason=HOST_AWAY)
         if not deadline.left_s:
-            failure = timed_out(f"pod/{name} to end")
-            failure.hint = f"find out why: edgek why pod/{name} -n {namespace}"
-            raise failure
+            raise timed_out(f"pod/{name} to end", f"pod/{name} -n {namespace}")
         if time.monotonic() > silent_until:
             warn(f"still waiting for {title} to stop on node {left[0]['spec'].get('nodeName')}")
             silent_until = math.inf
@@ -120,9 +118,6 @@ def _with_owners(pod: Doc) -> set[str]:
 
 def _activity(client: Client, namespace: str) -> Doc:
     """Return what the agent does with a project, or {} if it is too old or may not tell."""
-    try:
+    with tolerating("NotFound", "Forbidden"):
         return client.get(f"/apis/edgek.dev/v1/projects/{namespace}/activity")
-    except Failure as failure:
-        if failure.reason not in ("NotFound", "Forbidden"):
-            raise
-        return {}
+    return {}

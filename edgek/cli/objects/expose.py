@@ -7,7 +7,7 @@ from typing import Any
 import click
 
 from edgek.api.document import Doc
-from edgek.cli import complete, options
+from edgek.cli import options
 from edgek.cli.objects.create import creation_options, make, new_object
 from edgek.client import kinds, pods, targets
 from edgek.client.failure import Failure
@@ -25,13 +25,7 @@ edgek expose deploy/web --host notes.example.org --tls --login family
 edgek expose svc/web --host notes.example.org   create only the Ingress
 """)
 )
-@click.argument(
-    "args",
-    metavar="KIND NAME | KIND/NAME",
-    nargs=-1,
-    required=True,
-    shell_complete=complete.objects,
-)
+@options.objects_argument("KIND NAME | KIND/NAME", required=True)
 @click.option("--port", type=click.IntRange(1, 65535), metavar="N", help="The Service's port.")
 @click.option(
     "--target-port",

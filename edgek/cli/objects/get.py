@@ -9,7 +9,7 @@ from urllib.parse import urlencode
 
 import click
 
-from edgek.cli import complete, options, reading
+from edgek.cli import options, reading
 from edgek.cli.output import formats as output
 from edgek.cli.output.documents import Printer
 from edgek.client import targets
@@ -61,12 +61,7 @@ edgek get pods -o custom-columns=NAME:.metadata.name,IMAGE:.spec.containers[*].i
 edgek get pods --sort-by=.metadata.creationTimestamp
 """)
 )
-@click.argument(
-    "args",
-    metavar="KIND [NAME...] | KIND/NAME...",
-    nargs=-1,
-    shell_complete=complete.objects,
-)
+@options.objects_argument("KIND [NAME...] | KIND/NAME...")
 @reading.files_option
 @options.namespace_option
 @options.all_namespaces_option

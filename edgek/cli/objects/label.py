@@ -12,7 +12,7 @@ from typing import Any
 import click
 
 from edgek.api.document import Doc
-from edgek.cli import complete, options, reading
+from edgek.cli import options, reading
 from edgek.cli.objects.updating import update
 from edgek.cli.output import formats as output
 from edgek.client.failure import Failure
@@ -59,28 +59,17 @@ def split(args: Sequence[str]) -> tuple[Sequence[str], Sequence[str]]:
     return args[:at], args[at:]
 
 
-def _options(command: Any) -> Any:
-    """Add the arguments and options that `label` and `annotate` share."""
-    for option in reversed(
-        (
-            click.argument(
-                "args",
-                metavar="KIND [NAME...] | KIND/NAME... KEY=VALUE... KEY-...",
-                nargs=-1,
-                shell_complete=complete.objects,
-            ),
-            reading.files_option,
-            options.namespace_option,
-            options.all_namespaces_option,
-            options.selector_option,
-            click.option("--all", "everything", is_flag=True, help="All objects of the kind."),
-            click.option("--overwrite", is_flag=True, help="Allow changing existing values."),
-            click.option("--list", "listed", is_flag=True, help="Print all entries afterwards."),
-            options.change_options,
-        )
-    ):
-        command = option(command)
-    return command
+_options = options.stacked(
+    options.objects_argument("KIND [NAME...] | KIND/NAME... KEY=VALUE... KEY-..."),
+    reading.files_option,
+    options.namespace_option,
+    options.all_namespaces_option,
+    options.selector_option,
+    click.option("--all", "everything", is_flag=True, help="All objects of the kind."),
+    click.option("--overwrite", is_flag=True, help="Allow changing existing values."),
+    click.option("--list", "listed", is_flag=True, help="Print all entries afterwards."),
+    options.change_options,
+)
 
 
 @click.command(

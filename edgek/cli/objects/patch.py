@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from edgek.cli import complete, options, reading
+from edgek.cli import options, reading
 from edgek.cli.output import formats as output
 from edgek.client.failure import Failure
 from edgek.client.http import Client
@@ -31,9 +31,7 @@ edgek patch cm settings --type merge -p '{"data": {"old": null}}'
 edgek patch cm settings --type json -p '[{"op": "remove", "path": "/data/old"}]'
 """)
 )
-@click.argument(
-    "args", metavar="KIND NAME... | KIND/NAME...", nargs=-1, shell_complete=complete.objects
-)
+@options.objects_argument("KIND NAME... | KIND/NAME...")
 @click.option(
     "-p", "--patch", "text", metavar="PATCH", default="", help="The patch, as JSON or YAML."
 )

@@ -15,7 +15,7 @@ import click
 
 from edgek.api import revisions
 from edgek.api.document import Doc
-from edgek.cli import complete, options, reading
+from edgek.cli import options, reading
 from edgek.cli.console import Terminal
 from edgek.cli.objects.rollout_progress import (
     READERS,
@@ -39,30 +39,16 @@ PAUSED, NOT_PAUSED = "autoscaling.keda.sh/paused", ("false", "f", "0")
 AUTOSCALERS = ("Autoscaler", "HorizontalPodAutoscaler")
 
 
-_object_argument = click.argument(
-    "args",
-    metavar="KIND NAME | KIND/NAME",
-    nargs=-1,
-    required=True,
-    shell_complete=complete.objects,
+_object_argument = options.objects_argument("KIND NAME | KIND/NAME", required=True)
+
+
+# The options that select several objects.
+_choice = options.stacked(
+    options.objects_argument("KIND [NAME...] | KIND/NAME..."),
+    reading.files_option,
+    options.namespace_option,
+    options.selector_option,
 )
-
-
-def _choice(command: Any) -> Any:
-    """Add the options that select several objects."""
-    for option in (
-        options.selector_option,
-        options.namespace_option,
-        reading.files_option,
-        click.argument(
-            "args",
-            metavar="KIND [NAME...] | KIND/NAME...",
-            nargs=-1,
-            shell_complete=complete.objects,
-        ),
-    ):
-        command = option(command)
-    return command
 
 
 @click.group(
@@ -107,9 +93,7 @@ def status(args: tuple[str, ...], watch: bool, namespace: str, timeout_s: float)
         return done or not watch
 
     if not _follow(target, namespace, test, Deadline(timeout_s)):
-        failure = timed_out(f"the rollout of {target}")
-        failure.hint = f"find out why: edgek why {target.at(namespace)}"
-        raise failure
+        raise timed_out(f"the rollout of {target}", target.at(namespace))
 
 
 def _follow(

@@ -13,7 +13,7 @@ from edgek.cli.containers.attach import attach_from_start
 from edgek.cli.objects.create import creation_options, make, new_object
 from edgek.cli.output import formats as output
 from edgek.client import kinds
-from edgek.client.failure import Failure
+from edgek.client.failure import Failure, tolerating
 from edgek.client.http import Client
 from edgek.client.watching import Deadline, timed_out, until
 
@@ -99,13 +99,9 @@ def _container(
 
 
 def _remove(path: str, name: str) -> None:
-    try:
+    with tolerating("NotFound"):  # Do not hide the error that an earlier deletion has caused.
         Client().request("DELETE", path, b'{"gracePeriodSeconds": 1}')
-    except Failure as failure:
-        if failure.reason != "NotFound":
-            raise
-        return  # It is already deleted. Do not hide the error that this caused.
-    output.write(f"pod/{name} deleted\n")
+        output.write(f"pod/{name} deleted\n")
 
 
 def _follow(client: Client, namespace: str, pod: str, *, tty: bool, ends: bool) -> int:

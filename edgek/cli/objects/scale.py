@@ -6,7 +6,7 @@ from typing import Any
 
 import click
 
-from edgek.cli import complete, options, reading
+from edgek.cli import options, reading
 from edgek.cli.output import formats as output
 from edgek.client.failure import Failure
 from edgek.client.http import Client
@@ -28,12 +28,7 @@ edgek scale sts/db --replicas 2
 edgek scale -f web.yaml --replicas 5 --current-replicas 3
 """)
 )
-@click.argument(
-    "args",
-    metavar="KIND NAME... | KIND/NAME...",
-    nargs=-1,
-    shell_complete=complete.objects,
-)
+@options.objects_argument("KIND NAME... | KIND/NAME...")
 @click.option("--replicas", type=click.IntRange(min=0), required=True, metavar="N")
 @click.option(
     "--current-replicas",

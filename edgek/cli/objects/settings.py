@@ -7,13 +7,12 @@ import re
 from collections.abc import Callable, Sequence
 from copy import deepcopy
 from fnmatch import fnmatchcase
-from functools import partial
 from typing import Any
 
 import click
 
 from edgek.api.document import Doc
-from edgek.cli import complete, options, reading
+from edgek.cli import options, reading
 from edgek.cli.objects.label import split
 from edgek.cli.objects.updating import update_all
 from edgek.cli.output import formats as output
@@ -38,20 +37,15 @@ def set_() -> None:
     """Change the containers of workloads and pods."""
 
 
-def _options(command: Any) -> Any:
-    """Add the arguments and options that the three verbs share."""
-    for option in (
-        options.change_options,
-        options.all_option,
-        options.selector_option,
-        options.namespace_option,
-        reading.files_option,
-    ):
-        command = option(command)
-    return command
+_options = options.stacked(
+    reading.files_option,
+    options.namespace_option,
+    options.selector_option,
+    options.all_option,
+    options.change_options,
+)
 
 
-_arguments = partial(click.argument, "args", nargs=-1, shell_complete=complete.objects)
 _containers_option = click.option(
     "-c",
     "--containers",
@@ -69,7 +63,7 @@ edgek set image deploy/web app=localhost/web:2
 edgek set image deploy --all '*=localhost/web:2'      every container of every deployment
 """)
 )
-@_arguments(metavar="KIND NAME | KIND/NAME CONTAINER=IMAGE...")
+@options.objects_argument("KIND NAME | KIND/NAME CONTAINER=IMAGE...")
 @_options
 def image(args: tuple[str, ...], **how: Any) -> None:
     """Change the image of containers. A Deployment then starts a rollout."""
@@ -90,7 +84,7 @@ edgek set env deploy/web LEVEL=debug OLD-       set one variable, and remove ano
 edgek set env deploy/web --from secret/db --prefix DB_
 """)
 )
-@_arguments(metavar="KIND NAME | KIND/NAME KEY=VALUE... KEY-...")
+@options.objects_argument("KIND NAME | KIND/NAME KEY=VALUE... KEY-...")
 @_options
 @_containers_option
 @click.option("-e", "--env", "more", metavar="KEY=VALUE", multiple=True, help="Set this variable.")
@@ -166,7 +160,7 @@ edgek set resources deploy/web --requests cpu=100m,memory=64Mi --limits memory=2
 edgek set resources deploy/web -c app --limits cpu=1
 """)
 )
-@_arguments(metavar="KIND NAME | KIND/NAME")
+@options.objects_argument("KIND NAME | KIND/NAME")
 @_options
 @_containers_option
 @click.option("--requests", metavar="NAME=AMOUNT,...", multiple=True, help="What is reserved.")

@@ -14,11 +14,11 @@ from typing import Any
 import click
 
 from edgek.api.document import Doc, Document
-from edgek.cli import complete, options, reading
+from edgek.cli import options, reading
 from edgek.cli.objects import ending
 from edgek.cli.output import formats as output
 from edgek.client import kinds, pods
-from edgek.client.failure import Failure
+from edgek.client.failure import Failure, tolerating
 from edgek.client.http import Client
 from edgek.client.targets import Target
 from edgek.client.watching import Deadline
@@ -27,22 +27,13 @@ from edgek.procedures.manifests.selection import chosen
 from edgek.projects import stopping
 from edgek.projects.membership import compose_project, service_of
 
-
-def _choice(command: Any) -> Any:
-    for option in (
-        options.all_option,
-        options.selector_option,
-        options.namespace_option,
-        reading.files_option,
-        click.argument(
-            "args",
-            metavar="[KIND NAME... | KIND/NAME...]",
-            nargs=-1,
-            shell_complete=complete.objects,
-        ),
-    ):
-        command = option(command)
-    return command
+_choice = options.stacked(
+    options.objects_argument("[KIND NAME... | KIND/NAME...]"),
+    reading.files_option,
+    options.namespace_option,
+    options.selector_option,
+    options.all_option,
+)
 
 
 @click.command(
@@ -151,12 +142,9 @@ def _warn_of_rest(client: Client, name: str) -> None:
     from edgek.projects import state
 
     project = projects.named(client, name)
-    try:
+    states = {}
+    with tolerating("Forbidden"):
         states = {w.key: state.of_workload(w, project.pods(w)) for w in project.workloads()}
-    except Failure as failure:
-        if failure.reason != "Forbidden":
-            raise
-        return
     for key in (key for key in states if states[key] == state.RUNNING):
         target = Target(kinds.find(key.kind), key.name)
         warning = f"{target} does not stop with its project"

@@ -58,6 +58,4 @@ def sync(name: str, wait: bool, timeout_s: float) -> None:
     if not wait:
         output.write(f"{title}: sync requested\n")
     elif not until(client, kind, "", name, is_answered, Deadline(timeout_s)):
-        failure = timed_out(title)
-        failure.hint = f"find out why: edgek why {title}"
-        raise failure
+        raise timed_out(title, title)

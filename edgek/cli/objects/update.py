@@ -9,14 +9,14 @@ import click
 from click.core import ParameterSource
 
 from edgek.api.document import Doc
-from edgek.cli import complete, options
+from edgek.cli import options
 from edgek.cli.console import Terminal
 from edgek.cli.objects.probation_wait import ProbationWait
 from edgek.cli.objects.rollout import undo_open
 from edgek.cli.output import formats as output
 from edgek.cli.output import reports
 from edgek.client import cluster, targets
-from edgek.client.failure import Failure, printable
+from edgek.client.failure import Failure, printable, tolerating
 from edgek.client.http import Client
 from edgek.client.watching import Deadline, timed_out
 from edgek.procedures import point_question
@@ -34,7 +34,7 @@ edgek update -n blog                update a project
 edgek update --all                  update every project, one at a time
 """)
 )
-@click.argument("args", metavar="[KIND/NAME...]", nargs=-1, shell_complete=complete.objects)
+@options.objects_argument("[KIND/NAME...]")
 @click.option("--all", "everything", is_flag=True, help="Update all that has a newer image.")
 @click.option("--dry-run", is_flag=True, help="Only say what would be updated.")
 @options.namespace_option
@@ -94,13 +94,10 @@ def update(
 
 def _is_declined(client: Client, project: str, workloads: Sequence[str]) -> bool:
     """Ask about what the project's restore point would lack. Return whether the answer is no."""
-    try:
+    with tolerating(point_question.DECLINED):
         point_question.before_update(client, project, workloads, Terminal())
-    except Failure as failure:
-        if failure.reason != point_question.DECLINED:
-            raise
-        return True
-    return False
+        return False
+    return True
 
 
 def _take(

@@ -18,7 +18,7 @@ from edgek.cli.output import reports
 from edgek.cli.projects import common, naming
 from edgek.cli.volumes.places import warn_of_silent
 from edgek.client import cluster, projects
-from edgek.client.failure import Failure
+from edgek.client.failure import tolerating
 from edgek.client.http import Client
 from edgek.procedures import local_time, points
 from edgek.status.printers.ages import human
@@ -57,12 +57,9 @@ def list_(namespace: str | None, form: str) -> None:
 
 def _get_if_allowed(client: Client, route: str, namespace: str) -> Doc:
     """Return a route's answer for a namespace, or {} if the client may not read it."""
-    try:
+    with tolerating("Forbidden"):
         return cluster.get(client, f"{route}?{urlencode({'namespace': namespace})}")
-    except Failure as failure:
-        if failure.reason != "Forbidden":
-            raise
-        return {}
+    return {}
 
 
 def _last_copies(places: Sequence[Doc]) -> Doc:

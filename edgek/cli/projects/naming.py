@@ -4,21 +4,21 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, NamedTuple, TypeVar
+from typing import NamedTuple
 
 import click
 
 from edgek.api.answers.projects import ListedProject
+from edgek.cli.options import F
 from edgek.client import destination, projects
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.procedures.restore.own_files import read_text
 from edgek.projects.compose.names import dns_name, files_in, project_name
 
-F = TypeVar("F", bound=Callable[..., Any])
 _NAME_IT = "name the project; `edgek project list` lists them"
 _IN_ENV_FILE = re.compile(r"^(?:export +)?COMPOSE_PROJECT_NAME *= *[\"']?([^\"'#\n]+)", re.M)
 _IN_COMPOSE_FILE = re.compile(r"^name *: *[\"']?([^\"'#\n]+)", re.M)

@@ -14,7 +14,7 @@ from edgek.api.answers.backups import Restoration
 from edgek.api.document import Doc
 from edgek.client import backups, cluster
 from edgek.client.console import Console
-from edgek.client.failure import UNREACHABLE, Failure
+from edgek.client.failure import UNREACHABLE, Failure, tolerating
 from edgek.client.following import poll
 from edgek.client.http import Client
 from edgek.client.watching import Deadline
@@ -106,13 +106,10 @@ def send_authority(client: Client, found: Backup) -> None:
 
 def _is_back(client: Client) -> bool:
     """An absent agent is no Failure here, since this start may take longer than `poll` allows."""
-    try:
+    with tolerating(*UNREACHABLE):
         cluster.get(client, "cluster")
-    except Failure as failure:
-        if failure.reason not in UNREACHABLE:
-            raise
-        return False
-    return True
+        return True
+    return False
 
 
 def _finished_earlier(

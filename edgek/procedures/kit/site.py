@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from edgek.api.document import Doc
 from edgek.api.kinds.backupschedule import KIT_REPOSITORY
 from edgek.client import cluster, kinds
-from edgek.client.failure import Failure
+from edgek.client.failure import Failure, tolerating
 from edgek.client.http import Client
 from edgek.procedures.kit.kits import PASSWORD
 
@@ -63,12 +63,9 @@ def is_reachable(host: Doc) -> bool:
 
 def policies(client: Client) -> list[Doc]:
     """Return the ReplicaPolicies, of which an older agent has none."""
-    try:
+    with tolerating("NotFound"):
         return list(cluster.get(client, "replicapolicies")["items"])
-    except Failure as failure:
-        if failure.reason != "NotFound":
-            raise
-        return []
+    return []
 
 
 def slot(client: Client, address: str) -> Slot:

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from edgek.api.document import Doc
 from edgek.client import kinds, pods
 from edgek.client.console import Console
-from edgek.client.failure import Failure
+from edgek.client.failure import Failure, tolerating
 from edgek.client.http import Client
 from edgek.client.targets import Target
 from edgek.controllers.admission.reserved import RECORDS_NAMESPACE
@@ -50,12 +50,9 @@ def without_namespaces(client: Client, loaded: Sequence[Loaded]) -> list[Loaded]
     else has applied to it, and an editor may not write it."""
 
     def exists(project: str) -> bool:
-        try:
+        with tolerating("Forbidden"):
             return client.exists(kinds.find("Namespace").path("", project))
-        except Failure as failure:
-            if failure.reason != "Forbidden":
-                raise
-            return True
+        return True
 
     found: list[Loaded] = []
     for it in loaded:

@@ -22,7 +22,7 @@ from edgek.api.document import Doc
 from edgek.api.pruning import CLAIM, Cluster, why_kept
 from edgek.client import kinds
 from edgek.client.console import Console
-from edgek.client.failure import Failure
+from edgek.client.failure import Failure, tolerating
 from edgek.client.http import Client
 from edgek.procedures.manifests.loaded import Loaded
 
@@ -118,12 +118,8 @@ def listed(
     """List in all namespaces, or else in `namespaces`. None if both are forbidden."""
     query = f"?{urlencode({'labelSelector': label})}" if label else ""
     for places in ([""], namespaces) if kind.namespaced and namespaces else ([""],):
-        try:
+        with tolerating("Forbidden"):
             items = [doc for ns in places for doc in client.get(kind.path(ns) + query)["items"]]
-        except Failure as failure:
-            if failure.reason != "Forbidden":
-                raise
-        else:
             return [{"apiVersion": kind.api_version, "kind": kind.name, **doc} for doc in items]
     return None
 

@@ -13,7 +13,7 @@ from attrs import evolve
 from edgek.api.document import Doc
 from edgek.client import kinds
 from edgek.client.console import Console
-from edgek.client.failure import Failure
+from edgek.client.failure import Failure, tolerating
 from edgek.client.http import Client
 from edgek.host.mounts import folders
 from edgek.projects.compose import survey
@@ -44,12 +44,9 @@ def host(
     def readable_docs(kind: str, namespace: str) -> list[Doc]:
         if kinds.named(kind) is None:  # The agent is older than the kind.
             return []
-        try:
+        with tolerating("Forbidden", "NotFound"):
             return list(client.get(kinds.find(kind).path(namespace))["items"])
-        except Failure as failure:
-            if failure.reason not in ("Forbidden", "NotFound"):
-                raise
-            return []
+        return []
 
     return evolve(
         survey.host(readable_docs, project, node),

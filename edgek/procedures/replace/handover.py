@@ -9,7 +9,7 @@ from typing import NamedTuple
 from edgek.api.document import Doc
 from edgek.api.stored.failovers import REPLACEMENT_PREFIX
 from edgek.client import kinds
-from edgek.client.failure import Failure
+from edgek.client.failure import Failure, tolerating
 from edgek.client.http import Client
 
 FORMAT = "1"
@@ -55,12 +55,9 @@ def path_for(old: str) -> str:
 
 def read(client: Client, old: str) -> Handover | None:
     """Return what an earlier run has noted, if anything. Raises Failure."""
-    try:
+    with tolerating("NotFound"):
         return decode(client.get(path_for(old)))
-    except Failure as failure:
-        if failure.reason != "NotFound":
-            raise
-        return None
+    return None
 
 
 def write(client: Client, old: str, handover: Handover, *, exists: bool) -> None:

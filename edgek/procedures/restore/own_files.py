@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 
 from edgek.api.answers.projects import Point, WorkloadImage
 from edgek.client import destination
-from edgek.client.failure import Failure
+from edgek.client.failure import Failure, tolerating
 from edgek.client.http import Client
 
 if TYPE_CHECKING:
@@ -48,13 +48,10 @@ def differences(client: Client, project: str, point: Point) -> list[str]:
     saved = None
     texts = {}
     applied = []
-    try:
+    with tolerating("Forbidden"):
         applied = list(_applied_images(present))
         texts = _present_texts(present)
         saved = saved_files.read(project, point["name"], present.snapshot)
-    except Failure as failure:
-        if failure.reason != "Forbidden":
-            raise
     if saved is None or not texts:
         return list(changed_images(applied, point["versions"], texts))
     lines = list[str]()

@@ -15,7 +15,7 @@ import click
 from edgek.cli.compose import flags, progress, services
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.images import pull as pulling
-from edgek.client.failure import Failure
+from edgek.client.failure import Failure, tolerating
 
 if TYPE_CHECKING:
     from edgek.projects.compose.project import Project
@@ -133,13 +133,10 @@ def _has_image(
     is_present = pulling.is_present(context, project, name)
     if policy in pulling.NOT_PULLED or (is_present and policy != "always"):
         return is_present
-    try:
+    with tolerating(pulling.FAILED):
         pulling.fetch(context, project, name, always=policy == "always", quiet=quiet)
-    except Failure as failure:
-        if failure.reason != pulling.FAILED:
-            raise
-        return is_present
-    return True
+        return True
+    return is_present
 
 
 def build_services(

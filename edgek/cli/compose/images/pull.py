@@ -13,7 +13,7 @@ from edgek.api.document import Doc
 from edgek.cli.compose import flags, progress, services
 from edgek.cli.compose.context import Context
 from edgek.client import kinds
-from edgek.client.failure import Failure, printable
+from edgek.client.failure import Failure, printable, tolerating
 from edgek.projects.compose import dependencies
 from edgek.projects.compose.names import dns_name
 
@@ -165,8 +165,5 @@ def _create_namespace(context: Context) -> None:
     It does not get the project's label, which would tell `up` that the project has been applied."""
     metadata = {"name": context.namespace}
     body = json.dumps({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata})
-    try:
+    with tolerating("AlreadyExists", "Forbidden"):
         context.client.request("POST", kinds.find("Namespace").path(""), body.encode())
-    except Failure as failure:
-        if failure.reason not in ("AlreadyExists", "Forbidden"):
-            raise

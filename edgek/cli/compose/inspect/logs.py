@@ -26,7 +26,7 @@ from edgek.cli.compose.context import Context
 from edgek.cli.compose.services import Container, Service
 from edgek.cli.output.formats import warn
 from edgek.client import durations
-from edgek.client.failure import Failure
+from edgek.client.failure import Failure, tolerating
 from edgek.client.http import Client
 from edgek.projects.compose.names import dns_name
 
@@ -247,11 +247,8 @@ class _Log:
             query["sinceTime"] = time.strftime("%Y-%m-%dT%H:%M:%SZ", since)
         meta = self.container.pod["metadata"]
         path = f"/api/v1/namespaces/{meta['namespace']}/pods/{meta['name']}/log"
-        try:
+        with tolerating(*_NO_LOG):
             yield from client.stream(f"{path}?{urlencode(query)}", "text/plain").lines()
-        except Failure as failure:
-            if failure.reason not in _NO_LOG:
-                raise
 
     def _parse(self, raw: bytes) -> Line:
         stamp, _, text = raw.partition(b" ")

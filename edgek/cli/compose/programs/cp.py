@@ -26,7 +26,7 @@ from edgek.cli.containers.tar_records import FromTar, ToTar, relay
 from edgek.cli.output.formats import warn
 from edgek.cli.volumes import files as volume_files
 from edgek.cli.volumes.files import own_name
-from edgek.client.failure import Failure
+from edgek.client.failure import Failure, tolerating
 from edgek.client.volumes import Place
 from edgek.storage.file_access import Record
 
@@ -129,12 +129,9 @@ def _path_in(context: Context, container: services.Container, copy: _Copy) -> Co
     """Return the path in a container, or None if an older agent finds no tar there."""
     user = "0" if _copies_as_root(container) else ""
     pod = Place("pod", context.namespace, container.pod_name, copy.inside)
-    try:
+    with tolerating(NO_TAR):
         return container_path.reach(pod._replace(container=container.container, user=user))
-    except Failure as failure:
-        if failure.reason != NO_TAR:
-            raise
-        return None
+    return None
 
 
 def _upload(path: ContainerPath, copy: _Copy, as_root: bool) -> None:

@@ -39,20 +39,17 @@ class ServiceCommand(click.Command):
         return rest
 
 
-def program_options(command: options.F) -> options.F:
-    """Add the options that `program_of` reads, and the argument `service`."""
-    for add in (
-        click.argument("service", shell_complete=services.complete),
-        env_option,
-        workdir_option,
-        user_option,
-        click.option("-d", "--detach", is_flag=True, help="Run it in the background."),
-        click.option("-T", "--no-tty", "--no-TTY", is_flag=True, help="Give it no terminal."),
-        click.option("-i", "--interactive/--no-interactive", default=True, hidden=True),
-        flags.harmless("-t", "--tty"),
-    ):
-        command = add(command)
-    return command
+# The options that `program_of` reads, and the argument `service`.
+program_options = options.stacked(
+    flags.harmless("-t", "--tty"),
+    click.option("-i", "--interactive/--no-interactive", default=True, hidden=True),
+    click.option("-T", "--no-tty", "--no-TTY", is_flag=True, help="Give it no terminal."),
+    click.option("-d", "--detach", is_flag=True, help="Run it in the background."),
+    user_option,
+    workdir_option,
+    env_option,
+    click.argument("service", shell_complete=services.complete),
+)
 
 
 def program_of(given: dict[str, Any]) -> Program:

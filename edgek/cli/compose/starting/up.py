@@ -16,7 +16,6 @@ from edgek.cli.compose.context import Context
 from edgek.cli.compose.inspect import logs
 from edgek.cli.compose.starting import grants
 from edgek.cli.compose.waiting import StartWait
-from edgek.cli.options import F
 from edgek.client.failure import Failure
 
 if TYPE_CHECKING:
@@ -44,34 +43,31 @@ def _read_scale(_ctx: click.Context, _param: click.Parameter, given: list[str]) 
     return scale
 
 
-def _create_options(command: F) -> F:
-    """Add the arguments and flags that `up` and `create` share."""
-    for option in (
-        flags.trust_files,
-        grants.yes_option,
-        click.option("--quiet-pull", is_flag=True, help="Pull without printing the progress."),
-        click.option(
-            "--pull",
-            type=click.Choice(["always", "missing", "never", "build", "policy"]),
-            metavar="WHEN",
-            help="Pull images: always, missing or never.",
-        ),
-        click.option("--no-build", is_flag=True, help="Do not build, even a missing image."),
-        click.option("--build", is_flag=True, help="Build the images first."),
-        click.option(
-            "--scale",
-            multiple=True,
-            metavar="SERVICE=N",
-            callback=_read_scale,
-            help="Run this many containers of a service.",
-        ),
-        click.option("--remove-orphans", is_flag=True, help="Remove services that left the file."),
-        click.option("--no-recreate", is_flag=True, help="Leave existing services unchanged."),
-        click.option("--force-recreate", is_flag=True, help="Replace unchanged containers too."),
-        services.arguments,
-    ):
-        command = option(command)
-    return command
+# The arguments and flags that `up` and `create` share.
+_create_options = options.stacked(
+    services.arguments,
+    click.option("--force-recreate", is_flag=True, help="Replace unchanged containers too."),
+    click.option("--no-recreate", is_flag=True, help="Leave existing services unchanged."),
+    click.option("--remove-orphans", is_flag=True, help="Remove services that left the file."),
+    click.option(
+        "--scale",
+        multiple=True,
+        metavar="SERVICE=N",
+        callback=_read_scale,
+        help="Run this many containers of a service.",
+    ),
+    click.option("--build", is_flag=True, help="Build the images first."),
+    click.option("--no-build", is_flag=True, help="Do not build, even a missing image."),
+    click.option(
+        "--pull",
+        type=click.Choice(["always", "missing", "never", "build", "policy"]),
+        metavar="WHEN",
+        help="Pull images: always, missing or never.",
+    ),
+    click.option("--quiet-pull", is_flag=True, help="Pull without printing the progress."),
+    grants.yes_option,
+    flags.trust_files,
+)
 
 
 @click.command(

@@ -104,9 +104,7 @@ def _wait_gone(context: Context, name: str) -> None:
     namespace = context.namespace
     deadline = Deadline(DELETION_S)
     if not until(context.client, kinds.find(CLAIM), namespace, name, lambda doc: not doc, deadline):
-        failure = timed_out(f"the volume {name} to be removed")
-        failure.hint = f"find out why: edgek why pvc/{name} -n {namespace}"
-        raise failure
+        raise timed_out(f"the volume {name} to be removed", f"pvc/{name} -n {namespace}")
 
 
 def _volumes(context: Context, project: Project | None) -> list[Doc]:
