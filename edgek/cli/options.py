@@ -70,6 +70,9 @@ def stacked(*decorators: Callable[[Any], Any]) -> Callable[[Any], Any]:
     return decorate
 
 
+bandwidth_option = click.option(
+    "--bandwidth", metavar="RATE", default="", help="Copy at most so many bytes a second, as 10Mi."
+)
 output_option = click.option(
     "-o", "--output", "form", default="", metavar="FORM", help="yaml, json, name"
 )
@@ -96,6 +99,15 @@ def duration(_ctx: click.Context, _param: click.Parameter, value: str) -> float:
         return seconds(value)
     except Failure as failure:
         raise click.BadParameter(failure.message) from failure
+
+
+def bytes_per_s(_ctx: click.Context, _param: click.Parameter, text: str) -> int:
+    from edgek.network.bandwidth import bandwidth
+
+    try:
+        return bandwidth(text)
+    except ValueError as error:
+        raise click.BadParameter(str(error)) from error
 
 
 def on_terminal(stream: Any = None) -> bool:

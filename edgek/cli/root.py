@@ -152,10 +152,7 @@ class _CommandLine(caller.Caller):
     def show_progress(self, report: str) -> None:
         from edgek.cli.output import progress
 
-        if report:
-            progress.show(report)
-        else:
-            progress.clear()
+        progress.show(report)
 
 
 options.add_destination_options(edgek)

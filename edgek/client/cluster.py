@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from typing import Any
 
 from edgek.client.http import Client
@@ -11,7 +10,7 @@ BASE = "/apis/edgek.dev/v1"
 
 
 def post(client: Client, path: str, document: dict[str, Any]) -> dict[str, Any]:
-    return client.request("POST", f"{BASE}/{path}", json.dumps(document).encode()).json()
+    return client.post(f"{BASE}/{path}", document)
 
 
 def get(client: Client, path: str) -> dict[str, Any]:

@@ -8,7 +8,7 @@ from urllib.parse import quote, urlencode
 
 from edgek.api.answers.failovers import Failover, Inventory
 from edgek.client.cluster import BASE
-from edgek.client.failure import Failure
+from edgek.client.failure import Failure, explaining_older_agent
 from edgek.client.http import Client
 
 
@@ -39,12 +39,8 @@ def _call(client: Client, method: str, node: str, **query: str) -> Any:
 
 
 def inventory(client: Client, node: str) -> Inventory:
-    try:
+    with explaining_older_agent("this agent cannot replace a host", "upgrade edgek on its host"):
         return cast("Inventory", client.get(_successor(node)))
-    except Failure as failure:
-        if not failure.is_unknown_route():
-            raise
-        raise Failure("this agent cannot replace a host", "upgrade edgek on its host") from None
 
 
 def hand_over_data(

@@ -109,9 +109,9 @@ class Client:
     def post(self, path: str, document: object) -> dict:  # type: ignore[type-arg]
         return self.request("POST", path, _encoded(document)).json()
 
-    def patch(self, path: str, changes: object) -> dict:  # type: ignore[type-arg]
-        """Send a JSON merge patch, and return the changed object."""
-        return self.request("PATCH", path, _encoded(changes), kind=MERGE_PATCH).json()
+    def patch(self, path: str, changes: object, kind: str = MERGE_PATCH) -> dict:  # type: ignore[type-arg]
+        """Send a patch of that media type, and return the changed object."""
+        return self.request("PATCH", path, _encoded(changes), kind=kind).json()
 
     def exists(self, path: str) -> bool:
         with tolerating("NotFound"):

@@ -21,18 +21,18 @@ def add(
     client: Client, project: str, kept: Sequence[str], once: Sequence[str], occasion: str
 ) -> None:
     """Leave `kept` out of all later points, and the claims in `once` out of the occasion's."""
-    policy = _read(client, project)
+    policy = read_policy(client, project, POLICY)
     answers = policy["spec"].setdefault("restorePoints", {})
     answers["leaveOut"] = sorted({*answers.get("leaveOut", ()), *kept})
     if once:
         earlier = answers.get("leaveOutOnce", ()) if answers.get("occasion") == occasion else ()
         answers.update(leaveOutOnce=sorted({*earlier, *once}), occasion=occasion)
-    _write(client, project, policy)
+    write_policy(client, project, policy)
 
 
 def withdraw(client: Client, project: str, names: Sequence[str]) -> None:
     """Remove the answers about these places. Raises Failure if one of them has none."""
-    policy = _read(client, project)
+    policy = read_policy(client, project, POLICY)
     answers = policy["spec"].setdefault("restorePoints", {})
     given = [*answers.get("leaveOut", ()), *answers.get("leaveOutOnce", ())]
     for name in names:
@@ -43,27 +43,27 @@ def withdraw(client: Client, project: str, names: Sequence[str]) -> None:
             )
     for key in ("leaveOut", "leaveOutOnce"):
         answers[key] = [name for name in answers.get(key, ()) if name not in names]
-    _write(client, project, policy)
+    write_policy(client, project, policy)
 
 
-def _read(client: Client, project: str) -> Doc:
-    """Return the stored policy, or else a new one."""
-    path = kinds.find("WorkloadPolicy").path(project, POLICY)
+def read_policy(client: Client, project: str, name: str) -> Doc:
+    """Return the stored WorkloadPolicy, or else a new one."""
+    path = kinds.find("WorkloadPolicy").path(project, name)
     if client.exists(path):
         return Doc(client.get(path))
     return {
         "apiVersion": "edgek.dev/v1",
         "kind": "WorkloadPolicy",
-        "metadata": {"name": POLICY},
+        "metadata": {"name": name},
         "spec": {"targets": {"selector": {}}},
     }
 
 
-def _write(client: Client, project: str, policy: Doc) -> None:
+def write_policy(client: Client, project: str, policy: Doc) -> None:
     """Create the policy, or replace the version that was read."""
     kind = kinds.find("WorkloadPolicy")
     body = json.dumps(policy).encode()
     if "uid" in policy["metadata"]:
-        client.request("PUT", kind.path(project, POLICY), body).body()
+        client.request("PUT", kind.path(project, policy["metadata"]["name"]), body).body()
     else:
         client.request("POST", kind.path(project, ""), body).body()

@@ -18,7 +18,6 @@ def agree(
     say_lines(console, lines)
     if dry_run:
         console.say(DRY_RUN)
-        if form != "text":
-            reports.show({"plan": lines}, form)
+        reports.show({"plan": lines}, form)
         raise SystemExit(0)
     require_consent(console, yes=yes)

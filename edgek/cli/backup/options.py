@@ -13,15 +13,6 @@ from edgek.procedures.backups.repository import address_of, given_credentials
 PARTIAL = 3  # the exit code after a backup or a restore that lacks something
 
 
-def _bandwidth(_context: click.Context, _parameter: click.Parameter, text: str) -> int:
-    from edgek.network.bandwidth import bandwidth
-
-    try:
-        return bandwidth(text)
-    except ValueError as error:
-        raise click.BadParameter(str(error)) from error
-
-
 passphrase_option = click.option(
     "--passphrase-file", metavar="FILE", help="The file with the passphrase of the backup's FILE."
 )
@@ -30,7 +21,7 @@ bandwidth_option = click.option(
     "bytes_per_s",
     default="0",
     metavar="RATE",
-    callback=_bandwidth,
+    callback=options.bytes_per_s,
     help="Transfer at most this many bytes a second, for example 10M.",
 )
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import closing, suppress
 from typing import Any
 
 import click
@@ -65,14 +66,10 @@ def _ours() -> dict[str, str]:
     """The local agent's node and cluster, if it runs, to omit it and to mark its cluster."""
     from edgek.cluster.discovery.wire import cluster_hash
 
-    client = Client()
-    try:
+    with suppress(Failure), closing(Client()) as client:
         response = cluster.get(client, "cluster")
-    except Failure:
-        return {}
-    finally:
-        client.close()
-    return {"node": response["node"], "cluster": cluster_hash(response["cluster"])}
+        return {"node": response["node"], "cluster": cluster_hash(response["cluster"])}
+    return {}
 
 
 def _row(near: Any) -> dict[str, Any]:

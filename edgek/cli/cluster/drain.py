@@ -19,7 +19,6 @@ from edgek.cli import options
 from edgek.cli.cluster.cordon import node_names, nodes_argument, nodes_selector, set_cordoned
 from edgek.cli.console import Terminal
 from edgek.cli.output import formats as output
-from edgek.cli.volumes import move
 from edgek.client import kinds, volume_moves
 from edgek.client.failure import Failure
 from edgek.client.http import Client
@@ -57,7 +56,7 @@ edgek drain attic --force          also delete pods that no controller will recr
     "--delete-emptydir-data", is_flag=True, help="No effect: emptyDir data is always deleted."
 )
 @click.option("--move-volumes", is_flag=True, help="First move the nodes' volumes to other nodes.")
-@move.bandwidth_option
+@options.bandwidth_option
 @click.option("--dry-run", is_flag=True, help="Only list the pods that would be evicted.")
 @options.timeout_option("5m")
 def drain(

@@ -6,7 +6,7 @@ import os
 import sys
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from typing import Any
 
 import click
@@ -17,7 +17,7 @@ from edgek.cli.console import Terminal
 from edgek.cli.output import formats as output
 from edgek.cli.output.live import Live
 from edgek.client import cluster
-from edgek.client.failure import UNREACHABLE, Failure
+from edgek.client.failure import UNREACHABLE, Failure, tolerating
 from edgek.client.http import Client
 from edgek.client.watching import Deadline
 from edgek.util.humanize import counted
@@ -144,13 +144,8 @@ def watching_folder_of(path: str) -> Iterator[Callable[[float], object]]:
 
 def _ask(admission: dict[str, Any], seconds: float) -> dict[str, Any] | None:
     """The agent's join state once it is complete or the time is up. None while it is restarting."""
-    client = Client()
-    try:
+    with tolerating(*UNREACHABLE), closing(Client()) as client:
         now = cluster.get(client, f"cluster/joined?seconds={int(min(seconds, ASK_S_MAX)) + 1}")
-    except Failure as failure:
-        if failure.reason not in UNREACHABLE:
-            raise
-        return None
-    finally:
-        client.close()
-    return now if now["cluster"] == admission["cluster"] else None
+        if now["cluster"] == admission["cluster"]:
+            return now
+    return None

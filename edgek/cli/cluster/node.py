@@ -119,8 +119,7 @@ def _replace(chosen: Options, yes: bool, form: str) -> None:
             else:
                 procedure.require_switched_off(chosen.old, console, yes=yes or new.stage != "New")
                 procedure.run(client, plan, console)
-    if form != "text":
-        reports.show(document, form)
+    reports.show(document, form)
 
 
 @node.command(short_help="Upgrade the members over SSH, one at a time.")
@@ -136,11 +135,10 @@ def upgrade(
     ssh tries each member's name and then its address, so name only the logins that differ. It stops
     when the cluster does not settle after a host. It is safe to repeat, and never downgrades.
     """
-    from edgek.client.causes import cause_lines
     from edgek.procedures.hosts import builds, node_upgrade
 
     found = builds.Builds(file)
-    chosen = node_upgrade.Options(destinations, found, allow_unsettled, timeout_s, cause_lines)
+    chosen = node_upgrade.Options(destinations, found, allow_unsettled, timeout_s)
     node_upgrade.upgrade(Client(), chosen, Terminal())
 
 
@@ -164,14 +162,12 @@ def failover(name: str, yes: bool, dry_run: bool, timeout_s: float, form: str) -
         say_lines(console, plan.lines())
         if dry_run:
             console.say("Nothing was changed (dry run).")
-            if form != "text":
-                reports.show(plan.document, form)
+            reports.show(plan.document, form)
             return
         procedure.require_switched_off(name, console, yes=yes)
         result = procedure.run(client, plan, console, Deadline(timeout_s))
     say_lines(console, report.result_lines(result))
-    if form != "text":
-        reports.show(result, form)
+    reports.show(result, form)
     report.require_done(result)
 
 

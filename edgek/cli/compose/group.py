@@ -13,7 +13,7 @@ from edgek.cli import options
 from edgek.cli.compose import flags
 from edgek.cli.compose.context import Context
 from edgek.cli.root import with_plain_flags
-from edgek.client.failure import Failure
+from edgek.client.failure import Failure, explaining_older_agent
 
 
 class Verb(NamedTuple):
@@ -76,7 +76,9 @@ class ComposeVerbs(click.Group):
             return super().parse_args(ctx, ["version"] if args in (["-v"], ["--version"]) else args)
 
     def invoke(self, ctx: click.Context) -> object:
-        with _usage_errors_as_in_docker(), _explaining_an_older_agent():
+        message = "the agent is too old for this command"
+        hint = "upgrade edgek on that host, or use `edgek apply -f FOLDER --wait`"
+        with _usage_errors_as_in_docker(), explaining_older_agent(message, hint):
             return super().invoke(ctx)
 
     def resolve_command(
@@ -117,18 +119,6 @@ def _usage_errors_as_in_docker() -> Iterator[None]:
     except click.UsageError as error:
         hint = f"see `{error.ctx.command_path} --help`" if error.ctx else ""
         raise Failure(error.format_message(), hint) from None
-
-
-@contextmanager
-def _explaining_an_older_agent() -> Iterator[None]:
-    """Say what to do when the agent lacks a route that a verb needs."""
-    try:
-        yield
-    except Failure as failure:
-        if not failure.is_unknown_route():
-            raise
-        hint = "upgrade edgek on that host, or use `edgek apply -f FOLDER --wait`"
-        raise Failure("the agent is too old for this command", hint) from None
 
 
 def _note_dry_run(ctx: click.Context, _param: click.Parameter, given: bool) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import secrets
 import sys
 from typing import Any
@@ -57,8 +56,8 @@ def debug(
     spec |= {"targetContainerName": target} if target else {}
     spec |= {"command": list(argv)} if argv else {}
     path = kinds.find("pods").path(namespace, name, "ephemeralcontainers")
-    body = json.dumps({"spec": {"ephemeralContainers": [spec]}}).encode()
-    client.request("PATCH", path, body, kind="application/strategic-merge-patch+json")
+    patch = {"spec": {"ephemeralContainers": [spec]}}
+    client.patch(path, patch, "application/strategic-merge-patch+json")
     if not stdin and not tty:
         output.write(f"edgek logs -f {name} -c {container}{targets.namespace_flag(namespace)}\n")
         return

@@ -9,6 +9,7 @@ from __future__ import annotations
 import socket
 import sys
 from collections.abc import Sequence
+from functools import partial
 from typing import Any, NamedTuple
 
 import click
@@ -140,13 +141,12 @@ async def _serve(
     slots = trio.Semaphore(CONNECTIONS_MAX)
     async with trio.open_nursery() as nursery:
         for port, number in ports:
-            local = port.local
-            for listener in await _listen(local, addresses):
+            for listener in await _listen(port.local, addresses):
                 bound = listener.socket.getsockname()
                 shown = f"[{bound[0]}]" if ":" in bound[0] else bound[0]
                 click.echo(f"Forwarding from {shown}:{bound[1]} -> {number}")
-                handler = _Handler(destination, number, bound[1], slots)
-                nursery.start_soon(trio.serve_listeners, handler.serve, [listener])
+                handler = partial(_handle, destination, number, bound[1], slots)
+                nursery.start_soon(trio.serve_listeners, handler, [listener])
 
 
 async def _listen(port: int, addresses: Sequence[str]) -> list[Any]:
@@ -168,37 +168,31 @@ async def _listen(port: int, addresses: Sequence[str]) -> list[Any]:
     return found
 
 
-class _Handler:
-    """The connections to one port."""
+async def _handle(
+    destination: _Destination, port: int, local: int, slots: Any, stream: Any
+) -> None:
+    """Serve one connection. Its errors are printed, so that the others continue."""
+    import trio
 
-    def __init__(self, destination: _Destination, port: int, local: int, slots: Any) -> None:
-        self._destination = destination
-        self._port = port
-        self._local = local
-        self._slots = slots
+    async with slots:
+        click.echo(f"Handling connection for {local}")
+        try:
+            await _forward(destination, port, stream)
+        except* Failure as failures:
+            for failure in _flat(failures):
+                sys.stderr.write(f"edgek: port {port}: {failure}\n")
+        except* (trio.BrokenResourceError, trio.ClosedResourceError, OSError):
+            pass  # one side left
 
-    async def serve(self, stream: Any) -> None:
-        """Serve one connection. Its errors are printed, so that the others continue."""
-        import trio
 
-        async with self._slots:
-            click.echo(f"Handling connection for {self._local}")
-            try:
-                await self._forward(stream)
-            except* Failure as failures:
-                for failure in _flat(failures):
-                    sys.stderr.write(f"edgek: port {self._port}: {failure}\n")
-            except* (trio.BrokenResourceError, trio.ClosedResourceError, OSError):
-                pass  # one side left
+async def _forward(destination: _Destination, port: int, stream: Any) -> None:
+    import trio
 
-    async def _forward(self, stream: Any) -> None:
-        import trio
+    from edgek.server.http.websocket import WebSocket
 
-        from edgek.server.http.websocket import WebSocket
-
-        raw, ahead = await trio.to_thread.run_sync(self._destination.open, self._port)
-        async with trio.SocketStream(trio.socket.from_stdlib_socket(raw)) as far:
-            await pump(stream, WebSocket(far, ahead, client=True))
+    raw, ahead = await trio.to_thread.run_sync(destination.open, port)
+    async with trio.SocketStream(trio.socket.from_stdlib_socket(raw)) as far:
+        await pump(stream, WebSocket(far, ahead, client=True))
 
 
 async def pump(stream: Any, far: Any) -> None:

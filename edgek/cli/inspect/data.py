@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 from pathlib import PurePosixPath
 from urllib.parse import urlencode
@@ -13,7 +12,7 @@ from edgek.api.document import Doc
 from edgek.cli import options
 from edgek.cli.output import formats as output
 from edgek.cli.output import reports
-from edgek.client import cluster, kinds, left_out, projects
+from edgek.client import cluster, left_out, projects
 from edgek.client.failure import Failure, printable
 from edgek.client.http import Client
 
@@ -134,14 +133,8 @@ def _name_of(word: str, places: list[Doc]) -> str:
 
 
 def _waive(client: Client, namespace: str, places: tuple[str, ...]) -> None:
-    kind = kinds.find("WorkloadPolicy")
-    path = kind.path(namespace, POLICY)
-    if exists := client.exists(path):
-        doc = client.get(path)
-    else:
-        doc = {"apiVersion": "edgek.dev/v1", "kind": "WorkloadPolicy", "metadata": {"name": POLICY}}
+    doc = left_out.read_policy(client, namespace, POLICY)
     spec = doc.setdefault("spec", {"targets": {"selector": {}}})
     spec["unprotected"] = list(dict.fromkeys((*spec.get("unprotected", ()), *places)))
-    method, where = ("PUT", path) if exists else ("POST", kind.path(namespace, ""))
-    client.request(method, where, json.dumps(doc).encode()).body()
+    left_out.write_policy(client, namespace, doc)
     output.write(printable(f"workloadpolicy/{POLICY} waives {', '.join(spec['unprotected'])}\n"))

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterator
 
 from edgek.api.document import Doc
@@ -144,8 +143,8 @@ def await_own_claims(client: Client, target: Target, namespace: str) -> None:
 def with_data(client: Client, target: Target, namespace: str, number: int, group: Group) -> None:
     """Ask the group's leader for the rollback of that attempt, and follow it."""
     path, at = target.kind.path(namespace, target.name), target.at(namespace)
-    patch = json.dumps({"metadata": {"annotations": {RESTORE_DATA: str(number)}}}).encode()
-    client.request("PATCH", f"{path}?dryRun=All", patch, kind="application/merge-patch+json")
+    patch = {"metadata": {"annotations": {RESTORE_DATA: str(number)}}}
+    client.patch(f"{path}?dryRun=All", patch)
     names = _workloads(client, namespace)
     members = ", ".join(name for uid, name in names.items() if uid in group.members)
     if group.phase in (FETCHING, STOPPING):
@@ -155,7 +154,7 @@ def with_data(client: Client, target: Target, namespace: str, number: int, group
             f"this stops {members}, and puts their versions and {_claims(group)} back as they "
             f"were at the snapshot {group.snapshot}. The present data goes to the trash"
         )
-    client.request("PATCH", path, patch, kind="application/merge-patch+json")
+    client.patch(path, patch)
 
     def is_done(doc: Doc | None) -> bool:
         update = update_of(doc) if doc else None

@@ -12,7 +12,6 @@ from edgek.cli import options, reading
 from edgek.cli.output import formats as output
 from edgek.client.failure import Failure
 from edgek.client.http import Client
-from edgek.client.targets import Target
 from edgek.procedures.manifests.reader import Reader
 from edgek.procedures.manifests.selection import chosen
 
@@ -64,7 +63,8 @@ def patch(
     client, printer = Client(), output.printer(form) if form else None
     docs = []
     for target, where in chosen(client, args, reader, namespace):
-        docs.append(send(client, target, where, change, TYPES[kind], dry_run=dry_run))
+        path = target.kind.path(where, target.name) + ("?dryRun=All" if dry_run else "")
+        docs.append(client.patch(path, change, TYPES[kind]))
         if printer is None:
             output.write(f"{target} patched{' (dry run)' if dry_run else ''}\n")
     if printer is not None:
@@ -74,9 +74,8 @@ def patch(
 def read(reader: Reader, text: str, file: str) -> Any:
     """The patch as a document. Raises Failure."""
     if text[:1] in ("{", "["):  # most are JSON, and the reader of YAML takes long to import
-        with contextlib.suppress(
-            ValueError, RecursionError
-        ):  # The YAML reader gives better errors.
+        # The YAML reader gives better errors.
+        with contextlib.suppress(ValueError, RecursionError):
             return json.loads(text, object_pairs_hook=_each_once)
     from edgek.api.files.documents import read_one
     from edgek.errors import Invalid
@@ -93,11 +92,3 @@ def _each_once(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     if len(found) < len(pairs):
         raise ValueError("a key comes twice")
     return found
-
-
-def send(
-    client: Client, target: Target, namespace: str, change: Any, kind: str, *, dry_run: bool
-) -> dict[str, Any]:
-    """Send the patch, and return the changed object."""
-    path = target.kind.path(namespace, target.name) + ("?dryRun=All" if dry_run else "")
-    return client.request("PATCH", path, json.dumps(change).encode(), kind=kind).json()

@@ -93,7 +93,8 @@ def lines(row: dict[str, Any]) -> Iterator[str]:
         more = " ..." if len(row["evicted"]) > EVICTED_MAX else ""
         yield f"  pods of lower priority would be evicted: {names}{more}"
     if row["stalls"]:
-        yield f"  the rollout would stall: no old pod may stop first, and {_low(row)}"
+        cause = row["stalls"].rstrip(".")
+        yield f"  the rollout would stall: no old pod may stop first, and {cause}"
 
 
 def _nodes(placed: dict[str, int]) -> str:
@@ -102,7 +103,3 @@ def _nodes(placed: dict[str, int]) -> str:
         return next(iter(placed))
     named = [f"{node} ({count})" for node, count in placed.items()]
     return " and ".join(filter(None, [", ".join(named[:-1]), named[-1]]))
-
-
-def _low(row: dict[str, Any]) -> str:
-    return str(row["stalls"]).rstrip(".")

@@ -6,7 +6,6 @@ that has `spec.updateStrategy`.
 
 from __future__ import annotations
 
-import json
 import time
 from collections.abc import Callable, Iterator
 from typing import Any
@@ -258,7 +257,7 @@ def _undo(
     if group and group.is_over and not with_data and to_revision != runs:
         group_undo.warn(target, namespace, group)
     patch = revisions.undo_patch(doc, earlier, data=with_data)
-    _patch(client, target, namespace, patch, "application/json-patch+json")
+    client.patch(target.kind.path(namespace, target.name), patch, "application/json-patch+json")
     output.write(f"{target} rolled back to revision {to_revision}\n")
     if with_data and to_revision != runs:
         when = "are being restored" if doc["spec"].get("replicas") else "are restored at its start"
@@ -318,7 +317,8 @@ def _change(patch: Doc, done: str, *, refused: str, where: bool, **opts: Any) ->
             left.append((target, namespace))
             continue
         annotated = {"metadata": {"annotations": {PAUSED: "true" if where else None}}}
-        _patch(client, target, namespace, annotated if target.kind.name in AUTOSCALERS else patch)
+        path = target.kind.path(namespace, target.name)
+        client.patch(path, annotated if target.kind.name in AUTOSCALERS else patch)
         output.write(f"{target} {done}\n")
     if left:
         first = Target.at(*left[0])
@@ -376,17 +376,6 @@ def _with_history(args: tuple[str, ...]) -> Target:
     if not _is_revisioned(target.kind):
         raise _no_rollouts(target)
     return target
-
-
-def _patch(
-    client: Client,
-    target: Target,
-    namespace: str,
-    patch: Any,
-    kind: str = "application/merge-patch+json",
-) -> None:
-    path = target.kind.path(namespace, target.name)
-    client.request("PATCH", path, json.dumps(patch).encode(), kind=kind)
 
 
 def _revisions(client: Client, target: Target, namespace: str) -> list[tuple[int, Doc]]:

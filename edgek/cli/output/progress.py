@@ -11,20 +11,17 @@ from edgek.util.humanize import binary_size
 
 
 def show(text: str) -> None:
-    """Replace the line with the agent's latest report."""
+    """Replace the line with the agent's latest report. An empty text erases it."""
+    line = _line(text) if text else ""
+    if sys.stderr.isatty():
+        sys.stderr.write(Verbatim(f"\r\033[K{line}"))
+        sys.stderr.flush()
+
+
+def _line(text: str) -> str:
     report = json.loads(text)
     line = report["phase"]
     if report["total"]:
         done_bytes = min(report["done"], report["total"])
         line += f": {binary_size(done_bytes)} of {binary_size(report['total'])}"
-    _draw(printable(line))
-
-
-def clear() -> None:
-    _draw("")
-
-
-def _draw(line: str) -> None:
-    if sys.stderr.isatty():
-        sys.stderr.write(Verbatim(f"\r\033[K{line}"))
-        sys.stderr.flush()
+    return printable(line)

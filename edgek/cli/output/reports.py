@@ -24,10 +24,10 @@ def form_option(command: Any, *forms: str) -> Any:
 
 
 def show(document: Mapping[str, object], form: str) -> None:
-    """As JSON or YAML."""
+    """Print it as JSON or YAML, if one of those was asked for."""
     if form == "yaml":
         output.write(output.yaml_text(document))
-    else:
+    elif form == "json":
         output.write(json.dumps(document, indent=2) + "\n")
 
 

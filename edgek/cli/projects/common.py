@@ -30,21 +30,15 @@ def say(lines: Iterable[str], form: str = "text") -> None:
     say_lines(console_for(form), lines)
 
 
-def show(document: Mapping[str, object], form: str) -> None:
-    """Print the document, if one was asked for."""
-    if form != "text":
-        reports.show(dict(document), form)
-
-
 def show_plan(plan: _Plan, form: str, *, dry_run: bool) -> None:
     say(plan.lines(), form)
     if dry_run:
         say(["Nothing was changed (dry run)."], form)
-        show(plan.document(), form)
+        reports.show(plan.document(), form)
 
 
 def show_result(lines: Iterable[str], document: Mapping[str, object], form: str) -> None:
     """Print either the lines or the document."""
     if form == "text":
         say(lines)
-    show(document, form)
+    reports.show(document, form)

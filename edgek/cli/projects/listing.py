@@ -16,13 +16,12 @@ from edgek.cli import options
 from edgek.cli.output import formats as output
 from edgek.cli.output import reports
 from edgek.cli.projects import common, naming
-from edgek.cli.volumes.places import warn_of_silent
+from edgek.cli.volumes.places import size, warn_of_silent
 from edgek.client import cluster, projects
 from edgek.client.failure import tolerating
 from edgek.client.http import Client
 from edgek.procedures import local_time, points
 from edgek.status.printers.ages import human
-from edgek.util.humanize import binary_size
 
 _COPIES = ("lastSnapshot", "lastReplica", "lastBackup")
 _PROJECTS = ("PROJECT", "STATE", "HOST", "ADDRESSES", "NEWER IMAGES", "POINT", "REPLICA", "BACKUP")
@@ -167,8 +166,8 @@ def _point_row(point: Point) -> tuple[str, ...]:
         f"before {next_versions}" if next_versions else points.reason(point),
         points.versions(point["versions"]) or "-",
         ",".join(point["nodes"]) or "-",
-        _size(point["sizeBytes"]),
-        _size(point["writtenBytes"]),
+        size(point["sizeBytes"]),
+        size(point["writtenBytes"]),
     )
 
 
@@ -176,14 +175,10 @@ def _snapshot_lines(project: str, snapshots: Sequence[Doc]) -> Iterator[str]:
     if not snapshots:
         return
     rows = [
-        (s["claim"], s["name"], local_time.show(s["takenAt"]), s["node"], _size(s["sizeBytes"]))
+        (s["claim"], s["name"], local_time.show(s["takenAt"]), s["node"], size(s["sizeBytes"]))
         for s in snapshots
     ]
     yield ""
     yield from output.table([_SNAPSHOTS, *rows]).splitlines()
     yield "Each of these has one claim's data, and no version. To put that data back, run:"
     yield f"  edgek volume restore {project}/CLAIM SNAPSHOT"
-
-
-def _size(size: int | None) -> str:
-    return "-" if size is None else binary_size(size)

@@ -30,9 +30,7 @@ edgek project move blog --cancel
     nargs=-1,
     shell_complete=naming.complete_projects,
 )
-@click.option(
-    "--bandwidth", metavar="RATE", default="", help="Copy at most so many bytes a second, as 10Mi."
-)
+@options.bandwidth_option
 @click.option("--cancel", is_flag=True, help="End the move, and keep the project where it is.")
 @click.option(
     "--ssh",
@@ -72,7 +70,7 @@ def move(
     if cancel:
         answer = running.cancel(client, project, console, dry_run=dry_run)
         console.say(f"The move of {project} {'would be' if dry_run else 'is'} cancelled.")
-        common.show(answer, form)
+        reports.show(answer, form)
         return
     user, node, path = _place(words[-1])
     login = login or (user and f"{user}@{node}")

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import json
-
 import click
 
 from edgek.api.answers.projects import History, Point
@@ -94,7 +92,7 @@ def delete_point(
         for name, path in paths.items():
             client.request("DELETE", path).body()
             common.say([f"restorepoint/{name} deleted"], form)
-    common.show({"project": project, "items": doomed}, form)
+    reports.show({"project": project, "items": doomed}, form)
 
 
 def _local_point(history: History, name: str) -> Point:
@@ -169,5 +167,4 @@ def dismiss(
 
 def _mark_inbox(client: Client, path: str) -> None:
     """Mark the claim at this path of the API as one whose files come and go."""
-    patch = json.dumps({"metadata": {"annotations": {INBOX: "true"}}}).encode()
-    client.request("PATCH", path, patch, kind="application/merge-patch+json")
+    client.patch(path, {"metadata": {"annotations": {INBOX: "true"}}})

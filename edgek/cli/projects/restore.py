@@ -94,7 +94,7 @@ def restore(
     if cancel:
         answer = rewind.cancel(client, project, dry_run=dry_run)
         console.say(f"The restore of {project} {'would be' if dry_run else 'is'} cancelled.")
-        common.show(answer, form)
+        reports.show(answer, form)
         return
     point = names[0] if names else ""
     wanted = RestoreOptions(
@@ -126,7 +126,7 @@ def _whole_project(
             from edgek.procedures.restore import bring_back
 
             moved = bring_back.run(client, plan, console, timeout_s)
-            common.show({**plan.answer, "home": moved}, form)
+            reports.show({**plan.answer, "home": moved}, form)
             moving.require_ready(moved)
 
 
@@ -138,7 +138,7 @@ def _one_file(
     plan = one_file.plan(client, path, wanted, console)
     common.show_plan(plan, form, dry_run=wanted.dry_run)
     if not wanted.dry_run:
-        common.show(one_file.run(plan, console), form)
+        reports.show(one_file.run(plan, console), form)
 
 
 def _arguments(

@@ -22,24 +22,15 @@ from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.client.records import Show
 from edgek.client.volumes import exported, url
-from edgek.network.bandwidth import bandwidth
 from edgek.procedures.hosts import local_files
 from edgek.storage.file_access import CHUNK_BYTES, Owner, Record
-
-
-def _bandwidth(_ctx: click.Context, _param: click.Parameter, text: str) -> int:
-    try:
-        return bandwidth(text)
-    except ValueError as error:
-        raise click.BadParameter(str(error)) from None
-
 
 _bandwidth_option = click.option(
     "--bandwidth",
     "rate",
     metavar="RATE",
     default="",
-    callback=_bandwidth,
+    callback=options.bytes_per_s,
     help="At most this many bytes a second, such as 500k or 10Mi.",
 )
 

@@ -20,7 +20,7 @@ from edgek.cli.output.bar import progress_bar
 from edgek.cli.pod_arguments import default_of_several
 from edgek.cli.volumes import places, status
 from edgek.cli.volumes.places import session
-from edgek.client.failure import Failure, escaped
+from edgek.client.failure import Failure, escaped, explaining_older_agent
 from edgek.client.file_sessions import is_local
 from edgek.client.http import Client
 from edgek.client.volumes import Place
@@ -51,13 +51,9 @@ def _place(text: str, namespace: str, container: str, user: str) -> Iterator[Pla
         return
     with closing(Client()) as client:
         container = container or default_of_several(client, namespace, place.name)
-    try:
+    message = "the agent here or on the pod's host is too old to reach a container's files"
+    with explaining_older_agent(message, "upgrade both, or use `edgek cp`"):
         yield place._replace(path=place.path or "/", container=container, user=user)
-    except Failure as failure:
-        if not failure.is_unknown_route():
-            raise
-        message = "the agent here or on the pod's host is too old to reach a container's files"
-        raise Failure(message, "upgrade both, or use `edgek cp`") from None
 
 
 def parse_owner(_ctx: click.Context, _param: click.Parameter, text: str | None) -> Owner | None:

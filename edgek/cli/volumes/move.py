@@ -13,10 +13,6 @@ from edgek.client.http import Client
 from edgek.client.volume_moves import ask, finish, follow, report
 from edgek.client.watching import Deadline
 
-bandwidth_option = click.option(
-    "--bandwidth", metavar="RATE", default="", help="Copy at most so many bytes a second, as 10Mi."
-)
-
 
 @click.command(
     epilog=options.examples("""
@@ -29,7 +25,7 @@ edgek volume move --cancel data
 @click.argument(
     "names", nargs=-1, required=True, metavar="CLAIM... NODE", shell_complete=places.claims
 )
-@bandwidth_option
+@options.bandwidth_option
 @click.option("--cancel", is_flag=True, help="End the claim's move and keep it where it is.")
 @click.option("--wait/--no-wait", default=True, help="Follow the move until it has ended.")
 @click.option("--dry-run", is_flag=True, help="Only check that the move can start.")

@@ -15,7 +15,7 @@ from edgek.cli.output import reports
 from edgek.cli.output.bar import progress_bar
 from edgek.cli.volumes import snapshots
 from edgek.cli.volumes.places import warn_of_silent
-from edgek.client.failure import Failure, escaped
+from edgek.client.failure import Failure, escaped, explaining_older_agent
 from edgek.client.http import Client
 from edgek.client.volumes import Place, records, url
 
@@ -92,16 +92,10 @@ def recover(claim: str, source: str, node: str, force: bool, namespace: str, for
 
 
 def _listing(place: Place, backups: bool) -> Item:
-    try:
-        with closing(Client()) as client:
-            return client.get(url("recover", place, backups=str(backups).lower()))
-    except Failure as failure:
-        if not failure.is_unknown_route():
-            raise
-        raise Failure(
-            "this agent is of an older version, which has no `edgek volume recover`",
-            "upgrade it and restart it, or use `edgek volume promote`, `restore` or `undelete`",
-        ) from None
+    message = "this agent is of an older version, which has no `edgek volume recover`"
+    hint = "upgrade it and restart it, or use `edgek volume promote`, `restore` or `undelete`"
+    with explaining_older_agent(message, hint), closing(Client()) as client:
+        return client.get(url("recover", place, backups=str(backups).lower()))
 
 
 def _offer(listing: Item, place: Place, asks: bool) -> str:

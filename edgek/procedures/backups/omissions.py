@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 
 from edgek.api import released_texts
 from edgek.api.document import Doc
@@ -21,11 +21,11 @@ def lacks(found: archive.Backup, namespace: str | None) -> list[str]:
     if namespace:
         inside = [doc for doc in found.objects if doc["metadata"].get("namespace") == namespace]
         images = {name for image in _images(inside) for name in image_names.meanings(image)}
-        missing = [problem for problem in missing if _concerns(found, problem, namespace, images)]
+        missing = [problem for problem in missing if concerns(found, problem, namespace, images)]
     return [f"the backup lacks {problem}" for problem in missing]
 
 
-def _concerns(found: archive.Backup, problem: str, namespace: str, images: set[str]) -> bool:
+def concerns(found: archive.Backup, problem: str, namespace: str, images: Collection[str]) -> bool:
     """Return whether what a backup lacks is a volume of the namespace or one of the images."""
     facts = found.missing_facts.get(problem)
     if facts is None:

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from edgek.procedures.hosts.ssh import Host
 
 GRANT_S = 30.0  # for the agent to publish a grant
-_KINDS = ("Deployment", "StatefulSet", "DaemonSet", "Job", "CronJob", "PersistentVolumeClaim")
+KINDS = ("Deployment", "StatefulSet", "DaemonSet", "Job", "CronJob", "PersistentVolumeClaim")
 _BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 _FIRST_HIGH_PORT = 1024
 
@@ -111,7 +111,7 @@ def objects(client: Client, project: str) -> list[Doc]:
     """Return the project's workloads and claims, as `plan` takes them."""
     return [
         {"kind": kind, **doc}
-        for kind in _KINDS
+        for kind in KINDS
         for doc in client.get(kinds.find(kind).path(project))["items"]
     ]
 

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import ExitStack
 from typing import NamedTuple
 
 from edgek.api.document import Doc
 from edgek.client import following
+from edgek.client.causes import cause_lines
 from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.client.http import Client
@@ -24,7 +25,6 @@ class Options(NamedTuple):
     builds: Builds
     allow_unsettled: bool
     timeout_s: float  # for each host, or 0 for no limit
-    cause_lines: Callable[[Sequence[Doc]], list[str]]  # words causes as `edgek status` does
 
 
 def upgrade(client: Client, options: Options, console: Console) -> None:
@@ -96,7 +96,7 @@ def _accept(cluster: Cluster, options: Options, console: Console) -> Accepted:
     if not is_allowed and not _wait(cluster, options, set(), Deadline(BEGIN_S)):
         return set()
     causes = _causes(cluster)
-    for line in options.cause_lines(causes):
+    for line in cause_lines(causes):
         console.say(line)
     if not (is_allowed or (console.can_ask and console.confirm("Upgrade all the same?"))):
         hint = "correct this first, or accept it with --allow-unsettled"
@@ -126,7 +126,7 @@ def _wait(
             if member["name"] == name and (member["state"], member["version"]) != wanted
         ]
         new = [c for c in _causes(cluster) if (c["state"], *_subject(c)) not in accepted]
-        return lines + options.cause_lines(new)
+        return lines + cause_lines(new)
 
     for lines in following.poll(left, deadline, every_s=POLL_S):
         if not lines:

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
-from edgek.api import released_texts
 from edgek.api.answers.backups import RepositoryPoint
 from edgek.api.document import Doc
 from edgek.api.stored import project_record
 from edgek.host.runtime import image_names
 from edgek.procedures.backups.archive import Backup
+from edgek.procedures.backups.omissions import concerns
 from edgek.storage.backup.plan import CLAIM, NAMED_BY, VOLUME, key_of, strings
 
 
@@ -32,15 +32,7 @@ def partial(point: RepositoryPoint, found: Backup) -> list[str]:
 
 
 def _has_gap(found: Backup, project: str) -> bool:
-    return any(_is_about(found, problem, project) for problem in found.missing)
-
-
-def _is_about(found: Backup, problem: str, project: str) -> bool:
-    """Return whether what the backup lacks is a volume of the project."""
-    facts = found.missing_facts.get(problem)
-    if facts is None:
-        return released_texts.is_gap_of(problem, project, ())
-    return facts.get("namespace") == project
+    return any(concerns(found, problem, project, ()) for problem in found.missing)
 
 
 def may_be_whole(point: RepositoryPoint, project: str) -> bool:
@@ -61,7 +53,7 @@ def with_project(found: Backup, older: Backup, project: str) -> Backup:
     others = [doc for doc in found.objects if _project_of(doc) != project]
     volumes = [item for item in found.volumes if item["namespace"] != project]
     volumes += (item for item in older.volumes if item["namespace"] == project)
-    missing = [problem for problem in found.missing if not _is_about(found, problem, project)]
+    missing = [problem for problem in found.missing if not concerns(found, problem, project, ())]
     objects = [*others, *own, *_lacking_context(own, older, others)]
     mixed = replace(found, objects=objects, volumes=volumes, missing=missing)
     present = {item["name"] for item in found.images}

@@ -104,12 +104,9 @@ def warn_of_other_sources(
         return
     from edgek.sources.filedrop import records
 
-    try:
+    docs = []
+    with tolerating("Forbidden"):
         docs = client.get(kinds.find("ConfigMap").path(RECORDS_NAMESPACE))["items"]
-    except Failure as failure:
-        if failure.reason != "Forbidden":
-            raise
-        return
     for node, applied in filter(None, map(records.parse, docs)):
         namespaces = {key.namespace for key in applied.listed if key.kind == "Deployment"}
         if node and project in namespaces:

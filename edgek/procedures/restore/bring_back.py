@@ -27,8 +27,6 @@ from edgek.procedures.homes import home
 from edgek.procedures.move import planning, report, running
 from edgek.procedures.restore.options import RestoreOptions
 
-_MOUNTING = ("Deployment", "StatefulSet", "DaemonSet", "Job", "CronJob", "PersistentVolumeClaim")
-
 
 class Plan(NamedTuple):
     answer: BringBackPlan
@@ -96,7 +94,7 @@ def _saved(
         if (doc["kind"], doc["metadata"].get("namespace"), doc["metadata"]["name"]) == key:
             record = project_record.decode(doc["data"])
     own = (doc for doc in backup.objects if doc["metadata"].get("namespace") == plan["project"])
-    return record, [doc for doc in own if doc["kind"] in _MOUNTING]
+    return record, [doc for doc in own if doc["kind"] in home.KINDS]
 
 
 def _id_of(point: Point) -> str:

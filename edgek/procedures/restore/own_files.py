@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 
 from edgek.api.answers.projects import Point, WorkloadImage
 from edgek.client import destination
-from edgek.client.failure import Failure, tolerating
+from edgek.client.failure import tolerating
 from edgek.client.http import Client
 
 if TYPE_CHECKING:
@@ -71,13 +71,10 @@ def missing(client: Client, project: str, point: Point) -> list[str]:
     from edgek.projects.updates.records import saved_files
 
     present = project_objects.named(client, project)
-    try:
+    record = saved = None
+    with tolerating("Forbidden"):
         record = present.own_files()
         saved = saved_files.read(project, point["name"], present.snapshot)
-    except Failure as failure:
-        if failure.reason != "Forbidden":
-            raise
-        return []
     if not (saved and record and record.folder and record.by_administrator) or destination.remote():
         return []
     return absent(record.folder, record.files.keys() & saved.files.keys())

@@ -27,6 +27,7 @@ from edgek.cli.output.formats import warn
 from edgek.cli.volumes import files as volume_files
 from edgek.cli.volumes.files import own_name
 from edgek.client.failure import Failure, tolerating
+from edgek.client.file_sessions import is_local
 from edgek.client.volumes import Place
 from edgek.storage.file_access import Record
 
@@ -95,10 +96,10 @@ def cp(context: Context, source: str, target: str, index: int, follow_link: bool
 
 def _parse(source: str, target: str, follows_link: bool) -> _Copy:
     """Tell the service's side from the local one. Raises Failure."""
-    if not source or not target or _names_service(source) == _names_service(target):
+    if not source or not target or is_local(source) == is_local(target):
         hint = "for example: edgek compose cp FILE SERVICE:PATH"
         raise Failure("expected one local path and one in a service", hint)
-    is_upload = _names_service(target)
+    is_upload = not is_local(target)
     service, _, path = (target if is_upload else source).partition(":")
     if not path:
         raise Failure(f"expected a path after {service}:")
@@ -111,10 +112,6 @@ def _is_mounted(container: services.Container, path: str) -> bool:
     normal = PurePosixPath(posixpath.normpath(path))
     mounts = container.spec.get("volumeMounts", ())
     return any(normal.is_relative_to(mount["mountPath"]) for mount in mounts)
-
-
-def _names_service(text: str) -> bool:
-    return ":" in text and not text.startswith((".", "/"))
 
 
 def _copies_as_root(container: services.Container) -> bool:

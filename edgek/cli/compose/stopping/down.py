@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 from urllib.parse import urlencode
 
 import click
@@ -50,26 +50,12 @@ _GIT_SOURCE = "edgek.dev/created-by-gitsource"  # as in `api/kinds/gitsource.py`
 )
 @lifecycle.timeout_option
 @click.pass_obj
-def down(
-    context: Context,
-    names: Sequence[str],
-    with_volumes: bool,
-    remove_orphans: bool,
-    rmi: str | None,
-    timeout: int | None,
-) -> None:
+def down(context: Context, /, **given: Any) -> None:
     """Stop and remove services, and wait until their files are closed.
 
     A named service goes with those that depend on it. Data and restore points stay.
     """
-    take_down(
-        context,
-        names,
-        with_volumes=with_volumes,
-        remove_orphans=remove_orphans,
-        rmi=rmi,
-        timeout=timeout,
-    )
+    take_down(context, **given)
 
 
 def take_down(
