@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from urllib.parse import quote
 
 import click
 
@@ -87,7 +88,5 @@ def list_(form: str) -> None:
 @click.argument("id_", metavar="ID")
 def revoke(id_: str) -> None:
     """Revoke a token. Hosts that joined with it remain members."""
-    from urllib.parse import quote
-
     Client().request("DELETE", f"{cluster.BASE}/tokens/{quote(id_, safe='')}")
     output.write(f"token {id_} revoked\n")

@@ -26,6 +26,7 @@ from edgek.cli.grants import (
 from edgek.cli.output import formats
 from edgek.cli.output.documents import json_text
 from edgek.client.failure import Failure
+from edgek.errors import Invalid
 from edgek.host.install.grants import ledger
 
 SETTING = "agent.toml"
@@ -86,7 +87,6 @@ def revoke(type_: str, name: str) -> None:
 
 def _of_settings() -> list[Grant]:
     from edgek.agent import configload
-    from edgek.errors import Invalid
     from edgek.host.facts.grants import of_settings
 
     try:

@@ -6,6 +6,7 @@ import os
 import stat
 import sys
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from typing import IO, Any
 from urllib.parse import quote
 
@@ -75,7 +76,6 @@ def convert() -> None:
     copy, and then restart once. If the command is interrupted, run it again.
     """
     import signal
-    from contextlib import suppress
 
     from edgek.host.install import storage_conversion
     from edgek.procedures.hosts.install_errors import as_failure

@@ -16,6 +16,7 @@ from edgek.api import released_texts
 from edgek.cli import options
 from edgek.cli.console import Terminal
 from edgek.client.failure import Failure
+from edgek.errors import EdgekError
 from edgek.host.facts.findings import ERROR
 from edgek.host.install import host, manager, packages, record, sample, storage_driver
 from edgek.host.install.grants import ledger, refusals
@@ -198,7 +199,6 @@ def _confirm(question: str, *, default: bool = False) -> bool:
 
 def _join(token: str) -> None:
     from edgek.cluster.security import tokens
-    from edgek.errors import EdgekError
 
     cluster = json.loads(run(_EDGEK, "init", "-o", "json").stdout)
     with contextlib.suppress(EdgekError):  # `edgek join` says what is wrong with a token.

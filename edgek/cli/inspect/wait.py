@@ -9,6 +9,7 @@ from typing import Any
 import click
 
 from edgek.cli import options, reading
+from edgek.cli.console import Terminal
 from edgek.cli.output import formats as output
 from edgek.client.failure import Failure
 from edgek.client.http import Client
@@ -81,7 +82,6 @@ def wait(
             everywhere=everywhere,
         )
     if settled:
-        from edgek.cli.console import Terminal
         from edgek.client.settling import wait_settled
 
         if (args or reader.files) and not wanted:

@@ -8,7 +8,9 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from edgek.cli import options, reading
+from edgek.client.failure import Failure, printable
 from edgek.procedures.manifests.reader import Reader
+from edgek.util.safe_text import yaml_text
 
 if TYPE_CHECKING:
     from edgek.procedures.manifests.loaded import Loaded
@@ -36,10 +38,8 @@ def convert(reader: Reader, to: str) -> None:
     accepts but ignores.
     """
     from edgek.cli.manifests.python_source import application
-    from edgek.client.failure import printable
     from edgek.procedures.manifests import files
     from edgek.procedures.manifests.loaded import placed
-    from edgek.util.safe_text import yaml_text
 
     found = files.load(reader, _NO_NAMESPACE)
     for it in found:
@@ -83,8 +83,6 @@ def _detach(doc: dict[str, Any]) -> None:
 
 def _refuse_duplicates(found: list[Loaded]) -> None:
     """Two files may define the same object, but one application may not."""
-    from edgek.client.failure import Failure
-
     first: dict[tuple[str, str, str], Loaded] = {}
     errors = []
     for it in found:

@@ -9,6 +9,7 @@ import click
 from edgek.cli import complete, options
 from edgek.cli.output import formats as output
 from edgek.client import kinds
+from edgek.client.failure import Failure
 
 
 @click.command(
@@ -43,7 +44,6 @@ def explain(path: str | None, recursive: bool, application: str | None) -> None:
         sys.stdout.write(output.table([kinds.HEADS, *(k.columns for k in kinds.compiled_in())]))
         return
     from edgek.api.schema.explain import explain as explained
-    from edgek.client.failure import Failure
     from edgek.errors import NotFound
 
     try:

@@ -8,6 +8,7 @@ import click
 
 from edgek.cli import options, reading
 from edgek.procedures.manifests.reader import Reader
+from edgek.util.safe_text import yaml_text
 
 
 @click.command(
@@ -29,7 +30,6 @@ def render(reader: Reader, namespace: str | None) -> None:
     The objects are checked first, and nothing is printed if one is wrong. No defaults are added.
     """
     from edgek.procedures.manifests import files
-    from edgek.util.safe_text import yaml_text
 
     loaded = files.load(reader, namespace or "default")
     for it in loaded:

@@ -11,6 +11,8 @@ import click
 from edgek.cli import complete, options
 from edgek.cli.output import formats as output
 from edgek.cli.output.documents import json_text
+from edgek.client import kinds
+from edgek.client.failure import Failure
 
 
 @click.command(
@@ -35,7 +37,6 @@ def schema(kind: str, file: str, application: str | None) -> None:
     Editors with a YAML language server (VS Code, Neovim, Helix, Emacs) find the schema through a
     comment on the first line of a manifest. --save prints that comment.
     """
-    from edgek.client.failure import Failure
     from edgek.procedures.hosts import local_files
 
     if application is None:
@@ -61,7 +62,6 @@ def schema(kind: str, file: str, application: str | None) -> None:
 def _of_manifests(kind: str) -> dict[str, Any]:
     from edgek.api.registry import KINDS
     from edgek.api.schema.jsonschema import manifest_schema
-    from edgek.client import kinds
 
     found = KINDS.find(kind)
     if kind and found is None:

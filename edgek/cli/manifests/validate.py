@@ -7,7 +7,9 @@ import sys
 import click
 
 from edgek.cli import options, reading
+from edgek.client.failure import printable
 from edgek.procedures.manifests.reader import Reader, shown
+from edgek.util.humanize import counted
 
 
 @click.command(
@@ -44,10 +46,8 @@ def validate(reader: Reader, quiet: bool, strict: bool) -> None:
     Every error of every file is shown as file:line:column, with the path of the field, what was
     expected and the nearest valid name. Exit code 1 if there is one.
     """
-    from edgek.client.failure import printable
     from edgek.errors import FieldError, Invalid
     from edgek.procedures.manifests import files, finding
-    from edgek.util.humanize import counted
 
     if not reader.files:
         raise click.UsageError("Missing argument: name a file, a folder, or - for standard input.")

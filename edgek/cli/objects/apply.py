@@ -7,6 +7,7 @@ import sys
 import click
 
 from edgek.cli import options, reading
+from edgek.cli.console import Terminal
 from edgek.cli.output import formats as output
 from edgek.client import kinds
 from edgek.procedures.manifests.reader import Reader
@@ -76,7 +77,6 @@ def apply(
         sys.stderr.writelines(f"{line}\n" for line in renames.after(client, outcomes))
     sys.stderr.writelines(f"{line}\n" for line in lack_lines(response["lacks"]))
     if wait and not dry_run:
-        from edgek.cli.console import Terminal
         from edgek.client.settling import wait_settled
 
         keys = {(done["kind"], done["namespace"], done["name"]) for done in outcomes}

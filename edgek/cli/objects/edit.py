@@ -67,7 +67,7 @@ def _edit(client: Client, target: Target, path: str, form: str) -> None:
                 problems = "".join(f"\n  {error}" for _, error in errors)
                 raise Failure(f"{target} not edited: these errors were not corrected{problems}")
             try:
-                changed = _send(client, target, path, live["metadata"]["uid"], before, edited)
+                changed = _send(client, path, live["metadata"]["uid"], before, edited)
                 break
             except Refused as refused:
                 text, errors = edited, refused.errors
@@ -171,7 +171,7 @@ def _run_editor(path: str) -> int:
 # --- the agent ------------------------------------------------------------------------------
 
 
-def _send(client: Client, target: Target, path: str, uid: str, before: Doc, text: str) -> bool:
+def _send(client: Client, path: str, uid: str, before: Doc, text: str) -> bool:
     """Return whether anything changed. Raises Refused for errors that the user can correct."""
     from edgek.api.patch import editing
 

@@ -175,7 +175,6 @@ def extend(args: tuple[str, ...], by_s: float, namespace: str) -> None:
 
 def _follow_settling(target: Target, namespace: str, timeout_s: float, *, watch: bool) -> None:
     """For a kind that only a newer agent knows, ask the agent whether it has settled."""
-    from edgek.cli.console import Terminal
     from edgek.cli.inspect.why import explain
     from edgek.client.settling import wait_settled
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from typing import Any
+from urllib.parse import urlencode
 
 import click
 
@@ -34,8 +35,6 @@ def status(claim: str, namespace: str, everywhere: bool, form: str) -> None:
 
 
 def show(claim: str, namespace: str, everywhere: bool, form: str) -> None:
-    from urllib.parse import urlencode
-
     query = {} if everywhere else {"namespace": namespace}
     if claim:
         place = places.parse(claim, namespace)

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from edgek.api.pruning import PROJECT
 from edgek.cli.compose import origin
 from edgek.cli.console import Terminal
 from edgek.client import kinds
@@ -87,8 +88,6 @@ def _is_new(context: Context) -> bool:
     """Return whether the project has never been applied.
 
     Its Namespace has the label only if an apply has created it, and not `pull` or a person."""
-    from edgek.api.pruning import PROJECT
-
     host = context.reader.hosts[context.namespace]
     if host.services or host.claims or origin.recorded(context.client, context.namespace).files:
         return False
