@@ -284,6 +284,7 @@ def test_sudo_stands_in_for_the_group(monkeypatch, tmp_path):
     (tmp_path / "sudo").chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.setattr(cluster, "get", refuse)
+    monkeypatch.setenv("EDGEK_SOCKET", str(tmp_path / "none.sock"))
     done = ssh.Cluster(Client(), Terminal()).run("init")
     assert done.stdout.endswith(f"{tmp_path}/none.sock init\n".encode())
 
