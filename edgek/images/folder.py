@@ -118,9 +118,8 @@ class ImportFolder:
                 if name.lower().endswith(ENDINGS) and not name.startswith(".") and path.is_file():
                     about = path.stat()
                     if about.st_size:
-                        found[f"{quote(os.fsencode(name))}:{about.st_size}:{about.st_mtime_ns}"] = (
-                            name
-                        )
+                        archive = f"{quote(os.fsencode(name))}:{about.st_size}:{about.st_mtime_ns}"
+                        found[archive] = name
         return found
 
     async def _import(self, name: str) -> None:

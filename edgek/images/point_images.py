@@ -13,11 +13,11 @@ from edgek.projects.updates import history
 KEPT = "restore-points.invalid/kept:"
 
 
-def versions(snapshot: Snapshot, namespace: str | None = None) -> Iterator[ImageVersion]:
-    """Yield the images of the restore points and of the present data, of one project or of all."""
-    for point in snapshot.list(RestorePoint, namespace):
+def versions(snapshot: Snapshot) -> Iterator[ImageVersion]:
+    """Yield the images of the restore points and of the present data."""
+    for point in snapshot.list(RestorePoint):
         yield from _images_of(point)
-    for project in snapshot.list(ProjectHistory, namespace):
+    for project in snapshot.list(ProjectHistory):
         yield from _images_of(project)
         yield from history.started(project)
 

@@ -11,7 +11,6 @@ import logging
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from math import inf
-from typing import TYPE_CHECKING
 
 import trio
 
@@ -40,9 +39,7 @@ from edgek.images.gc_task import ImageCollector
 from edgek.images.manager import COPYING, EmitEvent, Images, ImageUnavailable, Peers
 from edgek.images.spares import Copy, Holdings
 from edgek.util.humanize import binary_size
-
-if TYPE_CHECKING:
-    from edgek.host.runtime.model import StoredImage
+from edgek.util.nursery import tasks
 
 log = logging.getLogger(__name__)
 
@@ -192,21 +189,13 @@ class Sharing:
                 event("Normal", COPYING, f"Copying {what}{amount}")
                 await trio.sleep(PROGRESS_S)
 
-        failure: EdgekError
-        async with trio.open_nursery() as nursery:
+        async with tasks() as nursery:
             if sources:
                 nursery.start_soon(report)
-            try:
-                image = await self._copy(copy)
-            except EdgekError as error:
-                failure = error
-            else:
-                took_s = trio.current_time() - began
-                event("Normal", "Pulled", f"Successfully copied {what} in {took_s:.3f}s")
-                return image
-            finally:
-                nursery.cancel_scope.cancel()
-        raise failure
+            image = await self._copy(copy)
+            took_s = trio.current_time() - began
+            event("Normal", "Pulled", f"Successfully copied {what} in {took_s:.3f}s")
+        return image
 
     def holders(self, id: str) -> list[str]:
         """Return other hosts that have the image, in an order that spreads the load."""
@@ -271,7 +260,7 @@ class Sharing:
         """The ids of the images that this host keeps for others."""
         return {copy.id for copy in self._wanted}
 
-    def may_remove(self, image: StoredImage) -> bool | None:
+    def may_remove(self, image: model.StoredImage) -> bool | None:
         """Whether enough other hosts hold an imported image. None if it is no Image's."""
         named = {stored_name(i) for i in self.snapshot.list(Image) if i.spec.id == image.id}
         if not named:
@@ -279,7 +268,7 @@ class Sharing:
         only_shared = named.issuperset(image.names) and named.isdisjoint(self.catalog.unpublished())
         return only_shared and Holdings(self.snapshot).is_surplus(image.id, self.me)
 
-    async def remove_surplus(self, image: StoredImage) -> bool:
+    async def remove_surplus(self, image: model.StoredImage) -> bool:
         """Remove this host's copy of an imported image, if that is safe right now."""
         if self._imported.importing.locked() or not self.may_remove(image):
             return False
@@ -388,7 +377,7 @@ class Sharing:
         store = NodeImages(images=tuple(held), no_space_for=no_space_for, platforms=platforms)
         self._health.report_image_store(store)
 
-    def _held(self, image: StoredImage) -> HeldImage:
+    def _held(self, image: model.StoredImage) -> HeldImage:
         pulled = [name for name in image.names if name not in self._imported.names]
         pulled = [name for name in pulled if not name.endswith("/edgek-transfer:latest")]
         pulled = [] if image.id in self._images.foreign else pulled

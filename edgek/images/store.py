@@ -19,6 +19,7 @@ from edgek.host.runtime.model import Image, StoredImage
 from edgek.images import architectures
 from edgek.images.imported import Imported
 from edgek.images.manager import Images, ImageUnavailable
+from edgek.util.classes import define
 
 if TYPE_CHECKING:
     from edgek.images.sharing import Sharing
@@ -39,28 +40,16 @@ class _Need(NamedTuple):
         return f"the image stays under another name, because {self.why}; {self.remedy}"
 
 
+@define(eq=False)
 class ImageStore:
-    def __init__(
-        self,
-        runtime: Runtime,
-        imported: Imported,
-        users: Callable[[], Iterable[tuple[str, str]]],
-        changed: Callable[[Sequence[str]], None],
-        node: str = "",
-        sharing: Callable[[], Sharing | None] = lambda: None,
-        images: Images | None = None,
-        snapshot: Snapshot | None = None,
-    ) -> None:
-        """`users` gives pairs of an image's id and a pod that uses it. `changed` is called with
-        the full names that came or went."""
-        self.runtime = runtime
-        self._imported = imported
-        self._users = users
-        self._changed = changed
-        self._node = node
-        self._sharing = sharing
-        self._images = images
-        self._snapshot = snapshot
+    runtime: Runtime
+    _imported: Imported
+    _users: Callable[[], Iterable[tuple[str, str]]]  # pairs of an image's id and a pod that uses it
+    _changed: Callable[[Sequence[str]], None]  # It is called with the full names that came or went.
+    _node: str = ""
+    _sharing: Callable[[], Sharing | None] = lambda: None
+    _images: Images | None = None
+    _snapshot: Snapshot | None = None
 
     async def volumes(self, reference: str, *, pull: bool) -> Sequence[str] | None:
         """The VOLUMEs of an image, or None if this host cannot get it."""

@@ -7,13 +7,14 @@ removed, for its restart count and last state.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator
 
 from attrs import evolve
 
 from edgek.api.container import Container
 from edgek.api.kinds.pod_state import CUT_OFF, container_statuses
 from edgek.api.machinery import times
+from edgek.api.meta import ObjectMeta
 from edgek.api.pod import ContainerStateRunning, ContainerStatus, Pod
 from edgek.host.runtime.interface import Listed
 from edgek.host.runtime.model import ContainerKind, ObservedContainer, ObservedPod, Phase, Sandbox
@@ -24,6 +25,14 @@ from edgek.pods.status import UNKNOWN_EXIT, end_reason
 COUNT_MAX = 1_000_000
 _LEGACY_FENCED = "true"  # the label value of older agents, which fenced only bare pods
 _KINDS = {kind.value: kind for kind in ContainerKind}
+_GONE = "the container no longer exists in Podman"
+
+
+def stub(uid: str, listed: Iterable[Listed]) -> Pod:
+    """Build a pod from its containers' labels alone."""
+    labels = next(iter(listed)).labels
+    namespace, name = labels.get(payload.NAMESPACE, ""), labels.get(payload.POD, "")
+    return Pod(metadata=ObjectMeta(name=name, namespace=namespace, uid=uid))
 
 
 def by_uid(listed: Iterable[Listed]) -> dict[str, list[Listed]]:
@@ -105,33 +114,18 @@ def _kind(pod: Pod, spec: Container) -> ContainerKind:
 def interrupted(c: ObservedContainer, wall: float) -> ObservedContainer:
     """Mark a container that ran when the host lost power as failed. Podman offers to start it
     again, although it may have done all or part of its work."""
-    return evolve(
-        c,
-        phase=Phase.EXITED,
-        exit_code=UNKNOWN_EXIT,
-        reason=CUT_OFF,
-        message="the host stopped while the container was running",
-        finished_at=wall,
-    )
+    return _failed(c, wall, CUT_OFF, "the host stopped while the container was running")
 
 
 def lost_before_start(c: ObservedContainer, wall: float) -> ObservedContainer:
     """Mark a container as failed that was removed before it was seen to start. It may have run all
     the same, because a power cut can undo the last change in Podman's database."""
-    return evolve(
-        c,
-        phase=Phase.EXITED,
-        exit_code=UNKNOWN_EXIT,
-        reason="ContainerStatusUnknown",
-        message="the container no longer exists in Podman, and may not have started",
-        finished_at=wall,
-    )
+    return _failed(c, wall, "ContainerStatusUnknown", f"{_GONE}, and may not have started")
 
 
-def names(listed: Iterable[Listed]) -> Mapping[str, str]:
-    """Return the pod's namespace and name from its containers' labels."""
-    labels = next(iter(listed)).labels
-    return {"namespace": labels.get(payload.NAMESPACE, ""), "name": labels.get(payload.POD, "")}
+def _failed(c: ObservedContainer, wall: float, why: str, message: str) -> ObservedContainer:
+    exited = evolve(c, phase=Phase.EXITED, exit_code=UNKNOWN_EXIT, finished_at=wall)
+    return evolve(exited, reason=why, message=message)
 
 
 def fenced(listed: Iterable[Listed]) -> str:
@@ -216,17 +210,8 @@ def _ended_unseen(c: ObservedContainer, wall: float, mono: float) -> ObservedCon
     """Mark a running container that Podman no longer lists as exited for an unknown reason."""
     if c.phase is not Phase.RUNNING:
         return c
-    return evolve(
-        c,
-        phase=Phase.EXITED,
-        pid=0,
-        exit_code=UNKNOWN_EXIT,
-        reason="ContainerStatusUnknown",
-        message="the container no longer exists in Podman",
-        finished_at=wall,
-        since=mono,
-        ran_s=max(0.0, mono - c.since),
-    )
+    failed = _failed(c, wall, "ContainerStatusUnknown", _GONE)
+    return evolve(failed, pid=0, since=mono, ran_s=max(0.0, mono - c.since))
 
 
 def _count(text: str | None) -> int:

@@ -9,14 +9,13 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager
-from math import inf
+from contextlib import AbstractAsyncContextManager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Protocol
 
 import trio
 
-from edgek.api.container import Container, LifecycleHandler
+from edgek.api.container import Container
 from edgek.api.core import ConfigMap, Node, Secret
 from edgek.api.kinds.pod_state import is_deleting
 from edgek.api.meta import Object, ObjectKey
@@ -34,17 +33,17 @@ from edgek.host.facts.grants import Grants
 from edgek.host.mounts.model import Mount
 from edgek.host.mounts.prepare import Source
 from edgek.host.mounts.rootwork import RootWork
-from edgek.host.runtime.exec.overrides import NONE, Overrides
 from edgek.host.runtime.interface import Info, Runtime
 from edgek.host.runtime.model import ProbeFacts
 from edgek.images.manager import Images
 from edgek.network.ipam import allocate, contains
+from edgek.pods.hooks import HookRunner
 from edgek.pods.kept_addresses import KeptAddresses
 from edgek.pods.logs.rotation import LogKeeper
 from edgek.pods.plan import RestartBackoff
 from edgek.pods.termination import grace_s
 from edgek.storage.obstacles import Obstacle
-from edgek.util.classes import field, frozen
+from edgek.util.classes import define, field, frozen
 
 if TYPE_CHECKING:
     from edgek.host.mounts.protected import Protected
@@ -178,22 +177,6 @@ class Probing(Protocol):
         ...
 
 
-class Hooks(Protocol):
-    """Runs lifecycle hooks. See `edgek.pods.hooks.HookRunner`."""
-
-    async def run(
-        self,
-        handler: LifecycleHandler,
-        container: Container,
-        pid: int,
-        address: str,
-        timeout_s: float = inf,
-        overrides: Overrides = NONE,
-    ) -> str:
-        """Return why the hook failed, or "" if it succeeded."""
-        ...
-
-
 @frozen
 class Dependencies:
     config: Config
@@ -205,7 +188,7 @@ class Dependencies:
     probing: Probing | None
     devices: Devices
     grants: Grants
-    hooks: Hooks | None  # None: hooks are not run
+    hooks: HookRunner | None  # None: hooks are not run
     images: Images
     claims: Claims
     addresses: Addresses
@@ -267,28 +250,21 @@ def addresses_of(pod: Pod) -> tuple[str, ...]:
     return tuple(ip.ip for ip in pod.status.pod_ips) or tuple(filter(None, (pod.status.pod_ip,)))
 
 
+@define(eq=False)
 class Addresses:
     """Allocates a unique address to each pod of this node.
 
     An address is reserved in memory before the commit, committed before it is used, and released
     only when nothing of the pod is left. The next pod of a Compose service gets it again."""
 
-    def __init__(
-        self,
-        config: Config,
-        store: Store,
-        cache: Cache,
-        host_ip: Callable[[], str],
-        network: Network | None,
-    ) -> None:
-        self._config = config
-        self._host_ip = host_ip
-        self._network = network
-        self._store = store
-        self._cache = cache
-        self._held: dict[str, str] = {}  # uid -> address
-        self._next = 0
-        self.kept = KeptAddresses(config.run_dir)
+    _config: Config
+    _store: Store
+    _cache: Cache
+    _host_ip: Callable[[], str]
+    _network: Network | None
+    kept: KeptAddresses
+    _held: dict[str, str] = field(factory=dict)  # uid -> address
+    _next: int = 0
 
     def hold(self, uid: str, address: str) -> None:
         """Reserve the address that an adopted pod's containers already use."""
@@ -392,11 +368,9 @@ class Events:
         """Commit Events in batches until cancelled."""
         async for first in self._receive:
             batch = [first]
-            while True:
-                try:
+            with suppress(trio.WouldBlock):
+                while True:
                     batch.append(self._receive.receive_nowait())
-                except trio.WouldBlock:
-                    break
             try:
                 await self._store.commit(batch)
             except EdgekError as error:

@@ -20,8 +20,6 @@ from edgek.pods.probes.runner import OUTPUT_CHARACTERS_MAX, ask_http
 
 
 class HookRunner:
-    """`edgek.pods.dependencies.Hooks`."""
-
     def __init__(self, zygote: Zygote) -> None:
         self._zygote = zygote
 

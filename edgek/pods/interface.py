@@ -12,7 +12,7 @@ import trio
 from edgek.api.meta import ObjectKey
 from edgek.controllers.scheduler.priority import priorities
 from edgek.host.facts.health import RUNTIME, HealthRegistry
-from edgek.host.runtime.model import Phase
+from edgek.host.runtime.model import ObservedContainer, Phase
 from edgek.images.store import ImageStore
 from edgek.pods.dependencies import Dependencies
 from edgek.pods.eviction.ranking import CRITICAL
@@ -20,40 +20,32 @@ from edgek.pods.eviction.storage import written_bytes
 from edgek.pods.exec.attach import Attached
 from edgek.pods.volume_users import VolumeUsers
 from edgek.storage.task import Storage
-from edgek.util.classes import frozen
 
 UNKNOWN_SHOWN_MAX = 20  # quarantined pods listed by name; the count includes all
-
-
-@frozen
-class RunningContainer:
-    id: str
-    pid: int
-    attempt: int
 
 
 class Pods:
     def __init__(
         self,
         deps: Dependencies,
-        health_registry: HealthRegistry | None,
+        health_registry: HealthRegistry,
         storage: Storage,
         users: VolumeUsers,
     ) -> None:
         self._deps = deps
         self.health_registry = health_registry
-        self._foreign = 0  # containers of another cluster in the same storage
+        self.foreign = 0  # containers of another cluster in the same storage
         self._refusal = ""  # the error, if Podman responds but cannot list containers
         self.workers = users.workers  # by uid
         self.images: ImageStore  # set by the manager before it reports itself started
         self.storage = storage
         self.adopted = users.adopted  # set once the existing containers are adopted
 
-    def running(self, uid: str, container: str) -> RunningContainer | None:
+    def running(self, uid: str, container: str) -> ObservedContainer | None:
         """Return the container's running attempt, or None if it is not running."""
         worker = self.workers.get(uid)
         c = worker.state.running(container) if worker is not None else None
-        return RunningContainer(c.id, c.pid, c.attempt) if c is not None and c.pid else None
+        return c if c is not None and c.pid else None
 
     async def start_attached(self, uid: str, container: str, *, stdin: bool) -> Attached | None:
         """Start a one-off pod and return its session, or None if it waits for no client."""
@@ -119,14 +111,6 @@ class Pods:
             for uid, worker in self.workers.items()
         }
 
-    def attempts(self, uid: str, container: str) -> tuple[int, ...]:
-        """Return the attempts whose logs are kept, newest first."""
-        worker = self.workers.get(uid)
-        if worker is None:
-            return ()
-        mine = [c.attempt for c in worker.state.observed.containers if c.name == container]
-        return tuple(sorted(mine, reverse=True))
-
     def quarantined(self) -> tuple[ObjectKey, ...]:
         """Return the pods that run here but are not in the store and have no tombstone."""
         return tuple(sorted(w.state.key for w in self.workers.values() if w.state.quarantined))
@@ -143,7 +127,7 @@ class Pods:
             "pods": len(self.workers),
             "quarantined": [str(key) for key in unknown[:UNKNOWN_SHOWN_MAX]],
             "quarantinedCount": len(unknown),
-            "foreignContainers": self._foreign,
+            "foreignContainers": self.foreign,
             "limitsEnforced": sorted(runtime_info.controllers & {"cpu", "memory"}),
             "eventsDropped": self._deps.events.dropped,
         }
@@ -160,9 +144,6 @@ class Pods:
             if worker.state.fenced:
                 worker.wake()
 
-    def foreign(self, count: int) -> None:
-        self._foreign = count
-
     def refused(self, why: str) -> None:
         """Record why Podman cannot list containers at startup, or "" once it can."""
         self._refusal = why
@@ -170,8 +151,6 @@ class Pods:
 
     def report_health(self) -> None:
         """Update the runtime's entry in the health registry."""
-        if self.health_registry is None:
-            return
         health, runtime_info = self._deps.runtime.health, self._deps.runtime_info
         if not health.ok:
             self.health_registry.report(

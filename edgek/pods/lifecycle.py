@@ -28,7 +28,7 @@ from edgek.host.runtime.model import (
     Signal,
     Stopping,
 )
-from edgek.pods.dependencies import Hooks
+from edgek.pods.hooks import HookRunner
 from edgek.pods.probes.state import ProbeTasks
 from edgek.pods.state import Context, PodState
 from edgek.pods.termination import why_stopping
@@ -42,7 +42,7 @@ class ContainerLifecycle:
     _state: PodState
     _context: Context
     _runtime: Runtime
-    _hooks: Hooks | None
+    _hooks: HookRunner | None
     _probes: ProbeTasks
     _why_switching: Callable[[], str]  # how a volume or a device stops the pod, or ""
 

@@ -74,7 +74,6 @@ from edgek.pods.dependencies import (
     Addresses,
     Dependencies,
     Events,
-    Hooks,
     Leases,
     Network,
     Probing,
@@ -82,13 +81,15 @@ from edgek.pods.dependencies import (
     ServiceRouting,
 )
 from edgek.pods.eviction.evictor import Evictor
+from edgek.pods.hooks import HookRunner
 from edgek.pods.interface import Pods
+from edgek.pods.kept_addresses import KeptAddresses
 from edgek.pods.logs.rotation import LogKeeper
 from edgek.pods.plan import RestartBackoff
 from edgek.pods.state import PodState
 from edgek.pods.usage import Gauge
 from edgek.pods.volume_users import VolumeUsers
-from edgek.pods.worker import PodWorker, stub
+from edgek.pods.worker import PodWorker
 from edgek.storage.context import Connect, Context
 from edgek.storage.obstacles import may_conflict
 from edgek.storage.task import Storage
@@ -135,7 +136,7 @@ async def run(
     helper: Helper | None = None,
     routing: ServiceRouting | None = None,
     leases: Leases | None = None,
-    hooks: Hooks | None = None,
+    hooks: HookRunner | None = None,
     left: Callable[[], Left] | None = None,
     devices: Devices | None = None,
     grants: Grants | None = None,
@@ -149,6 +150,7 @@ async def run(
     `left` reads the available memory and process IDs; without it no pod is evicted for them.
     `runtime` replaces Podman in tests. The task reports `Pods` as started whether or not Podman
     responds."""
+    health_registry = health_registry or HealthRegistry()
     async with AsyncExitStack() as stack:
         runtime = runtime or await _start_podman(config, stack)
         events, users = Events(store, config.node_name), VolumeUsers()
@@ -158,7 +160,7 @@ async def run(
             config=config,
             store=store,
             cache=cache,
-            health=health_registry or HealthRegistry(),
+            health=health_registry,
             emit=events.emit,
             pods=users,
             connect=storage_peers,
@@ -181,7 +183,9 @@ async def run(
             devices=devices or Devices(),
             grants=grants or Grants(config),
             images=images,
-            addresses=Addresses(config, store, cache, host_ip, network),
+            addresses=Addresses(
+                config, store, cache, host_ip, network, KeptAddresses(config.run_dir)
+            ),
             claims=storage,
             events=events,
             host_ip=host_ip,
@@ -267,7 +271,7 @@ class _PodManager:
                 deps.runtime,
                 deps.root,
                 deps.images,
-                pods.health_registry or HealthRegistry(),
+                pods.health_registry,
                 self._images_changed,
                 self._node_event,
             )
@@ -292,7 +296,7 @@ class _PodManager:
         await nursery.start(deps.images.run)
         nursery.start_soon(self.follow_health)
         await nursery.start(pods.storage.run)
-        if left is not None and pods.health_registry is not None:
+        if left is not None:
             evictor = Evictor(deps, pods.workers, Gauge(pods.processes))
             least = deps.config.memory_available_min_bytes
             watch = partial(pressure.run, pods.health_registry, least, evictor, read=left)
@@ -399,15 +403,15 @@ class _PodManager:
         former = {*former_clusters(self._deps.config.state_dir)} - {cluster}
         left = [c for c in listed if c.labels.get(payload.CLUSTER, "") in former]
         foreign = len(listed) - len(ours) - len(left)
-        self._pods.foreign(foreign)
+        self._pods.foreign = foreign
         bound = {
             p.metadata.uid: p for p in self._deps.snapshot.on_node(self._deps.config.node_name)
         }
         for uid, containers in adopt.by_uid(ours).items():
-            pod = bound.get(uid) or stub(uid, containers)
+            pod = bound.get(uid) or adopt.stub(uid, containers)
             self._begin(uid, pod, containers)
         for uid, containers in adopt.by_uid(left).items():
-            self._begin(uid, stub(uid, containers), containers, left=True)
+            self._begin(uid, adopt.stub(uid, containers), containers, left=True)
         log.info("podman.adopted pods=%d foreign=%d", len(self._pods.workers), foreign)
 
     def _adopt_leases(self) -> None:
@@ -457,15 +461,11 @@ class _PodManager:
             for worker in self._pods.workers.values():
                 if worker.state.key.namespace == key.namespace:
                     worker.retry_held_images()
-        elif key.kind == WorkloadPolicy.KIND:
-            self.wake_all()
-        elif key.kind in _REVISIONED or saved_config.is_copy(
-            key
-        ):  # Pods may need other values now.
+        elif key.kind == WorkloadPolicy.KIND or saved_config.is_copy(key):
+            self.wake_all()  # After a change of a saved copy, pods may need other values.
+        elif key.kind in _REVISIONED:
             found = self._deps.snapshot.find(key)
-            if saved_config.is_copy(key) or (
-                found and may_have_saved_values(found, self._deps.snapshot)
-            ):
+            if found and may_have_saved_values(found, self._deps.snapshot):
                 self.wake_all()
         else:
             for worker in self._pods.workers.values():
@@ -609,7 +609,7 @@ class _PodManager:
             deps.runtime,
             deps.images,
             collector,
-            self._pods.health_registry or HealthRegistry(),
+            self._pods.health_registry,
             peers,
             self._images_changed,
             self._node_event,
@@ -620,14 +620,13 @@ class _PodManager:
     async def _await_sharing(self) -> None:
         with self._deps.cache.changes((Node, Image, ProjectHistory)) as changes:
             while self._sharing() is None:
-                if self._pods.health_registry is not None:
-                    self._pods.health_registry.report_image_store(None)
+                self._pods.health_registry.report_image_store(None)
                 await changes.wait()
 
     async def _await_archives(self) -> None:
         """Import the archives in the folder images-import, once it exists."""
         path = self._deps.config.state_dir / "images-import"
-        report = (self._pods.health_registry or HealthRegistry()).report_image_archives
+        report = self._pods.health_registry.report_image_archives
         try:
             with inotify.Inotify() as watch:
                 watch.add(path.parent, inotify.IN_CREATE | inotify.IN_MOVED_TO)
@@ -642,7 +641,7 @@ class _PodManager:
 
     async def _await_rollbacks(self) -> None:
         """Keep the last good images, once a policy or an update asks for that."""
-        deps, kinds = self._deps, [cls for cls in WORKLOADS.values() if cls.REVISIONED]
+        deps, kinds = self._deps, _REVISIONED.values()
         with deps.cache.changes((WorkloadPolicy, ProjectHistory, *kinds)) as changes:
             while not (
                 any(p.spec.rollback or p.spec.images for p in deps.snapshot.list(WorkloadPolicy))

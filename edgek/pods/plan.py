@@ -263,15 +263,8 @@ def _container(
     # An attempt in a removed sandbox counts as a restart, but cannot be started or stopped.
     here = newest is not None and sandbox is not None and newest.sandbox == sandbox.id
     if newest is None or not here:
-        if (
-            newest is not None
-            and kind
-            in (
-                ContainerKind.APP,
-                ContainerKind.EPHEMERAL,
-            )  # init containers run in every new sandbox
-            and not should_restart(_policy(pod), kind, _ended(newest))
-        ):
+        is_init = kind in (ContainerKind.INIT, ContainerKind.SIDECAR)  # These run in each sandbox.
+        if newest and not is_init and not should_restart(_policy(pod), kind, _ended(newest)):
             return
         attempt, crashes = (newest.attempt + 1, _counted(pod, _ended(newest))) if newest else (0, 0)
         _create(draft, container, kind, observed, attempt, crashes)
@@ -324,7 +317,7 @@ def _start(draft: PlanBuilder, newest: ObservedContainer, observed: ObservedPod)
         or WaitingReason("ContainerCreating", "")
     )
     ready = sandbox is not None and sandbox.phase is Phase.RUNNING and inputs.prepared
-    if not ready or sandbox is None or not (sandbox.attached or not inputs.network):
+    if not ready or sandbox is None or (inputs.network and not sandbox.attached):
         return
     if newest.kind is ContainerKind.APP and _is_behind_a_hook(draft, newest.name):
         return
@@ -370,8 +363,8 @@ def _check_running(
     """Stop a running container if its image or a device changed, or its hook or a probe failed."""
     inputs = draft.inputs
     probe = inputs.probes.get(newest.name)
+    grace = probe.grace_s if probe is not None and probe.grace_s is not None else grace_s(pod)
     if newest.id in inputs.stopping:
-        grace = probe.grace_s if probe is not None and probe.grace_s is not None else grace_s(pod)
         end(draft, newest, inputs.stopping[newest.id].reason, grace, 0.0)
     elif newest.name in inputs.stale:
         end(draft, newest, CUT_OFF, grace_s(pod), 0.0)
@@ -383,7 +376,6 @@ def _check_running(
         draft.waiting[newest.name] = WaitingReason("ContainerCreating", "")
         draft.do(RunPostStart(newest.name, newest.id))
     elif probe is not None and probe.failed:
-        grace = probe.grace_s if probe.grace_s is not None else grace_s(pod)
         end(draft, newest, probe.failed, grace, 0.0)
     else:
         _remove_old_attempts(draft, newest, observed)

@@ -66,19 +66,17 @@ class StatusInputs:
 
 def status(pod: Pod, observed: ObservedPod, inputs: StatusInputs) -> PodStatus:
     """Return the pod's complete status. Conditions keep their transition times from `pod`."""
-    init = tuple(_init_container(pod, c, observed, inputs) for c in pod.spec.init_containers)
-    apps = tuple(
-        _container(pod, c, ContainerKind.APP, observed, inputs) for c in pod.spec.containers
-    )
+    init = tuple(_init_container(c, observed, inputs) for c in pod.spec.init_containers)
+    apps = tuple(_container(c, ContainerKind.APP, observed, inputs) for c in pod.spec.containers)
     debuggers = tuple(
-        _container(pod, c, ContainerKind.EPHEMERAL, observed, inputs)
+        _container(c, ContainerKind.EPHEMERAL, observed, inputs)
         for c in pod.spec.ephemeral_containers
     )
     phase = _phase(pod, init, apps, inputs)
     old = pod.status
     return PodStatus(
         phase=phase,
-        conditions=_conditions(pod, phase, init, apps, observed, inputs),
+        conditions=_conditions(pod, phase, init, apps, inputs),
         reason=old.reason if phase == "Failed" else None,
         message=old.message if phase == "Failed" else None,
         host_ip=inputs.host_ip or None,
@@ -143,10 +141,10 @@ def probes_condition(probes: Mapping[str, ProbeFacts]) -> Condition | None:
 
 
 def _init_container(
-    pod: Pod, spec: Container, observed: ObservedPod, inputs: StatusInputs
+    spec: Container, observed: ObservedPod, inputs: StatusInputs
 ) -> ContainerStatus:
     kind = ContainerKind.SIDECAR if spec.is_sidecar else ContainerKind.INIT
-    found = _container(pod, spec, kind, observed, inputs)
+    found = _container(spec, kind, observed, inputs)
     waiting = found.state.waiting
     if waiting is None or waiting.reason != "ContainerCreating":
         return found
@@ -155,7 +153,7 @@ def _init_container(
 
 
 def _container(
-    pod: Pod, spec: Container, kind: ContainerKind, observed: ObservedPod, inputs: StatusInputs
+    spec: Container, kind: ContainerKind, observed: ObservedPod, inputs: StatusInputs
 ) -> ContainerStatus:
     newest, previous = observed.newest(spec.name), observed.previous(spec.name)
     if newest is None:
@@ -303,7 +301,6 @@ def _conditions(
     phase: str,
     init: tuple[ContainerStatus, ...],
     apps: tuple[ContainerStatus, ...],
-    observed: ObservedPod,
     inputs: StatusInputs,
 ) -> tuple[Condition, ...]:
     now = times.from_epoch(inputs.now)

@@ -52,7 +52,7 @@ from edgek.api.kinds.pod_state import (
 )
 from edgek.api.kinds.workloadpolicy import LAN_ADDRESS
 from edgek.api.machinery import times
-from edgek.api.meta import Condition, ObjectMeta, StrMap, get_condition, set_condition
+from edgek.api.meta import Condition, StrMap, get_condition, set_condition
 from edgek.api.pod import LIMITS_ENFORCED, Pod, PodStatus
 from edgek.api.podspec import references, vpn_client
 from edgek.api.podspec.options import COMPOSE_SERVICE, DEPENDS_ON, RESTART, restart_rule
@@ -131,7 +131,7 @@ class PodWorker:
     """Runs one pod. `run` returns when nothing of the pod is left on this node."""
 
     def __init__(self, uid: str, deps: Dependencies, known: Pod) -> None:
-        """`known` is the pod, or a `stub` made from its containers' labels."""
+        """`known` is the pod, or an `adopt.stub` made from its containers' labels."""
         self.state = state = PodState(
             uid=uid,
             pod=known,
@@ -545,14 +545,10 @@ class PodWorker:
         return bool(node) and node != self._deps.config.node_name
 
     def _quarantine(self, unknown: bool) -> None:
-        if unknown != self.state.quarantined:
-            self.state.quarantined = unknown
-            log.warning(
-                "podman.quarantine pod=%s uid=%s unknown=%s",
-                self.state.key,
-                self.state.uid,
-                unknown,
-            )
+        state = self.state
+        if unknown != state.quarantined:
+            state.quarantined = unknown
+            log.warning("podman.quarantine pod=%s uid=%s unknown=%s", state.key, state.uid, unknown)
             self._deps.runtime_info.changed()
 
     def _deletion_began(self, pod: Pod) -> float:
@@ -878,12 +874,9 @@ class PodWorker:
             self.state.pod, self.state.observed, self._deps.runtime_info.controllers
         )
         old = get_condition(now.conditions, LIMITS_ENFORCED)
-        if new is None:
-            return evolve(now, conditions=tuple(c for c in now.conditions if c is not old))
-        if old is None or old.message != new.message:
+        if new is not None and (old is None or old.message != new.message):
             self._event("Warning", new.reason or "", new.message or "")
-        at = times.from_epoch(time.time())
-        return evolve(now, conditions=set_condition(now.conditions, new, at))
+        return _with_condition(now, LIMITS_ENFORCED, new)
 
     def _has_completed(self) -> bool:
         """Return whether the pod has finished and its sidecars have exited."""
@@ -910,9 +903,3 @@ def _with_condition(now: PodStatus, type_: str, new: Condition | None) -> PodSta
 def _downward_fields(pod: Pod) -> tuple[StrMap, StrMap]:
     """Return the fields of a running pod that its volumes and new variables must follow."""
     return pod.metadata.labels, pod.metadata.annotations
-
-
-def stub(uid: str, listed: Iterable[Listed]) -> Pod:
-    """Build a pod from its containers' labels alone."""
-    names = adopting.names(tuple(listed))
-    return Pod(metadata=ObjectMeta(name=names["name"], namespace=names["namespace"], uid=uid))

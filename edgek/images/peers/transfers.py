@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import logging
 import re
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import AsyncExitStack, suppress
 from pathlib import Path
 from typing import Any
@@ -26,6 +26,7 @@ from edgek.host.runtime import image_names
 from edgek.host.runtime.interface import TEMPORARY, Blob, Runtime
 from edgek.images.peers import sending, spool, wire
 from edgek.network import pacing
+from edgek.util.classes import define, field
 
 log = logging.getLogger(__name__)
 
@@ -69,7 +70,9 @@ class Transfers:
         image_id = image_id.removeprefix("sha256:")
         if not sending.IMAGE_ID.fullmatch(image_id):
             raise BadRequest(f"copy image {image_id[:80]!r}: this is not a whole image id")
-        download = _Download(image_id, nodes, self._connect, self._directory, self._pacer, progress)
+        download = _Download(
+            image_id, list(nodes), self._connect, self._directory, self._pacer, progress
+        )
         try:
             async with self._lock(image_id):
                 if await self._runtime.contents(image_id) is None:
@@ -124,29 +127,21 @@ class Transfers:
         return self._locks.setdefault(key, trio.Lock())
 
 
+@define(eq=False)
 class _Download:
     """The blobs of one image. A node that fails is not asked again, and the next one resumes."""
 
-    def __init__(
-        self,
-        image_id: str,
-        nodes: Iterable[str],
-        connect: Connect,
-        directory: Path,
-        pacer: pacing.Pacer,
-        progress: Progress,
-    ) -> None:
-        self.image_id = image_id
-        self.manifest_type = ""
-        self.received = 0  # bytes
-        self._nodes = list(nodes)
-        self._connect = connect
-        self._directory = directory
-        self._pacer = pacer
-        self._progress = progress
-        self._failures: list[str] = []
-        self._files: dict[Path, spool.Incoming] = {}
-        self._total = 0
+    image_id: str
+    _nodes: list[str]
+    _connect: Connect
+    _directory: Path
+    _pacer: pacing.Pacer
+    _progress: Progress
+    manifest_type: str = ""
+    received: int = 0  # bytes
+    _failures: list[str] = field(factory=list)
+    _files: dict[Path, spool.Incoming] = field(factory=dict)
+    _total: int = 0
 
     async def config(self) -> tuple[Blob, list[str]]:
         """The config, and the digests of the layers that it lists."""

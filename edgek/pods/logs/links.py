@@ -52,12 +52,7 @@ def links(pods: Iterable[Pod], state_dir: Path) -> Iterator[tuple[str, Path]]:
         namespace, name, uid = pod.key.namespace, pod.key.name, pod.metadata.uid or ""
         start = f"{namespace}_{name}"[: NAME_MAX - len(uid) - 1]
         yield f"pods/{start}_{uid}", state_dir / "pods" / uid / "logs"
-        status = pod.status
-        for c in (
-            *status.init_container_statuses,
-            *status.container_statuses,
-            *status.ephemeral_container_statuses,
-        ):
+        for c in pod.status.every_container:
             last = c.last_state.terminated and c.last_state.terminated.container_id
             for id, attempt in {last: c.restart_count - 1, c.container_id: c.restart_count}.items():
                 if id:

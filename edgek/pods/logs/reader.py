@@ -25,7 +25,7 @@ from edgek.util.inotify import IN_CLOSE_WRITE, IN_CREATE, IN_DELETE, IN_MODIFY, 
 
 CHUNK_BYTES = 64 << 10
 # Threads that read old data at once. They keep a slow SD card from blocking the agent.
-READERS_MAX = 4
+_READERS = trio.CapacityLimiter(4)
 # Each holds an inotify instance, of which a user has 128 by default (max_user_instances).
 FOLLOWERS_MAX = 64
 WATCHED = IN_MODIFY | IN_CLOSE_WRITE | IN_MOVED_TO | IN_CREATE | IN_DELETE
@@ -162,7 +162,7 @@ class LogFile:
 
     async def read_cold(self, length: int, at: int) -> bytes:
         """Read in a thread, because the data may not be in the page cache."""
-        return await trio.to_thread.run_sync(self._read, length, at, limiter=_limiter())
+        return await trio.to_thread.run_sync(self._read, length, at, limiter=_READERS)
 
     def _read(self, length: int, at: int) -> bytes:
         data, start = b"", 0
@@ -267,18 +267,6 @@ async def _tail_offset(file: LogFile, lines: int, size: int) -> int:
             return found
         end = start
     return counter.finish()
-
-
-_LIMITER: trio.lowlevel.RunVar[trio.CapacityLimiter] = trio.lowlevel.RunVar("log_readers")
-
-
-def _limiter() -> trio.CapacityLimiter:
-    try:
-        return _LIMITER.get()
-    except LookupError:
-        limiter = trio.CapacityLimiter(READERS_MAX)
-        _LIMITER.set(limiter)
-        return limiter
 
 
 def _open(path: Path) -> int:

@@ -32,6 +32,7 @@ from edgek.host.runtime.exec.oci import container_id
 from edgek.host.runtime.model import ProbeFacts
 from edgek.pods.probes.grpc import NotServing, check_health
 from edgek.pods.probes.schedule import Due, Probes, Result
+from edgek.util.classes import define, field
 from edgek.util.sockets import connect
 
 log = logging.getLogger(__name__)
@@ -147,23 +148,16 @@ class Prober:
         return result, output or f"command ended with exit code {done.exit_code}"
 
 
+@define(eq=False)
 class _ProbeLoop:
     """Starts the probes of one run of a container when they are due."""
 
-    def __init__(
-        self,
-        prober: Prober,
-        probes: Probes,
-        container: Container,
-        pid: int,
-        address: Callable[[], str],
-    ) -> None:
-        self._prober = prober
-        self._probes = probes
-        self._container = container
-        self._pid = pid
-        self._address = address
-        self._finished = trio.Event()
+    _prober: Prober
+    _probes: Probes
+    _container: Container
+    _pid: int
+    _address: Callable[[], str]
+    _finished: trio.Event = field(factory=trio.Event)
 
     async def run(
         self, report: Callable[[ProbeFacts], None], emit: Callable[[str, str, str], None]

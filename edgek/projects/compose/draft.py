@@ -158,6 +158,13 @@ class Draft:
         doc = self.once("networking.k8s.io/v1", "NetworkPolicy", name, at, labels, of=of, spec=spec)
         return cast("Doc", doc["spec"])
 
+    def workload_policy(self, unit: Unit, suffix: str, at: Node, **fields: Any) -> None:
+        """Add a WorkloadPolicy for the pods of one service, named after that service."""
+        spec = {"targets": {"selector": {"matchLabels": dict(unit.selector)}}, **fields}
+        self.add(
+            "edgek.dev/v1", "WorkloadPolicy", f"{unit.name}-{suffix}", at, unit.name, spec=spec
+        )
+
     def admit(self, unit: Unit, at: Node, port: Doc, cidr: str = "") -> None:
         """Open a port to clients outside the service's networks."""
         spec = self.policy(f"{unit.name}-ports", at, unit.selector, "Ingress")

@@ -135,11 +135,8 @@ def _waive_protection(draft: Draft, unit: Unit) -> None:
         else:
             places.add(volume.get("persistentVolumeClaim", {}).get("claimName", path))
     if places:
-        spec = {"targets": {"selector": {"matchLabels": dict(unit.selector)}}}
-        name = f"{unit.name}-unprotected"
         at = unit.node[KEY]["data"]
-        waiver = {**spec, "unprotected": sorted(places)}
-        draft.add("edgek.dev/v1", "WorkloadPolicy", name, at, unit.name, spec=waiver)
+        draft.workload_policy(unit, "unprotected", at, unprotected=sorted(places))
 
 
 def _pin(draft: Draft, unit: Unit, at: Node) -> None:

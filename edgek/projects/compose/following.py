@@ -41,14 +41,9 @@ def extend(draft: Draft) -> None:
         project_policy[0]["spec"] |= first
     else:
         del project_policy[0]["spec"]["images"]
-        for key in specs:
+        for key, fields in specs.items():
             unit = draft.units[key]
-            spec = {
-                "targets": {"selector": {"matchLabels": dict(unit.selector)}},
-                **specs[unit.key],
-            }
-            name = f"{unit.name}-images"
-            draft.add("edgek.dev/v1", "WorkloadPolicy", name, unit.node, unit.name, spec=spec)
+            draft.workload_policy(unit, "images", unit.node, **fields)
 
 
 def _policy_fields(draft: Draft, unit: Unit) -> Doc:

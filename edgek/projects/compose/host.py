@@ -125,9 +125,7 @@ class Host:
         return any(not each.stat().st_mode & stat.S_IXOTH for each in above)
 
     def kind(self, path: str) -> str:
-        """Return the type of the file at a path.
-
-        What is missing becomes a directory."""
+        """Return the type of the file at a path. What is missing becomes a directory."""
         try:
             mode = os.stat(path).st_mode
         except (OSError, ValueError) as error:

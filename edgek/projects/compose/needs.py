@@ -94,7 +94,6 @@ def settings(pods: Iterable[Doc]) -> set[Need]:
 
 
 def _containers(pod: Doc) -> list[Doc]:
-    """Return a pod's init containers and ordinary containers."""
     return [*pod.get("initContainers", ()), *pod.get("containers", ())]
 
 

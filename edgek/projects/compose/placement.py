@@ -73,10 +73,7 @@ def _keep_ports_here(draft: Draft, unit: Unit) -> None:
         unit.pod["nodeName"] = node
         return
     if may_leave and "affinity" not in unit.pod and unit.workload["kind"] != "Job":
-        spec = {"targets": {"selector": {"matchLabels": dict(unit.selector)}}, "rebalance": True}
-        name = f"{unit.name}-ports"
-        at = unit.node["ports"]
-        draft.add("edgek.dev/v1", "WorkloadPolicy", name, at, unit.name, spec=spec)
+        draft.workload_policy(unit, "ports", unit.node["ports"], rebalance=True)
     unit.pod["affinity"] = _near(node)
 
 

@@ -153,7 +153,6 @@ def _workload(draft: Draft, service: Node, name: str, *, is_job: bool) -> Doc:
 
 
 def _replicas(service: Node) -> int:
-    """Return the number of replicas that a service asks for."""
     stated = (service["deploy"]["replicas"].value, service["scale"].value)
     return next((number for number in stated if number is not None), 1)
 

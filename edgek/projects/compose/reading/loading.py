@@ -113,7 +113,7 @@ def load(
         variables=given.used,
         inputs=tuple(inputs.paths),
         texts=inputs.texts,
-        dockerfiles=tuple(sorted({*map(loader.path, dockerfiles)})),
+        dockerfiles=tuple(sorted({*map(loader.merger.in_tree, dockerfiles)})),
         builds=completed_builds,
         profiles=frozenset(every_profile),
         options=options,
@@ -214,10 +214,6 @@ class _Loader:
             if service.entries("build")
         }
 
-    def path(self, relative: str) -> str:
-        """Return the path of a file that is named relative to the project's folder."""
-        return posixpath.normpath(posixpath.join(self.folder, relative))
-
     def complete(self, root: Value, profiles: set[str], without: set[str]) -> None:
         """Keeps the active services and what they use, and fills in what they leave out."""
         defined = root.entries("services")
@@ -267,11 +263,8 @@ class _Loader:
             wanted = {each.data for each in service.items("profiles")}
             if not wanted or "*" in profiles or wanted & profiles:
                 services[name] = service
-                if (
-                    self.purpose is Purpose.RUN
-                    and service.get("build")
-                    and not service.get("image")
-                ):
+                is_only_built = service.get("build") and not service.get("image")
+                if self.purpose is Purpose.RUN and is_only_built:
                     self._use_built_image(name, service)
             elif DISABLED in wanted:
                 without.add(name)
@@ -324,7 +317,7 @@ class _Loader:
         known = ChainMap(*variables.maps, own, {})
         read: dict[str, Value] = {}
         for each in service.items("env_file"):
-            file = self.path(self._host_path(each.get("path", ""), each))
+            file = self.merger.in_tree(self._host_path(each.get("path", ""), each))
             is_required = each.get("required", True) and self.inputs.needs_values
             text = self.inputs.text(file, each, required=is_required)
             read |= read_env(text, file, known, self.report, raw="format" in each.data)
@@ -397,7 +390,7 @@ class _Loader:
         if len(given) != 1:
             self.report.refuse(at, "expected exactly one of file, environment and content")
         elif given == ["file"]:
-            file = self.path(self._host_path(at.data, at))
+            file = self.merger.in_tree(self._host_path(at.data, at))
             data = self.inputs.read(file, at, required=self.inputs.needs_values)
             if data and self.inputs.tree.executable(file):
                 resource.data["executable"] = at.made(True)

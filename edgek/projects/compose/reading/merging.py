@@ -132,7 +132,7 @@ class Merger:
             self.report.fail(at, "only local files are read", "download it into the project")
         return posixpath.normpath(posixpath.join(scope.folder, path))
 
-    def _in_tree(self, path: str) -> str:
+    def in_tree(self, path: str) -> str:
         """Return the path by which a file is read, given its path from the project's folder."""
         return posixpath.normpath(posixpath.join(self.folder, path))
 
@@ -142,7 +142,7 @@ class Merger:
         if "PWD" not in environment and of_project.get("PWD") == ".":
             own = {
                 **own,
-                "PWD": "./" + posixpath.relpath(self.folder or ".", self._in_tree(folder)),
+                "PWD": "./" + posixpath.relpath(self.folder or ".", self.in_tree(folder)),
             }
         known = ChainMap(own, environment, of_project, *of_includes, {})
         return Scope(folder or ".", known, outer.including)
@@ -175,7 +175,7 @@ class Merger:
 
     def _read_included(self, at: Value, outer: Scope) -> list[Document]:
         """Read an included file. Raises Invalid for a cycle, or if there are too many."""
-        file = self._in_tree(self._named_path(at, outer))
+        file = self.in_tree(self._named_path(at, outer))
         self.included.append(file)
         if posixpath.abspath(file) in map(posixpath.abspath, outer.including):
             cycle = " -> ".join((*outer.including, file))
@@ -197,7 +197,7 @@ class Merger:
         env_files = named or {posixpath.join(folder, ".env"): entry}
         for path, at in env_files.items():
             if path != "/dev/null":
-                file = self._in_tree(path)
+                file = self.in_tree(path)
                 text = self.inputs.definition(file, at, required=bool(named))
                 read_env(text, file, scope.known, self.report)
         return scope
@@ -213,7 +213,7 @@ class Merger:
         if "file" in extends:
             path = self._named_path(extends["file"], origin.scope)
             scope = self._scope_in(posixpath.dirname(path), origin.scope)
-            file = self._in_tree(path)
+            file = self.in_tree(path)
             self.documents(file, extends["file"])
             self.report.check()
             origin = _Origin(file, scope, partial(self._service_in, file, scope))

@@ -80,8 +80,8 @@ def files_for(request: Request, tree: Tree, variables: Mapping[str, str]) -> lis
 
 
 def _known(variables: dict[str, str]) -> ChainMap[str, str]:
-    # Without a shell's PWD, the common ${PWD}/data would mount the host's /data.
     """Return the layers of variables: edgek's own, the environment's, and the env files'."""
+    # Without a shell's PWD, the common ${PWD}/data would mount the host's /data.
     return ChainMap({}, variables, {"PWD": "."})
 
 
@@ -123,8 +123,7 @@ class _Selector:
             return False
         value = self.known.get(_DISABLE, "false")
         if value not in (*_TRUE, *_FALSE):
-            self.inputs.report.refuse(self.place(_DISABLE), "expected true or false")
-            self.inputs.report.check()
+            self.inputs.report.fail(self.place(_DISABLE), "expected true or false")
         return value in _FALSE
 
     def read_env_files(self) -> None:
@@ -149,8 +148,7 @@ class _Selector:
         at = self.place(FILE)
         if FILE not in self.known:
             if not self.request.files:
-                report.refuse(at, f"is not set, and {self.path('.')} has no compose.yaml")
-                report.check()
+                report.fail(at, f"is not set, and {self.path('.')} has no compose.yaml")
             return Selection(self.request.files, self.known)
         separator = self.known.get(_SEPARATOR) or ":"
         names = self.known[FILE].split(separator)
@@ -160,14 +158,11 @@ class _Selector:
                 report.warn(at, "is not used, because a file is named", _name_the_folder(names))
             return Selection(self.request.files, self.known)
         if not all(names):
-            report.refuse(at, f"expected names of files with {separator!r} between them")
-            report.check()
+            report.fail(at, f"expected names of files with {separator!r} between them")
         folder = self.request.project_directory or posixpath.dirname(files[0])
         beside = posixpath.join(folder, ".env")
-        if (
-            _absolute_paths([beside]) != _absolute_paths([self.path(".env")])
-            and self._uses_dotenv()
-        ):
+        is_another = posixpath.abspath(beside) != posixpath.abspath(self.path(".env"))
+        if is_another and self._uses_dotenv():
             self.known.maps.append({})  # The variables that are already known win.
             self.read(beside, required=False)
         return Selection(files, self.known, at)

@@ -59,7 +59,6 @@ class Value:
         return self.data[key].data if self._has(key) else None
 
     def _has(self, key: str) -> bool:
-        """Return whether this value is a mapping with that key."""
         return isinstance(self.data, dict) and key in self.data
 
     def get(self, key: str, default: Any = None) -> Any:
