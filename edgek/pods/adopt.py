@@ -7,7 +7,7 @@ removed, for its restart count and last state.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 
 from attrs import evolve
 
@@ -30,9 +30,14 @@ _GONE = "the container no longer exists in Podman"
 
 def stub(uid: str, listed: Iterable[Listed]) -> Pod:
     """Build a pod from its containers' labels alone."""
+    named = names(listed)
+    return Pod(metadata=ObjectMeta(name=named["name"], namespace=named["namespace"], uid=uid))
+
+
+def names(listed: Iterable[Listed]) -> Mapping[str, str]:
+    """Return the pod's namespace and name from its containers' labels."""
     labels = next(iter(listed)).labels
-    namespace, name = labels.get(payload.NAMESPACE, ""), labels.get(payload.POD, "")
-    return Pod(metadata=ObjectMeta(name=name, namespace=namespace, uid=uid))
+    return {"namespace": labels.get(payload.NAMESPACE, ""), "name": labels.get(payload.POD, "")}
 
 
 def by_uid(listed: Iterable[Listed]) -> dict[str, list[Listed]]:

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager, suppress
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Protocol
 
@@ -30,8 +30,6 @@ from edgek.controllers.runtime.types import Notice
 from edgek.errors import EdgekError, Unavailable
 from edgek.host.facts.devices import Devices
 from edgek.host.facts.grants import Grants
-from edgek.host.mounts.model import Mount
-from edgek.host.mounts.prepare import Source
 from edgek.host.mounts.rootwork import RootWork
 from edgek.host.runtime.interface import Info, Runtime
 from edgek.host.runtime.model import ProbeFacts
@@ -42,11 +40,11 @@ from edgek.pods.kept_addresses import KeptAddresses
 from edgek.pods.logs.rotation import LogKeeper
 from edgek.pods.plan import RestartBackoff
 from edgek.pods.termination import grace_s
-from edgek.storage.obstacles import Obstacle
+from edgek.storage import context as storage_context
+from edgek.storage.task import Storage
 from edgek.util.classes import define, field, frozen
 
 if TYPE_CHECKING:
-    from edgek.host.mounts.protected import Protected
     from edgek.network.links.lan_device import LanDevice
 
 log = logging.getLogger(__name__)
@@ -64,7 +62,6 @@ class Network(Protocol):
 
     def addresses(self, address: str) -> tuple[str, ...]:
         """Return all addresses of the pod that has this IPv4 address."""
-        ...
 
     async def attach(self, uid: str, pid: int, address: str) -> None: ...
     async def detach(self, uid: str) -> None: ...
@@ -98,60 +95,21 @@ class LeaseRequest:
     pids: tuple[int, ...] = ()  # main processes of the running containers
 
 
-class Leases(Protocol):
+class Leases(storage_context.Leases, Protocol):
     """Decides which fenced pods may run here. See `edgek.agent.leases.Leases`."""
 
     def want(self, pod: LeaseRequest) -> None:
         """Acquire and renew the pod's lease until `drop` is called."""
-        ...
 
     def drop(self, uid: str) -> None: ...
 
     def adopted(self) -> None:
         """Declare that `want` was called for every fenced pod that survived a restart."""
-        ...
 
     def token(self, uid: str) -> int | None:
         """Return the pod's fencing token if it may be started right now."""
-        ...
 
-    def outlook(self) -> float | None:
-        """Return how long an unrenewed lease can last, or None without a majority of voters."""
-        ...
-
-    def seize(self, owner: str, identities: Collection[str]) -> float: ...
     def explain(self, uid: str) -> str: ...
-    def listen(self, changed: Callable[[], None]) -> None: ...
-
-
-class Claims(Protocol):
-    """Gives pods their persistent volumes. See `edgek.storage.task.Storage`."""
-
-    def obstacle(self, pod: Pod, rivals: Iterable[Pod]) -> Obstacle:
-        """Return why the pod may not run. `rivals` are active pods that it might wait for."""
-        ...
-
-    async def sources(
-        self, pod: Pod, protected: Callable[[], Awaitable[Protected]], *, first: bool
-    ) -> Mapping[str, Source | str]:
-        """Return the source or the problem of each pod volume that has a claim. `first` means that
-        the pod has no containers yet. Raises PathRefused if a static volume is protected."""
-        ...
-
-    async def features(
-        self, pod: Pod, container: Container, mounts: Sequence[Mount], *, first: bool
-    ) -> str:
-        """Return the text of the file that tells a container what its volumes support. `first`
-        means that this is not a restart."""
-        ...
-
-    async def give(self, places: Iterable[Mount], uid: int) -> None:
-        """Make a container's user the owner of new volumes, so that it can change their mode."""
-        ...
-
-    def starting(self, pod: Pod) -> AbstractAsyncContextManager[None]:
-        """Wrap the start of a container. It waits while one of the pod's volumes is frozen."""
-        ...
 
 
 class Probing(Protocol):
@@ -159,7 +117,6 @@ class Probing(Protocol):
 
     def known(self, pod: Pod, container: Container, pid: int) -> ProbeFacts:
         """Return the state before the first probe. An adopted container keeps its state."""
-        ...
 
     async def run(
         self,
@@ -174,7 +131,6 @@ class Probing(Protocol):
     ) -> None:
         """`address` is called for each probe, because a hostNetwork pod's address can change.
         `unhealthy_s` and `started_at` are as in `probes.schedule.Probes`."""
-        ...
 
 
 @frozen
@@ -190,7 +146,7 @@ class Dependencies:
     grants: Grants
     hooks: HookRunner | None  # None: hooks are not run
     images: Images
-    claims: Claims
+    claims: Storage
     addresses: Addresses
     events: Events
     host_ip: Callable[[], str]

@@ -97,7 +97,6 @@ class Records:
         return record
 
     def send(self, op: str, **fields: Any) -> None:
-        """Write one record."""
         self._sink.write(json.dumps(self.announced({"op": op, **fields})).encode() + b"\n")
 
     def send_data(self, data: bytes) -> None:
@@ -174,7 +173,7 @@ def located(
                     raise Refused(f"{path} leads outside the volume")
                 continue
             with _naming(path):
-                if not parts and _stat(parents[-1], part) is None:
+                if not parts and status_of(parents[-1], part) is None:
                     name = part
                     break
                 fd = stack.enter_context(opened(part, os.O_PATH | os.O_NOFOLLOW, parents[-1]))
@@ -213,7 +212,7 @@ def requested(job: Record, request: Record) -> Iterator[tuple[int, str]]:
     with located(job["root"], path if follows else parent, is_container=is_container) as place:
         directory, last = place
         if not follows and last != ".":
-            code = errno.ENOTDIR if _stat(directory, last) else errno.ENOENT
+            code = errno.ENOTDIR if status_of(directory, last) else errno.ENOENT
             raise FileError(code, os.strerror(code), parent)
         yield directory, last if follows else name
 
@@ -354,7 +353,7 @@ def _join(path: str, name: str) -> str:
     return name if path in ("", ".") else os.path.join(path, name)
 
 
-def _stat(directory: int, name: str) -> os.stat_result | None:
+def status_of(directory: int, name: str) -> os.stat_result | None:
     """Return a file's status without following a link, or None if it does not exist."""
     try:
         return os.stat(name, dir_fd=directory, follow_symlinks=False)
@@ -486,7 +485,7 @@ class Receiver:
         """Receive the file, link or directory that `record` begins, and write it as `name`."""
         _check_depth(path, depth)
         with _naming(path):
-            old = _stat(directory, name)
+            old = status_of(directory, name)
             kind = _TYPES[stat.S_IFMT(old.st_mode)] if old else record["op"]
             if kind != record["op"] and not {kind, record["op"]} <= {"file", "link", "hardlink"}:
                 raise Refused(f"{path} is a {kind}, and a {record['op']} cannot replace it")
@@ -649,7 +648,6 @@ def remove_tree(directory: int, name: str, path: str) -> None:
             raise Refused(f"{place} is another file system, so it is not removed")
 
     def remove(parent: int, child: str, place: str, file_stat: os.stat_result) -> None:
-        """Remove one file, link or emptied directory."""
         check(place, file_stat)
         with suppress(FileNotFoundError):  # A pod has just removed it.
             if stat.S_ISDIR(file_stat.st_mode):
@@ -689,10 +687,7 @@ def located_on_host(path: str) -> Iterator[tuple[int, str]]:
 def _check_changeable(directory: int, name: str, path: str) -> None:
     """Raises FileError if a file belongs to an id of the host that containers do not have."""
     for fd, file_stat, place in walk(directory, name, path):
-        if UNMAPPED_ID in (
-            file_stat.st_uid,
-            file_stat.st_gid,
-        ):  # That is also a valid id in a container.
+        if UNMAPPED_ID in (file_stat.st_uid, file_stat.st_gid):  # A container may have that id too.
             with _naming(place):
                 os.chown(f"/proc/self/fd/{fd}", file_stat.st_uid, file_stat.st_gid)
 

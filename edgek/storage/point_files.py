@@ -16,6 +16,7 @@ import time
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
+from operator import attrgetter
 from pathlib import PurePosixPath
 from urllib.parse import quote, unquote
 
@@ -28,6 +29,7 @@ JOURNALS = ("-wal", "-journal")  # SQLite would apply them to the older file.
 _OF_DATABASES = ("PG_VERSION", "ibdata1", "aria_log_control", "WiredTiger")
 DISPLACED_MAX = 10  # that are named
 _INSTEAD = "restore the whole project, or add --to DIR"
+_MODE_AND_OWNER = attrgetter("st_mode", "st_uid", "st_gid")
 
 
 def quoted(path: str) -> str:
@@ -67,7 +69,7 @@ def _has(records: Records, job: Record, _request: Record) -> None:
 def _exists(root: str, path: str) -> bool:
     try:
         with located(root, path) as (directory, name):
-            return _status(directory, name) is not None
+            return file_access.status_of(directory, name) is not None
     except OSError as error:
         if error.errno != errno.ENOENT:
             raise
@@ -119,7 +121,7 @@ def _check_outside_databases(root: str, path: str) -> None:
     nearest = next(str(p) for p in PurePosixPath(path, "_").parents if _exists(root, str(p)))
     top = os.stat(root)
     with located(root, nearest) as (directory, _), ExitStack() as stack:
-        while not any(_status(directory, marker) for marker in _OF_DATABASES):
+        while not any(file_access.status_of(directory, marker) for marker in _OF_DATABASES):
             if os.path.samestat(os.fstat(directory), top):
                 return
             above = stack.enter_context(opened("..", os.O_PATH, directory))
@@ -134,7 +136,9 @@ def _check_replaceable(directory: int, name: str, path: str) -> None:
     signal.signal(signal.SIGIO, signal.SIG_IGN)  # It is sent if a program opens a leased file.
     if journal := _journal_of(directory, name):
         raise Refused(f"{path} is a database with changes in {journal}; {_INSTEAD}")
-    if name.endswith(JOURNALS) and _status(directory, name.rpartition("-")[0] or name):
+    if name.endswith(JOURNALS) and file_access.status_of(
+        directory, name.rpartition("-")[0] or name
+    ):
         raise Refused(f"{path} is the journal of a database, whose files must agree; {_INSTEAD}")
 
     def check(parent: int, child: str, place: str, status: os.stat_result) -> None:
@@ -145,7 +149,7 @@ def _check_replaceable(directory: int, name: str, path: str) -> None:
         if child in _OF_DATABASES or (child.endswith(JOURNALS) and status.st_size):
             raise Refused(f"{place} belongs to a database, whose files must agree; {_INSTEAD}")
 
-    if _status(directory, name):
+    if file_access.status_of(directory, name):
         for _ in file_access.walk(directory, name, path, check):
             pass
 
@@ -163,19 +167,12 @@ def _make_parents(root: str, path: str) -> None:
     """Create the missing directories above the path, each with its parent's owner and mode."""
     for parent in reversed(PurePosixPath(path).parents):
         with located(root, str(parent)) as (directory, name):
-            if _status(directory, name) is None:
+            if file_access.status_of(directory, name) is None:
                 above = os.fstat(directory)
                 os.mkdir(name, 0o700, dir_fd=directory)
                 with opened(name, os.O_DIRECTORY | os.O_NOFOLLOW, directory) as made:
                     os.chown(made, above.st_uid, above.st_gid)
                     os.chmod(made, stat.S_IMODE(above.st_mode))
-
-
-def _status(directory: int, name: str) -> os.stat_result | None:
-    try:
-        return os.lstat(name, dir_fd=directory)
-    except FileNotFoundError:
-        return None
 
 
 class _PutBack(Receiver):
@@ -198,7 +195,7 @@ class _PutBack(Receiver):
         return (record["uid"], record["gid"]), record["mode"] & 0o777 | inherited
 
     def _tree(self, record: Record, directory: int, name: str, path: str, depth: int) -> None:
-        old = _status(directory, name)
+        old = file_access.status_of(directory, name)
         if old and name != "." and stat.S_ISDIR(old.st_mode) != (record["op"] == "directory"):
             self._displace(directory, name, path)
             old = None
@@ -251,13 +248,8 @@ def _are_equal(directory: int, one: str, other: str) -> bool:
         opened(one, os.O_PATH | os.O_NOFOLLOW, directory) as left,
         opened(other, os.O_PATH | os.O_NOFOLLOW, directory) as right,
     ):
-        ours = os.fstat(left)
-        theirs = os.fstat(right)
-        if (ours.st_mode, ours.st_uid, ours.st_gid) != (
-            theirs.st_mode,
-            theirs.st_uid,
-            theirs.st_gid,
-        ):
+        ours, theirs = os.fstat(left), os.fstat(right)
+        if _MODE_AND_OWNER(ours) != _MODE_AND_OWNER(theirs):
             return False
         if stat.S_ISLNK(ours.st_mode):
             return os.readlink("", dir_fd=left) == os.readlink("", dir_fd=right)

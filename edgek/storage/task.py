@@ -47,7 +47,7 @@ if TYPE_CHECKING:
 
 
 class Storage:
-    """This node's storage. It implements `edgek.pods.dependencies.Claims`."""
+    """This node's storage, which gives pods their persistent volumes."""
 
     def __init__(self, context: Context) -> None:
         self._context = context
@@ -86,7 +86,8 @@ class Storage:
             await replicas.run()
 
     def obstacle(self, pod: Pod, rivals: Iterable[Pod]) -> Obstacle:
-        """Return what keeps the pod from running: a claim, another pod, a replica or an update."""
+        """Return what keeps the pod from running: a claim, a replica, an update, or one of the
+        `rivals`, which are the active pods that it might wait for."""
         context = self._context
         replicas = self.replicas.built
         obstacle = obstacles.find(pod, rivals, context.snapshot, context.config.node_name)
@@ -141,7 +142,8 @@ class Storage:
     async def sources(
         self, pod: Pod, protected: Callable[[], Awaitable[Protected]], *, first: bool
     ) -> Mapping[str, Source | str]:
-        """Prepare the pod's claims and shares. Return each volume's source or problem, by name."""
+        """Prepare the pod's claims and shares, and return each volume's source or problem. `first`
+        means that it has no containers yet. Raises PathRefused if a static volume is protected."""
         by_name: dict[str, Source | str] = {}
         owner = self._topmost(pod)
         if first and RESTORED_WITHOUT in owner.metadata.annotations:
@@ -183,8 +185,8 @@ class Storage:
         return obj
 
     async def give(self, places: Iterable[Mount], uid: int) -> None:
-        """Make `uid` the owner of each of these directories that no other user has begun to
-        fill."""
+        """Make `uid` the owner of the directories that nobody else has begun to fill, so that a
+        container's user can change their mode."""
         for mount in places:
             await self.volumes.get().disks.change("give", str(mount.source), uid=uid)
 
@@ -196,10 +198,7 @@ class Storage:
         return self._context.gates.passing(ObjectKey(kind, namespace, n) for n in pod.claim_names())
 
     def _check_shares(self) -> None:
-        """Have the monitor check the granted shares.
-
-        The monitor's first look at a share mounts it.
-        """
+        """Have the monitor check the granted shares. Its first look at a share mounts it."""
         if self._context.shares() or self.volumes.built is not None:
             self.volumes.get().recheck()
 
@@ -249,25 +248,21 @@ class Storage:
         return os.access(self._context.config.state_dir / name, os.F_OK)
 
     def _build_volumes(self) -> NodeVolumes:
-        """Import and build this node's volume directories, copies and snapshots."""
         from edgek.storage.volumes.volumes import NodeVolumes
 
         return NodeVolumes(self._context)
 
     def _build_updates(self) -> Updates:
-        """Import and build the task that takes and restores the snapshots of single workloads."""
         from edgek.storage.attempts.task import Updates
 
         return Updates(self._context, self.volumes.get())
 
     def _build_groups(self) -> Groups:
-        """Import and build the task that takes and restores the snapshots of groups."""
         from edgek.storage.attempts.group_work import Groups
 
         return Groups(self._context, self.volumes.get)
 
     def _build_replicas(self) -> Replicas:
-        """Import and build the task that copies and promotes replicas."""
         from edgek.storage.replicas.task import Replicas
 
         return Replicas(self._context, self.volumes.get(), at_start=not self._started)

@@ -163,7 +163,6 @@ class PointWork:
         group = self._group
 
         def switched(successors: Sequence[PersistentVolume]) -> Sequence[Write]:
-            """Return the commit of the switch."""
             self._check_due()
             return point_steps.record_restore(group, successors, self._context.snapshot)
 

@@ -112,12 +112,10 @@ class Updates:
         what = f"the snapshot {', '.join(dict.fromkeys(names.values()))} of {_claims(step)}"
 
         async def fill(new: PersistentVolume) -> None:
-            """Fill the new volume from its claim's snapshot."""
             async with snapshots.opened(new.claim_uid(), names[new.claim_uid()]) as copy:
                 await copies.activate(copy.name, new, keep=True, trashes=True)
 
         def restored(successors: Sequence[PersistentVolume]) -> Sequence[Write]:
-            """Return the commit that switches the claims to the restored volumes."""
             return steps.record_restore(step, successors, self._context.snapshot, time.time())
 
         def snapshotted() -> Sequence[Write]:
@@ -155,7 +153,6 @@ class Updates:
         """Store the step's marks and the problem on its volumes, if the step is still due."""
 
         def writes() -> Sequence[Write]:
-            """Return the writes of the marks, for the volumes as they are stored now."""
             latest = self._refreshed(pod, step)
             return steps.record_marks(latest, problem) if latest is not None else ()
 

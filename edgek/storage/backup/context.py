@@ -54,15 +54,9 @@ class Members(Protocol):
         """Have the node save a project's volumes, and return the snapshot of each."""
 
 
-class Cluster(Protocol):
-    def describe(self) -> Document:
-        """Return a summary of the cluster, with its id under "cluster"."""
-
+class Cluster(operations.Cluster, Protocol):
     def user_objects(self) -> list[Document]:
         """Return the objects that users have made."""
-
-    def authority(self) -> Authority:
-        """Return the cluster's CA."""
 
     def replace_authority(self, restored: Authority) -> bool:
         """Take a backup's CA, and return whether the agent restarts for it."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import trio
 
@@ -133,8 +133,7 @@ async def local(context: Context) -> Sequence[Document]:
     """Return the images that this node has. A witness has none."""
     if context.images is None:
         return ()
-    items: Sequence[dict[str, Any]] = await (await context.images()).list()
-    return items
+    return await (await context.images()).list()
 
 
 async def export(context: Context, image_id: str, send: Send) -> None:

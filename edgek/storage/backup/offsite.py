@@ -167,7 +167,6 @@ async def _export(context: Context, image: str, show: Show, send: Send) -> None:
     done_bytes = 0
 
     async def counted(data: bytes) -> None:
-        """Send a chunk."""
         nonlocal done_bytes
         await send(data)
         done_bytes += len(data)

@@ -159,5 +159,4 @@ class Folder:
 
 
 def _is_partial(path: Path) -> bool:
-    """Return whether the file's name marks it as a partial backup."""
     return path.name.endswith(_PARTIAL)

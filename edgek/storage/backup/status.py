@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 import trio
-from attrs import evolve
+from attrs import define, evolve
 
 from edgek.api.codec import unstructure_part
 from edgek.api.kinds.backupschedule import BackupProgress, BackupSchedule
@@ -24,23 +24,16 @@ LISTED_MAX = 20  # problems and warnings in the status
 PROGRESS_S = 0.9
 
 
+@define(eq=False)
 class Reporter:
     """Holds the schedule with its latest status, even if the store has refused the write."""
 
-    def __init__(
-        self,
-        me: str,
-        store: Store,
-        cache: Cache,
-        wall: Callable[[], float],
-        schedule: BackupSchedule,
-    ) -> None:
-        self.me = me
-        self.store = store
-        self.cache = cache
-        self.wall = wall
-        self.schedule = schedule
-        self._shown_at = 0.0
+    me: str
+    store: Store
+    cache: Cache
+    wall: Callable[[], float]
+    schedule: BackupSchedule
+    _shown_at: float = 0.0
 
     def fact(self, name: str) -> str:
         """Return one of the status's facts, or ""."""

@@ -12,6 +12,7 @@ from edgek.errors import EdgekError, PeerUnavailable, Unavailable
 from edgek.storage.backup import projects
 from edgek.storage.backup.run import Source
 from edgek.storage.offsite import sender
+from edgek.util.classes import define, field
 
 T = TypeVar("T")
 
@@ -29,23 +30,16 @@ class RepositoryLost(Exception):
         self.error = error
 
 
+@define(eq=False)
 class Turns:
     """Supervises the transfers of one attempt."""
 
-    def __init__(
-        self,
-        large: set[str],
-        tell: Callable[[Source, EdgekError], Awaitable[None]],
-        probe: Callable[[], Awaitable[object]],
-    ) -> None:
-        """`large` collects the `Source.unit` of sources that have used too much time or space.
-        `tell` gets each failure at once. `probe` raises if the repository is unusable."""
-        self._large = large
-        self._tell = tell
-        self._probe = probe
-        self._silent = dict[str, EdgekError]()  # by node
-        self.is_limited = False  # Large sources are postponed.
-        self.has_left_data = False  # The repository has data that an unfinished transfer can use.
+    _large: set[str]  # It collects the `Source.unit` of each that has used too much time or space.
+    _tell: Callable[[Source, EdgekError], Awaitable[None]]  # It gets each failure at once.
+    _probe: Callable[[], Awaitable[object]]  # It raises if the repository is unusable.
+    _silent: dict[str, EdgekError] = field(factory=dict)  # by node
+    is_limited: bool = False  # Large sources are postponed.
+    has_left_data: bool = False  # The repository has data that an unfinished transfer can use.
 
     async def take(self, sources: Sequence[Source], transfer: Callable[[], Awaitable[T]]) -> T:
         """Make one node's transfer of these sources. Raises its EdgekError, or RepositoryLost."""

@@ -27,8 +27,7 @@ THAW_S = 10.0
 
 @asynccontextmanager
 async def freeze(context: Context, volume: PersistentVolume, limit_s: float) -> AsyncIterator[None]:
-    """Freeze the containers that mount a volume for the block, as `Copies.freeze` describes. The
-    block is cancelled when `limit_s` has passed."""
+    """Implement `NodeCopies.freeze`. The block is cancelled when `limit_s` has passed."""
     key = volume.claim_key() or ObjectKey(PersistentVolumeClaim.KIND, "", "")
     subject = f"the claim {key.name}"
     node = _other_node(context, key) if volume.is_shared() else ""

@@ -46,7 +46,7 @@ PrepareMove = Callable[[PersistentVolume, bool], Awaitable[None]]  # see `Folder
 
 
 class NodeCopies:
-    """Implements `Copies`."""
+    """Methods raise an EdgekError that names the cause and the remedy."""
 
     def __init__(
         self, context: Context, volumes: Directories, prepare_move: PrepareMove | None = None
@@ -74,7 +74,19 @@ class NodeCopies:
         folder: str = "",
         stage: Stage | None = None,
     ) -> Copy:
-        """Make or renew the copy `name` on `node` from a local volume. See `Copies.send`."""
+        """Make or renew the copy `name` on `node` from a volume of this node. `node` may be this
+        one, and reflinks are then used where the file system has them.
+
+        Files are copied while the pods run, and the rest inside `pause`. With `verify`, files of
+        the previous copy are compared by content too, and any difference after the last pass is an
+        error. After a failure or a cancellation the previous copy is untouched, and the next call
+        resumes. A source with a lower epoch than the receiver knows for the claim is a Conflict.
+
+        A restore point's snapshot has a `basis`: the copy on this node with which it shares its
+        unchanged files, or "" if there is none. Its caller has checked the room. It lacks the
+        sub-folders in `left_out`. A copy that is meant for a `folder` of `node` goes to its disk.
+        With `stage`, the previous copy stays in place until `switch`.
+        """
         what = f"copy the volume {volume.metadata.name} to node {node}"
         if (node, _valid(name)) in self._sending:
             raise Conflict(f"{what}: {name} is already being sent", hint="wait until that ends")
@@ -146,7 +158,8 @@ class NodeCopies:
             raise Conflict(f"use the copy {name}: it was removed or sent anew")
 
     async def switch(self, node: str, names: Sequence[str], point: str) -> None:
-        """Have another node make its staged copies complete. See `Copies.switch`."""
+        """Have another node replace all these copies by the ones that are staged for the point. If
+        this fails, that node has replaced all of them or none."""
         async with self._connect({"switch": names, "point": point}, node) as receiver:
             await relay.await_done(receiver, f"complete the copies on node {node}")
 
@@ -158,7 +171,11 @@ class NodeCopies:
     def freeze(
         self, volume: PersistentVolume, limit_s: float
     ) -> AbstractAsyncContextManager[object]:
-        """Return a context manager that keeps the volume's containers frozen."""
+        """Freeze the containers that mount the volume, start no others, and pause their probes.
+
+        They thaw at the end of the block or after `limit_s`, even if the agent dies. The block
+        raises Unavailable if they thawed before its end.
+        """
         from edgek.storage.copies.freeze import freeze
 
         return freeze(self._context, volume, limit_s)
@@ -166,7 +183,8 @@ class NodeCopies:
     def freeze_together(
         self, volumes: Sequence[PersistentVolume], limit_s: float
     ) -> AbstractAsyncContextManager[object]:
-        """Return a context manager that keeps the containers of all the volumes frozen."""
+        """As `freeze`, for several local volumes of one namespace. Of a project with a history, it
+        freezes all containers on this node."""
         from edgek.storage.copies.freeze import freeze_together
 
         return freeze_together(self._context, volumes, limit_s)
@@ -181,13 +199,13 @@ class NodeCopies:
 
     async def spec_of(self, name: str) -> Any:
         """Return the RestorePointSpec that is stored with a copy, as JSON data, or None."""
-        stored = await self._stored()
+        stored = await self._staged.stored()
         record = stored.get(_directory_with(stored, name), {}).get(name)
         return record.get("spec") if record else None
 
     async def list(self) -> list[Copy]:
         """Return the complete copies on this node's disks, sorted by name."""
-        stored = await self._stored()
+        stored = await self._staged.stored()
         complete = [copy for copies in stored.values() for copy in copies.values() if copy]
         return sorted(map(_copy, complete), key=lambda copy: copy.name)
 
@@ -196,7 +214,7 @@ class NodeCopies:
         if directory:
             stored = {directory: await self._volumes.disks.change("copies", directory)}
         else:
-            stored = await self._stored()
+            stored = await self._staged.stored()
         return {
             name: Located(_copy(record), f"{home}/{on_disk.COPIES}/{name}/{record['generation']}")
             for home, copies in stored.items()
@@ -205,8 +223,8 @@ class NodeCopies:
         }
 
     async def path(self, name: str) -> Path:
-        """Return the directory with the files of a complete copy. Raises NotFound."""
-        for directory, copies in (await self._stored()).items():
+        """Return a complete copy's directory, for reading until it is renewed. Raises NotFound."""
+        for directory, copies in (await self._staged.stored()).items():
             if record := copies.get(name):
                 return Path(directory, on_disk.COPIES, name, str(record["generation"]), "data")
         raise self._not_found(name)
@@ -214,7 +232,8 @@ class NodeCopies:
     async def require_room(
         self, name: str, volume: PersistentVolume, *, keep: bool = False, trashes: bool = False
     ) -> None:
-        """Raise Unavailable if `activate` would duplicate the copy and lacks the room for that."""
+        """Raise Unavailable if `activate` would duplicate the copy and lacks the room for that.
+        `trashes` says that the claim's present volume will go to the trash."""
         source = await self.path(name)
         home = directory_of(volume)
         if keep or not source.is_relative_to(Path(home, on_disk.COPIES)):
@@ -224,7 +243,10 @@ class NodeCopies:
     async def activate(
         self, name: str, volume: PersistentVolume, *, keep: bool = False, trashes: bool = False
     ) -> None:
-        """Make a copy on this node the directory of a new volume. See `Copies.activate`."""
+        """Make a copy on this node the directory of `volume`, a provisioned volume that is not in
+        the store yet. With `keep`, the copy stays and is duplicated. It can be repeated after a
+        crash. Create the PersistentVolume afterwards, so that a crash leaves only an orphan.
+        It calls `require_room` first, unless the claim has been switched already."""
         volumes = self._volumes
         home = directory_of(volume)
         target = volume.metadata.name
@@ -232,7 +254,7 @@ class NodeCopies:
         if not home:
             raise BadRequest(f"{what}: that is not a provisioned volume")
         self._interrupt(name)
-        stored = await self._stored()
+        stored = await self._staged.stored()
         directory = _directory_with(stored, name)
         is_complete = bool(stored.get(directory, {}).get(name))
         if not is_complete:
@@ -259,10 +281,10 @@ class NodeCopies:
         volumes.touched.add(target)
 
     async def discard(self, name: str, former: Any = None, about: Mapping[str, Any] = {}) -> None:
-        """Move a copy into the trash. `former` is the record of the volume that it was taken from,
-        and `about` has further keys for the trash's record."""
+        """Move a copy into the trash, and remove any unfinished pass of it. `former` is the record
+        of its source volume, and `about` has further keys for the trash's record."""
         self._interrupt(name)
-        for directory, copies in (await self._stored()).items():
+        for directory, copies in (await self._staged.stored()).items():
             if name not in copies:
                 continue
             copy = copies[name] or {"claim_uid": "", "epoch": 0}  # It may yet become complete.
@@ -301,7 +323,7 @@ class NodeCopies:
     async def remove(self, name: str) -> None:
         """Remove a copy from this node for good, without the trash."""
         self._interrupt(name)
-        for directory, copies in (await self._stored()).items():
+        for directory, copies in (await self._staged.stored()).items():
             if name in copies:
                 await self.run(f"remove the copy {name}", "remove", directory=directory, name=name)
 
@@ -359,7 +381,7 @@ class NodeCopies:
         class_ = volumes.classes().get(offer["class"])
         of_class = volumes.class_directory(class_) if class_ and not class_.is_shared() else ""
         default = str(self._context.config.state_dir / DIRECTORY)
-        present = _directory_with(await self._stored(), offer["name"])
+        present = _directory_with(await self._staged.stored(), offer["name"])
         directory = present or preferred or of_class or default
         await self.prepare(directory, shared=False)
         return directory
@@ -467,7 +489,6 @@ class NodeCopies:
         scope = trio.CancelScope()
 
         def look(_names: frozenset[str]) -> None:
-            """Cancel the block if the node is away."""
             if node in cache.presence.away:
                 scope.cancel()
 
@@ -479,10 +500,6 @@ class NodeCopies:
             raise PeerUnavailable(f"copy a volume: node {node} is unreachable", hint=hint)
 
     # --- disks and workers ---------------------------------------------------------------------
-
-    async def _stored(self) -> dict[str, dict[str, Any]]:
-        """Return the copies' records by directory and name, from the disks that respond."""
-        return await self._staged.stored()
 
     async def _start(self, do: str, **job: Any) -> Session:
         """Start a worker for the job `do` in Podman's namespaces."""
@@ -496,8 +513,7 @@ class NodeCopies:
         """Have a worker do a job that needs no stream."""
         try:
             async with await self._start(do, **job) as session:
-                failure = await relay.Worker(session).failure(f"{what} on node {self._me}")
-                if failure:
+                if failure := await relay.Worker(session).failure(f"{what} on node {self._me}"):
                     raise failure
         finally:
             self._volumes.recheck()
@@ -528,7 +544,6 @@ class NodeCopies:
         return json.loads(answer)
 
     def _not_found(self, name: str) -> NotFound:
-        """Return the error for a copy that is missing or incomplete."""
         return NotFound(f"node {self._me} has no complete copy {name}")
 
 
@@ -554,7 +569,6 @@ def _directory_with(stored: Mapping[str, Mapping[str, Any]], name: str) -> str:
 
 
 def _copy(record: Mapping[str, Any]) -> Copy:
-    """Convert a stored record to a Copy."""
     copy = Copy(**{key: record[key] for key in fields_dict(Copy) if key in record})
     return evolve(copy, left_out=tuple(copy.left_out))
 

@@ -61,20 +61,13 @@ class _Taking:
         self.show(Progress(phase=progress.phase, done_bytes=done, total_bytes=total))
 
 
+@frozen
 class Points:
-    def __init__(
-        self,
-        context: Context,
-        volumes: Directories,
-        copies: NodeCopies,
-        snapshots: Snapshots,
-        folders: FolderRestore,
-    ) -> None:
-        self._context = context
-        self._volumes = volumes
-        self._copies = copies
-        self._snapshots = snapshots
-        self._folders = folders
+    _context: Context
+    _volumes: Directories
+    _copies: NodeCopies
+    _snapshots: Snapshots
+    _folders: FolderRestore
 
     # --- taking --------------------------------------------------------------------------------
 

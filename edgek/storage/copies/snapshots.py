@@ -29,7 +29,8 @@ from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import move, rewinds, switch
 from edgek.errors import BadRequest, Conflict, EdgekError, NotFound, Unavailable
 from edgek.storage.context import Context
-from edgek.storage.copies.interface import SNAPSHOT_PREFIX, Copies, Copy, Progress
+from edgek.storage.copies.interface import SNAPSHOT_PREFIX, Copy, Progress
+from edgek.storage.copies.node import NodeCopies
 from edgek.storage.layout import checks, records
 from edgek.storage.layout.on_disk import MARKER
 from edgek.storage.local.directories import Directories, directory_of
@@ -53,7 +54,7 @@ class Snapshots:
         self,
         context: Context,
         volumes: Directories,
-        copies: Copies,
+        copies: NodeCopies,
         prepare_folder: Prepare,
         carry_over: CarryOver,
     ) -> None:
@@ -373,7 +374,6 @@ class Snapshots:
             return switch.hold(current, holds.Hold(cause).encode(), self._context.snapshot)
 
         async def stop() -> None:
-            """Put the volumes on hold, and wait until their pods have stopped."""
             await self.commit(hold)
             for volume in volumes:
                 await self._volumes.wait_stopped(volume)
@@ -396,7 +396,6 @@ class Snapshots:
         """End the holds that this class has put on the volumes, so that their pods start."""
 
         def release() -> Sequence[Write]:
-            """Return the writes that end the holds which still exist."""
             snapshot = self._context.snapshot
             current = (snapshot.get(PersistentVolume, "", volume.key.name) for volume in volumes)
             return switch.release([v for v in current if v and _is_held(v)], snapshot)
@@ -456,10 +455,7 @@ class Snapshots:
                     await self.discard(key, trash=bool(uid))
 
     async def discard(self, key: str, *, trash: bool = False) -> None:
-        """Remove a copy or a path like `_remove`, but only log a failure.
-
-        If this fails, `sweep` tries again.
-        """
+        """As `_remove`, but only log a failure, after which `sweep` tries again."""
         with trio.CancelScope(shield=True):
             try:
                 await self._remove(key, trash=trash)

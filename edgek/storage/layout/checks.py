@@ -3,7 +3,6 @@ remedy, or "" if there is none."""
 
 from __future__ import annotations
 
-import shlex
 import stat
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -156,7 +155,7 @@ def static_path(
         fits = HOST_PATH_TYPES.get(type_, stat.S_ISDIR)(facts.mode)
         return "" if fits else f"{path} is not a {type_.removesuffix('OrCreate')}"
     if is_removed(facts, mount_point):
-        make = f"`sudo mkdir -p {shlex.quote(path)}`"
+        make = f"`sudo mkdir -p {quote(path)}`"
         empty = f", or to start empty, run {make}" if type_.startswith("Directory") else ""
         return f"{path} {released_texts.FOLDER_MISSING}. Put it back{empty}"
     if type_ in ("", "DirectoryOrCreate", "FileOrCreate") and facts.writable:

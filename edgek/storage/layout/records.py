@@ -49,16 +49,12 @@ class Entry:
     @property
     def claim_namespace(self) -> str:
         ref = self.volume.spec.claim_ref if self.volume is not None else None
-        if ref is None:
-            return ""
-        return ref.namespace or ""
+        return (ref.namespace or "") if ref else ""
 
     @property
     def claim_name(self) -> str:
         ref = self.volume.spec.claim_ref if self.volume is not None else None
-        if ref is None:
-            return ""
-        return ref.name or ""
+        return (ref.name or "") if ref else ""
 
 
 def record(volume: PersistentVolume, claim: PersistentVolumeClaim | None) -> dict[str, Any]:

@@ -122,7 +122,6 @@ class Disks:
         return sum(parse_du(output, {str(tree): tree for tree in trees}).values())
 
     async def remove(self, path: Path) -> None:
-        """Remove a directory tree."""
         with progress.step("Removing the files"):
             await self._helper().remove(path)
 

@@ -55,7 +55,6 @@ class Part:
     is_slow: bool = False  # Its last pass would not fit into a freeze with certainty.
 
     def copy_name(self) -> str:
-        """Return the name of its temporary copy."""
         return f"offsite-{self.snapshot}"
 
 
@@ -71,26 +70,18 @@ class _NotSetAside(Exception):
         self.parts = parts
 
 
+@define(eq=False)
 class Sender:
-    """Saves the parts once. `check` raises if their data must not be saved at present."""
+    """Saves the parts once. `_check_versions` raises if their data must not be saved at present."""
 
-    def __init__(
-        self,
-        local: NodeVolumes,
-        parts: Sequence[Part],
-        work: Work,
-        freeze: Pause,
-        limit_s: float,
-        check: Callable[[], None] = lambda: None,
-    ) -> None:
-        self._local = local
-        self._parts = parts
-        self._work = work
-        self._freeze = freeze
-        self._limit_s = limit_s
-        self._check_versions = check
-        self._instant = 0.0
-        self._unfinished = list[Part]()  # those that the freeze has yet to set aside
+    _local: NodeVolumes
+    _parts: Sequence[Part]
+    _work: Work
+    _freeze: Pause
+    _limit_s: float
+    _check_versions: Callable[[], None] = lambda: None
+    _instant: float = 0.0
+    _unfinished: Sequence[Part] = ()  # those that the freeze has yet to set aside
 
     async def send(self, *, keeps_drafts: bool) -> None:
         """Set each part's `snapshot` to its result.
@@ -125,7 +116,6 @@ class Sender:
             await self._save_instant()
 
     def _by_way(self, way: str) -> list[Part]:
-        """Return the parts that are captured in this way."""
         return [part for part in self._parts if part.way == way]
 
     async def _open(self, part: Part, stack: AsyncExitStack) -> None:
@@ -263,7 +253,6 @@ class Sender:
         slots = trio.CapacityLimiter(WORKERS_MAX)
 
         async def limited(part: Part) -> None:
-            """Do it for one part."""
             async with slots:
                 await do(part)
 

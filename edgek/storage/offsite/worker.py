@@ -113,7 +113,7 @@ def _cache(repository: str, lasting: str) -> str:
             return ""
     with suppress(OSError):
         os.makedirs(lasting, exist_ok=True)
-        if _free_bytes(lasting) >= _CACHE_ROOM_BYTES and os.access(lasting, os.W_OK):
+        if shutil.disk_usage(lasting).free >= _CACHE_ROOM_BYTES and os.access(lasting, os.W_OK):
             return lasting
     if repository.startswith(f"{_MEMORY}/"):
         return ""
@@ -121,18 +121,13 @@ def _cache(repository: str, lasting: str) -> str:
     return _MEMORY
 
 
-def _free_bytes(path: str) -> int:
-    disk = os.statvfs(path)
-    return disk.f_bavail * disk.f_frsize
-
-
 def _restore(program: Restic, args: Sequence[str], disk: str, usable_bytes: int) -> dict[str, Any]:
     """Run `restic restore`, and stop it once the `disk` has lost more than the usable bytes."""
     os.makedirs(disk, exist_ok=True)
-    least_bytes = _free_bytes(disk) - usable_bytes
+    least_bytes = shutil.disk_usage(disk).free - usable_bytes
 
     def watch(counters: stall.Counters) -> None:
-        if _free_bytes(disk) < least_bytes:
+        if shutil.disk_usage(disk).free < least_bytes:
             raise Failure("there is no space left for the files")
         _show(counters.written_bytes, 0)
 

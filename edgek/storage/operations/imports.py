@@ -126,13 +126,8 @@ class Import:
         """Update an earlier import in the claim in place. A failure leaves old and new mixed."""
         with self.volumes.writing(volume):
             root = await lookup.root_of(self.context, volume, "upload")
-            usable = await room.require(
-                self.volumes,
-                self.volumes.directory_for(volume),
-                0,
-                "update the copy",
-                trashes=False,
-            )
+            directory = self.volumes.directory_for(volume)
+            usable = await room.require(self.volumes, directory, 0, "update the copy")
             size_bytes = await self._unpack(archive, root, usable, "update")
         return {"node": self.context.config.node_name, "sizeBytes": size_bytes, "oldVolume": ""}
 

@@ -87,10 +87,8 @@ class Target:
         snapshot = self._context.cache.snapshot
         old = lookup.claim_at(self._context, self._key)
         name = claims.class_name(old, snapshot) if old else self._class_name
-        if old or name:
-            storage_class = claims.storage_class(name, snapshot)
-        else:
-            storage_class = claims.storage_class(claims.default_class(snapshot), snapshot)
+        wanted = name if old or name else claims.default_class(snapshot)
+        storage_class = claims.storage_class(wanted, snapshot)
         if storage_class is None or not storage_class.provisions():
             hint = "a new claim can get another one with --storage-class"
             raise BadRequest(f"edgek provisions no volumes of storage class {name!r}", hint=hint)

@@ -194,7 +194,7 @@ class Snapshot:
                 fill = partial(self.volumes.copies.activate, copy.name, keep=bool(self.name))
                 await self.reporter.working("Cloning", partial(target.create, size, fill))
         finally:
-            await self._drop_temporary(name)
+            await self.volumes.snapshots.drop_temporary(self.volume.claim_uid(), name)
         return _described(self.name, copy)
 
     async def export(self, output: Send, offset: int = 0) -> Document:
@@ -206,7 +206,8 @@ class Snapshot:
             argv = [*ARCHIVE, "pack", str(await self.volumes.copies.path(copy.name)), str(offset)]
             start = self.context.pod_io.start_as_root
             code, _, errors = await programs.run(start, argv, output=output)
-        await self.reporter.working("Finishing", partial(self._drop_temporary, name))
+        drop = partial(self.volumes.snapshots.drop_temporary, self.volume.claim_uid(), name)
+        await self.reporter.working("Finishing", drop)
         if code:
             raise Unavailable(f"export volume: {errors or code}")
         return _described(self.name, copy)
@@ -228,7 +229,3 @@ class Snapshot:
             name, _ = await self._take("")
         async with self.volumes.snapshots.opened(self.volume.claim_uid(), name) as copy:
             yield name, copy
-
-    async def _drop_temporary(self, name: str) -> None:
-        """Remove the named snapshot if it is a temporary one."""
-        await self.volumes.snapshots.drop_temporary(self.volume.claim_uid(), name)

@@ -18,7 +18,8 @@ from edgek.projects.updates.attempts import coverage
 from edgek.projects.updates.points import replica_holds
 from edgek.projects.updates.records import versions
 from edgek.storage.copies import together
-from edgek.storage.copies.interface import Copies, Copy, Pause, Stage
+from edgek.storage.copies.interface import Copy, Pause, Stage
+from edgek.storage.copies.node import NodeCopies
 from edgek.storage.copies.together import LastPasses
 from edgek.storage.worker import wire
 from edgek.util.classes import evolve, frozen
@@ -37,7 +38,6 @@ class Member:
 
     @property
     def uid(self) -> str:
-        """The replica's uid."""
         return self.replica.metadata.uid or ""
 
 
@@ -67,7 +67,7 @@ class Pass:
     """One refresh of a batch. `pause` freezes all its volumes."""
 
     def __init__(
-        self, batch: Batch, copies: Copies, snapshot: Callable[[], Snapshot], pause: Pause
+        self, batch: Batch, copies: NodeCopies, snapshot: Callable[[], Snapshot], pause: Pause
     ) -> None:
         self._batch = batch
         self._copies = copies

@@ -35,7 +35,8 @@ from edgek.controllers.claims import replicas
 from edgek.errors import EdgekError
 from edgek.projects.updates.points import replica_holds
 from edgek.storage.context import Context
-from edgek.storage.copies.interface import Copies, Copy, Pause
+from edgek.storage.copies.interface import Copy, Pause
+from edgek.storage.copies.node import NodeCopies
 from edgek.storage.replicas.boot import POLL_S, BootGate
 from edgek.storage.replicas.passes import Batch, Member, Pass
 from edgek.util.backoff import backoff_s
@@ -146,7 +147,7 @@ class _Job:
 
 class Sender:
     def __init__(
-        self, context: Context, copies: Copies, boot: BootGate, wake: Callable[[], None]
+        self, context: Context, copies: NodeCopies, boot: BootGate, wake: Callable[[], None]
     ) -> None:
         self._context = context
         self._copies = copies

@@ -388,12 +388,10 @@ class Replicas:
             self._woken.discard(woken)
 
     def _wake(self) -> None:
-        """Make every repeated step run again now."""
         for event in self._woken:
             event.set()
 
     def _observe(self, obj: Object, _: Object | None) -> None:
-        """Wake the steps if a changed object concerns replicas."""
         if isinstance(obj, KINDS):
             self._wake()
 

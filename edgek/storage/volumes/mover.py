@@ -114,7 +114,9 @@ class Mover:
         if pv.REWINDING in volume.metadata.annotations:
             self._start([name], partial(self._rewind, volume))
         elif pv.FROM_COPY in volume.metadata.annotations:
-            if not (pv.INTO_FOLDER in volume.metadata.annotations and _is_being_deleted(volume)):
+            # A volume whose data has reached its folder is deleted, but stays for a moment.
+            is_deleted = volume.metadata.deletion_timestamp is not None
+            if not (pv.INTO_FOLDER in volume.metadata.annotations and is_deleted):
                 self._start([name], partial(self._receive, volume))
         elif self._disposal(name):
             self._start([name], partial(self._commit, partial(self._disposal, name)))
@@ -304,7 +306,6 @@ class Mover:
         """Remove the move's hold from the named volumes, so that their pods run again."""
 
         def writes() -> Sequence[Write]:
-            """Return the writes that remove the holds."""
             held = [volume for volume in self._named(names) if steps.is_held(volume)]
             return switch.release(held, self._context.snapshot)
 
@@ -398,7 +399,6 @@ class Mover:
         names = [volume.key.name]
 
         async def show(progress: Progress) -> None:
-            """Put the progress into the volume's status."""
             facts = {"doneBytes": str(progress.done_bytes), "totalBytes": str(progress.total_bytes)}
             await self._report(names, steps.PROGRESS, _progress_text(progress, None), **facts)
 
@@ -421,7 +421,6 @@ class Mover:
         name = move.copy_name(volume)
 
         async def note() -> None:
-            """Save which move the copy belongs to, and remember its claim."""
             await self._volumes.snapshots.note(name, move.id)
             self._incoming[name] = volume.claim_uid()
 
@@ -432,7 +431,6 @@ class Mover:
         """Start removing the copy of an abandoned move, unless that has been done."""
 
         async def remove() -> None:
-            """Discard the copy, and remember that it is gone."""
             await self._volumes.copies.discard(name)
             await self._volumes.folder_restore.discard_draft(name)
             self._removed.add(name)
@@ -472,7 +470,6 @@ class Mover:
         """Set the reason, message and facts in the named volumes' statuses, ignoring failures."""
 
         def writes() -> list[Write]:
-            """Return the writes that change the statuses."""
             changes = list[Write]()
             for volume in self._named(names):
                 status = evolve(volume.status, reason=reason, message=text, facts=facts)
@@ -497,14 +494,6 @@ def _finish(move: Move, snapshot: Snapshot, copied_until: int | None) -> Sequenc
     from edgek.projects.recovery import move_plan
 
     return *move_plan.current(move, snapshot).following(snapshot), *writes
-
-
-def _is_being_deleted(volume: PersistentVolume) -> bool:
-    """Return whether the volume is being deleted.
-
-    A volume whose data has reached its folder is deleted, but stays for a moment.
-    """
-    return volume.metadata.deletion_timestamp is not None
 
 
 def _progress_text(progress: Progress, among_others: PersistentVolume | None) -> str:

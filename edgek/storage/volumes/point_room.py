@@ -251,7 +251,6 @@ class PointRoom:
         context = self._context
 
         def deletion() -> Sequence[Write]:
-            """Return the write that deletes the point. Raises Conflict if it must stay."""
             if old not in self._removable():
                 raise Conflict(f"{old.name} is needed")
             point = context.snapshot.get(RestorePoint, old.namespace, old.name)

@@ -27,16 +27,16 @@ if TYPE_CHECKING:
 
 
 class NodeVolumes(Directories):
+    """Each of its parts is imported and built on first use."""
+
     @cached_property
     def copies(self) -> NodeCopies:
-        """Return the part that sends and keeps copies of volumes. It is built on first use."""
         from edgek.storage.copies.node import NodeCopies
 
         return NodeCopies(self._context, self, lambda *a: self.folder_restore.prepare_move(*a))
 
     @cached_property
     def snapshots(self) -> Snapshots:
-        """Return the part that takes and keeps snapshots. It is built on first use."""
         from edgek.storage.copies.snapshots import Snapshots
 
         return Snapshots(
@@ -49,21 +49,18 @@ class NodeVolumes(Directories):
 
     @cached_property
     def folder_restore(self) -> FolderRestore:
-        """Return the part that restores volumes into folders. It is built on first use."""
         from edgek.storage.copies.folder_restore import FolderRestore
 
         return FolderRestore(self._context, self, self.copies, self.snapshots)
 
     @cached_property
     def points(self) -> Points:
-        """Return the part that takes and restores restore points. It is built on first use."""
         from edgek.storage.copies.point_snapshots import Points
 
         return Points(self._context, self, self.copies, self.snapshots, self.folder_restore)
 
     @cached_property
     def room(self) -> PointRoom:
-        """Return the part that finds room for points and updates. It is built on first use."""
         from edgek.storage.volumes.point_room import PointRoom
 
         return PointRoom(self._context, self, self.snapshots, self.points)
@@ -147,7 +144,6 @@ class NodeVolumes(Directories):
         listings = list[Inspection]()
 
         async def add(path: str, shared: bool) -> None:
-            """Add the inspection of one directory, unless the directory is unavailable."""
             with suppress(Unavailable):
                 listings.append(await self.inspect_directory(path, shared, records=True))
 
