@@ -37,7 +37,7 @@ ADOPTION_WAIT_S = 10.0  # Podman's service starts within a second unless somethi
 
 
 class Running(Protocol):
-    """`edgek.pods.interface.RunningContainer`."""
+    """A running `ObservedContainer`."""
 
     @property
     def pid(self) -> int: ...
