@@ -103,7 +103,7 @@ class PointWork:
             raise Unavailable(shortage.describe())
 
         def without_problem() -> Sequence[Write]:
-            """Return the commit that takes the lack of room off the volumes' marks."""
+            """Return the commit that clears the lack of room from the volumes' annotations."""
             self._check_due()
             writes = list[Write]()
             for volume in map(self._local.snapshots.current, self._volumes.values()):
@@ -159,7 +159,7 @@ class PointWork:
                 del self._present[claim]
 
     async def _rewind(self) -> None:
-        """Switch the claims to the target. The volumes' mover then writes the files."""
+        """Switch the claims to the restore point. The volumes' mover then writes the files."""
         group = self._group
 
         def switched(successors: Sequence[PersistentVolume]) -> Sequence[Write]:

@@ -104,7 +104,7 @@ class Updates:
             self._context.pods.wake()
 
     async def _do(self, pod: Pod, step: Step) -> None:
-        """Write the marks, or take, restore or remove the snapshots, as the step says."""
+        """Annotate the volumes, or take, restore or remove their snapshots, as the step says."""
         snapshots = self._volumes.snapshots
         copies = self._volumes.copies
         volumes = [item.volume for item in step.items]
@@ -150,7 +150,7 @@ class Updates:
         return latest if latest is not None and _key(latest) == _key(step) else None
 
     async def _record(self, pod: Pod, step: Step, problem: str) -> None:
-        """Store the step's marks and the problem on its volumes, if the step is still due."""
+        """Annotate the volumes with the step's state and the problem, if the step is still due."""
 
         def writes() -> Sequence[Write]:
             latest = self._refreshed(pod, step)

@@ -74,8 +74,8 @@ class NodeCopies:
         folder: str = "",
         stage: Stage | None = None,
     ) -> Copy:
-        """Make or renew the copy `name` on `node` from a volume of this node. `node` may be this
-        one, and reflinks are then used where the file system has them.
+        """Copy a local volume to the replica or snapshot `name` on `node`. `node` may be this one,
+        and reflinks are then used where the file system has them.
 
         Files are copied while the pods run, and the rest inside `pause`. With `verify`, files of
         the previous copy are compared by content too, and any difference after the last pass is an
@@ -158,8 +158,8 @@ class NodeCopies:
             raise Conflict(f"use the copy {name}: it was removed or sent anew")
 
     async def switch(self, node: str, names: Sequence[str], point: str) -> None:
-        """Have another node replace all these copies by the ones that are staged for the point. If
-        this fails, that node has replaced all of them or none."""
+        """Have another node commit the versions of these replicas that are staged for the restore
+        point. If this fails, that node has committed all of them or none."""
         async with self._connect({"switch": names, "point": point}, node) as receiver:
             await relay.await_done(receiver, f"complete the copies on node {node}")
 
@@ -204,7 +204,7 @@ class NodeCopies:
         return record.get("spec") if record else None
 
     async def list(self) -> list[Copy]:
-        """Return the complete copies on this node's disks, sorted by name."""
+        """Return the complete replicas, snapshots and other copies on this node, by name."""
         stored = await self._staged.stored()
         complete = [copy for copies in stored.values() for copy in copies.values() if copy]
         return sorted(map(_copy, complete), key=lambda copy: copy.name)
@@ -223,7 +223,7 @@ class NodeCopies:
         }
 
     async def path(self, name: str) -> Path:
-        """Return a complete copy's directory, for reading until it is renewed. Raises NotFound."""
+        """Return a replica's or snapshot's directory, valid until its renewal. Raises NotFound."""
         for directory, copies in (await self._staged.stored()).items():
             if record := copies.get(name):
                 return Path(directory, on_disk.COPIES, name, str(record["generation"]), "data")
@@ -281,8 +281,8 @@ class NodeCopies:
         volumes.touched.add(target)
 
     async def discard(self, name: str, former: Any = None, about: Mapping[str, Any] = {}) -> None:
-        """Move a copy into the trash, and remove any unfinished pass of it. `former` is the record
-        of its source volume, and `about` has further keys for the trash's record."""
+        """Move a replica or snapshot to the trash, and remove any unfinished transfer. `former` is
+        the metadata of its source volume, and `about` has further keys for the trash entry."""
         self._interrupt(name)
         for directory, copies in (await self._staged.stored()).items():
             if name not in copies:
@@ -295,7 +295,7 @@ class NodeCopies:
             await self.run(what, "discard", directory=directory, name=name, owner=owner)
 
     async def _owner_record(self, copy: Mapping[str, Any]) -> Any:
-        """Return the record of a copy's volume from the copy, the store or the disks, or None."""
+        """Return the metadata of the volume that `copy` was taken from, wherever found, or None."""
         if owner := copy.get("owner"):
             return owner
         if former := self._stored_owner(copy):
@@ -321,14 +321,14 @@ class NodeCopies:
         return None
 
     async def remove(self, name: str) -> None:
-        """Remove a copy from this node for good, without the trash."""
+        """Delete a replica, snapshot or temporary copy from this node, without the trash."""
         self._interrupt(name)
         for directory, copies in (await self._staged.stored()).items():
             if name in copies:
                 await self.run(f"remove the copy {name}", "remove", directory=directory, name=name)
 
     async def serve(self, stream: trio.abc.Stream, node: str) -> None:
-        """Receive a copy from another member."""
+        """Receive a copy of a volume from another member."""
         sender = relay.Connection(stream)
         pacer = pacing.of_node(self._context.config)
         try:
@@ -357,7 +357,7 @@ class NodeCopies:
     # --- the receiving side --------------------------------------------------------------------
 
     async def _switch(self, names: Sequence[str], point: str) -> None:
-        """Make the staged copies of a point complete. Raises Conflict if it cannot."""
+        """Commit the staged replicas of a restore point. Raises Conflict if it cannot."""
         if any(replicas.is_being_promoted(name, self._context.snapshot) for name in names):
             raise Conflict("one of the project's copies is being promoted")
         await self._staged.switch(names, point)

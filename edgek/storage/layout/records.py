@@ -58,8 +58,8 @@ class Entry:
 
 
 def record(volume: PersistentVolume, claim: PersistentVolumeClaim | None) -> dict[str, Any]:
-    """Return the record to store for a volume and its claim. It leaves out what changes without a
-    user's edit, so that records are rarely written."""
+    """Return a volume and its claim as JSON data, to store beside the files. It leaves out what
+    changes without a user's edit, so that it is rarely written."""
     return {"volume": _document(volume), "claim": _document(claim) if claim else None}
 
 
@@ -108,7 +108,7 @@ def entry(directory: str, path: str, stored: Any) -> Entry:
 
 
 def copy_in(stored: Any) -> Mapping[str, Any]:
-    """Return the copy's own record within a stored record, or an empty mapping."""
+    """Return the part of a trash entry's metadata on its replica or snapshot, or an empty one."""
     copy = stored.get("copy") if isinstance(stored, Mapping) else None
     return copy if isinstance(copy, Mapping) else {}
 

@@ -100,7 +100,7 @@ class Sender:
                     part.way = DIRECT
 
     async def _attempt(self, stack: AsyncExitStack, keeps_drafts: bool) -> None:
-        """Make the drafts, capture one instant, and save it. Raises _NotSetAside."""
+        """Have restic read ahead, then capture one instant and save it. Raises _NotSetAside."""
         for part in self._parts:
             with _blaming(part):
                 await self._open(part, stack)
@@ -229,7 +229,7 @@ class Sender:
                 raise _written_outside()
 
     async def _record(self, part: Part, frozen_at: float | None) -> None:
-        """List a volume, and copy the files that its draft lacks."""
+        """List a volume, and copy aside the files that its preliminary restic snapshot lacks."""
         with _setting_aside(part):
             part.differs = (await self._work("record", part, frozen_at=frozen_at))["differs"]
 

@@ -77,7 +77,7 @@ class Pass:
         self.failed: Member | None = None  # whose transfer failed first, if one did
 
     async def run(self) -> Sequence[Copy]:
-        """Refresh all copies or none, and return them in the order of the members."""
+        """Refresh all of the batch's replicas or none, and return them in its members' order."""
         batch = self._batch
         if not batch.is_point:
             (only,) = batch.members
@@ -93,7 +93,7 @@ class Pass:
         raise Conflict("the project kept changing its versions", hint="try again")
 
     async def _send(self, member: Member, stage: Stage, pause: Pause) -> None:
-        """Stage the copy of one volume."""
+        """Send one volume to its replica's node, as a staged version that is not yet current."""
         node = self._batch.node
         name = replicas.copy_name(member.replica, self._snapshot())
         try:

@@ -96,7 +96,7 @@ class Replicas:
 
     @asynccontextmanager
     async def kept_point(self, project: str) -> AsyncIterator[KeptPoint | None]:
-        """Yield the project's point on this node, or None. No pass refreshes it meanwhile."""
+        """Yield the restore point that the project's replicas here form, locked, or None."""
         await self._started.wait()
         async with self._keeper.kept_point(project) as kept:
             yield kept
