@@ -120,38 +120,35 @@ class MissingImage(TypedDict):
     running: bool
 
 
-@final
-class RewindPlan(TypedDict):
-    """The restore of a project whose data is within reach."""
-
+class _Restore(TypedDict):
     project: str
     point: Point
     claims: list[RestoredClaim]
     changes: list[Change]
     notes: list[str]
+    request: str  # the request for this restore, or ""
+
+
+@final
+class RewindPlan(_Restore):
+    """The restore of a project whose data is within reach."""
+
     replaces: StuckRestore | None
     doneRequest: str  # the last finished restore, if it went to this point
     doneUndoPoint: str
     fetch: NotRequired[Fetch]  # only for a replica or a backup
     missingImages: NotRequired[list[MissingImage]]  # only in a dry run, and after 2026.12.4
-    request: str  # the request for this restore, or ""
 
 
 @final
-class BringBackPlan(TypedDict):
+class BringBackPlan(_Restore):
     """The restore from a backup of a project that was deleted, or whose data is lost."""
 
-    project: str
-    point: Point
     node: str
     isDeleted: bool
     lostNodes: list[str]
     mayBeRunning: list[str]
-    claims: list[RestoredClaim]
     intactClaims: list[str]
-    changes: list[Change]
-    notes: list[str]
-    request: str
 
 
 @final

@@ -239,9 +239,8 @@ def _retire_again(saved: Record, found: Sequence[Container], console: Console) -
     saved.policies |= {each.id: each.policy for each in found if each.policy != "no"}
     saved.save(saved.state)
     docker.retire(found, saved.needs)
-    messages.say(
-        console, saved.project, "adopted" if saved.state == ADOPTED else "stopped in Docker"
-    )
+    outcome = "adopted" if saved.state == ADOPTED else "stopped in Docker"
+    messages.say(console, saved.project, outcome)
     if any(each.is_running for each in found):
         history = f"edgek project history {saved.namespace}"
         console.say(

@@ -219,7 +219,6 @@ def refuse_its_data(folder: str, name: str, *, is_new: bool) -> None:
 
 @cache
 def info() -> Doc:
-    """Return what `docker info` says."""
     return dict(json.loads(run("info", "--format", "{{json .}}")))
 
 

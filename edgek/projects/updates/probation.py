@@ -103,7 +103,6 @@ def rule_of(workload: Workload, snapshot: Snapshot) -> PolicyRollback | None:
 
 
 def uses_on_delete(workload: Workload) -> bool:
-    """Return whether the workload has the update strategy OnDelete."""
     return not isinstance(workload, Deployment) and workload.spec.update_strategy.type == ON_DELETE
 
 

@@ -84,7 +84,6 @@ def _target(route: Route) -> str:
 
 
 def ask(route: Route, timeout_s: float = ANSWER_S) -> int:
-    """Return the answer of a route."""
     return _ask_port(route) if route.scheme == "tcp" else _ask_http(route, timeout_s)[0]
 
 
@@ -233,7 +232,6 @@ class _Seen:
     up_at: float | None = None  # since when it answers again
 
     def note(self, answer: int, began: float, ended: float) -> None:
-        """Take in the answer to one request."""
         if not is_as_before(self.check.before, answer):
             self.up_at = None
             self.down_at = began if self.down_at is None else self.down_at

@@ -55,7 +55,6 @@ def containers_of(docs: Sequence[Doc]) -> Iterator[tuple[Doc, Doc]]:
 
 
 def images() -> list[Doc]:
-    """Return the images that edgek has."""
     return list(get(IMAGES)["items"])
 
 
@@ -74,11 +73,9 @@ def manifest(kind: str, namespace: str, name: str, **fields: object) -> Doc:
 def apply(docs: Sequence[Doc], *own_files: ProjectRecord, **how: bool) -> Doc:
     """Send objects to the agent to be applied, and return its answer."""
     records = list(map(project_record.encode, own_files))
-    body = json.dumps(
-        {"items": docs, "projectFiles": records, **how, "source": "edgek adopt"}
-    ).encode()
     with closing(Client()) as client:
-        return client.request("POST", APPLY, body).json()
+        request = {"items": docs, "projectFiles": records, **how, "source": "edgek adopt"}
+        return client.post(APPLY, request)
 
 
 def delete(docs: Sequence[Doc]) -> None:

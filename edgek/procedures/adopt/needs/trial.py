@@ -247,7 +247,6 @@ def _refusal(status: Mapping[str, Any]) -> str:
 
 
 def _log(name: str) -> list[str]:
-    """Return the lines that one of the pods has printed."""
     with closing(Client()) as client:
         log = client.stream(kinds.find("Pod").path(NAMESPACE, name, "log"), "text/plain")
         return b"".join(log.chunks()).decode(errors="replace").splitlines()

@@ -58,7 +58,6 @@ def _variables(config: Doc) -> dict[str, str]:
 
 
 def _command_line(entrypoint: list[str] | None, command: list[str] | None) -> list[str]:
-    """Return the entrypoint and the command as one list of arguments."""
     return [*filter(None, entrypoint or ()), *(command or ())]
 
 

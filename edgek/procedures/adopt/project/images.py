@@ -259,14 +259,11 @@ def _archive(id: str, console: Console) -> _Archive:
 def copy(images: Mapping[str, Image], record: Record, console: Console) -> dict[str, list[str]]:
     """Copy each of a project's images that this node lacks. Return them as a record has them: by
     service, Docker's id, and edgek's name and id. Raises Failure."""
-    return {
-        service: [
-            image.id,
-            image.name,
-            _present_id(image, console) or _bring(image, record, console),
-        ]
-        for service, image in images.items()
-    }
+    copied = {}
+    for service, image in images.items():
+        id = _present_id(image, console) or _bring(image, record, console)
+        copied[service] = [image.id, image.name, id]
+    return copied
 
 
 def _present_id(image: Image, console: Console) -> str:

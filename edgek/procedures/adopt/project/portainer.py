@@ -141,7 +141,6 @@ class Stack:
         self._give(path)
 
     def _give(self, path: Path) -> None:
-        """Give a file to the owner."""
         os.lchown(path, self.owner.pw_uid, self.owner.pw_gid)
 
 

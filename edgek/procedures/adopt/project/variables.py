@@ -61,7 +61,6 @@ def recover(
 
 
 def _substituted(text: str, values: Mapping[str, str]) -> str:
-    """Return a text with its variables replaced."""
     return substitute(text, values, Value(None, FileSpot((1, 1), "")), Report())
 
 

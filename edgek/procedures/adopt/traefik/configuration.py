@@ -42,7 +42,6 @@ class Traefik:
     dynamic: Settings  # of the file provider
 
     def entry_points(self) -> dict[str, EntryPoint]:
-        """Return its entry points by name."""
         defined = sections(self.static, "entrypoints") or {"http": {"address": ":80"}}
         return {
             name: EntryPoint(self._places(settings.get("address", "")), settings)

@@ -63,9 +63,8 @@ def _links(routing: Routing, names: Sequence[str], own: Sequence[Origin]) -> lis
         if name not in routing.middlewares:
             raise Failure(f"a chain of Traefik's names {name}, which is not defined", "define it")
         is_own = routing.middlewares[name].origin in own
-        links.append(
-            {"name": dns_name(name.partition("@")[0]) if is_own else labels.stored_name(name)}
-        )
+        stored = dns_name(name.partition("@")[0]) if is_own else labels.stored_name(name)
+        links.append({"name": stored})
     return links
 
 

@@ -147,7 +147,6 @@ def next_point_id(namespace: str, snapshot: Snapshot) -> str:
 
 
 def _restore_point_settings(namespace: str, snapshot: Snapshot) -> list[PolicyRestorePoints]:
-    """Return the `restorePoints` of the namespace's policies."""
     policies = snapshot.list(WorkloadPolicy, namespace)
     return [policy.spec.restore_points for policy in policies if policy.spec.restore_points]
 

@@ -30,7 +30,7 @@ from edgek.api.stored.update_record import (
     wanted,
     with_template,
 )
-from edgek.api.workload import WORKLOADS, Workload
+from edgek.api.workload import Workload
 from edgek.cluster.cache import update_marks
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.cache.update_marks import Marks, Taken
@@ -40,6 +40,7 @@ from edgek.controllers.runtime.writes import with_annotations
 from edgek.controllers.storage import places
 from edgek.controllers.workloads import deployment, history
 from edgek.projects import wording
+from edgek.projects.project import updatable
 from edgek.projects.updates import probation
 from edgek.projects.updates.attempts import coverage
 from edgek.projects.updates.history import inherited_entry, is_edited_file, takes_points
@@ -377,9 +378,7 @@ def policy_of(workload: Workload, snapshot: Snapshot) -> str:
 
 def workloads(namespace: str | None, snapshot: Snapshot) -> list[Workload]:
     """Return the Deployments, StatefulSets and DaemonSets that are not being deleted."""
-    kinds = (cls for cls in WORKLOADS.values() if cls.REVISIONED)
-    found = (workload for cls in kinds for workload in snapshot.list(cls, namespace))
-    return [workload for workload in found if workload.metadata.deletion_timestamp is None]
+    return list(updatable(snapshot, namespace))
 
 
 def container_names(spec: PodSpec) -> set[str]:

@@ -15,8 +15,6 @@ from edgek.api.kinds.restorepoint import (
     FROM_BACKUP,
     FROM_OTHER_CLUSTER,
     FROM_REPLICA,
-    HISTORY,
-    ProjectHistory,
     RestorePoint,
 )
 from edgek.api.kinds.workloadpolicy import WorkloadPolicy
@@ -123,5 +121,5 @@ def _daily_firsts(points: Sequence[RestorePoint]) -> list[RestorePoint]:
 
 def _was_undone(point: RestorePoint, snapshot: Snapshot) -> bool:
     """Return whether an image that started after the point has been undone."""
-    past = snapshot.get(ProjectHistory, point.key.namespace, HISTORY)
+    past = history.of(point.key.namespace, snapshot)
     return past is not None and any(history.is_undone(past, i) for i in point.spec.next_images)

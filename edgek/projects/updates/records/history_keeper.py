@@ -79,7 +79,6 @@ def _entries_to_keep(own: ProjectHistory, snapshot: Snapshot) -> dict[ObjectKey,
 
 
 def _claims(entry: WorkloadVersion) -> set[str]:
-    """Return the names of the claims that the entry's template mounts."""
     sources = (volume.persistent_volume_claim for volume in entry.template.spec.volumes)
     return {source.claim_name for source in sources if source}
 

@@ -16,7 +16,6 @@ from edgek.api.kinds.restorepoint import (
     ProjectHistory,
     RestorePoint,
 )
-from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
 from edgek.api.stored import digests, project_record, update_record
 from edgek.api.workload import WORKLOADS, Workload
@@ -27,7 +26,7 @@ from edgek.projects.membership import compose_project
 from edgek.projects.project import Project
 from edgek.projects.updates import history, probation
 from edgek.projects.updates.attempts import rewind_limits
-from edgek.projects.updates.points import tried_versions
+from edgek.projects.updates.points import new_points, tried_versions
 from edgek.projects.updates.records import empty_points, saved_files, versions
 from edgek.util.classes import evolve
 
@@ -185,8 +184,4 @@ def _last_point_with(image: str, service: Workload, snapshot: Snapshot) -> Resto
         for version in point.spec.workloads
         if version.key_in(namespace) == service.key and image in digests.names_in(version.template)
     ]
-    return max(points, key=_taken_at, default=None)
-
-
-def _taken_at(point: RestorePoint) -> float:
-    return times.to_epoch(point.spec.taken_at) if point.spec.taken_at else 0.0
+    return max(points, key=new_points.taken_at, default=None)

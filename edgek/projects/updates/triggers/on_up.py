@@ -79,7 +79,6 @@ def _is_undone(image: ImageVersion, service: Workload, snapshot: Snapshot) -> bo
 
 
 def _undone_warning(service: Workload, name: str) -> str:
-    """Return the warning that the service does not get the newest image of this name."""
     return (
         f"{service.key.name}: the newest image of {name} was undone, so the earlier one runs; "
         f"to try it again, run `{command('rollout retry', service.key)}`"

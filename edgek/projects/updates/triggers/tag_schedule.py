@@ -168,7 +168,7 @@ def _record_outcome(
     """Record which offers were taken, and how the update ended once it has for all followers."""
     writes = list[Write]()
     faults = set[str]()
-    ended = list[tuple[str, Offer]]()
+    ended: dict[str, list[tuple[str, Offer]]] = {UPDATED: [], UNDONE: []}
     for workload, _ in followers:
         known = offers.known(workload).items()
         changes = {}
@@ -186,16 +186,12 @@ def _record_outcome(
                 start_update.under_way(w, snapshot) for w, _ in followers
             ):
                 changes[image] = evolve(offer, state=state, since=update.since)
-                ended.append((image, changes[image]))
+                ended[state].append((image, changes[image]))
                 faults.add(update.fault)
         writes += followed_tags.record(workload, changes, node)
     notices = []
-    updated = followed_tags.describe(
-        (image, offer) for image, offer in ended if offer.state == UPDATED
-    )
-    undone = followed_tags.describe(
-        (image, offer) for image, offer in ended if offer.state == UNDONE
-    )
+    updated = followed_tags.describe(ended[UPDATED])
+    undone = followed_tags.describe(ended[UNDONE])
     if policy and updated:
         notices.append(Notice(policy, "Normal", UPDATED, f"Updated {updated}"))
     if policy and undone:
