@@ -183,7 +183,7 @@ def _writing_pod(name: str, write: _Write) -> Doc:
         "supplementalGroups": [*user.groups],
     }
     variables = write.container.variables
-    env = {key: variables[key] for key in ("PUID", "PGID") if key in variables}
+    env: dict[str, str] = {key: variables[key] for key in ("PUID", "PGID") if key in variables}
     env["NAME"] = f".edgek-trial-{os.urandom(4).hex()}"
     spec["containers"][0]["env"] = [{"name": key, "value": env[key]} for key in env]
     spec["containers"][0]["volumeMounts"] = mounts
