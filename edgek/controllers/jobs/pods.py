@@ -17,12 +17,7 @@ from edgek.controllers.partition import lease_slots
 from edgek.controllers.runtime.creator_grace import MADE_BY
 from edgek.controllers.runtime.disruptions import DISRUPTED, TRACKING
 from edgek.controllers.runtime.naming import NAME_CHARS_MAX, child_name
-from edgek.controllers.runtime.writes import (
-    controller_of,
-    edit,
-    number_in,
-    with_finalizer,
-)
+from edgek.controllers.runtime.writes import controller_of, edit, number_in, with_finalizer
 
 SLOT = "edgek.dev/completion"  # annotation: which completion the pod works on
 FAILURES = "batch.kubernetes.io/job-index-failure-count"  # earlier failures in its slot

@@ -29,15 +29,7 @@ from attrs import define, evolve, frozen
 from edgek.errors import BadRequest, EdgekError
 from edgek.server import routes, statuses
 from edgek.server.http import heads
-from edgek.server.http.messages import (
-    Answer,
-    Handler,
-    Peer,
-    Reply,
-    Request,
-    Stream,
-    Upgrade,
-)
+from edgek.server.http.messages import Answer, Handler, Peer, Reply, Request, Stream, Upgrade
 from edgek.util import progress
 
 log = logging.getLogger(__name__)

@@ -30,14 +30,7 @@ from edgek.controllers.admission import gate
 from edgek.controllers.admission.batch import Batch
 from edgek.controllers.admission.request import NamespaceNotFound, field_errors
 from edgek.errors import BadRequest, EdgekError, FieldError, Invalid, UnknownRoute
-from edgek.server.context import (
-    Context,
-    admission,
-    caught_up,
-    named,
-    not_found,
-    shown,
-)
+from edgek.server.context import Context, admission, caught_up, named, not_found, shown
 from edgek.server.http.messages import TEXT, Answer, Reply, Request, Send, Stream
 from edgek.server.native import conflicts, insight
 from edgek.server.native.planning import lacks_of_valid, plan
