@@ -69,16 +69,16 @@ def test_a_device_is_replugged_and_a_folder_is_mounted_again_after_an_upgrade(bo
     assert {"edgek.install.grants.device", "edgek.runtime.exec.zygote"} < modules
     host.run(f"/opt/edgek/venv/bin/python -I -c 'import {', '.join(modules)}'")
 
-    host.run("systemctl restart edgek-devices.service 'edgek-folder-*.service'")
-    host.run(f"{AS_EDGEK} systemctl --user restart podman.service")
-    host.run("cd /srv/radio; edgek compose restart")
-    eventually(lambda: works(host, "restarted"), "the restarted service")
-
     # The rig has no udev, so the test runs the program of the release's rule.
     host.run(f"rm {STICK}; ACTION=remove MAJOR=1 MINOR=5 {program}")
     assert not host.exists("/dev/edgek/ttyUSB0")
     eventually(lambda: STICK in host.attempt("edgek status").stdout, "the missing device")
     host.run(f"{PLUG_IN}; ACTION=add MAJOR=1 MINOR=5 {program}")
     eventually(lambda: works(host, "replugged"), "the device again")
+
+    host.run("systemctl restart edgek-devices.service 'edgek-folder-*.service'")
+    host.run(f"{AS_EDGEK} systemctl --user restart podman.service")
+    host.run("cd /srv/radio; edgek compose restart")
+    eventually(lambda: works(host, "restarted"), "the restarted service")
     host.settle()
     assert host.run("systemctl list-units --failed --plain --no-legend 'edgek*'") == ""

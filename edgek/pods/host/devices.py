@@ -104,6 +104,7 @@ class DeviceWatch:
             # The kernel marks a mount whose source was removed. A twin's path ends as its device's.
             source = path if path in held else nodes.twin(path)
             if f"{_in_table(source)}//deleted " in mounts:
+                self._granted.add(path)  # An agent that has restarted learns it only here.
                 return f"container {c.name} lost the device {path}"
         closed = get_condition(state.pod.status.conditions, DEVICES_ACCESSIBLE)
         known = {**closed_by_container(closed), **state.closed_devices}.get(c.name)

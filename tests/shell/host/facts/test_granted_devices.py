@@ -228,6 +228,45 @@ async def test_a_pod_stops_without_its_stick_and_runs_with_it(board, monkeypatch
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
+async def test_after_a_restart_of_the_agent_a_returning_device_is_awaited_with_its_twin(
+    board, monkeypatch, autojump_clock
+):
+    stick = f"{board.dev}/ttyUSB0"
+    board.give("ttyUSB0")
+    board.plug("A", 0)
+    devices = Devices((), board)
+    board.listen = lambda _: None
+    monkeypatch.setattr(podman_rig, "Devices", lambda *_: devices)
+    monkeypatch.setattr(of_pods, "PROC", board.root / "proc")
+    monkeypatch.setattr(of_pods, "is_device", lambda path: path == stick)
+    monkeypatch.setattr(of_pods, "host_paths", lambda *_: [stick])
+    volumes = [{"name": "stick", "hostPath": {"path": stick}}]
+    container = {"volumeMounts": [{"name": "stick", "mountPath": "/dev/radio"}]}
+    async with running_rig(board.root) as rig, trio.open_nursery() as nursery:
+        await nursery.start(devices.run, lambda: None)
+        rig.create(pod_document("a", volumes=volumes, container=container))
+        await rig.until_phase("a", "Running")
+        rig.stop()
+        await trio.sleep(1)
+        await rig.start(nursery)
+        await trio.sleep(1)
+
+        table = board.root / "proc" / str(rig.runtime.find("main").pid) / "mountinfo"
+        table.parent.mkdir(parents=True)
+        table.write_text("9 8 0:5 /edgek/ttyUSB0//deleted /dev/radio rw - devtmpfs udev rw\n")
+        board.pull("A", 0)
+        await rig.until(lambda: not rig.status("a").container_statuses[0].ready)
+        table.unlink()
+        board.node("ttyUSB0", 188, 0)  # udev has not made its twin yet.
+        await trio.sleep(3 * of_pods.RECHECK_S)
+        assert not rig.status("a").container_statuses[0].ready
+
+        device.sync()
+        await rig.until(lambda: rig.status("a").container_statuses[0].ready)
+        nursery.cancel_scope.cancel()
+
+
 async def listed(world, query=""):
     return (await (await world.client()).ask("GET", f"/apis/edgek.dev/v1/devices{query}")).json()
 
