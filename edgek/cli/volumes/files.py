@@ -28,16 +28,17 @@ from edgek.procedures.hosts import local_files
 from edgek.storage import file_access
 from edgek.storage.file_access import Owner, Record, Refused
 
-container_option = click.option(
+_container_option = click.option(
     "-c", "--container", metavar="NAME", default="", help="For pod/NAME.  [default: the first]"
 )
-user_option = click.option(
+_user_option = click.option(
     "-u",
     "--user",
     metavar="USER[:GROUP]",
     default="",
     help="For pod/NAME: act as this user.  [default: the container's]",
 )
+_place_options = options.stacked(_container_option, _user_option, options.namespace_option)
 
 
 @contextmanager
@@ -83,9 +84,7 @@ edgek volume ls pod/web:/tmp    list a directory in the container of the pod web
 @click.argument(
     "target", metavar="[CLAIM[:PATH]|pod/NAME:PATH]", default="", shell_complete=places.claims
 )
-@container_option
-@user_option
-@options.namespace_option
+@_place_options
 @options.all_namespaces_option
 @reports.form_option
 def ls(target: str, container: str, user: str, namespace: str, everywhere: bool, form: str) -> None:
@@ -110,9 +109,7 @@ def ls(target: str, container: str, user: str, namespace: str, everywhere: bool,
 
 @click.command(epilog=options.examples("edgek volume cat data:config/app.ini"))
 @click.argument("target", metavar="CLAIM:PATH|pod/NAME:PATH", shell_complete=places.claims)
-@container_option
-@user_option
-@options.namespace_option
+@_place_options
 def cat(target: str, container: str, user: str, namespace: str) -> None:
     """Print a file."""
     with _place(target, namespace, container, user) as place, session("download", place) as records:
@@ -126,9 +123,7 @@ def cat(target: str, container: str, user: str, namespace: str) -> None:
 
 @click.command(epilog=options.examples("edgek volume du data\nedgek volume du data:media -o json"))
 @click.argument("target", metavar="CLAIM[:PATH]|pod/NAME:PATH", shell_complete=places.claims)
-@container_option
-@user_option
-@options.namespace_option
+@_place_options
 @reports.form_option
 def du(target: str, container: str, user: str, namespace: str, form: str) -> None:
     """Measure the disk space of a directory and its entries."""
@@ -159,9 +154,7 @@ edgek volume cp pod/web:/cache .               copy a directory out of a contain
     callback=parse_owner,
     help="The owner of uploaded files, as containers see it.  [default: that of their directory]",
 )
-@container_option
-@user_option
-@options.namespace_option
+@_place_options
 def cp(
     source: str, target: str, owner: Owner | None, container: str, user: str, namespace: str
 ) -> None:

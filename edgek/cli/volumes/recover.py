@@ -12,12 +12,11 @@ from edgek.cli import options
 from edgek.cli.console import Terminal
 from edgek.cli.output import formats as output
 from edgek.cli.output import reports
-from edgek.cli.output.bar import progress_bar
 from edgek.cli.volumes import snapshots
 from edgek.cli.volumes.places import warn_of_silent
 from edgek.client.failure import Failure, escaped, explaining_older_agent
 from edgek.client.http import Client
-from edgek.client.volumes import Place, records, url
+from edgek.client.volumes import Place, url
 
 Item = dict[str, Any]
 EMPTY, BACKUP = "empty", "backup"
@@ -80,9 +79,7 @@ def recover(claim: str, source: str, node: str, force: bool, namespace: str, for
         terminal.confirm_or_abort(f"Warning: {listing['risk']}.\nIs that host switched off?")
         force = True
     query = {"from": chosen["id"], "node": node or chosen["node"], "force": str(force).lower()}
-    with progress_bar() as bar:
-        *_, done = records("POST", url("recover", place, **query), bar.show)
-    del done["op"]
+    done = snapshots.run("POST", "recover", place, **query)
     _report(done, place, form)
     if done["changed"] and done.get("stalled"):
         raise Failure(

@@ -58,7 +58,7 @@ def snapshot(claim: str, name: str, freeze: int, namespace: str, form: str) -> N
     has more.
     """
     place = parse_claim(claim, namespace)
-    done = _run("POST", "snapshot", place, snapshot=name, freeze=freeze)
+    done = run("POST", "snapshot", place, snapshot=name, freeze=freeze)
     if form != "text":
         reports.show(done, form)
         return
@@ -100,7 +100,7 @@ def delete_snapshot(claim: str, names: tuple[str, ...], namespace: str) -> None:
     """Delete snapshots at once. They do not go to the trash."""
     place = parse_claim(claim, namespace)
     for query in [locate(place, name) for name in dict.fromkeys(names)]:
-        _run("DELETE", "snapshot", place, **query)
+        run("DELETE", "snapshot", place, **query)
         output.write(
             f"snapshot {query['snapshot']} of persistentvolumeclaim/{place.name} deleted\n"
         )
@@ -116,7 +116,7 @@ def restore(claim: str, name: str, namespace: str) -> None:
     Its pods are stopped and started again, and its present data goes to the trash.
     """
     place = parse_claim(claim, namespace)
-    done = _run("POST", "rollback", place, **locate(place, name))
+    done = run("POST", "rollback", place, **locate(place, name))
     output.write(
         f"persistentvolumeclaim/{place.name} restored from snapshot {name} of {done['takenAt']} "
         f"({atomicity(done)})\n{trash_note(place, done)}"
@@ -138,7 +138,7 @@ edgek volume clone data staging/data --snapshot before-upgrade
 def clone(claim: str, new: str, name: str, storage_class: str, freeze: int, namespace: str) -> None:
     """Copy a claim or a snapshot into a new claim. It is on the same node."""
     place, target = parse_claim(claim, namespace), parse_claim(new, namespace)
-    done = _run(
+    done = run(
         "POST",
         "clone",
         place,
@@ -206,7 +206,7 @@ def _listing(place: Place) -> dict[str, Any]:
         return client.get(url("snapshots", place))
 
 
-def _run(method: str, action: str, place: Place, **query: object) -> Record:
+def run(method: str, action: str, place: Place, **query: object) -> Record:
     with progress_bar() as bar:
         *_, done = records(method, url(action, place, **query), bar.show)
     return {key: value for key, value in done.items() if key != "op"}

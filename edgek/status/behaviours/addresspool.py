@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 
 from edgek.api.advice import command
 from edgek.api.cluster import Member
@@ -19,7 +19,7 @@ from edgek.status.behaviours.base import Behaviour
 from edgek.status.explain.policies import judged_by
 from edgek.status.printers.describe import Reader, plain
 from edgek.status.printers.describe_pods import Page
-from edgek.status.printers.tables import AGE, NAME, NONE, Column, at
+from edgek.status.printers.tables import AGE, NAME, Column, at, joined
 
 
 def _hosts_inside(pool: IPAddressPool, snapshot: Snapshot) -> Iterator[Caution]:
@@ -77,10 +77,6 @@ def _describe(page: Page, doc: Document, reader: Reader, now: float) -> None:
         page.field(name[:1].upper() + name[1:], json.dumps(value))
 
 
-def _listed(field: str) -> Callable[[Document, float], str]:
-    return lambda doc, _: ",".join((doc.get("spec") or {}).get(field) or ()) or NONE
-
-
 ADDRESS_POOL = Behaviour(
     kind=IPAddressPool,
     settled=judged_by(_hosts_inside),
@@ -90,7 +86,7 @@ ADDRESS_POOL = Behaviour(
         NAME,
         Column("Auto Assign", at("spec", "autoAssign", default=True)),
         Column("Avoid Buggy IPs", at("spec", "avoidBuggyIPs", default=False)),
-        Column("Addresses", _listed("addresses")),
+        Column("Addresses", joined("spec", "addresses")),
         AGE,
     ),
 )
@@ -99,5 +95,5 @@ L2_ADVERTISEMENT = Behaviour(
     settled=_settled,
     why=_why,
     describe=_describe,
-    columns=(NAME, Column("IPAddressPools", _listed("ipAddressPools")), AGE),
+    columns=(NAME, Column("IPAddressPools", joined("spec", "ipAddressPools")), AGE),
 )

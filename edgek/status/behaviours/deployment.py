@@ -34,7 +34,7 @@ from edgek.status.behaviours.pod import (
     waited_for,
     worst_pod,
 )
-from edgek.status.behaviours.replicaset import plan_pods
+from edgek.status.behaviours.replicaset import READY, plan_pods
 from edgek.status.explain.dry_run import PodSet, active_pods, uid_of
 from edgek.status.explain.remedies import exceeded_quota
 from edgek.status.printers.describe import Reader, created
@@ -214,11 +214,6 @@ def _replica_sets(page: Page, doc: Document, reader: Reader) -> None:
     page.field("NewReplicaSet", ", ".join(new) or NONE)
 
 
-def _deployment_ready(doc: Document, _: float) -> str:
-    ready = doc.get("status", {}).get("readyReplicas") or 0
-    return f"{ready}/{doc.get('spec', {}).get('replicas', 1)}"
-
-
 def _dry_run(d: Deployment, snapshot: Snapshot) -> PodSet | None:
     if d.spec.paused:
         return None
@@ -241,7 +236,7 @@ DEPLOYMENT = Behaviour(
     dry_run=_dry_run,
     columns=(
         NAME,
-        Column("Ready", _deployment_ready),
+        READY,
         Column("Up-to-date", count("status", "updatedReplicas"), "integer"),
         Column("Available", count("status", "availableReplicas"), "integer"),
         AGE,

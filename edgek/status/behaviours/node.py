@@ -54,7 +54,6 @@ from edgek.host.facts.health import HIDES_LAN, NEARLY_FULL, NEARLY_FULL_BYTES
 from edgek.status.behaviours.base import Behaviour, Host
 from edgek.status.explain import shortages
 from edgek.status.explain.why import ago
-from edgek.status.printers.ages import age
 from edgek.status.printers.describe import Reader, created
 from edgek.status.printers.describe_pods import Page, conditions, labels
 from edgek.status.printers.pod_summary import pod_status
@@ -296,23 +295,17 @@ def _describe(page: Page, doc: Document, reader: Reader, now: float) -> None:
     page.heading("System Info")
     for name, value in (status.get("nodeInfo") or {}).items():
         page.line(f"  {name}:  {value}")
-    _node_pods(page, doc, reader, now)
-
-
-def _node_pods(page: Page, doc: Document, reader: Reader, now: float) -> None:
-    rows = []
-    for other in reader.list("Pod").docs:
-        if (other.get("spec") or {}).get("nodeName") == doc["metadata"]["name"]:
-            meta = other["metadata"]
-            rows.append(
-                (
-                    meta.get("namespace", ""),
-                    meta["name"],
-                    pod_status(other),
-                    age(meta.get("creationTimestamp"), now),
-                )
-            )
+    rows = [
+        _pod_row(pod, now)
+        for pod in reader.list("Pod").docs
+        if (pod.get("spec") or {}).get("nodeName") == doc["metadata"]["name"]
+    ]
     page.table(f"Pods ({len(rows)} in total)", ("Namespace", "Name", "Status", "Age"), rows)
+
+
+def _pod_row(pod: Document, now: float) -> tuple[str, ...]:
+    meta = pod["metadata"]
+    return meta.get("namespace", ""), meta["name"], pod_status(pod), AGE.cell(pod, now)
 
 
 def node_state(doc: Document) -> str:
@@ -332,10 +325,8 @@ def _roles(doc: Document, _: float) -> str:
 
 def _node_address(type_: str) -> Cell:
     def cell(doc: Document, _: float) -> str:
-        for address in doc.get("status", {}).get("addresses") or ():
-            if address["type"] == type_:
-                return str(address["address"])
-        return NONE
+        addresses = doc.get("status", {}).get("addresses") or ()
+        return next((str(each["address"]) for each in addresses if each["type"] == type_), NONE)
 
     return cell
 

@@ -15,6 +15,7 @@ from edgek.status.explain.remedies import GRACE_S
 from edgek.status.printers.describe import Reader
 from edgek.status.printers.describe_pods import Page, labels
 from edgek.status.printers.tables import AGE, NAME, Column, at
+from edgek.util.classes import evolve
 
 # Charts bind these roles, which every Kubernetes has, and mostly work without them.
 _OF_KUBERNETES = ("system:", "extension-apiserver-authentication-reader")
@@ -77,10 +78,8 @@ _OF_BINDING = (
     *map(_subjects, ("User", "Group", "ServiceAccount")),
 )
 ROLE = Behaviour(kind=Role, columns=_OF_ROLE, describe=_describe_role)
-CLUSTER_ROLE = Behaviour(kind=ClusterRole, columns=_OF_ROLE, describe=_describe_role)
+CLUSTER_ROLE = evolve(ROLE, kind=ClusterRole)
 BINDING = Behaviour(
     kind=RoleBinding, columns=_OF_BINDING, describe=_describe_binding, settled=_settled
 )
-CLUSTER_BINDING = Behaviour(
-    kind=ClusterRoleBinding, columns=_OF_BINDING, describe=_describe_binding, settled=_settled
-)
+CLUSTER_BINDING = evolve(BINDING, kind=ClusterRoleBinding)

@@ -112,6 +112,12 @@ def plan_pods(obj: Workload, rs: Workload, old: Sequence[Pod], snapshot: Snapsho
     return pod_set(obj, rs.template(), rs, kept, (*old, *surplus), obj.desired())
 
 
+def _ready(doc: Document, _: float) -> str:
+    ready = doc.get("status", {}).get("readyReplicas") or 0
+    return f"{ready}/{doc.get('spec', {}).get('replicas', 1)}"
+
+
+READY = Column("Ready", _ready)  # of the workloads that roll out replicas
 REPLICA_SET = Behaviour(
     kind=ReplicaSet,
     controllers=lambda host: [replicaset.make(host.config.node_name)],

@@ -31,10 +31,11 @@ from edgek.status.behaviours.pod import (
     waited_for,
     worst_pod,
 )
+from edgek.status.behaviours.replicaset import READY
 from edgek.status.explain.dry_run import PodSet, uid_of
 from edgek.status.printers.describe import Reader, created
 from edgek.status.printers.describe_pods import Page, labels, owner_of, pod_template
-from edgek.status.printers.tables import AGE, NAME, NONE, TEMPLATE, Column, selector_text
+from edgek.status.printers.tables import AGE, NAME, NONE, TEMPLATE, selector_text
 from edgek.util.humanize import counted
 
 
@@ -51,16 +52,12 @@ def _settled(sts: StatefulSet, snapshot: Snapshot, now: float) -> Settled:
     if _is_complete(state) and sts.status == status_of(state):
         ready_s = all_ready_s(state.pods.values(), now)
         return if_placed(sts, _progress(state), ready_s, snapshot, now)
-    causes = (
-        home.waiting(sts, snapshot),
-        *step.obstacles[:1],
-        bad and f"{bad[0]}: {bad[1].reason}",
-    )
+    causes = (home.waiting(sts, snapshot), *step.obstacles[:1])
     reason = "; ".join(filter(None, (_progress(state), *causes)))
     if bad is None:
         return Settled(SETTLING, reason)
     pod, its = bad
-    return Settled(SETTLING, reason, its.since_s, quotes=(pod,))
+    return Settled(SETTLING, f"{reason}; {pod}: {its.reason}", its.since_s, quotes=(pod,))
 
 
 def _is_complete(state: State) -> bool:
@@ -143,11 +140,6 @@ def _claim_text(claim: Document) -> str:
     return f"{claim['metadata']['name']} ({size}, {modes}, class {storage_class or NONE})"
 
 
-def _ready(doc: Document, _: float) -> str:
-    ready = doc.get("status", {}).get("readyReplicas") or 0
-    return f"{ready}/{doc.get('spec', {}).get('replicas', 1)}"
-
-
 @define
 class _OrdinalPods(PodSet):
     """Each pod has its own claims, so the pods are placed as they would be created."""
@@ -205,5 +197,5 @@ STATEFUL_SET = Behaviour(
     why=_why,
     describe=_describe,
     dry_run=_dry_run,
-    columns=(NAME, Column("Ready", _ready), AGE, *TEMPLATE[:2]),
+    columns=(NAME, READY, AGE, *TEMPLATE[:2]),
 )

@@ -15,9 +15,10 @@ from edgek.status.behaviours.base import Behaviour
 from edgek.status.printers.ages import DAY, YEAR
 from edgek.status.printers.describe import Reader
 from edgek.status.printers.describe_pods import Page, labels
-from edgek.status.printers.tables import AGE, NAME, NONE, Column, at
+from edgek.status.printers.tables import AGE, NAME, NONE, Column, at, joined
 
 NOTICE_S = 14 * DAY
+_groups = joined("spec", "groups")
 
 
 def _settled(user: User, snapshot: Snapshot, now: float) -> Settled:
@@ -40,10 +41,6 @@ def _settled(user: User, snapshot: Snapshot, now: float) -> Settled:
     if 0 <= verdict.since_s + left_s <= NOTICE_S:  # A user for a few days was meant to end.
         return evolve(verdict, warnings=(Caution(reason, remedy),))
     return Settled(UNSETTLED, reason, -left_s, remedy=remedy)
-
-
-def _groups(doc: Document, _now: float) -> str:
-    return ",".join(doc.get("spec", {}).get("groups", ())) or NONE
 
 
 def _describe(page: Page, doc: Document, _reader: Reader, now: float) -> None:

@@ -94,17 +94,15 @@ def count(*path: str) -> Cell:
     return at(*path, default=0)
 
 
-def _containers(doc: Document, _: float) -> str:
-    return ",".join(c.get("name", "") for c in _template_containers(doc)) or NONE
+def joined(*path: str) -> Cell:
+    """Return a cell that shows the list of texts at `path`."""
+    find = at(*path, default=())
+    return lambda doc, now: ",".join(find(doc, now)) or NONE
 
 
-def _images(doc: Document, _: float) -> str:
-    return ",".join(c.get("image", "") for c in _template_containers(doc)) or NONE
-
-
-def _template_containers(doc: Document) -> list[Any]:
-    template = doc.get("spec", {}).get("template", {})
-    return list(template.get("spec", {}).get("containers") or ())
+def _of_containers(field: str) -> Cell:
+    find = at("spec", "template", "spec", "containers", default=())
+    return lambda doc, now: ",".join(c.get(field, "") for c in find(doc, now)) or NONE
 
 
 def selector_at(*path: str) -> Cell:
@@ -148,7 +146,7 @@ NAME = Column("Name", _name, format="name")
 AGE = Column("Age", _age)
 EVENT_HOST = Column("Node", _event_host)  # for our own CLI: kubectl does not know it
 TEMPLATE = (
-    Column("Containers", _containers, priority=1),
-    Column("Images", _images, priority=1),
+    Column("Containers", _of_containers("name"), priority=1),
+    Column("Images", _of_containers("image"), priority=1),
     Column("Selector", selector_at("selector"), priority=1),
 )
