@@ -32,7 +32,7 @@ from hashlib import sha256
 from typing import TYPE_CHECKING, Any
 
 import trio
-from attrs import asdict
+from attrs import Factory, asdict, define, field
 
 from edgek.agent.peers.directory import PeerIdentity
 from edgek.agent.peers.listener import TLSStream
@@ -73,36 +73,31 @@ SKEW_S = 0.1  # between the moments at which the voters granted the same request
 MEET_MAX = 8  # members asked for the list at once; one answer is enough
 
 
+@define(eq=False, repr=False, slots=False)
 class Leases:
     """Manages this agent's fencing leases and votes. It does nothing until `run` is called."""
 
-    def __init__(
-        self,
-        config: Config,
-        trust: Trust,
-        peers: Peers,
-        cache: Cache,
-        membership: Membership,
-        health: HealthRegistry,
-    ) -> None:
-        self._config = config
-        self._trust = trust
-        self._founder_here = trust.founder  # read now: it turns false once peers are recorded
-        self._peers = peers
-        self._cache = cache
-        self._membership = membership
-        self._health = health
-        self._fencing: Fencing | None = None
-        self._problem = ""
-        self._wanted: dict[str, LeaseRequest] = {}
-        self._seized: dict[str, set[str]] = {}  # the uids in `_wanted` of each owner; see `seize`
-        self._adopted = False
-        self._met: frozenset[str] = frozenset()
-        self._listeners: list[Callable[[], None]] = []
-        self._chosen: tuple[str, ...] = ()  # voters that were chosen automatically
-        self._widen_requested = trio.Event()
-        self._needed = trio.Event()
-        self._up = trio.Event()
+    _config: Config
+    _trust: Trust
+    _peers: Peers
+    _cache: Cache
+    _membership: Membership
+    _health: HealthRegistry
+    _founder_here: bool = field(init=False)
+    _fencing: Fencing | None = None
+    _problem: str = ""
+    _wanted: dict[str, LeaseRequest] = Factory(dict)
+    _seized: dict[str, set[str]] = Factory(dict)  # the uids in `_wanted` of each owner; see `seize`
+    _adopted: bool = False
+    _met: frozenset[str] = frozenset()
+    _listeners: list[Callable[[], None]] = Factory(list)
+    _chosen: tuple[str, ...] = ()  # voters that were chosen automatically
+    _widen_requested: trio.Event = Factory(trio.Event)
+    _needed: trio.Event = Factory(trio.Event)
+    _up: trio.Event = Factory(trio.Event)
+
+    def __attrs_post_init__(self) -> None:
+        self._founder_here = self._trust.founder  # It turns false once peers are recorded.
 
     # --- for the pod tasks -----------------------------------------------------------------------
 

@@ -79,39 +79,32 @@ def release_mapped(path: os.PathLike[str]) -> None:
 
 
 class _Bulk:
-    """The pieces of bulk work that are under way, in any thread."""
+    """`with bulk():` goes around work that makes many objects, holds them until its end and then
+    lets go of most. The collector would walk them over and over, and find nothing. Pieces may
+    overlap in any order, and in any thread."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._count = 0
         self._usual = GC_THRESHOLDS
 
-    def begin(self) -> None:
+    @contextmanager
+    def __call__(self) -> Iterator[None]:
         with self._lock:
             self._count += 1
             if self._count == 1:
                 self._usual = gc.get_threshold()
                 gc.set_threshold(GC_YOUNG_IN_BULK)
-
-    def end(self) -> None:
-        with self._lock:
-            self._count -= 1
-            if not self._count:
-                gc.set_threshold(*self._usual)
-
-
-_BULK = _Bulk()
+        try:
+            yield
+        finally:
+            with self._lock:
+                self._count -= 1
+                if not self._count:
+                    gc.set_threshold(*self._usual)
 
 
-@contextmanager
-def bulk() -> Iterator[None]:
-    """Around work that makes many objects, holds them until its end and then lets go of most. The
-    collector would walk them over and over, and find nothing. Pieces may overlap in any order."""
-    _BULK.begin()
-    try:
-        yield
-    finally:
-        _BULK.end()
+bulk = _Bulk()
 
 
 def _libc(function: str, *arguments: int) -> None:

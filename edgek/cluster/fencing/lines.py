@@ -17,6 +17,7 @@ import trio
 from edgek.cluster.fencing import messages as m
 from edgek.cluster.fencing import stream as streams
 from edgek.errors import EdgekError
+from edgek.util.classes import Factory, define
 
 log = logging.getLogger(__name__)
 
@@ -36,27 +37,18 @@ Dial = Callable[[str], AbstractAsyncContextManager[trio.abc.Stream]]  # by node 
 Ask = Callable[[m.Request], Awaitable[m.Response]]
 
 
+@define(eq=False, repr=False, slots=False)
 class VoterConnections:
     """The connections to the voters. Requests are sent only while `run` is running."""
 
-    def __init__(
-        self,
-        me: str,
-        cluster: str,
-        dial: Dial,
-        own_vote: Ask,
-        on_response: Callable[[str, m.Response], None],
-    ) -> None:
-        """`dial` must time out by itself. It and `own_vote` may raise EdgekError or OSError.
-        `on_response(voter, response)` must not raise."""
-        self._me = me
-        self._cluster = cluster
-        self._dial = dial
-        self._own_vote = own_vote
-        self._on_response = on_response
-        self._queues: dict[str, RequestQueue] = {}
-        self._new: list[str] = []
-        self._some_new = trio.Event()
+    _me: str
+    _cluster: str
+    _dial: Dial  # It must time out by itself, and may raise EdgekError or OSError.
+    _own_vote: Ask  # It may raise EdgekError or OSError.
+    _on_response: Callable[[str, m.Response], None]  # It gets the voter too, and must not raise.
+    _queues: dict[str, RequestQueue] = Factory(dict)
+    _new: list[str] = Factory(list)
+    _some_new: trio.Event = Factory(trio.Event)
 
     def put(self, voter: str, request: m.Request) -> None:
         """Queues a request for the voter with that node id."""

@@ -11,28 +11,23 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 
 from edgek.cluster.gossip.events import NameClash, NameClashEnded
+from edgek.util.classes import Factory, define
 
 CLASHES_MAX = 256  # reported conflicts; beyond this, the end of the oldest is not reported
 
 Age = Callable[[str], tuple[float, str]]  # node id -> sorts the elder first
 
 
+@define(eq=False, repr=False)
 class Names:
     """`me`: our own node id. `is_live`, `age` and `address` answer for any node id added."""
 
-    def __init__(
-        self,
-        me: str,
-        is_live: Callable[[str], bool],
-        age: Age,
-        address: Callable[[str], str],
-    ) -> None:
-        self._me = me
-        self._is_live = is_live
-        self._age = age
-        self._address = address
-        self._ids: dict[str, set[str]] = {}  # name -> ids, live or not
-        self._reported: dict[tuple[str, str], str] = {}  # (kept, refused) -> name
+    _me: str
+    _is_live: Callable[[str], bool]
+    _age: Age
+    _address: Callable[[str], str]
+    _ids: dict[str, set[str]] = Factory(dict)  # name -> ids, live or not
+    _reported: dict[tuple[str, str], str] = Factory(dict)  # (kept, refused) -> name
 
     def add(self, name: str, node_id: str) -> None:
         self._ids.setdefault(name, set()).add(node_id)

@@ -25,7 +25,7 @@ from edgek.cluster.gossip.roster import Roster
 from edgek.cluster.gossip.settings import Settings
 from edgek.cluster.gossip.suspicion import Awareness
 from edgek.cluster.gossip.timers import Timers
-from edgek.util.classes import define, field, frozen
+from edgek.util.classes import Factory, define, field, frozen
 
 # Open probes: one per round and one per suspect. More suspects than this means that this host is
 # cut off, and further probes would add nothing.
@@ -56,28 +56,20 @@ class Relay:
     incarnation: int  # of the target, as the asker knows it
 
 
+@define(eq=False, repr=False)
 class Prober:
-    def __init__(
-        self,
-        settings: Settings,
-        roster: Roster,
-        timers: Timers,
-        outbox: Outbox,
-        awareness: Awareness,
-        rng: Rng,
-    ) -> None:
-        self._settings = settings
-        self._roster = roster
-        self._timers = timers
-        self._outbox = outbox
-        self._awareness = awareness
-        self._rng = rng
-        self._ring: list[str] = []
-        self._at = 0
-        self._probes: dict[int, Probe] = {}
-        self._relays: dict[int, Relay] = {}
-        self._via = ""  # node id of the helper that last reached any member for us
-        self.failed = 0  # probes without any answer
+    _settings: Settings
+    _roster: Roster
+    _timers: Timers
+    _outbox: Outbox
+    _awareness: Awareness
+    _rng: Rng
+    _ring: list[str] = Factory(list)
+    _at: int = 0
+    _probes: dict[int, Probe] = Factory(dict)
+    _relays: dict[int, Relay] = Factory(dict)
+    _via: str = ""  # node id of the helper that last reached any member for us
+    failed: int = 0  # probes without any answer
 
     # --- asking ----------------------------------------------------------------------------------
 

@@ -20,28 +20,21 @@ from edgek.cluster.gossip.rng import Rng
 from edgek.cluster.gossip.roster import Roster
 from edgek.cluster.gossip.settings import Settings
 from edgek.cluster.gossip.timers import Key, Timers
+from edgek.util.classes import define
 
 TIMER: Key = ("silence", "")
 
 
+@define(eq=False, repr=False)
 class Silence:
-    def __init__(
-        self,
-        settings: Settings,
-        roster: Roster,
-        timers: Timers,
-        prober: Prober,
-        rng: Rng,
-        now: float,
-    ) -> None:
-        self.alone = False
-        self._settings = settings
-        self._roster = roster
-        self._timers = timers
-        self._prober = prober
-        self._rng = rng
-        self._answered_s = now
-        self._rounds = 0
+    _settings: Settings
+    _roster: Roster
+    _timers: Timers
+    _prober: Prober
+    _rng: Rng
+    _answered_s: float  # at first, the time of the start
+    alone: bool = False
+    _rounds: int = 0
 
     def answered(self, now: float) -> None:
         """A member has answered something that we said."""

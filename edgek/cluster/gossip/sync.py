@@ -23,6 +23,7 @@ from edgek.cluster.gossip.roster import Roster
 from edgek.cluster.gossip.settings import Settings
 from edgek.cluster.gossip.timers import Timers
 from edgek.util.backoff import next_backoff_s
+from edgek.util.classes import Factory, define
 
 SEEDS_MAX = 1024  # addresses tried for ever; a large cluster's last known ones
 SEEDS_PER_ROUND = 4  # exchanges at once: a small cluster is tried whole each round
@@ -30,29 +31,21 @@ CALLS_OPEN_MAX = 64  # unanswered exchanges; beyond this, only those that an ope
 CONTACT_INTERVAL_S = 1.0  # exchanges because of strangers or returned members: at most this often
 
 
+@define(eq=False, repr=False)
 class Syncer:
-    def __init__(
-        self,
-        settings: Settings,
-        roster: Roster,
-        timers: Timers,
-        outbox: Outbox,
-        prober: Prober,
-        rng: Rng,
-    ) -> None:
-        self._settings = settings
-        self._roster = roster
-        self._timers = timers
-        self._outbox = outbox
-        self._prober = prober
-        self._rng = rng
-        self._seeds: set[Address] = set()
-        self._own: set[Address] = set()  # seeds that turned out to be this very process
-        self._pause_s = settings.seed_interval_s
-        self._open: dict[int, tuple[int, Address]] = {}  # call -> seq, address
-        self._contact_s = float("-inf")
-        self._called_out_s = float("-inf")
-        self.exchanges = 0
+    _settings: Settings
+    _roster: Roster
+    _timers: Timers
+    _outbox: Outbox
+    _prober: Prober
+    _rng: Rng
+    _seeds: set[Address] = Factory(set)
+    _own: set[Address] = Factory(set)  # seeds that turned out to be this very process
+    _pause_s: float = Factory(lambda self: self._settings.seed_interval_s, takes_self=True)
+    _open: dict[int, tuple[int, Address]] = Factory(dict)  # call -> seq, address
+    _contact_s: float = float("-inf")
+    _called_out_s: float = float("-inf")
+    exchanges: int = 0
 
     # --- when ------------------------------------------------------------------------------------
 

@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 
 import trio
-from attrs import define
+from attrs import Factory, define
 
 from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import Document, Event, EventType, Revision
@@ -72,24 +72,18 @@ class Replay:
         return events, True
 
 
+@define(eq=False, repr=False)
 class Watch:
     """One listener. See `store.api.Watcher`."""
 
-    def __init__(
-        self,
-        hub: Hub,
-        kinds: frozenset[str] | None,
-        replay: Replay | None,
-        start: Revision,
-    ) -> None:
-        self._hub = hub
-        self._kinds = kinds
-        self._replay = replay
-        self._buffer: list[Event] = []
-        self._ready: list[Event] = []  # events to return one by one, in reverse order
-        self._error: Exception | None = None
-        self._wake: trio.Event | None = None
-        self._delivered = start
+    _hub: Hub
+    _kinds: frozenset[str] | None
+    _replay: Replay | None
+    _delivered: Revision
+    _buffer: list[Event] = Factory(list)
+    _ready: list[Event] = Factory(list)  # events to return one by one, in reverse order
+    _error: Exception | None = None
+    _wake: trio.Event | None = None
 
     def __enter__(self) -> Watch:
         return self

@@ -16,28 +16,22 @@ from edgek.config import Config
 from edgek.controllers.ipam.delegation import MemberSelf, PendingAllocations, admission, removal
 from edgek.controllers.runtime.task import seen_revision
 from edgek.errors import Conflict, EdgekError, StoreUnavailable, Unavailable
+from edgek.util.classes import Factory, define
 
 COMMIT_S = 30.0  # limit for a commit, which continues even if the joining host disconnects
 ATTEMPTS_MAX = 5  # an attempt fails if our own Member changes meanwhile, which is rare
 
 
+@define(eq=False, repr=False, slots=False)
 class MemberAdmission:
     """Admits and removes members. `pending` must be shared with the controllers."""
 
-    def __init__(
-        self,
-        config: Config,
-        me: MemberSelf,
-        cache: Cache,
-        store: Store,
-        pending: PendingAllocations,
-    ) -> None:
-        self._config = config
-        self._me = me
-        self._cache = cache
-        self._store = store
-        self._pending = pending
-        self._one = trio.Lock()
+    _config: Config
+    _me: MemberSelf
+    _cache: Cache
+    _store: Store
+    _pending: PendingAllocations
+    _one: trio.Lock = Factory(trio.Lock)
 
     async def admit(
         self, *, name: str, node_id: str, public_key: str, witness: bool = False

@@ -124,8 +124,8 @@ def parse(text: str) -> list[Entry]:
     found = []
     for line in text.split("\n")[:-1]:
         head, _, tail = line.partition(" - ")
-        id, parent, device, root, point, *options = map(_unescaped, head.split(" "))
-        type_, source, *_ = map(_unescaped, tail.split(" "))
+        id, parent, device, root, point, *options = map(unescaped, head.split(" "))
+        type_, source, *_ = map(unescaped, tail.split(" "))
         flags = ",".join(options)
         is_deleted = root.endswith("//deleted")
         found.append(
@@ -134,5 +134,6 @@ def parse(text: str) -> list[Entry]:
     return found
 
 
-def _unescaped(field: str) -> str:
+def unescaped(field: str) -> str:
+    """Decode the octal escapes in a field of a mount table."""
     return re.sub(r"\\([0-7]{3})", lambda match: chr(int(match[1], 8)), field)

@@ -21,7 +21,7 @@ from edgek.network.links.host import IFF_UP, Links, cause, is_of_kind
 from edgek.network.links.ipv6 import MTU_MIN
 from edgek.network.links.wireguard_netlink import PeerChange, WireGuardKernel
 from edgek.network.route_plan import WG_BYTES, WireGuardPeer
-from edgek.util.classes import frozen
+from edgek.util.classes import Factory, define, frozen
 
 WG_DEVICE = "edgek-wg"
 LOOSE = "2"  # rp_filter: the link itself checks sources, and takes what a returning peer sends
@@ -41,21 +41,14 @@ class WireGuardConfig:
     kernel: WireGuardKernel
 
 
+@define(eq=False, repr=False)
 class WireGuardLink:
-    def __init__(
-        self,
-        links: Links,
-        key: WireGuardKey,
-        port: int,
-        kernel: WireGuardKernel,
-        ipv6_prefix: str = "",
-    ) -> None:
-        self._links = links
-        self._prefix = ipv6_prefix
-        self._key = key
-        self._port = port
-        self._kernel = kernel
-        self._endpoints: dict[str, tuple[str, int]] = {}  # key -> the endpoint that we set last
+    _links: Links
+    _key: WireGuardKey
+    _port: int
+    _kernel: WireGuardKernel
+    _ipv6_prefix: str = ""
+    _endpoints: dict[str, tuple[str, int]] = Factory(dict)  # key -> the endpoint that we set last
 
     def close(self) -> None:
         self._kernel.close()
@@ -70,12 +63,12 @@ class WireGuardLink:
             with self._port_may_be_taken():
                 self._kernel.set_device(WG_DEVICE, self._key.private, self._port)
         links = self._links
-        links.carry_ipv6(WG_DEVICE, on=bool(self._prefix))
+        links.carry_ipv6(WG_DEVICE, on=bool(self._ipv6_prefix))
         links.sysctl(f"ipv4/conf/{WG_DEVICE}/rp_filter", LOOSE)
         if not link["flags"] & IFF_UP:
             with self._port_may_be_taken():
                 links.do("raise", WG_DEVICE, "link", "set", index=index, state="up")
-        ours = (inner, ipv6_of(self._prefix, inner))  # what a stranger is masqueraded as
+        ours = (inner, ipv6_of(self._ipv6_prefix, inner))  # what a stranger is masqueraded as
         links.only_addresses(WG_DEVICE, index, *filter(None, ours))
 
     def put(self, wanted: Iterable[WireGuardPeer]) -> int:
@@ -85,7 +78,7 @@ class WireGuardLink:
         if link is None:
             raise NetworkUnavailable(f"configure {WG_DEVICE}: another program deleted it")
         mtu = links.path_mtu(p.address for p in known.values() if p.address) - WG_BYTES
-        if self._prefix:
+        if self._ipv6_prefix:
             mtu = max(mtu, MTU_MIN)
         if link.get_attr("IFLA_MTU") != mtu:
             links.do("configure", WG_DEVICE, "link", "set", index=link["index"], mtu=mtu)
@@ -94,7 +87,7 @@ class WireGuardLink:
         for peer in sorted(known.values(), key=lambda p: p.key):
             have = held.get(peer.key)
             moved = self._moved(peer, have.endpoint if have is not None else None)
-            allowed = frozenset({peer.block, ipv6_block_of(self._prefix, peer.block)} - {""})
+            allowed = frozenset({peer.block, ipv6_block_of(self._ipv6_prefix, peer.block)} - {""})
             if have is None or have.allowed != allowed or moved is not None:
                 changes.append(PeerChange(peer.key, allowed, moved))
         if changes:

@@ -22,6 +22,7 @@ import attrs
 
 import edgek
 from edgek.errors import FieldError, Invalid
+from edgek.sources.applications.parameters import source
 
 MODULE = "edgek_application"  # the file's __name__
 OBJECTS_MAX = 20_000  # as edgek.api.manifest.OBJECTS_MAX
@@ -225,7 +226,7 @@ class _Run:
         """The error at the innermost of the user's own lines, followed by its callers."""
         *callers, (file, line, _) = self._frames(error)[-FRAMES_MAX:]
         for caller, number, function in dict.fromkeys(reversed(callers)):
-            message += f"\n    called from {_shortened(caller)}:{number}, in {function}"
+            message += f"\n    called from {source.shown(caller)}:{number}, in {function}"
         return _at((file, line), message)
 
 
@@ -240,10 +241,6 @@ def _described(error: BaseException) -> str:
         hint = did_you_mean(name, api.__all__)
         return f"edgek.manifests has no {name}" + (f" ({hint})" if hint else "")
     return f"{type(error).__name__}: {text}".removesuffix(": ")
-
-
-def _shortened(file: str) -> str:
-    return file.removeprefix(os.getcwd() + os.sep)
 
 
 def _is_library(file: str) -> bool:

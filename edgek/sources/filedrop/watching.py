@@ -24,6 +24,7 @@ from edgek.sources.filedrop.core import FILES_MAX
 from edgek.sources.filedrop.listing import ADDED, REMOVED, SAVED, Listing, list_and_watch
 from edgek.sources.filedrop.reading import is_folder, is_manifest, is_near_miss
 from edgek.util import inotify
+from edgek.util.classes import Factory, define, field
 
 SETTLE_S = 1.0  # a removal is looked at this much later; editors and `mv` need milliseconds
 QUIET_S = 3.0  # nothing is deleted until the folder has been quiet for this long
@@ -33,40 +34,33 @@ WRITER_S = 30.0
 RELIST_S = 60.0  # after an error whose end inotify does not report, such as too many watches
 
 
+@define(eq=False, repr=False, slots=False)
 class DirectoryWatcher:
     """Watches the directory. It calls `unlisted(error)` when a listing fails. After a listing, and
     when subfolders change, it calls `listed` with the names beyond FILES_MAX and the subfolders."""
 
-    def __init__(
-        self,
-        directory: Path,
-        mono: Callable[[], float],
-        known: Callable[[], Collection[str]],
-        listed: Callable[[list[str], list[str]], None],
-        unlisted: Callable[[OSError], Awaitable[None]],
-    ) -> None:
-        self._directory = directory
-        self._mono = mono
-        self._known = known
-        self._listed = listed
-        self._unlisted = unlisted
-        self._due: dict[str, float] = {}
-        self._saved: set[str] = set()
-        self._admitted: set[str] = set()  # the names within FILES_MAX
-        self._ignored: list[str] = []  # those beyond it at the last listing
-        self._writing: dict[str, float] = {}  # files not closed yet -> when we stop waiting
-        self._changed_at = -math.inf
-        self._awaits_quiet = False
-        self._retry_at = math.inf
-        self._woken = trio.Event()
-        self._scope = trio.CancelScope()
-        self._events: Callable[[], list[inotify.InotifyEvent]] = list  # that are ready, if watched
-        self.listing = Listing()
-        self.inputs: Mapping[str, Collection[str]] = {}  # of projects; replaced, never changed
-        self._listing = True  # or about to
-        self._working = True  # on what `wait_due` gave out
-        self._rested = trio.Event()
-        self.identity = ""  # of the directory; "" while it cannot be listed
+    _directory: Path
+    _mono: Callable[[], float]
+    _known: Callable[[], Collection[str]]
+    _listed: Callable[[list[str], list[str]], None]
+    _unlisted: Callable[[OSError], Awaitable[None]]
+    _due: dict[str, float] = Factory(dict)
+    _saved: set[str] = Factory(set)
+    _admitted: set[str] = Factory(set)  # the names within FILES_MAX
+    _ignored: list[str] = Factory(list)  # those beyond it at the last listing
+    _writing: dict[str, float] = Factory(dict)  # files not closed yet -> when we stop waiting
+    _changed_at: float = -math.inf
+    _awaits_quiet: bool = False
+    _retry_at: float = math.inf
+    _woken: trio.Event = Factory(trio.Event)
+    _scope: trio.CancelScope = Factory(trio.CancelScope)
+    _events: Callable[[], list[inotify.InotifyEvent]] = list  # that are ready, if watched
+    listing: Listing = Factory(Listing)
+    inputs: Mapping[str, Collection[str]] = Factory(dict)  # of projects; replaced, never changed
+    _listing: bool = field(default=True, init=False)  # or about to
+    _working: bool = True  # on what `wait_due` gave out
+    _rested: trio.Event = Factory(trio.Event)
+    identity: str = ""  # of the directory; "" while it cannot be listed
 
     async def follow(self) -> None:
         """Until cancelled."""

@@ -14,6 +14,7 @@ from typing import NamedTuple
 from edgek.api import share
 from edgek.api.grant import Grant
 from edgek.api.volume import NFSVolumeSource
+from edgek.host.mounts.table import unescaped
 from edgek.util.classes import frozen
 
 UNIT = "unit"  # in place of the type of a mount that only a unit names
@@ -59,8 +60,8 @@ def parse_mountinfo(text: str) -> list[HostMount]:
         first = head.split(" ")
         last = tail.split(" ")
         if len(first) >= 6 and len(last) >= 3:
-            point = _unescape(first[4])
-            source = _unescape(last[1])
+            point = unescaped(first[4])
+            source = unescaped(last[1])
             options = last[2].split(",")
             mounts.append(HostMount(point, last[0], source, tuple(options), first[2]))
     return mounts
@@ -78,8 +79,8 @@ def parse_fstab(text: str) -> list[HostMount]:
             continue
         is_manual = len(row) > 3 and "noauto" in row[3].split(",")
         options = ("noauto",) if is_manual else ()
-        point = str(PurePosixPath(_unescape(point)))
-        mounts.append(HostMount(point, type_, _unescape(source), options))
+        point = str(PurePosixPath(unescaped(point)))
+        mounts.append(HostMount(point, type_, unescaped(source), options))
     return mounts
 
 
@@ -148,8 +149,3 @@ def _exports(mounts: Sequence[HostMount], nfs: NFSVolumeSource) -> Iterator[tupl
 def _is_within(path: str, directory: str) -> bool:
     """Return whether a path is the directory or lies below it."""
     return f"{path}/".startswith(f"{directory.rstrip('/')}/")
-
-
-def _unescape(field: str) -> str:
-    """Decode the octal escapes in a field of a mount table."""
-    return re.sub(r"\\([0-7]{3})", lambda match: chr(int(match[1], 8)), field)

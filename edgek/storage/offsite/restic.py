@@ -11,6 +11,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
 from typing import NamedTuple
@@ -103,24 +104,16 @@ class Backup(NamedTuple):
     errors: bytes
 
 
+@dataclass(eq=False, repr=False)  # The environment has secrets.
 class Restic:
     """Each command fails once it has made no progress for `stall_s`, and has no other limit."""
 
-    def __init__(
-        self,
-        name: str,
-        argv: list[str],
-        env: dict[str, str],
-        ssh_log: Path,
-        stall_s: float = stall.STALL_S,
-        bytes_per_s: int = 0,
-    ) -> None:
-        self._name = name
-        self._argv = argv
-        self._env = env
-        self._ssh_log = ssh_log
-        self._stall_s = stall_s
-        self._bytes_per_s = bytes_per_s
+    _name: str
+    _argv: list[str]
+    _env: dict[str, str]
+    _ssh_log: Path
+    _stall_s: float = stall.STALL_S
+    _bytes_per_s: int = 0
 
     def run(self, *args: str, stdout: int = subprocess.PIPE) -> bytes:
         """Run a restic command, and return its output. Raises Failure."""
