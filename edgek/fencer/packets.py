@@ -30,7 +30,7 @@ def encode(verb: str, *fields: str) -> bytes:
 
 
 def decode(packet: bytes) -> tuple[str, list[str]]:
-    """(verb, fields) of anything in this protocol. Raises Garbled."""
+    """(verb, fields) of anything in this protocol. Raises ProtocolError."""
     if len(packet) > PACKET_BYTES_MAX:
         raise ProtocolError(f"the packet is too long ({len(packet)} bytes)")
     try:
@@ -62,7 +62,7 @@ def is_uid(text: str) -> bool:
 
 
 def seconds(text: str) -> float:
-    """Parses a time. Raises Garbled for invalid input, including nan and infinity."""
+    """Parses a time. Raises ProtocolError for invalid input, including nan and infinity."""
     try:
         value = float(text)
     except ValueError:

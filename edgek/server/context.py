@@ -114,10 +114,6 @@ def key_of(route: Route) -> ObjectKey:
     return ObjectKey(kind_of(route).name, route.namespace, route.name)
 
 
-def key_in(doc: Document) -> ObjectKey:
-    return ObjectKey(doc["kind"], doc["metadata"].get("namespace") or "", doc["metadata"]["name"])
-
-
 def named(route: Route) -> tuple[Kind, ObjectKey]:
     """The object of a path that ends in KIND/NAMESPACE/NAME, with "-" for no namespace."""
     if len(route.rest) != 3:

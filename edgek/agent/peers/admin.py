@@ -28,7 +28,7 @@ from edgek.cluster.security.authority import Authority
 from edgek.cluster.security.joining import network_of
 from edgek.cluster.security.tokens import Token, join_address
 from edgek.cluster.security.trust import Trust, chosen_address
-from edgek.cluster.store.api import Delete, Document, Store
+from edgek.cluster.store.api import Delete, Document, Store, key_in
 from edgek.config import Config
 from edgek.errors import BadRequest, Compacted, Conflict, Forbidden, NotFound
 from edgek.util.classes import Factory, define
@@ -311,7 +311,7 @@ class ClusterAdmin:
 
 
 def _holds_objects(held: list[Document]) -> Conflict:
-    names = ", ".join(str(imports.key_of(doc)) for doc in held[:NAMED_MAX])
+    names = ", ".join(str(key_in(doc)) for doc in held[:NAMED_MAX])
     more = f" and {len(held) - NAMED_MAX} more" if len(held) > NAMED_MAX else ""
     return Conflict(
         f"join: this host already has objects: {names}{more}",

@@ -29,7 +29,7 @@ from edgek.api.registry import KINDS, Kind
 from edgek.api.stored import point_requests, project_record
 from edgek.cluster.security.pending import AGREED_FILE, IMPORT_FILE
 from edgek.cluster.store import layout
-from edgek.cluster.store.api import Create, Document, Store
+from edgek.cluster.store.api import Create, Document, Store, key_in
 from edgek.cluster.store.disk import secretkeys
 from edgek.cluster.store.disk.encryption import SEALED, Seal
 from edgek.config import Config
@@ -71,7 +71,7 @@ def refuse_during_restore(docs: Iterable[Document]) -> None:
             is_busy = point_requests.is_busy(cast("ProjectHistory", structure_lenient(doc)))
         if is_busy:
             hint = "try again when `edgek status` shows that it has ended"
-            raise Conflict(f"join: {key_of(doc)} has a restore or a snapshot under way", hint=hint)
+            raise Conflict(f"join: {key_in(doc)} has a restore or a snapshot under way", hint=hint)
 
 
 def _is_user_object(kind: Kind, doc: Document) -> bool:
@@ -146,22 +146,22 @@ async def _create_missing(
 ) -> tuple[int, list[dict[str, Any]]]:
     """Returns how many objects were created, and the documents that were skipped."""
     while True:
-        batch = Batch(store, config, None, (d for d in docs if store.get(key_of(d)) is None))
+        batch = Batch(store, config, None, (d for d in docs if store.get(key_in(d)) is None))
         writes: list[Create] = []
         skipped: list[dict[str, Any]] = []
         for doc in docs:
             try:
-                stored = store.get(key_of(doc))
+                stored = store.get(key_in(doc))
                 if stored is None and doc["kind"] == ProjectHistory.KIND:
                     writes.append(_history_write(doc, batch, config))
                 elif stored is None:
                     writes.append(
-                        Create(key_of(doc), _with_records(await batch.admit(doc, None), doc))
+                        Create(key_in(doc), _with_records(await batch.admit(doc, None), doc))
                     )
                 elif _portable(stored) != doc:  # If equal, an interrupted import created it.
                     raise AlreadyExists("the cluster has another object of this name")
             except EdgekError as error:
-                log.warning("join.import_skipped key=%s: %s", key_of(doc), error)
+                log.warning("join.import_skipped key=%s: %s", key_in(doc), error)
                 skipped.append(doc)
         try:
             if writes:
@@ -175,7 +175,7 @@ def _history_write(doc: Document, batch: Batch, config: Config) -> Create:
     """Return the write that creates a project's history, which admission lets no client create.
 
     Raises an error if the cluster has other data in that project, or cannot store the history."""
-    key = key_of(doc)
+    key = key_in(doc)
     if batch.list(PersistentVolumeClaim, key.namespace):
         raise AlreadyExists("the cluster has other claims in this namespace")
     chain.run(Request(doc, None, batch, config), (feature_level.check, chain.namespace_lifecycle))
@@ -187,11 +187,6 @@ def _with_records(admitted: Document, saved: Document) -> Document:
     meta, records = admitted["metadata"], records_in(saved["metadata"].get("annotations"))
     annotations = {**meta.get("annotations", {}), **records}
     return {**admitted, "metadata": {**meta, "annotations": annotations}} if records else admitted
-
-
-def key_of(doc: Mapping[str, Any]) -> ObjectKey:
-    meta = doc["metadata"]
-    return ObjectKey(doc["kind"], meta.get("namespace") or "", meta["name"])
 
 
 def _portable(doc: Document) -> dict[str, Any]:

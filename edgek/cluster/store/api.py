@@ -292,3 +292,7 @@ class Store(Protocol):
         ...
 
     def statistics(self) -> StoreStatistics: ...
+
+
+def key_in(doc: Document) -> ObjectKey:
+    return ObjectKey(doc["kind"], doc["metadata"].get("namespace") or "", doc["metadata"]["name"])

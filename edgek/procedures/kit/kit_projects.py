@@ -8,10 +8,11 @@ from dataclasses import replace
 from edgek.api.answers.backups import RepositoryPoint
 from edgek.api.document import Doc
 from edgek.api.stored import project_record
+from edgek.cluster.store.api import key_in
 from edgek.host.runtime import image_names
 from edgek.procedures.backups.archive import Backup
 from edgek.procedures.backups.omissions import concerns
-from edgek.storage.backup.plan import CLAIM, NAMED_BY, VOLUME, key_of, strings
+from edgek.storage.backup.plan import CLAIM, NAMED_BY, VOLUME, strings
 
 
 def partial(point: RepositoryPoint, found: Backup) -> list[str]:
@@ -43,8 +44,8 @@ def may_be_whole(point: RepositoryPoint, project: str) -> bool:
 
 def fits(found: Backup, older: Backup, project: str) -> bool:
     """Return whether no volume of the older project has since gone to another one."""
-    taken = {key_of(doc) for doc in found.objects if _project_of(doc) != project}
-    return not any(key_of(doc) in taken for doc in older.objects if _project_of(doc) == project)
+    taken = {key_in(doc) for doc in found.objects if _project_of(doc) != project}
+    return not any(key_in(doc) in taken for doc in older.objects if _project_of(doc) == project)
 
 
 def with_project(found: Backup, older: Backup, project: str) -> Backup:
@@ -66,7 +67,7 @@ def with_project(found: Backup, older: Backup, project: str) -> Backup:
 
 def _project_of(doc: Doc) -> str:
     """Return the project that an object belongs to, or "" for one of the whole cluster."""
-    key = key_of(doc)
+    key = key_in(doc)
     if project_record.is_record(key):
         return key.name.removeprefix(project_record.NAME_PREFIX).partition(".")[0]
     if key.kind == VOLUME:

@@ -22,10 +22,10 @@ from edgek.api.kinds.user import User
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
 from edgek.cluster.security import api_certificates
-from edgek.cluster.store.api import Create, Delete, Document, Replace, Write
+from edgek.cluster.store.api import Create, Delete, Document, Replace, Write, key_in
 from edgek.errors import AlreadyExists, BadRequest, Conflict, Unavailable
 from edgek.server.authentication import is_expired
-from edgek.server.context import Context, admission, key_in, not_found
+from edgek.server.context import Context, admission, not_found
 from edgek.server.http.messages import Reply, Request
 from edgek.server.port import Port
 from edgek.server.rest.bodies import read_fields, read_flag, read_number, read_text

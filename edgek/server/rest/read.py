@@ -15,13 +15,12 @@ from edgek.api.kinds.restorepoint import ProjectHistory
 from edgek.api.meta import ObjectKey
 from edgek.api.presentation import present
 from edgek.api.registry import KINDS, Kind
-from edgek.cluster.store.api import Document, Revision
+from edgek.cluster.store.api import Document, Revision, key_in
 from edgek.errors import Compacted, FieldError, Invalid, NotFound
 from edgek.server.context import (
     Context,
     built_in,
     fetch,
-    key_in,
     key_of,
     kind_of,
     parse_revision,

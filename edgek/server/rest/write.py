@@ -13,7 +13,7 @@ from edgek.api.kinds.pod_state import least_grace_s
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
 from edgek.api.registry import Kind
-from edgek.cluster.store.api import Create, Delete, Document, Replace, Revision
+from edgek.cluster.store.api import Create, Delete, Document, Replace, Revision, key_in
 from edgek.cluster.store.preview import with_assigned
 from edgek.controllers.admission import gate
 from edgek.controllers.admission.reserved import is_ensured
@@ -27,7 +27,6 @@ from edgek.server.context import (
     built_in,
     dry_run,
     fetch,
-    key_in,
     key_of,
     kind_of,
     parse_revision,

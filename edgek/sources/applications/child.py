@@ -22,7 +22,7 @@ import attrs
 
 import edgek
 from edgek.errors import FieldError, Invalid
-from edgek.sources.applications.parameters import source
+from edgek.sources.applications.parameters.source import shown
 
 MODULE = "edgek_application"  # the file's __name__
 OBJECTS_MAX = 20_000  # as edgek.api.manifest.OBJECTS_MAX
@@ -226,7 +226,7 @@ class _Run:
         """The error at the innermost of the user's own lines, followed by its callers."""
         *callers, (file, line, _) = self._frames(error)[-FRAMES_MAX:]
         for caller, number, function in dict.fromkeys(reversed(callers)):
-            message += f"\n    called from {source.shown(caller)}:{number}, in {function}"
+            message += f"\n    called from {shown(caller)}:{number}, in {function}"
         return _at((file, line), message)
 
 

@@ -17,11 +17,11 @@ from edgek.api.meta import Object, ObjectKey
 from edgek.api.stored import point_requests, project_record, saved_config
 from edgek.api.stored.group_record import REVERTING
 from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import key_in
 from edgek.projects.recovery import portable_history
 from edgek.projects.updates import history
 from edgek.projects.updates.records.saved_files import LAST_RUN
 from edgek.storage.backup import open_updates
-from edgek.storage.backup.plan import key_of
 from edgek.util.classes import frozen
 
 
@@ -34,13 +34,13 @@ class Selection:
 
 def select(docs: Sequence[Document], namespace: str, snapshot: Snapshot) -> Selection:
     """Choose among a backup's objects, for the restore of one namespace or with "" of all."""
-    with_claims = {key_of(d).namespace for d in docs if d["kind"] == PersistentVolumeClaim.KIND}
+    with_claims = {key_in(d).namespace for d in docs if d["kind"] == PersistentVolumeClaim.KIND}
     selection = Selection([], {}, [])
-    restored = (doc for doc in docs if namespace in ("", key_of(doc).namespace))
-    new = (doc for doc in restored if snapshot.find(key_of(doc)) is None)
+    restored = (doc for doc in docs if namespace in ("", key_in(doc).namespace))
+    new = (doc for doc in restored if snapshot.find(key_in(doc)) is None)
     selection.warnings.extend(sorted(set(map(open_updates.warning, new)) - {""}))
     for doc in map(open_updates.closed, docs):
-        key = key_of(doc)
+        key = key_in(doc)
         if _belongs_to_point(doc):
             continue
         if not _belongs_to_history(doc) or namespace not in ("", key.namespace):
@@ -59,7 +59,7 @@ def select(docs: Sequence[Document], namespace: str, snapshot: Snapshot) -> Sele
 
 def _belongs_to_point(doc: Document) -> bool:
     """Return whether the object is a restore point, or has a point's values or files."""
-    key = key_of(doc)
+    key = key_in(doc)
     if project_record.is_record(key):
         return key.name.partition(".")[2] not in ("", LAST_RUN)
     annotations = doc["metadata"].get("annotations") or {}

@@ -12,11 +12,11 @@ from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds import persistentvolumeclaim as pvc
 from edgek.api.stored import project_record
 from edgek.api.stored.project_record import ProjectRecord
-from edgek.cluster.store.api import Document
+from edgek.cluster.store.api import Document, key_in
 from edgek.controllers.storage import places
 from edgek.projects import stopping
 from edgek.storage.backup import folders, old_folders
-from edgek.storage.backup.plan import CLAIM, VOLUME, key_of
+from edgek.storage.backup.plan import CLAIM, VOLUME
 from edgek.util.classes import evolve
 
 _TEMPLATES = {
@@ -75,7 +75,7 @@ def data_of(
 
 def record_in(doc: Document) -> ProjectRecord | None:
     """Return the record of a project's files, if the object is one."""
-    is_record = project_record.is_record(key_of(doc))
+    is_record = project_record.is_record(key_in(doc))
     return project_record.read(structure_lenient(doc)) if is_record else None
 
 
@@ -115,7 +115,7 @@ def stopped(doc: Document) -> Document:
 
 def on_surviving_folder(docs: Sequence[Document], data: Data, node: str) -> list[Document]:
     """Return the objects with the claim unbound, so that it reuses its folder on `node`."""
-    claim = next(doc for doc in docs if key_of(doc) == (CLAIM, data.project, data.claim))
+    claim = next(doc for doc in docs if key_in(doc) == (CLAIM, data.project, data.claim))
     marks = claim["metadata"].get("annotations", {})
     marks = {key: value for key, value in marks.items() if key not in old_folders.BINDING}
     spec = dict(claim["spec"])
@@ -124,7 +124,7 @@ def on_surviving_folder(docs: Sequence[Document], data: Data, node: str) -> list
         marks |= {pvc.FOLDER: data.folder, pvc.FOLDER_NODE: node}
         del spec["volumeName"]
     else:
-        volume = next(doc for doc in docs if key_of(doc) == (VOLUME, "", data.volume))
+        volume = next(doc for doc in docs if key_in(doc) == (VOLUME, "", data.volume))
         volume = folders.static_at(volume, node, data.folder)
         reference = {"namespace": data.project, "name": data.claim}
         added.append({**volume, "spec": {**volume["spec"], "claimRef": reference}})

@@ -9,9 +9,8 @@ from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds import persistentvolumeclaim as pvc
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.cluster.cache.snapshot import Snapshot
-from edgek.cluster.store.api import Document
+from edgek.cluster.store.api import Document, key_in
 from edgek.controllers.claims.known_copies import recover_command
-from edgek.storage.backup.plan import key_of
 
 BINDING = (pvc.BIND_COMPLETED, pvc.BOUND_BY_CONTROLLER, pvc.SELECTED_NODE, pvc.BOUND_CLASS)
 _FREE = """-p '{"spec":{"claimRef":{"uid":null}}}'"""
@@ -29,8 +28,8 @@ async def reuse_folders(
     """Change the backup's claims so that they reuse the folders that deleted claims left here.
     Return the objects, with each such claim unbound and without its volumes, and the warnings."""
     warnings = []
-    for doc in [d for d in docs if key_of(d)[:2] == (pvc.PersistentVolumeClaim.KIND, namespace)]:
-        key = key_of(doc)
+    for doc in [d for d in docs if key_in(d)[:2] == (pvc.PersistentVolumeClaim.KIND, namespace)]:
+        key = key_in(doc)
         left = _left_by(doc, snapshot)
         if left is None or any(map(Path(left.path()).is_relative_to, moves)):
             continue
@@ -59,7 +58,7 @@ async def reuse_folders(
 
 def _left_by(doc: Document, snapshot: Snapshot) -> PersistentVolume | None:
     """Return the volume of the intact folder that a deleted claim of this name has left."""
-    key = key_of(doc)
+    key = key_in(doc)
     own = [v for v in snapshot.list(PersistentVolume) if v.claim_key() == key and v.claim_uid()]
     if not own or snapshot.find(key) is not None:
         return None

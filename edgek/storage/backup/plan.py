@@ -24,7 +24,7 @@ from edgek.api.meta import ObjectKey
 from edgek.api.registry import KINDS
 from edgek.api.stored import project_record
 from edgek.api.stored.home import HOME, HOME_KEYS
-from edgek.cluster.store.api import Create, Document, Replace
+from edgek.cluster.store.api import Create, Document, Replace, key_in
 from edgek.controllers.admission.reserved import is_ensured, is_record
 from edgek.controllers.claims import problems
 from edgek.controllers.claims.planner import NAME_CHARS_MAX
@@ -103,12 +103,12 @@ def make(
     directory for a storage class and the folder that the files belong in, or "". `token` is random,
     so that a new volume never has the name of a directory that exists. `moves` has new prefixes of
     folders by their old ones. Raises BadRequest or NotFound."""
-    chosen = {key_of(doc): doc for doc in docs if _is_restored(doc)}
+    chosen = {key_in(doc): doc for doc in docs if _is_restored(doc)}
     if namespace:
         chosen = _of_namespace(chosen, namespace)
     plan = Plan(edits=[] if namespace else list(_built_in_namespaces(chosen, existing)))
     keys = {doc["metadata"]["uid"]: key for key, doc in chosen.items()}
-    saved = {doc["metadata"]["uid"] for doc in docs if key_of(doc).namespace} | keys.keys()
+    saved = {doc["metadata"]["uid"] for doc in docs if key_in(doc).namespace} | keys.keys()
     created: dict[ObjectKey, Document] = {}
     for key in _owners_first(chosen, keys):
         doc = chosen[key]
@@ -159,7 +159,7 @@ def make(
         born = "" if is_new else doc["metadata"].get("creationTimestamp", "")
         if doc["kind"] == VOLUME and not is_new:
             doc = _annotated(doc, {pv.RESTORED_AT: str(int(now))})
-        plan.writes.append(Create(key_of(doc), doc, referents=referents, born=born))
+        plan.writes.append(Create(key_in(doc), doc, referents=referents, born=born))
     return plan
 
 
@@ -181,16 +181,12 @@ def leave_out(plan: Plan, refused: Collection[ObjectKey]) -> None:
             writes.append(write if len(left) == len(owners) else evolve(write, doc=doc))
     plan.writes = writes
     for name, volume in plan.filled.items():
-        key = key_of(volume)
+        key = key_in(volume)
         if key in gone:
             plan.warnings.append(
                 f"the files of volume {name} are kept as the orphan {key.name}; "
                 "see `edgek volume trash`"
             )
-
-
-def key_of(doc: Document) -> ObjectKey:
-    return ObjectKey(doc["kind"], doc["metadata"].get("namespace") or "", doc["metadata"]["name"])
 
 
 def strings(value: Any, under: str = "", name: str = "") -> Iterator[str]:
@@ -207,7 +203,7 @@ def strings(value: Any, under: str = "", name: str = "") -> Iterator[str]:
 
 def _is_restored(doc: Document) -> bool:
     """Return whether a restore brings this object back. Raises BadRequest for an unknown kind."""
-    key = key_of(doc)
+    key = key_in(doc)
     meta = doc["metadata"]
     if KINDS.get(key.kind) is None:
         hint = "install the version of edgek that made the backup, or a newer one"
@@ -430,9 +426,9 @@ def _place_volume(
 
 def _epoch_of(replica: Document, created: Mapping[ObjectKey, Document]) -> str:
     """Return the epoch of the replica's volume, which is 1 for one that is yet to be made."""
-    claim = created.get(ObjectKey(CLAIM, key_of(replica).namespace, replica["spec"]["claimName"]))
+    claim = created.get(ObjectKey(CLAIM, key_in(replica).namespace, replica["spec"]["claimName"]))
     name = claim["spec"].get("volumeName") if claim else None
-    volumes = (d["metadata"] for d in created.values() if key_of(d) == (VOLUME, "", name))
+    volumes = (d["metadata"] for d in created.values() if key_in(d) == (VOLUME, "", name))
     return str(next((meta["annotations"].get(pv.EPOCH, 1) for meta in volumes), 1))
 
 

@@ -21,7 +21,7 @@ from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
 from edgek.cluster.cache import claims
 from edgek.cluster.security.authority import Authority
-from edgek.cluster.store.api import Document, Write
+from edgek.cluster.store.api import Document, Write, key_in
 from edgek.controllers.nodes import restored
 from edgek.controllers.runtime.writes import delete
 from edgek.errors import BadRequest, Conflict, Unavailable
@@ -230,9 +230,7 @@ def require_empty(context: Context) -> None:
     if context.config.joined or len(context.store.list("Member").docs) > 1:
         raise Conflict("restore: this host is a member of a cluster", hint=hint)
     # An interrupted restore may have imported images.
-    held = [
-        str(planning.key_of(d)) for d in cluster_of(context).user_objects() if d["kind"] != "Image"
-    ]
+    held = [str(key_in(d)) for d in cluster_of(context).user_objects() if d["kind"] != "Image"]
     if held:
         more = f" and {len(held) - NAMED_MAX} more" if len(held) > NAMED_MAX else ""
         raise Conflict(

@@ -15,12 +15,11 @@ import trio
 from edgek.api.codec import structure_lenient
 from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
-from edgek.api.meta import ObjectKey
 from edgek.api.registry import KINDS
 from edgek.api.stored import project_record
 from edgek.cluster.cache.index import Index
 from edgek.cluster.cache.snapshot import Snapshot
-from edgek.cluster.store.api import Document
+from edgek.cluster.store.api import Document, key_in
 from edgek.controllers.claims import replicas
 from edgek.controllers.storage import replica_points
 from edgek.controllers.storage.replica_points import ReplicaPoint
@@ -208,8 +207,7 @@ async def read_backup(context: Context, other: OtherPoint) -> Contents:
 def _of_project(project: str, docs: Sequence[Document]) -> Iterator[Document]:
     """Yield the project's objects, the records of its files, and those of no namespace."""
     for doc in docs:
-        meta = doc["metadata"]
-        key = ObjectKey(doc["kind"], meta.get("namespace") or "", meta["name"])
+        key = key_in(doc)
         is_record = key._replace(name=key.name.partition(".")[0]) == project_record.key_of(project)
         if KINDS.get(key.kind) and (key.namespace in ("", project) or is_record):
             yield doc

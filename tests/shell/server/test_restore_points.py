@@ -16,7 +16,7 @@ from edgek.api.stored import project_record, saved_config
 from edgek.api.stored.point_requests import requests_of
 from edgek.client import settling
 from edgek.cluster.security import pending
-from edgek.cluster.store.api import Delete, PutStatus
+from edgek.cluster.store.api import Delete, PutStatus, key_in
 from edgek.controllers.runtime.writes import delete, edit
 from edgek.controllers.storage import losses
 from edgek.errors import Conflict, EdgekError
@@ -26,7 +26,6 @@ from edgek.server.http.messages import Query, Request
 from edgek.server.native import projects
 from edgek.server.streams import forward
 from edgek.storage.backup import admit, histories, plan
-from edgek.storage.backup.plan import key_of
 from tests.shell.server.documents import CLAIM as FOLDER_CLAIM
 from tests.support.server.rolekit import HOST_PATH, NATIVE, SIZE, cluster, doc, path, workload
 from tests.support.server.stored_points import (
@@ -80,7 +79,7 @@ async def test_deleting_all_secrets_succeeds_and_spares_those_of_points(user):
         secrets = path(own, named=False)
         for query in ("", "?limit=500"):  # edgek and kubectl delete each one that is listed.
             listed = (await it.ask(user, "GET", secrets + query)).json()["items"]
-            assert [key_of(each).name for each in listed] == ["key", "own"]
+            assert [key_in(each).name for each in listed] == ["key", "own"]
         table = await it.ask("", "GET", secrets, accept="text/plain;as=Table")
         assert b"edgek-saved-a" in table.body
         assert await it.code(user, "DELETE", secrets) == 200
@@ -93,7 +92,7 @@ async def test_deleting_all_secrets_succeeds_and_spares_those_of_points(user):
 async def test_a_viewer_reads_and_an_editor_deletes_only_points():
     async with project() as it:
         described = (
-            f"{NATIVE}/describe/{d['kind']}/shop/{key_of(d).name}" for d in (point(), HISTORY)
+            f"{NATIVE}/describe/{d['kind']}/shop/{key_in(d).name}" for d in (point(), HISTORY)
         )
         for target in (path(point()), path(HISTORY), f"{SHOP}/history", *described):
             assert await it.code("vera", "GET", target) == 200
@@ -254,10 +253,10 @@ async def test_a_running_cluster_gets_the_backups_history_only_with_its_claims()
         assert await restore_backup(it, docs, "shop") == {LAST_FILES}
         (claim,) = it.world.store.list("PersistentVolumeClaim").docs
         await as_agent(it, doc("PersistentVolumeClaim", "a", spec=SIZE))  # without its finalizer
-        await commit(it, Delete(key_of(claim)))
+        await commit(it, Delete(key_in(claim)))
         assert await restore_backup(it, docs, "shop") == {"a", "history", "edgek-saved-now"}
         assert history.undone(history_in(it)) == [UNDONE]
-        assert it.world.store.get(key_of(point())) is None
+        assert it.world.store.get(key_in(point())) is None
 
 
 @pytest.mark.slow
@@ -304,8 +303,8 @@ async def test_backups_and_the_files_of_points_need_their_rights():
             ("POST", "restore?point=backup-12345678&dryRun=All"),
             ("GET", "points/backup-12345678"),
             ("GET", "points/backup-12345678/has?claim=a&path=x"),
-            ("GET", f"points/monday/has?claim={key_of(FOLDER_CLAIM).name}&path=x"),
-            ("GET", f"put?claim={key_of(FOLDER_CLAIM).name}&path=x"),
+            ("GET", f"points/monday/has?claim={key_in(FOLDER_CLAIM).name}&path=x"),
+            ("GET", f"put?claim={key_in(FOLDER_CLAIM).name}&path=x"),
         ):
             assert await it.code("ed", method, f"{SHOP}/{target}") == 403, target
         for target in ("points/monday/has", "put"):
@@ -363,7 +362,7 @@ async def test_a_host_is_asked_for_an_image_that_its_node_still_lists(
         old = version() | {"images": [{"image": "app:1", "ids": ["a" * 64]}]}
         node = {"apiVersion": "v1", "kind": "Node", "metadata": {"name": holder}}
         await as_agent(it, point("tuesday", 2, workloads=[old]), node)
-        await commit(it, PutStatus(key_of(node), {"imageStore": {"images": [{"id": "a" * 64}]}}))
+        await commit(it, PutStatus(key_in(node), {"imageStore": {"images": [{"id": "a" * 64}]}}))
         context = it.context(images=images, tags=lambda: SimpleNamespace(digest_of=digest_of))
         request = Request("POST", "", Query.parse("point=tuesday&dryRun=All"))
         reply = await projects.serve(context, SimpleNamespace(rest=("shop", "restore")), request)

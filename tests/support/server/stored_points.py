@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from contextlib import asynccontextmanager
 
-from edgek.cluster.store.api import Apply
+from edgek.cluster.store.api import Apply, key_in
 from edgek.projects.updates import history
 from edgek.server.context import caught_up
-from edgek.storage.backup.plan import key_of
 from tests.support.server.rolekit import NATIVE, SIZE, cluster, doc, workload
 
 SHOP = f"{NATIVE}/projects/shop"
@@ -34,7 +33,7 @@ async def commit(it, *writes):
 
 
 async def as_agent(it, *docs):
-    await commit(it, *(Apply(key_of(each), each) for each in docs))
+    await commit(it, *(Apply(key_in(each), each) for each in docs))
 
 
 def history_in(it):

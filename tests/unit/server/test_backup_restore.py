@@ -11,7 +11,7 @@ from edgek.api.kinds.persistentvolumeclaim import EPOCH_PREFIX, LOSS_PREFIX
 from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.api.registry import KINDS
 from edgek.cluster.cache import claims
-from edgek.cluster.store.api import Delete
+from edgek.cluster.store.api import Delete, key_in
 from edgek.controllers.admission.batch import Batch
 from edgek.controllers.admission.podsecurity import ENFORCE
 from edgek.controllers.nodes import restored
@@ -116,7 +116,7 @@ async def test_a_full_restore_judges_pods_by_the_saved_labels_of_a_built_in_name
     old.apply(manifest("Namespace", "default", meta={"labels": {ENFORCE: "restricted"}}))
     bench.apply(manifest("Namespace", "default"))
     key = ObjectKey("Namespace", "", "default")
-    docs = [old.store.get(key), *(doc for doc in docs if planning.key_of(doc) != key)]
+    docs = [old.store.get(key), *(doc for doc in docs if key_in(doc) != key)]
     (warning,) = (await restore(bench, docs)).warnings
     assert "Pod default/bare is refused, and is not restored: spec: violates PodSecurity" in warning
     assert bench.store.get(key)["metadata"]["labels"][ENFORCE] == "restricted"

@@ -16,7 +16,7 @@ from edgek.api import codec
 from edgek.api.meta import ObjectKey
 from edgek.cluster.security import identity, pending, tokens
 from edgek.cluster.security.trust import chosen_address
-from edgek.cluster.store.api import Create, Delete, Replace
+from edgek.cluster.store.api import Create, Delete, Replace, key_in
 from edgek.errors import (
     BadRequest,
     Conflict,
@@ -459,7 +459,7 @@ async def test_imported_objects_lose_what_the_old_cluster_gave_them(tmp_path):
             "apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "shop"}}),
     ])  # fmt: skip
     found = imports.user_objects(host.store)
-    assert [str(imports.key_of(d)) for d in found] == [
+    assert [str(key_in(d)) for d in found] == [
         "Namespace shop", "Service default/h", "Service default/s",
     ]  # fmt: skip
     imports.save(host.state_dir, found)
