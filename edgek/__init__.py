@@ -1,6 +1,6 @@
 """edgek is an orchestrator for a group of small machines. It runs one process per host.
 
-Data flows through these steps:
+docs/architecture.md has the packages and the rules of the code. Data flows through these steps:
 
     manifest  --api.manifest.load-->        objects (frozen attrs)
     object    --api.codec.unstructure-->    document (dict in wire format)
@@ -11,9 +11,6 @@ Data flows through these steps:
     pod       --pods.plan-->                actions                                [pure]
     services  --network.nftables.render-->  map elements                           [pure]
     host      --status registers-->         store
-
-Core modules do no I/O: they take `now` and `rng` as arguments and return values. A thin trio layer
-runs each of them. The import contracts in pyproject.toml enforce this separation.
 """
 
 import os

@@ -5,3 +5,7 @@ from typing import Any
 
 Document = Mapping[str, Any]  # It may be shared, as the store's are, so it is never changed.
 Doc = dict[str, Any]  # Its holder may change it.
+
+
+def annotations_of(doc: Document) -> Mapping[str, str]:
+    return doc["metadata"].get("annotations") or {}

@@ -18,7 +18,6 @@ _PRECEDENCE = (STOPPING, RUNNING, STOPPED, ENDED)
 
 
 def of_workload(workload: AnyWorkload, pods: Sequence[Pod]) -> str:
-    """Return the state of a workload that has these pods."""
     doc = unstructure(workload)
     if stopping.is_stopped(doc):
         return STOPPED if all(map(podstate.is_terminal, pods)) else STOPPING

@@ -266,5 +266,4 @@ def _index_order(pod: Doc) -> tuple[bool, bool, str, str]:
 
 
 def entry(entries: Sequence[Doc], name: str) -> Doc:
-    """Return the entry of that name, or {}."""
     return next((item for item in entries if item["name"] == name), {})

@@ -226,7 +226,6 @@ def is_local(service: Service) -> bool:
 
 
 def ready_nodes(slices: Iterable[EndpointSlice], live: Live | None = None) -> frozenset[str]:
-    """The nodes that have a ready endpoint."""
     nodes = {e.node_name for s in slices for e in s.endpoints if e.conditions.ready is not False}
     return frozenset(n for n in nodes if n and (live is None or live(n)))
 

@@ -45,7 +45,6 @@ class Plan:
         return f"{action} {', '.join(moving)}?"
 
     def projects_of(self, *of_groups: Sequence[str]) -> list[ProjectPlan]:
-        """Return the plans of the projects in these groups."""
         return [self.projects[p] for group in of_groups for p in group if p in self.projects]
 
     def containers_of(self, project: str) -> list[Container]:

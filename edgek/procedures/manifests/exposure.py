@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from contextlib import closing
 from typing import NamedTuple
 
-from edgek.api.document import Doc
+from edgek.api.document import Doc, annotations_of
 from edgek.api.kinds.persistentvolume import ONLY, PROVISIONED_BY
 from edgek.api.kinds.persistentvolumeclaim import FOLDER
 from edgek.client import kinds
@@ -37,7 +37,9 @@ class Cluster(NamedTuple):
     def has_unused_claim(self, folder: str) -> bool:
         """Return whether a project without workloads has left a claim on this folder."""
         names = (
-            compose_project(doc) for doc in self.folder_claims if _marks(doc)[FOLDER] == folder
+            compose_project(doc)
+            for doc in self.folder_claims
+            if annotations_of(doc)[FOLDER] == folder
         )
         return any(name and not self.of_project(name) for name in names)
 
@@ -62,18 +64,14 @@ def cluster() -> Cluster:
     docs = [doc for doc in docs if not _is_provisioned(doc)]
     users = [doc for doc in docs if needs.pod_of(doc)]
     here = [doc for doc in users if not node or needs.pod_of(doc).get("nodeName", node) == node]
-    whole = [doc for doc in docs if _marks(doc).keys() & {FOLDER, ONLY} == {FOLDER}]
+    whole = [doc for doc in docs if annotations_of(doc).keys() & {FOLDER, ONLY} == {FOLDER}]
     claims = [doc for doc in whole if doc["kind"] == "PersistentVolumeClaim"]
     return Cluster(node, here, needs.claim_paths(docs), claims)
 
 
 def _is_provisioned(doc: Doc) -> bool:
     """A volume that edgek has made is no access to the host."""
-    return doc["kind"] == "PersistentVolume" and PROVISIONED_BY in _marks(doc)
-
-
-def _marks(doc: Doc) -> dict[str, str]:
-    return doc["metadata"].get("annotations") or {}
+    return doc["kind"] == "PersistentVolume" and PROVISIONED_BY in annotations_of(doc)
 
 
 def _name(node: str, folder: str) -> str:

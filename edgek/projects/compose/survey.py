@@ -6,7 +6,7 @@ import posixpath
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from edgek.api import levels
-from edgek.api.document import Document
+from edgek.api.document import Document, annotations_of
 from edgek.api.grant import KEEPS
 from edgek.api.kinds.persistentvolume import NODE, ONLY, PROVISIONED_BY
 from edgek.api.kinds.persistentvolumeclaim import FOLDER, FOLDER_NODE
@@ -53,10 +53,6 @@ def host(docs: Lister, project: str, node: str = "") -> Host:
     )
 
 
-def _annotations(doc: Document) -> Mapping[str, str]:
-    return doc["metadata"].get("annotations") or {}
-
-
 def _service_name(doc: Document) -> str:
     """Return the Compose service that an object belongs to, or ""."""
     labels = doc["metadata"].get("labels") or {}
@@ -85,30 +81,30 @@ def _granted_folders(docs: Lister, node: str) -> tuple[str, ...]:
 def _peers_know_folder_claims(docs: Lister, node: str) -> bool:
     """Return whether all members other than `node` have the feature level for claims on folders."""
     peers = (member for member in docs("Member", "") if member["metadata"]["name"] != node)
-    return all(levels.advertised(_annotations(peer)) >= FOLDER_LEVEL for peer in peers)
+    return all(levels.advertised(annotations_of(peer)) >= FOLDER_LEVEL for peer in peers)
 
 
 def _folder_claims(docs: Lister, claims: Sequence[Document]) -> dict[str, Held]:
     """Return the claims on folders, by the path that the Compose file has for each."""
-    claims = [claim for claim in claims if {SOURCE, FOLDER} <= _annotations(claim).keys()]
+    claims = [claim for claim in claims if {SOURCE, FOLDER} <= annotations_of(claim).keys()]
     if not claims:
         return {}
     volumes = {volume["metadata"]["name"]: volume for volume in docs("PersistentVolume", "")}
-    return {_annotations(claim)[SOURCE]: _locate(claim, volumes) for claim in claims}
+    return {annotations_of(claim)[SOURCE]: _locate(claim, volumes) for claim in claims}
 
 
 def _locate(claim: Document, volumes: Mapping[str, Document]) -> Held:
     """Describe a claim on a folder, with the node and the path that have its data now."""
     name = claim["metadata"]["name"]
     keys = (FOLDER, FOLDER_NODE, ONLY, SOURCE)
-    marks = {key: _annotations(claim)[key] for key in keys if key in _annotations(claim)}
+    marks = {key: annotations_of(claim)[key] for key in keys if key in annotations_of(claim)}
     folder = posixpath.normpath(posixpath.join(marks[FOLDER], marks.get(ONLY, "")))
     volume = volumes.get(claim["spec"].get("volumeName"))
     if volume is None:
         return Held(name, marks, folder, marks.get(FOLDER_NODE, ""), folder)
     source = volume["spec"].get("hostPath") or volume["spec"].get("local") or {}
     path = posixpath.normpath(posixpath.join(source.get("path", ""), marks.get(ONLY, "")))
-    node = _annotations(volume).get(NODE, "")
+    node = annotations_of(volume).get(NODE, "")
     left = _folders_of(claim, volumes) - {(node, path), (marks.get(FOLDER_NODE, ""), folder)}
     return Held(name, marks, folder, node, path, volume["metadata"]["name"], left)
 
@@ -117,7 +113,7 @@ def _folders_of(claim: Document, volumes: Mapping[str, Document]) -> set[tuple[s
     """Return the node and the path of each folder that a claim has had."""
     found = set()
     for volume in volumes.values():
-        marks = _annotations(volume)
+        marks = annotations_of(volume)
         is_own = volume["spec"].get("claimRef", {}).get("uid", "") == claim["metadata"].get("uid")
         if is_own and PROVISIONED_BY not in marks:
             path = posixpath.join(
@@ -131,7 +127,7 @@ def _claimed_image_volumes(claims: Sequence[Document]) -> dict[str, list[str]]:
     """Return, by service, the paths of the VOLUMEs that have claims."""
     paths: dict[str, list[str]] = {}
     for claim in claims:
-        if mark := _annotations(claim).get(IMAGE_VOLUME):
+        if mark := annotations_of(claim).get(IMAGE_VOLUME):
             service, _, path = mark.partition(":")
             paths.setdefault(service, []).append(path)
     return paths

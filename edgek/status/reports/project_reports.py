@@ -30,6 +30,7 @@ from edgek.api.stored.point_requests import DONE, PointRequest, open_requests, r
 from edgek.api.stored.update_record import as_run
 from edgek.cluster.cache import update_marks
 from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.security.tokens import join_address
 from edgek.controllers.admission import host_names
 from edgek.controllers.claims import replicas
 from edgek.controllers.claims.folders import is_removed
@@ -101,15 +102,11 @@ def _addresses(project: Project, pods: Iterable[Pod]) -> Iterator[str]:
             yield from (name for _, name in host_names.names_of(route, project.snapshot) if name)
     for service in project.snapshot.list(Service, project.name):
         for address in held_addresses(service):
-            yield from (_endpoint(address, port.port) for port in service.spec.ports)
+            yield from (join_address(address, port.port) for port in service.spec.ports)
     for pod in pods:
         for port in hostports.host_ports(pod):
             is_any = port.address == hostports.ANY
-            yield _endpoint((pod.status.host_ip or "") if is_any else port.address, port.port)
-
-
-def _endpoint(address: str, port: int) -> str:
-    return f"[{address}]:{port}" if ":" in address else f"{address}:{port}"
+            yield join_address((pod.status.host_ip or "") if is_any else port.address, port.port)
 
 
 def _newer_images(project: Project) -> Iterator[answers.WorkloadImage]:

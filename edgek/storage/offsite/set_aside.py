@@ -11,7 +11,6 @@ It runs in the worker, which has the volume at SCRATCH/data and a directory for 
 
 from __future__ import annotations
 
-import errno
 import fcntl
 import hashlib
 import json
@@ -24,7 +23,7 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any
 
-from edgek.storage.worker import attributes, host, listing
+from edgek.storage.worker import attributes, blocks, host, listing
 from edgek.storage.worker.attributes import Extended
 from edgek.storage.worker.listing import Entry
 from edgek.storage.worker.wire import Failed
@@ -179,7 +178,7 @@ def _write_differences(source: int, target: int, size: int) -> None:
     """Make two files of one size equal. Only chunks that differ are written, so holes stay."""
     at = 0
     while True:
-        at = min(_next_data(source, at, size), _next_data(target, at, size))
+        at = min(blocks.next_data(source, at, size), blocks.next_data(target, at, size))
         if at >= size:
             return
         count = min(_CHUNK_BYTES, size - at)
@@ -187,14 +186,6 @@ def _write_differences(source: int, target: int, size: int) -> None:
         if data != os.pread(target, count, at) and os.pwrite(target, data, at) != len(data):
             raise Failed("its disk is full", "")
         at += count
-
-
-def _next_data(file: int, at: int, size: int) -> int:
-    """Return the first offset from `at` on that is in no hole."""
-    try:
-        return os.lseek(file, at, os.SEEK_DATA)
-    except OSError as error:
-        return size if error.errno == errno.ENXIO else at
 
 
 def build() -> set[str]:

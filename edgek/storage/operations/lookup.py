@@ -36,7 +36,6 @@ def claim(snapshot: Snapshot, key: ObjectKey) -> PersistentVolumeClaim:
 
 
 def claim_at(context: Context, key: ObjectKey) -> PersistentVolumeClaim | None:
-    """Return the claim with this key, or None."""
     return context.cache.snapshot.get(PersistentVolumeClaim, key.namespace, key.name)
 
 

@@ -75,7 +75,7 @@ def catch_up(basis: int, fd: int, start: int, end: int) -> int:
     """Make a range of `fd` equal to that of `basis`, and return the bytes that this wrote."""
     written = 0
     while True:
-        start = min(_next_data(basis, start, end), _next_data(fd, start, end))
+        start = min(next_data(basis, start, end), next_data(fd, start, end))
         if start >= end:
             return written
         new, old = _read(basis, start, end), _read(fd, start, end)
@@ -92,7 +92,7 @@ def catch_up(basis: int, fd: int, start: int, end: int) -> int:
 def write(fd: int, piece: Piece) -> int:
     """Write a piece to a file, and return the bytes written. Zeros become a hole if possible."""
     offset, length, data = piece
-    if not data and _next_data(fd, offset, offset + length) < offset + length:
+    if not data and next_data(fd, offset, offset + length) < offset + length:
         data = bytes(length)
         if not length % mmap.PAGESIZE:  # The kernel would round it up.
             with suppress(OSError, ValueError), mmap.mmap(fd, length, offset=offset) as mapped:
@@ -169,7 +169,7 @@ def _segments(fd: int, status: os.stat_result) -> Iterator[int]:
     has_holes = status.st_blocks * 512 < status.st_size
     while True:
         if has_holes:
-            offset = _next_data(fd, offset, size)
+            offset = next_data(fd, offset, size)
         if offset >= size:
             return
         offset -= offset % SEGMENT
@@ -177,7 +177,7 @@ def _segments(fd: int, status: os.stat_result) -> Iterator[int]:
         offset += SEGMENT
 
 
-def _next_data(fd: int, offset: int, end: int) -> int:
+def next_data(fd: int, offset: int, end: int) -> int:
     """Return the first offset from `offset` on that may hold data, or `end` if none does."""
     try:
         return os.lseek(fd, offset, os.SEEK_DATA)

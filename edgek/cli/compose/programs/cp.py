@@ -108,7 +108,6 @@ def _parse(source: str, target: str, follows_link: bool) -> _Copy:
 
 
 def _is_mounted(container: services.Container, path: str) -> bool:
-    """Return whether a path is in one of the container's mounts."""
     normal = PurePosixPath(posixpath.normpath(path))
     mounts = container.spec.get("volumeMounts", ())
     return any(normal.is_relative_to(mount["mountPath"]) for mount in mounts)

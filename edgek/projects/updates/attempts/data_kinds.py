@@ -60,7 +60,6 @@ def pod_specs_using(place: Place, snapshot: Snapshot) -> list[PodSpec]:
 
 
 def _mounts(place: Place, spec: PodSpec) -> Iterator[_Mount]:
-    """Yield the mounts of the place in a pod with this spec."""
     sources = dict[str, str]()
     for volume in spec.volumes:
         if volume.host_path:
