@@ -36,12 +36,8 @@ class Cluster(NamedTuple):
 
     def has_unused_claim(self, folder: str) -> bool:
         """Return whether a project without workloads has left a claim on this folder."""
-        names = (
-            compose_project(doc)
-            for doc in self.folder_claims
-            if annotations_of(doc)[FOLDER] == folder
-        )
-        return any(name and not self.of_project(name) for name in names)
+        claims = (doc for doc in self.folder_claims if annotations_of(doc)[FOLDER] == folder)
+        return any(name and not self.of_project(name) for name in map(compose_project, claims))
 
 
 class Record(NamedTuple):
