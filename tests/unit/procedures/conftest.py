@@ -1,0 +1,1 @@
+from tests.unit.cli.conftest import no_agent  # noqa: F401
