@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import re
 
+import pytest
+
 from edgek.cli.compose.group import VERBS
 from tests.docker.sequences import SEQUENCES, read_recording
 from tests.docker.table import FIXTURES
@@ -12,12 +14,14 @@ GUIDE = (FIXTURES.parents[1] / "edgek/docs/from-docker.md").read_text()
 LINES = "\n".join(line for sequence in SEQUENCES.values() for line in sequence.lines)
 
 
+@pytest.mark.slow
 def test_every_line_has_been_recorded():
     recorded = {name: [r.line for r in results] for name, results in read_recording().items()}
     stated = {name: sequence.lines for name, sequence in SEQUENCES.items()}
     assert recorded == stated, "run scripts/reference --compose NAME"
 
 
+@pytest.mark.slow
 def test_every_difference_is_real_and_in_the_guide():
     recording = read_recording()
     for sequence in SEQUENCES.values():

@@ -32,6 +32,7 @@ async def test_every_kind_is_answered_as_in_json(monkeypatch):
     assert [line for line in found if not recorded_api.explanation(line)] == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("case", ["Pod", "Deployment", "StatefulSet", "Job", "CronJob"])
 async def test_writing_back_explicit_zeros_changes_nothing(case):
     container = {

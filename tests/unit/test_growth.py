@@ -93,6 +93,7 @@ def test_the_pause_after_a_pass_grows_with_its_cost_within_bounds(monkeypatch):
     assert pauses == [0.2, 1.25, 2.0]
 
 
+@pytest.mark.slow
 def test_a_verdict_that_asks_whether_any_exists_follows_only_creations_and_deletions():
     it = site(1)
     service = it.service("app0")

@@ -246,6 +246,7 @@ def test_the_list_of_long_tests_names_only_what_exists():
         assert not function or f"def {function}(" in text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("uid", "ci", "code"), [(0, "true", 1), (0, "", 0), (1000, "true", 0)])
 def test_a_failed_installation_stops_only_root_in_ci(uid, ci, code):
     script = f"""set -euo pipefail; . scripts/lib/packages.sh; CI={ci} EDGEK_SKIP_MISSING=

@@ -76,6 +76,7 @@ async def test_a_silent_member_costs_one_wait_and_the_other_hosts_are_saved(it):
     assert [len(whole(it, project)) for project in "ae"] == [1, 2]
 
 
+@pytest.mark.slow
 async def test_a_failure_is_told_while_a_later_project_is_still_being_sent(it):
     it.repository.failing["pvc-a"] = "its disk is gone"
     it.repository.takes_s["pvc-b"] = 1800
@@ -193,6 +194,7 @@ async def test_a_rollback_during_a_run_is_followed_by_another(it):
     assert it.repository.calls.count("pvc-a") == 2
 
 
+@pytest.mark.slow
 async def test_a_rollback_of_a_project_that_is_not_saved_starts_no_run(it):
     it.repository.docs.append({"kind": "Namespace", "metadata": {"name": "b"}})
     await it.apply(namespaces=["b"], wait_s=60)

@@ -176,6 +176,7 @@ async def test_a_host_that_joined_makes_no_list_however_many_it_meets(tmp_path):
         assert not joined.record.exists()
 
 
+@pytest.mark.slow
 async def test_a_cluster_that_is_older_than_fencing_gets_its_list_on_everybodys_word(tmp_path):
     async with network(tmp_path) as net:
         one, _ = await net.add("n1"), await net.add("n2")

@@ -144,6 +144,7 @@ async def test_a_run_names_the_folders_that_it_lacks_and_stays_complete(it):
     assert f"Left out of {point['id']}: {lacking}\n" in _gaps([point])
 
 
+@pytest.mark.slow
 async def test_a_new_repository_does_not_get_the_times_of_the_former_one(it):
     await it.apply()
     it.repository.saved, it.repository.failing["point"] = [], "it is full"
@@ -152,6 +153,7 @@ async def test_a_new_repository_does_not_get_the_times_of_the_former_one(it):
     assert (status.last_success_time, status.last_check_time) == (None, None)
 
 
+@pytest.mark.slow
 async def test_suspending_ends_the_run_and_a_clock_set_back_delays_none(it):
     await it.apply(wait_s=2.5)
     await it.apply(suspend=True, wait_s=3 * DAY)

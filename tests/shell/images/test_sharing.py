@@ -26,6 +26,7 @@ WEB = Image("a" * 64, size=5)
 LOGIN = Credentials("me", "open sesame", secret="uid-1")
 
 
+@pytest.mark.slow
 async def test_an_import_succeeds_while_another_hosts_import_arrives(
     world, autojump_clock, monkeypatch
 ):
@@ -62,6 +63,7 @@ async def test_an_import_is_published_only_once_every_member_knows_images(world,
     assert b.runtime.local[APP].id == id
 
 
+@pytest.mark.slow
 async def test_a_damaged_copy_counts_for_no_other_host(world, autojump_clock):
     a, b = await world.add("a", "b")
     id = await a.load()
@@ -177,6 +179,7 @@ async def test_a_private_image_is_only_for_pods_with_its_credentials(world, auto
     assert "sesame" not in (world.path / "a" / FILE).read_text()
 
 
+@pytest.mark.slow
 async def test_a_crash_during_a_pull_leaves_the_image_private(world, autojump_clock):
     (a,) = await world.add("a")
     async with a.images.access.pulling(PULLED, ""):
@@ -184,6 +187,7 @@ async def test_a_crash_during_a_pull_leaves_the_image_private(world, autojump_cl
         assert not await Access(world.path / "a", a.runtime).allows(WEB.id, PULLED, [])
 
 
+@pytest.mark.slow
 async def test_a_failed_pull_does_not_close_a_later_public_image(world, autojump_clock):
     (a,) = await world.add("a")
     await a.gets(PULLED, known=[LOGIN])
@@ -229,6 +233,7 @@ async def test_the_host_of_a_volume_replica_keeps_the_image_too(world, autojump_
     assert lacking in world.holders(PULLED)
 
 
+@pytest.mark.slow
 async def test_the_target_of_a_move_copies_the_images_of_that_project(world, autojump_clock):
     a, b = await world.add("a", "b")
     a.runtime.local[PULLED] = WEB
@@ -277,6 +282,7 @@ async def test_the_earlier_import_runs_while_the_newer_is_out_of_reach(world, au
     assert "using the earlier import" in b.told[-1]
 
 
+@pytest.mark.slow
 async def test_a_copy_that_finds_no_room_says_where_it_is_needed(world, autojump_clock):
     async def tag(*_):
         raise RuntimeFailed("write /var/tmp/storage1/1: no space left on device")
@@ -288,6 +294,7 @@ async def test_a_copy_that_finds_no_room_says_where_it_is_needed(world, autojump
     assert "(hint: on node b, free space in /var/tmp and " in await b.gets("app:1")
 
 
+@pytest.mark.slow
 async def test_an_image_that_was_pulled_by_digest_is_copied_and_found_again(world, autojump_clock):
     a, b = await world.add("a", "b")
     reference = f"reg.example/web@sha256:{'c' * 64}"
@@ -298,6 +305,7 @@ async def test_an_image_that_was_pulled_by_digest_is_copied_and_found_again(worl
     assert await b.gets(reference, "Never") == WEB.id
 
 
+@pytest.mark.slow
 async def test_a_pod_that_replaces_a_lost_one_goes_where_its_image_is(world, autojump_clock):
     hosts = await world.add("a", "b", "c")
     spec = pod_document("web", container={"image": PULLED})["spec"]

@@ -57,6 +57,7 @@ async def test_a_pod_stops_waiting_for_a_silent_registry(tmp_path):
         assert rig.events("Failed") == []
 
 
+@pytest.mark.slow
 async def test_an_import_whose_answer_was_lost_is_not_collected_after_a_restart(tmp_path):
     async with running_rig(tmp_path, **ALWAYS_FULL) as rig, trio.open_nursery() as nursery:
         store = rig.runtime.load

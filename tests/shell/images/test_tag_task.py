@@ -139,6 +139,7 @@ async def test_fifty_tags_cost_fifty_requests_a_day_and_no_write(site):
         assert s.store.revision() == before
 
 
+@pytest.mark.slow
 async def test_a_namespace_asks_only_with_its_own_pull_secret(site):
     async with site() as s:
         locked = Response(401, {"www-authenticate": "Basic"}, b"")

@@ -210,6 +210,7 @@ async def test_a_pod_over_its_limit_of_disk_is_evicted(tmp_path, autojump_clock)
         assert "exceeds the total limit of containers 4Mi" in (rig.status("modest").message or "")
 
 
+@pytest.mark.slow
 async def test_a_pod_that_cannot_be_called_what_it_should_be_says_so(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         long = {"hostname": "x" * 60, "subdomain": "db", "setHostnameAsFQDN": True}

@@ -13,6 +13,7 @@ PODS = "/api/v1/namespaces/default/pods"
 APPLIES = {"content-type": "application/apply-patch+yaml"}
 
 
+@pytest.mark.slow
 async def test_an_object_lives_from_create_to_delete():
     async with serving() as world:
         client = await world.client()
@@ -67,6 +68,7 @@ async def test_create_refuses_what_is_wrong_with_a_status_that_says_so():
         assert (await client.ask("POST", MAPS, body=b"{}", headers=form)).status == 415
 
 
+@pytest.mark.slow
 async def test_generate_name_and_dry_run():
     async with serving() as world:
         client = await world.client()
@@ -124,6 +126,7 @@ async def test_pages_join_to_the_whole_and_keep_the_first_revision(selector):
         assert bad.status == 400
 
 
+@pytest.mark.slow
 async def test_a_table_has_the_columns_of_the_kind():
     async with serving() as world:
         client = await world.client()
@@ -140,6 +143,7 @@ async def test_a_table_has_the_columns_of_the_kind():
         assert "object" not in one["rows"][0]
 
 
+@pytest.mark.slow
 async def test_a_watch_tells_changes_in_order_and_from_a_revision():
     async with serving() as world:
         client, other = await world.client(), await world.client()
@@ -202,6 +206,7 @@ async def test_a_watch_ends_after_timeout_seconds_and_the_connection_lives_on():
             assert (await client.ask("GET", MAPS)).status == 200
 
 
+@pytest.mark.slow
 async def test_a_watch_of_no_seconds_has_no_end():
     async with serving() as world:
         client = await world.client()
@@ -324,6 +329,7 @@ async def test_deleting_a_pod_waits_for_its_node_unless_it_never_ran():
         assert world.store.get(ObjectKey("Pod", "default", "bound")) is None
 
 
+@pytest.mark.slow
 async def test_delete_honours_preconditions_and_propagation():
     async with serving() as world:
         client = await world.client()
@@ -359,6 +365,7 @@ async def test_the_namespace_of_an_object_that_has_none_is_dropped():
         ).status == 200
 
 
+@pytest.mark.slow
 async def test_a_terminating_namespace_takes_nothing_new():
     async with serving() as world:
         client = await world.client()
@@ -370,6 +377,7 @@ async def test_a_terminating_namespace_takes_nothing_new():
         assert (answer.status, answer.json()["reason"]) == (403, "Forbidden")
 
 
+@pytest.mark.slow
 async def test_a_restricted_namespace_takes_no_plain_pod_by_any_door():
     async with serving() as world:
         client = await world.client()
@@ -414,6 +422,7 @@ async def test_a_handler_bug_is_a_500_and_the_server_lives(caplog):
         assert (await client.ask("GET", "/version")).status == 200
 
 
+@pytest.mark.slow
 async def test_paths_that_lead_nowhere_and_wrong_verbs():
     async with serving() as world:
         client = await world.client()
@@ -484,6 +493,7 @@ async def test_a_described_secret_stays_one():
         assert b"aHVu" not in page.body
 
 
+@pytest.mark.slow
 async def test_a_watch_of_autoscaling_v1_shows_v1_objects():
     path = "/apis/autoscaling/v1/namespaces/default/horizontalpodautoscalers"
     target = {"apiVersion": "apps/v1", "kind": "Deployment", "name": "web"}

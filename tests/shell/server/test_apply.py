@@ -112,6 +112,7 @@ def containers(doc):
     return doc["spec"]["template"]["spec"]["containers"]
 
 
+@pytest.mark.slow
 async def test_an_object_without_a_server_side_apply_stores_no_owners(node):
     await node.ask("POST", path_of("configmaps")[:-2], whole(data(a="1"), "configmaps"))
     await node.patch("u", data(b="1"))
@@ -157,6 +158,7 @@ async def test_an_export_with_managed_fields_applies(node):
     assert node.owners(WEB)["image"] == {"a", "b"}
 
 
+@pytest.mark.slow
 async def test_a_controller_keeps_the_owners_and_owns_what_it_changes(node):
     await node.apply("a", web(replicas=2), "deployments")
     base = unstructure(structure_lenient(node.store.get(WEB)))
@@ -196,6 +198,7 @@ async def test_defaults_that_no_longer_fit_give_way(node):
     assert answer.json()["spec"]["type"] == "ClusterIP"
 
 
+@pytest.mark.slow
 async def test_repeated_keys_and_other_spellings_apply_without_a_write(node):
     body = web(env=env("A") + env("A", value="2"), resources={"limits": {"cpu": 1}})
     first = (await node.apply("a", body, "deployments")).json()
@@ -204,6 +207,7 @@ async def test_repeated_keys_and_other_spellings_apply_without_a_write(node):
     await node.apply("b", container(resources={"limits": {"cpu": "1"}}), "deployments")
 
 
+@pytest.mark.slow
 async def test_string_data_is_owned_as_data_and_no_value_is_shown(node):
     await node.apply("a", {"stringData": {"k": "hunter2", "old": "1"}}, "secrets")
     refused = await node.apply("b", {"stringData": {"k": "swordfish"}}, "secrets", status=[409])
@@ -214,12 +218,14 @@ async def test_string_data_is_owned_as_data_and_no_value_is_shown(node):
     assert not any(text in shown for text in (stored, "hunter2", "swordfish", "checksums"))
 
 
+@pytest.mark.slow
 async def test_the_status_of_an_applied_object_can_be_written(node):
     await node.apply("a", web(), "deployments")
     answer = await node.apply("b", {"status": {"replicas": 2}}, "deployments", path="/status")
     assert answer.json()["status"]["replicas"] == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "entries",
     [
@@ -289,6 +295,7 @@ async def test_a_field_given_up_during_a_partition_stays_given_up():
         assert left.owners() == right.owners() == {"k": {"b"}, "l": {"u"}}
 
 
+@pytest.mark.slow
 async def test_a_change_by_a_member_without_managers_has_an_unknown_owner(node, monkeypatch):
     await node.apply("a", data(k="1", same="1"))
     with monkeypatch.context() as released:
@@ -403,6 +410,7 @@ async def test_a_strategic_patch_adds_a_port_whose_number_its_order_lists_twice(
     assert found == [("udp", "UDP"), ("tcp", "TCP")]
 
 
+@pytest.mark.slow
 async def test_an_update_does_not_take_over_what_it_only_echoes(node):
     body = web(
         resources={"limits": {"cpu": "1000m", "memory": "1024Mi"}}, ports=[{"containerPort": 1}]

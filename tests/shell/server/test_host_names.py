@@ -49,6 +49,7 @@ async def test_only_an_administrator_adds_a_name_of_another_namespace(theirs, mi
         assert (await it.create("", mine)).status == 201
 
 
+@pytest.mark.slow
 async def test_names_that_do_not_overlap_are_free():
     async with cluster() as it:
         await it.put(ledger("pay.a.test", "*.b.test", ""))
@@ -134,6 +135,7 @@ async def test_an_editor_uses_the_names_that_a_gateway_offers():
         assert (await it.create("ada", class_)).status == 403
 
 
+@pytest.mark.slow
 async def test_a_route_holds_no_name_of_a_listener_that_does_not_allow_it():
     async with cluster() as it:
         await it.put(route(name="early"), edge("pay.a.test"))

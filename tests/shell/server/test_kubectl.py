@@ -110,6 +110,7 @@ async def test_a_kind_without_a_schema_is_no_failure_of_the_command():
         assert spec["properties"]["strategy"]["x-kubernetes-patch-strategy"] == "retainKeys"
 
 
+@pytest.mark.slow
 async def test_whoever_makes_a_service_is_told_its_address():
     async with serving() as world:
         client = await world.client()

@@ -46,6 +46,7 @@ async def test_an_editor_gets_no_pod_onto_the_lan():
         assert (await it.create("ed", workload("Deployment", "other"))).status == 201
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("several", "words"),
     [

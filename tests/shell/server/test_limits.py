@@ -41,6 +41,7 @@ def aliased(count, first=f"&a {{k: {LONG}}}", others="*a"):
     return ("apiVersion: v1\nkind: ConfigMapList\nitems:\n" + "".join(items)).encode()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("first", "others"),
     [

@@ -50,6 +50,7 @@ def test_the_first_format_is_read_and_written():
     assert project_record.read(structure_lenient(SAMPLE | {"data": {"record": "e30="}})) is None
 
 
+@pytest.mark.slow
 async def test_a_rewind_follows_only_an_administrators_record():
     async with cluster() as it:
         assert spared(it) == {".git", "app.env"}

@@ -31,6 +31,7 @@ async def test_a_refusal_has_the_message_of_kubernetes(case):
         assert answer.json()["message"].startswith(quotakit.message(case))
 
 
+@pytest.mark.slow
 async def test_invalid_quotas_and_ranges_are_refused():
     async with serving() as world:
         client = await world.client()
@@ -38,6 +39,7 @@ async def test_invalid_quotas_and_ranges_are_refused():
             assert (await client.ask("POST", path(doc), doc)).status == 422, doc
 
 
+@pytest.mark.slow
 async def test_the_objects_of_one_apply_count_together():
     async with serving() as world:
         client = await world.client()
@@ -79,6 +81,7 @@ async def test_concurrent_requests_count_together(how):
         assert len(world.store.list("Pod").docs) == 3
 
 
+@pytest.mark.slow
 async def test_over_the_quota_only_growth_is_refused():
     async with serving() as world:
         client = await world.client()
@@ -87,6 +90,7 @@ async def test_over_the_quota_only_growth_is_refused():
             assert (await client.ask("POST", APPLY, {"items": [claim("a", size)]})).status == status
 
 
+@pytest.mark.slow
 async def test_a_pod_that_got_defaults_can_be_applied_again():
     async with serving() as world:
         client = await world.client()

@@ -47,6 +47,7 @@ async def test_edit_cannot_make_the_file_drop_prune():
         assert (await it.create("ed", doc("ConfigMap", "filedrop-n1-b"))).status == 201
 
 
+@pytest.mark.slow
 async def test_edit_cannot_say_what_a_replacing_host_is_given():
     async with cluster() as it:
         await it.put(binding("ed", "edit", ""))
@@ -69,6 +70,7 @@ async def test_the_claims_from_a_powerful_objects_templates_are_out_of_reach():
         assert (await it.create("ed", other)).status == 201
 
 
+@pytest.mark.slow
 async def test_the_other_claims_of_a_pod_with_a_static_volume_are_out_of_reach():
     async with cluster() as it:
         names = ("host", "scripts")
@@ -185,6 +187,7 @@ async def test_a_taken_node_port_does_not_name_another_namespaces_service():
             assert f"belongs to {holder}" in answer.json()["message"]
 
 
+@pytest.mark.slow
 async def test_loops_and_their_reports_are_those_that_the_user_may_get():
     class Loops:
         def reports(self):
@@ -230,6 +233,7 @@ async def test_a_list_has_the_built_in_roles_with_their_aggregated_rules():
         assert roles["admin"] == (await it.ask("", "GET", path(roles["admin"]))).json()
 
 
+@pytest.mark.slow
 async def test_an_editor_gets_neither_the_hosts_processes_nor_its_mounts():
     async with cluster() as it:
         await it.refuses("ed", pod("ps", hostPID=True), "spec.hostPID")
@@ -240,6 +244,7 @@ async def test_an_editor_gets_neither_the_hosts_processes_nor_its_mounts():
         await it.refuses("ed", follows, "mountPropagation")
 
 
+@pytest.mark.slow
 async def test_edit_cannot_write_the_agents_reports_about_data():
     async with cluster() as it:
         volume = static_volume("disk")

@@ -95,6 +95,7 @@ async def test_a_role_sees_only_the_data_of_its_namespaces():
         assert await it.code("ada", "GET", f"{NATIVE}/data?namespace=bank") == 403
 
 
+@pytest.mark.slow
 async def test_a_route_without_a_rule_is_for_administrators(monkeypatch):
     monkeypatch.delitem(permissions.RULES, "list")
     async with cluster() as it:
@@ -232,6 +233,7 @@ async def test_view_reads_its_namespace_but_no_secret_and_enters_nothing():
         )
 
 
+@pytest.mark.slow
 async def test_edit_sees_and_writes_nothing_of_another_namespace():
     async with cluster(status=lambda: {"version": "1", "health": {}}) as it:
         await it.put(workload("Deployment", "ledger", "bank"), binding("ed", "view", "default"))
@@ -251,6 +253,7 @@ async def test_edit_sees_and_writes_nothing_of_another_namespace():
             assert b"vault" not in page.body
 
 
+@pytest.mark.slow
 async def test_everybody_gets_the_state_but_only_the_causes_that_the_role_covers():
     async with cluster() as it:
         await it.put(binding("wanda", "view", ""), workload("Deployment", "ledger", "bank"))
@@ -270,6 +273,7 @@ async def test_everybody_gets_the_state_but_only_the_causes_that_the_role_covers
                 assert (word in answer.body.decode()) == (name in names)
 
 
+@pytest.mark.slow
 async def test_a_hidden_cause_points_to_the_objects_of_the_user_that_it_affects():
     async with cluster() as it:
         await it.put(doc("Node", "attic"))
@@ -320,6 +324,7 @@ async def test_invalid_roles_and_bindings_are_refused(document, field):
         assert (answer.status, field in answer.json()["message"]) == (422, True)
 
 
+@pytest.mark.slow
 async def test_a_description_shows_only_what_the_user_may_list():
     async with cluster() as it:
         nodes = doc("ClusterRole", "nodes", rules=[rule("get", "nodes")])
@@ -330,6 +335,7 @@ async def test_a_description_shows_only_what_the_user_may_list():
         assert b"theirs" not in text
 
 
+@pytest.mark.slow
 async def test_resource_names_limit_gets_and_lists():
     async with cluster() as it:
         role = doc("Role", "one", rules=[rule("get list", "secrets", resourceNames=["key"])])
@@ -339,6 +345,7 @@ async def test_resource_names_limit_gets_and_lists():
         assert [await it.code("una", "GET", base + t) for t in tails] == [200, 200, 403, 403]
 
 
+@pytest.mark.slow
 async def test_an_apply_needs_create_for_a_new_object():
     async with cluster() as it:
         await it.put(
@@ -347,6 +354,7 @@ async def test_an_apply_needs_create_for_a_new_object():
         await it.refuses("pat", doc("ConfigMap"), "cannot create")
 
 
+@pytest.mark.slow
 async def test_built_in_roles_are_shown_and_aggregate_but_are_not_stored():
     async with cluster() as it:
         assert it.world.store.list("ClusterRole").docs == ()
@@ -361,6 +369,7 @@ async def test_built_in_roles_are_shown_and_aggregate_but_are_not_stored():
         assert more in (await it.ask("", "GET", path(doc("ClusterRole", "admin")))).json()["rules"]
 
 
+@pytest.mark.slow
 async def test_reviews_tell_the_truth():
     async with cluster() as it:
         base = "/apis/authorization.k8s.io/v1"
@@ -414,6 +423,7 @@ POD_POWERS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("word", POD_POWERS)
 async def test_only_an_administrator_gives_a_pod_power_over_the_host(word):
     async with cluster() as it:
@@ -422,6 +432,7 @@ async def test_only_an_administrator_gives_a_pod_power_over_the_host(word):
         assert (await it.create("root", pod(**POD_POWERS[word]))).status == 201
 
 
+@pytest.mark.slow
 async def test_an_editor_may_ask_for_dockers_capabilities_and_no_more():
     def adding(*names):
         return pod(container={"securityContext": {"capabilities": {"add": list(names)}}})
@@ -431,6 +442,7 @@ async def test_an_editor_may_ask_for_dockers_capabilities_and_no_more():
         assert (await it.create("ed", adding("NET_RAW"))).status == 201
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [kind.name for kind in KINDS.kinds if kind.template])
 async def test_the_template_of_every_workload_is_checked(kind):
     async with cluster() as it:
@@ -550,6 +562,7 @@ async def test_a_claim_cannot_reach_a_static_volume():
         await it.refuses("ed", claim(storageClassName="local"), "volume free")
 
 
+@pytest.mark.slow
 async def test_a_replicapolicy_and_the_trial_of_a_repository_are_closed_to_an_editor():
     async with cluster() as it:
         rules = [{"apiGroups": ["*"], "resources": ["replicapolicies"], "verbs": ["*"]}]
@@ -558,6 +571,7 @@ async def test_a_replicapolicy_and_the_trial_of_a_repository_are_closed_to_an_ed
         assert await it.code("ed", "POST", f"{NATIVE}/backup/probe") == 403
 
 
+@pytest.mark.slow
 async def test_a_backupschedule_and_its_secret_are_closed_to_an_editor_of_everything():
     async with cluster() as it:
         rules = [{"apiGroups": ["*"], "resources": ["backupschedules", "secrets"], "verbs": ["*"]}]
@@ -762,6 +776,7 @@ async def test_nobody_grants_more_than_they_have():
         assert await it.code("ada", "PATCH", path(role), {"rules": [rule("*", "*")]}) == 200
 
 
+@pytest.mark.slow
 async def test_only_an_administrator_aggregates():
     async with cluster() as it:
         maker = doc("ClusterRole", "maker", rules=[rule("create patch", "clusterroles", RBAC)])
@@ -780,6 +795,7 @@ def naming(user):
     return {PRINCIPAL_HEADER: orjson.dumps([user, ["system:masters"] * (user == "root")]).hex()}
 
 
+@pytest.mark.slow
 async def test_only_a_member_can_name_the_principal_and_impersonation_needs_its_verb(monkeypatch):
     monkeypatch.setattr(guard, "authenticate", lambda *_: Principal("vera"))
     async with cluster() as it:
@@ -802,6 +818,7 @@ async def test_only_a_member_can_name_the_principal_and_impersonation_needs_its_
         assert await code(Peer(), {"impersonate-group": "a"}) == 400
 
 
+@pytest.mark.slow
 async def test_a_forwarded_request_names_its_client():
     near, far = trio.testing.memory_stream_pair()
 
@@ -816,6 +833,7 @@ async def test_a_forwarded_request_names_its_client():
         assert f"{PRINCIPAL_HEADER}: {name}\r\n".encode() in await far.receive_some()
 
 
+@pytest.mark.slow
 async def test_a_watch_ends_when_its_credential_is_revoked(monkeypatch, autojump_clock):
     valid = True
     monkeypatch.setattr(guard, "authenticate", lambda *_: Principal("ed", valid=lambda: valid))
@@ -866,6 +884,7 @@ async def test_a_session_ends_when_its_binding_is_deleted():
 # --- The log -----------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_writes_and_refusals_are_logged_without_their_content(monkeypatch, caplog):
     monkeypatch.setattr(guard, "authenticate", lambda *_: Principal("ed"))
     async with cluster() as it:
@@ -884,6 +903,7 @@ async def test_writes_and_refusals_are_logged_without_their_content(monkeypatch,
         ]
 
 
+@pytest.mark.slow
 async def test_refusals_of_strangers_cannot_flood_the_log(monkeypatch, caplog):
     monkeypatch.setattr(audit, "_anonymous", audit._Anonymous())
     async with cluster() as it:
@@ -897,6 +917,7 @@ async def test_refusals_of_strangers_cannot_flood_the_log(monkeypatch, caplog):
             assert len(caplog.messages) == audit.ANONYMOUS_MAX + 1
 
 
+@pytest.mark.slow
 async def test_only_a_namespaces_editors_remove_files_of_its_claims():
     async with cluster() as it:
         target = f"{NATIVE}/volumes/rm?claim=x&namespace="
@@ -906,6 +927,7 @@ async def test_only_a_namespaces_editors_remove_files_of_its_claims():
         assert await it.code("ed", "GET", f"{target}shop") == 400  # It is no WebSocket.
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("action", ["promote", "resume"])
 async def test_only_a_namespaces_editors_decide_about_its_replicas(action):
     async with cluster() as it:
@@ -1017,6 +1039,7 @@ async def test_only_an_administrator_approves_a_routes_references():
         assert await it.code("ed", "PUT", path(asking(own)), asking(own)) == 403
 
 
+@pytest.mark.slow
 async def test_a_signal_needs_the_rights_of_exec():
     async with cluster() as it:
         await it.put(pod())

@@ -70,6 +70,7 @@ def addresses(document):
 # --- Discovery -----------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_a_host_shows_its_port_and_writing_it_back_stores_nothing():
     async with discovered(api_port=7443) as it:
         (node,) = (await it.ask("", "GET", "/api/v1/nodes")).json()["items"]
@@ -89,6 +90,7 @@ async def test_the_api_has_the_objects_that_kubernetes_had():
             assert (await it.ask("", "GET", api_path(kind))).json() == listed
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", THREE)
 async def test_a_client_that_could_delete_it_does_not_find_it_in_a_list(kind):
     async with discovered() as it:
@@ -137,6 +139,7 @@ async def test_a_watch_follows_the_nodes(kind):
         assert await names(it, "prom", api_path(kind, False)) == []
 
 
+@pytest.mark.slow
 async def test_the_service_needs_no_account():
     async with discovered() as it:
         assert await it.code("", "DELETE", path(doc("ServiceAccount"))) == 200
@@ -220,6 +223,7 @@ async def test_cadvisor_has_the_labels_that_dashboards_select(monkeypatch, host_
     assert "waits" not in text
 
 
+@pytest.mark.slow
 async def test_a_claim_that_two_pods_use_is_reported_once():
     async with cluster() as it:
         await add_node(it, 1, volumes=[{"name": "v", "usedBytes": 1024}])

@@ -39,6 +39,7 @@ async def test_edit_reaches_only_its_namespace_and_view_nothing():
             assert await it.code(user, "DELETE", path) == 403
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("namespace", "name", "refusal"),
     [("shop", "new", ""), ("bank", "new", "cannot create"), ("shop", "scripts", "hostNetwork")],

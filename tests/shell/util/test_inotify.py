@@ -86,6 +86,7 @@ async def test_close_wakes_the_waiter(tmp_path: Path):
         await watch.events()
 
 
+@pytest.mark.slow
 async def test_a_burst_larger_than_one_read_loses_nothing(tmp_path: Path):
     count = inotify.READ_BYTES_MAX // 272 * 3
     count = min(count, 2000)

@@ -140,6 +140,7 @@ def test_all_errors_are_told_at_once():
     }
 
 
+@pytest.mark.slow
 def test_errors_of_one_document_are_bounded():
     doc = pod(**{f"field{n}": 1 for n in range(10_000)})
     with pytest.raises(Invalid) as caught:

@@ -3,6 +3,8 @@
 import subprocess
 import sys
 
+import pytest
+
 INTERRUPTED = """
 import sys
 from edgek.cli.main import main
@@ -16,6 +18,7 @@ main()
 """
 
 
+@pytest.mark.slow
 def test_ctrl_c_during_the_imports_prints_no_traceback():
     argv = [sys.executable, "-c", INTERRUPTED, "status", "--help"]
     done = subprocess.run(argv, capture_output=True, text=True, check=False)

@@ -95,6 +95,7 @@ def write(request, site, monkeypatch):
 
 @pytest.mark.parametrize("written", ["link/file", "link"])
 @pytest.mark.parametrize("place", ["granted", "other"])
+@pytest.mark.slow
 def test_a_link_of_a_container_is_not_followed(site, write, place, written):
     link = getattr(site, place) / "link"
     link.symlink_to(site.system if "/" in written else site.system / "file")

@@ -164,6 +164,7 @@ async def test_a_service_whose_address_is_taken_gets_another(docs):
     assert bench.service("first").spec.cluster_ip == address != bench.service().spec.cluster_ip
 
 
+@pytest.mark.slow
 async def test_a_namespace_that_is_being_deleted_gets_nothing(docs):
     bench = Bench()
     bench.apply(manifest("Namespace", "default", meta={"finalizers": ["a/b"]}))

@@ -79,6 +79,7 @@ def test_wrong_verbs(method, path):
         routes.parse(method, path)
 
 
+@pytest.mark.slow
 @given(st.text(alphabet="/apisv1nmecod%2F.-", max_size=60), st.sampled_from(["GET", "POST", "X"]))
 def test_any_path_is_a_route_or_an_error_of_ours(path, method):
     with suppress(NotFound, MethodNotAllowed):

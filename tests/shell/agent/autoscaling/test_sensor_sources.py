@@ -243,6 +243,7 @@ async def test_a_counter_is_read_as_its_rate(nursery, mock_clock):
         assert await reader.read() == Reading(0, pods=0)
 
 
+@pytest.mark.slow
 async def test_a_histogram_of_the_real_client_library(nursery, mock_clock):
     from prometheus_client.exposition import generate_latest
     from prometheus_client.metrics import Histogram

@@ -12,6 +12,7 @@ from tests.shell.agent.peers.tls_pair import SYNC, _ended, echo, pair, together
 from tests.support.cluster.peerkit import line, make_host, running, until
 
 
+@pytest.mark.slow
 async def test_the_total_of_unauthenticated_connections_is_limited(tmp_path, monkeypatch):
     monkeypatch.setattr(listener, "UNAUTHENTICATED_MAX", 2)
     host = make_host(tmp_path / "1", "n1")
@@ -108,6 +109,7 @@ def test_token_addresses_and_welcome_peers_are_limited():
     assert len(joining.frame(welcome.message())) < joining.ANSWER_BYTES_MAX
 
 
+@pytest.mark.slow
 def test_files_have_a_size_and_seeds_a_number(tmp_path, monkeypatch):
     host = make_host(tmp_path, "n1")
     many = [Seed(f"n{n}", "0" * 16, "10.0.0.1", 1, 1) for n in range(joining.PEERS_MAX + 5)]

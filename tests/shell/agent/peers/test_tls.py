@@ -384,6 +384,7 @@ async def test_a_handler_that_fails_costs_its_connection_only(tmp_path, caplog):
     assert "a bug" in caplog.text
 
 
+@pytest.mark.slow
 async def test_a_port_that_is_taken_does_not_keep_the_agent_from_starting(tmp_path, monkeypatch):
     monkeypatch.setattr(listener, "BIND_RETRY_S", 0.05)
     first = make_host(tmp_path / "1", "n1")

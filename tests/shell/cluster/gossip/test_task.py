@@ -121,6 +121,7 @@ async def test_three_find_each_other_and_a_killed_one_is_dead():
         assert a.gossip.view.live == {"n1", "n2"}
 
 
+@pytest.mark.slow
 async def test_leaving_is_told_and_is_not_a_death():
     async with nodes(3) as ((a, b, c), _):
         await c.gossip.leave()
@@ -171,6 +172,7 @@ async def test_another_key_or_cluster_never_meets(ring, cluster):
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_keys_rotate_under_way():
     old, new = RING.keys[0], b"n" * 32
     async with nodes(2) as ((a, b), nursery):
@@ -243,6 +245,7 @@ async def test_a_lone_node_is_silent_and_sets_no_timer():
 # --- bad input -------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_garbage_on_both_ports_changes_nothing():
     rng = Random(1)
     async with nodes(2) as ((a, b), _):

@@ -72,6 +72,7 @@ async def test_a_newcomer_gets_its_member_and_half_of_ours(world, autojump_clock
     assert world.pending.given == {}
 
 
+@pytest.mark.slow
 async def test_newcomers_at_once_are_admitted_one_after_another(world, autojump_clock):
     world.store.takes_s = 1.0
     async with trio.open_nursery() as several:

@@ -118,6 +118,7 @@ async def test_a_member_that_cannot_write_decides_nothing(store, nursery, autoju
     nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_what_a_newcomer_owns_is_let_go_of_at_once(store, nursery, autojump_clock):
     one = MemberRuntime("n1", "n2")
     await one.start(nursery, store)
@@ -177,6 +178,7 @@ async def test_the_cache_tells_who_went_and_who_came_back(store, nursery, autoju
     nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_members_nobody_ever_heard_of_and_members_that_are_removed(
     store, nursery, autojump_clock
 ):

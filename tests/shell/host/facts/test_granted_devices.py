@@ -94,6 +94,7 @@ def board(tmp_path, monkeypatch):
     return made
 
 
+@pytest.mark.slow
 def test_each_name_has_a_twin_that_closes_with_its_device_or_its_grant(board):
     board.plug("A", 0)
     board.node("video0", 81, 0)

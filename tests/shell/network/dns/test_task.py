@@ -373,6 +373,7 @@ def unable(query: dns.message.Message) -> dns.message.Message:
     return reply
 
 
+@pytest.mark.slow
 async def test_one_that_cannot_say_leaves_it_to_the_next():
     async with serving(unable, answer_with()) as (udp, _, (poor, live), _):
         for name in ("a.example.com", "b.example.com"):
@@ -524,6 +525,7 @@ def config(port: int) -> Config:
     return Config(node_name="n", dns_port=port, dns_upstream=("192.0.2.1",))
 
 
+@pytest.mark.slow
 async def test_run_waits_for_the_address_and_follows_changes():
     cache, port = Cache(), free_port()
     with trio.fail_after(DEADLINE_S):

@@ -117,6 +117,7 @@ async def test_a_named_port():
         assert (await probe_http(HTTPGetAction(port="http"), c, HOST, 5.0))[0] is Result.SUCCESS
 
 
+@pytest.mark.slow
 async def test_redirects_are_followed_on_the_same_host_and_no_further():
     def to(location):
         return f"HTTP/1.1 302 F\r\nlocation: {location}\r\ncontent-length: 0\r\n\r\n"

@@ -40,6 +40,7 @@ async def test_it_lists_and_follows_several_collections_and_the_status(site, mon
     assert "default/d" not in page.objects[1]
 
 
+@pytest.mark.slow
 async def test_a_secret_has_only_its_keys(site):
     page = await Page.open(await site.world.client())
     await page.list(1, "/api/v1/secrets")
@@ -95,6 +96,7 @@ async def test_a_revoked_role_ends_its_subscription_before_the_streams_own_check
     assert page.errors[1] == 403
 
 
+@pytest.mark.slow
 async def test_a_bad_subscription_ends_only_itself(site, monkeypatch):
     monkeypatch.setattr(watches, "SUBSCRIPTIONS_MAX", 4)
     page = await Page.open(await site.world.client())

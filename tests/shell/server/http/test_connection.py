@@ -428,6 +428,7 @@ async def test_in_one_piece_or_in_two_a_request_has_the_same_answer(nursery, ask
     )  # fmt: skip
 
 
+@pytest.mark.slow
 async def test_replies_and_streams_take_turns_on_one_connection(nursery):
     async def handler(request):
         async def produce(send):

@@ -57,6 +57,7 @@ async def test_a_write_without_containers_changes_nothing():
             assert (await client.ask("PATCH", path, body, headers=STRATEGIC)).status == 400
 
 
+@pytest.mark.slow
 async def test_what_cannot_be_added():
     async with serving() as world:
         client = await world.client()

@@ -87,6 +87,7 @@ async def test_exec_runs_where_the_pod_runs_with_stdin_size_and_exit_code():
         assert near.pod_io.sessions == []
 
 
+@pytest.mark.slow
 async def test_leaving_an_exec_ends_the_process_over_there():
     async with two() as (near, far, _way):
         client = await near.client()
@@ -125,6 +126,7 @@ async def test_leaving_ends_a_process_that_takes_no_input(monkeypatch, passed_on
         assert far.pod_io.sessions[0].killed
 
 
+@pytest.mark.slow
 async def test_a_program_that_is_not_there_is_told_as_if_it_were_local():
     async with two() as (near, _far, _way):
         session, _ = await Exec.open(await near.client(), "command=missing&stdout=1")
@@ -157,6 +159,7 @@ async def test_a_node_that_dies_in_the_middle_ends_an_exec_with_words():
         assert "ask node n2: it ended the connection" in orjson.loads(told[3])["message"]
 
 
+@pytest.mark.slow
 async def test_a_node_that_is_found_dead_in_the_middle_ends_an_exec_with_words():
     async with two() as (near, _far, _way):
         session, _ = await Exec.open(await near.client(), "command=cat&stdin=1&stdout=1")
@@ -166,6 +169,7 @@ async def test_a_node_that_is_found_dead_in_the_middle_ends_an_exec_with_words()
         assert "ask node n2: it became unreachable" in orjson.loads(told[3])["message"]
 
 
+@pytest.mark.slow
 async def test_what_was_passed_on_is_never_passed_on_again():
     """Nodes that do not agree where a pod is: an error, not a circle."""
     async with two(where="n3") as (near, _far, way):
@@ -175,6 +179,7 @@ async def test_what_was_passed_on_is_never_passed_on_again():
         assert way.asked == ["n3"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("said", [
     b"SSH-2.0-OpenSSH\r\n", b"HTTP/1.1 500 X\r\ncontent-length: 2\r\n\r\n{}", b"",
     b"HTTP/1.1 101 Switching Protocols\r\nupgrade: x\r\nconnection: upgrade\r\n\r\n",
@@ -198,6 +203,7 @@ async def test_nonsense_from_the_far_side_is_an_error_here(said):
         assert "node n2" in answer.json()["message"]
 
 
+@pytest.mark.slow
 async def test_a_far_side_that_says_nothing_is_given_up(monkeypatch):
     monkeypatch.setattr(forward, "ANSWER_TIMEOUT_S", 0.1)
     async with two() as (near, _far, way):

@@ -124,6 +124,7 @@ async def test_streams_are_refused_when_malformed_or_too_many(monkeypatch):
             await ended.wait()
 
 
+@pytest.mark.slow
 async def test_plain_spdy_reaches_a_pod_on_another_node():
     async with two() as (near, _far, way):
         http, upgrade = await near.client(), {"connection": "Upgrade", "upgrade": "SPDY/3.1"}

@@ -71,6 +71,7 @@ async def test_a_changed_job_is_replaced_and_an_unchanged_one_is_not(marks):
         assert it.store.get(JOB) is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "commit", [job("two", {}), job("two", FORCE) + maps("a", namespace="none")]
 )
@@ -140,6 +141,7 @@ async def test_if_not_present_only_creates():
         assert it.values() == {"a": "2"}
 
 
+@pytest.mark.slow
 async def test_each_ignored_mark_is_named():
     marks = {f"{ARGO}sync-wave": "1", f"{ARGO}sync-options": "Prune=false,PruneLast=true"}
     async with following(config("1", marks | {f"{FLUX}ssa": "Merge"})) as it:

@@ -444,6 +444,7 @@ async def test_a_commit_from_before_compose_file_was_followed_is_read_as_it_was(
         assert it.git.selects
 
 
+@pytest.mark.slow
 async def test_a_commit_records_a_projects_files_but_an_upgrade_does_not():
     world, record_key = GitFollower(), project_record.key_of("shop")
     files = {"compose.yaml": b"services: {}"}

@@ -119,6 +119,7 @@ async def test_a_snapshot_that_a_person_deletes_skips_the_trash(rig, autojump_cl
     assert (disk.complete, disk.trashed) == ({}, [])
 
 
+@pytest.mark.slow
 async def test_a_failed_snapshot_leaves_nothing(rig, autojump_clock, disk):
     disk.failure = Unavailable("the disk is full")
     with pytest.raises(Unavailable, match="full"):

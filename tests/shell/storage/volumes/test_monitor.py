@@ -86,6 +86,7 @@ async def test_a_full_disk_is_reported_but_lets_pods_start(node, autojump_clock)
         await rig.until_waiting("is full")
 
 
+@pytest.mark.slow
 async def test_a_deleted_volume_leaves_the_status(node, autojump_clock):
     async with node() as rig:
         rig.claim()

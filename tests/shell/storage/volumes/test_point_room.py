@@ -255,6 +255,7 @@ async def test_a_busy_day_does_not_displace_last_week_unless_a_policy_says_so(
 
 
 @pytest.mark.parametrize(("disk", "grant_helps"), [("/mnt/ssd", True), ("/", False)])
+@pytest.mark.slow
 async def test_a_grant_is_not_advised_for_snapshots_on_the_system_disk(site, disk, grant_helps):
     volume = site.rig.volume()
 

@@ -29,6 +29,7 @@ async def test_writes_that_a_promotion_did_not_know_are_reported(node, autojump_
         assert [(loss.since, loss.until, loss.copy) for loss in found] == expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("was_used", "files", "reported"),
     [

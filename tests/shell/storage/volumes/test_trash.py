@@ -139,6 +139,7 @@ async def test_the_move_waits_until_nothing_has_the_volume_mounted(
         await rig.until(lambda: not path.exists())
 
 
+@pytest.mark.slow
 def test_a_bind_mount_in_another_namespace_is_seen(tmp_path):
     (tmp_path / "pvc-held" / "part").mkdir(parents=True)
     (tmp_path / "target").mkdir()

@@ -37,6 +37,7 @@ def course(p, current, asks, partial=""):
     return seen
 
 
+@pytest.mark.slow
 def test_behavior_limits_the_rate_and_a_partial_reading_only_scales_up():
     hpa = ("apiVersion: autoscaling/v2, kind: HorizontalPodAutoscaler", "scaleTargetRef")
     plain = policy("minReplicas: 1", *hpa)

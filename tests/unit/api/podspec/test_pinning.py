@@ -36,12 +36,14 @@ def pods_of(kind, name):
     return bench.pods()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", OWN)
 def test_pods_run_only_on_the_named_node(kind):
     count = 2 if kind == "Deployment" else 1
     assert [pod.spec.node_name for pod in pods_of(kind, "n2")] == ["n2"] * count
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("kind", "count"), list(zip(OWN, (2, 1, 0, 1), strict=True)))
 def test_pods_wait_for_a_missing_node(kind, count):
     pods = pods_of(kind, "gone")

@@ -28,6 +28,7 @@ def test_the_table_is_up_to_date():
     assert same, "run scripts/fields, and commit edgek/docs/fields.md"
 
 
+@pytest.mark.slow
 def test_a_row_says_what_is_so():
     why = unsupported.reasons(Container)["volumeDevices"]
     assert f"| Container | volumeDevices (ignored: `[]`) | {why} |" in fieldtable.render()
@@ -45,6 +46,7 @@ def test_the_page_lists_exactly_the_official_fields_that_are_not_typed():
     assert ("Container", "image") not in listed
 
 
+@pytest.mark.slow
 def test_each_official_kind_is_named_once_and_in_its_section():
     _, supported, refused, _ = fieldtable.render().split("\n## ")
     served = supported.split("\n\n")[1].rstrip(".").split(", ")

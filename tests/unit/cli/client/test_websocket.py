@@ -34,6 +34,7 @@ def test_messages_come_whole_however_the_bytes_are_cut(messages, cuts):
     assert out == messages
 
 
+@pytest.mark.slow
 def test_what_is_posted_never_waits_and_leaves_in_order(pair):
     client, raw = pair
     server, got = Connection(ConnectionType.SERVER), b""

@@ -69,6 +69,7 @@ def test_whatever_comes_the_answer_is_shorter_or_none(data):
     wire.read_answer(data, NONCE)
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=40), st.integers(0, 30))
 def test_a_damaged_answer_is_read_or_passed_over(noise, at):
     whole = wire.answer(NONCE, NODE1)

@@ -51,6 +51,7 @@ def verdict(v: Voter, request: m.Ask, now: float) -> m.Reply:
 # --- times -----------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @given(st.floats(2, 300), st.floats(1 - DRIFT, 1 + DRIFT), st.floats(1 - DRIFT, 1 + DRIFT))
 def test_no_clock_within_the_bound_lets_a_voter_forget_first(lease_s, holder_rate, voter_rate):
     """True seconds that each waits, whatever its clock's rate."""

@@ -103,6 +103,7 @@ def test_what_is_said_is_heard(message: m.Message):
     assert opened(wire.encode(CLUSTER, message)) == message
 
 
+@pytest.mark.slow
 @given(st.floats(0, 1e6))
 def test_whoever_is_told_to_wait_never_waits_too_little(wait_s: float):
     heard = opened(wire.encode(CLUSTER, m.Refused(1, BALLOT, BALLOT, wait_s)))
@@ -110,6 +111,7 @@ def test_whoever_is_told_to_wait_never_waits_too_little(wait_s: float):
     assert wait_s - 1e-6 <= heard.wait_s <= wait_s + 0.0011
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=300))
 def test_random_bytes_are_refused_with_a_message(raw: bytes):
     with pytest.raises(BadRequest):

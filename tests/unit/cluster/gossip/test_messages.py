@@ -96,6 +96,7 @@ def test_version_1_reads_and_writes_as_ever():
     assert encode_packet(EVERYTHING) == raw
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=400))
 def test_random_bytes_are_refused_or_a_packet(data):
     with contextlib.suppress(BadRequest):

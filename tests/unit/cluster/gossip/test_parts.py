@@ -129,6 +129,7 @@ def test_the_queue_is_bounded_and_the_most_told_goes(monkeypatch):
 # --- doubt -----------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @given(st.integers(1, 10), st.integers(0, 12))
 def test_doubt_falls_from_longest_to_shortest(needed, confirmations):
     now = timeout_s(1.0, 6.0, confirmations, needed)

@@ -115,6 +115,7 @@ def test_messages_survive_any_cutting(said, data):
     assert heard == said
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=200))
 def test_garbage_is_refused_or_waited_for(data):
     with suppress(PeerError):
@@ -163,6 +164,7 @@ def test_what_is_refused(frame, message):
         list(Decoder().receive(frame))
 
 
+@pytest.mark.slow
 def test_a_list_beyond_its_limit_is_refused():
     with pytest.raises(PeerError, match=r"the limit is"):
         list(Decoder().receive(encode(Have({f"{n:016x}.1": At(1) for n in range(5000)}))))

@@ -76,6 +76,7 @@ def test_a_ca_certificate_made_anew_from_the_key_has_the_same_fingerprint(ca, tm
         authority.ensure(tmp_path, CLUSTER)
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=300))
 def test_random_bytes_are_no_certificate(data):
     with pytest.raises(PeerRefused):

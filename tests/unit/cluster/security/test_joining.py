@@ -106,6 +106,7 @@ def test_any_document_is_a_message_or_an_error_of_ours(found):
             read(found)
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=300))
 def test_any_bytes_are_json_or_an_error_of_ours(data):
     with suppress(BadRequest):

@@ -65,6 +65,7 @@ def check(place, before, key):
     assert not (place / pending.KEY_FILE).exists()
 
 
+@pytest.mark.slow
 def test_the_next_start_is_the_new_member(host):
     place, before = host
     check(place, before, pending.next_key(place))
@@ -133,6 +134,7 @@ def test_a_store_that_the_new_member_made_is_never_moved_away(host):
     assert (place / pending.STORE_BEFORE / "data.mdb").read_text() == "old"
 
 
+@pytest.mark.slow
 def test_a_second_join_keeps_the_newest_old_store(host, welcome):
     place, _ = host
     identity.ensure(place, "n2")

@@ -660,6 +660,7 @@ def delete_and_forget(node: Node, key: ObjectKey) -> None:
     assert node.store.replica.collected()
 
 
+@pytest.mark.slow
 def test_what_was_deleted_long_ago_does_not_return_with_a_snapshot(a, b, forgetful):
     a.write(Create(WEB, SPEC))
     b.pull(a)
@@ -685,6 +686,7 @@ def test_a_deletion_of_long_ago_is_said_again_once_however_much_comes(a, b):
     assert b.doc() is None
 
 
+@pytest.mark.slow
 def test_what_was_written_to_it_meanwhile_is_parked(a, b, forgetful):
     a.write(Create(WEB, SPEC))
     b.pull(a)
@@ -695,6 +697,7 @@ def test_what_was_written_to_it_meanwhile_is_parked(a, b, forgetful):
     assert a.store.replica.parked() == [WEB]
 
 
+@pytest.mark.slow
 def test_seqs_of_a_forked_log_delete_nothing(a, b, forgetful):
     a.write(*(Create(ObjectKey("ConfigMap", "default", f"m{n}"), {}) for n in range(3)))
     delete_and_forget(a, ObjectKey("ConfigMap", "default", "m0"))
@@ -739,6 +742,7 @@ def test_what_is_repeated_is_shown_by_who_never_saw_it_made(a, b, c):
     assert c.doc()["spec"] == a.doc()["spec"]
 
 
+@pytest.mark.slow
 def test_what_was_deleted_long_ago_does_not_return_by_being_repeated(a, b, forgetful):
     a.write(Create(WEB, SPEC))
     b.pull(a)

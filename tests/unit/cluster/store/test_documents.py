@@ -113,6 +113,7 @@ def test_impossible_keys_are_refused(key):
         layout.encode_key(key)
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(st.text("ab-.", max_size=3), st.text("ab-.", min_size=1, max_size=3))))
 def test_keys_sort_as_namespaces_and_names_do(pairs):
     keys = [ObjectKey("Pod", ns, name) for ns, name in pairs]

@@ -82,6 +82,7 @@ def test_a_commit_larger_than_the_window_reaches_watchers_and_is_cut_in_the_log(
     assert store.disk.count(layout.LOG) == 50
 
 
+@pytest.mark.slow
 def test_the_replication_log_is_compacted_and_still_verifies(monkeypatch):
     monkeypatch.setattr(history, "REPLICATION_LOG_KEPT", 10)
     store = make()
@@ -194,6 +195,7 @@ def test_a_status_that_was_overtaken_is_shown_once():
     assert [e.doc["spec"]["replicas"] for e in seen] == [5]
 
 
+@pytest.mark.slow
 def test_volatile_changes_in_memory_are_bounded(monkeypatch):
     monkeypatch.setattr(core, "PENDING_MAX", 20)
     store = make(events_kept_max=5)

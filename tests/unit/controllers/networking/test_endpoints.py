@@ -117,6 +117,7 @@ def test_slices_of_people_are_not_touched(bench):
     assert bench.snapshot.get(EndpointSlice, "default", "mine").endpoints[0].addresses
 
 
+@pytest.mark.slow
 def test_headless_slices_are_labelled_and_hostnames_told():
     b = Bench()
     b.apply(service_yaml(extra="  clusterIP: None\n"))

@@ -61,6 +61,7 @@ def test_keys_of_hosts_paths_and_types(bench: Bench):
     }
 
 
+@pytest.mark.slow
 def test_targets_are_service_addresses_by_name_or_number(bench: Bench):
     web = bench.service()
     name = web.spec.ports[0].name
@@ -105,6 +106,7 @@ def test_the_older_of_two_has_the_path_until_it_goes(bench: Bench):
     assert state(bench, "a-younger") == [(80, None)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rule", "reason"),
     [
@@ -132,6 +134,7 @@ def _events(bench: Bench) -> list[tuple[str, str]]:
     return [(d["type"], d["reason"]) for d in docs]
 
 
+@pytest.mark.slow
 def test_a_service_that_comes_heals_its_ingress(bench: Bench):
     bench.apply(ingress_yaml("site", "web.test/ Prefix late:80"))
     bench.settle()
@@ -141,6 +144,7 @@ def test_a_service_that_comes_heals_its_ingress(bench: Bench):
     assert state(bench) == [(80, None)]
 
 
+@pytest.mark.slow
 def test_certificates_by_host_and_the_one_for_all_others(bench: Bench):
     one, other = key_pair(), key_pair()
     bench.apply(secret_yaml("one", one), secret_yaml("other", other))
@@ -154,6 +158,7 @@ def test_certificates_by_host_and_the_one_for_all_others(bench: Bench):
     assert "PRIVATE" not in repr(named)
 
 
+@pytest.mark.slow
 def test_a_secret_in_error_is_said_of_https_alone(bench: Bench):
     tls = "tls: [{hosts: [web.test], secretName: cert}]"
     bench.apply(ingress_yaml("site", "web.test/ Prefix web:80", more=tls))
@@ -169,6 +174,7 @@ def test_a_secret_in_error_is_said_of_https_alone(bench: Bench):
     assert state(bench) == [(80, None), (443, None)]
 
 
+@pytest.mark.slow
 def test_pairs_that_the_proxy_would_refuse():
     good, other = key_pair(), key_pair()
     assert pair(good["tls.crt"], good["tls.key"])[1] == ""
@@ -179,6 +185,7 @@ def test_pairs_that_the_proxy_would_refuse():
     assert "too weak" in pair(weak["tls.crt"], weak["tls.key"])[1]
 
 
+@pytest.mark.slow
 def test_classes(bench: Bench):
     names = {"none": "", "edgek": "ingressClassName: edgek", "nginx": "ingressClassName: nginx"}
     for name, more in names.items():
@@ -216,6 +223,7 @@ def test_an_ingress_that_goes_to_another_controller_loses_our_status(bench: Benc
         assert [entry.ip for entry in listed()] == [theirs["ip"]]
 
 
+@pytest.mark.slow
 def test_an_address_that_is_not_allocated_yet_is_no_problem(bench: Bench):
     bench.apply(ingress_yaml("site", "web.test/ Prefix soon:80"), service_yaml("soon"))
     bench.settle(["ingress"])
@@ -237,6 +245,7 @@ def test_a_kind_of_key_that_nobody_knows_is_an_error_of_its_secret():
     assert (found, bool(why)) == ("", True)
 
 
+@pytest.mark.slow
 def test_a_taken_path_does_not_name_another_namespaces_ingress(bench: Bench):
     rule = "web.test/ Prefix web:80"
     bench.apply(ingress_yaml("ledger", rule).replace("default", "kube-system"))

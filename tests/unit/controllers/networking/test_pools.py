@@ -56,6 +56,7 @@ def test_unusable_addresses_are_refused(text, words):
         pool(bench(), "lan", LAN, text)
 
 
+@pytest.mark.slow
 def test_a_waiting_service_is_served_as_soon_as_there_is_a_pool():
     b = bench()
     key = put(b, "web", ipFamilyPolicy="PreferDualStack")
@@ -105,6 +106,7 @@ def test_a_request_is_granted_or_waits(request_, granted):
     assert (settled(b.service(), b.snapshot, b.now).state == "Unsettled") == (not granted)
 
 
+@pytest.mark.slow
 def test_neither_a_full_pool_nor_a_partner_gives_an_address_of_another_pool():
     b = bench(**POOL)
     pool(b, "dmz", DMZ, autoAssign=False)
@@ -131,6 +133,7 @@ def test_a_reserved_pool_serves_nobody_else_however_they_ask(only, granted, requ
     assert held(b, put(b, "web", **request_)) == granted
 
 
+@pytest.mark.slow
 def test_a_name_that_was_ignored_moves_nothing_until_a_person_changes_it():
     b = bench(**POOL)
     key = put(b, "web", notes={NAMED: "lan"})
@@ -142,6 +145,7 @@ def test_a_name_that_was_ignored_moves_nothing_until_a_person_changes_it():
     assert held(b, put(b, "web", notes={NAMED: "dmz"})) == [DMZ]
 
 
+@pytest.mark.slow
 def test_an_address_outlives_its_pool_until_the_service_may_move():
     b = bench(**POOL)
     pool(b, "lan", LAN)

@@ -37,6 +37,7 @@ def apply(b, name, **how):
     return b.service(name).spec
 
 
+@pytest.mark.slow
 def test_an_address_is_given_and_kept():
     b = bench()
     spec = apply(b, "web")
@@ -118,6 +119,7 @@ def test_a_doubled_address_out_of_a_merge_is_parted_even_if_nobody_touches_the_s
 PORTS = "[{name: d, port: 53, protocol: UDP}, {name: t, port: 53}, {name: w, port: 80}]"
 
 
+@pytest.mark.slow
 def test_node_ports_are_given_and_one_number_serves_tcp_and_udp():
     spec = apply(bench(), "dns", extra="  type: NodePort\n", ports=PORTS)
     udp, tcp, web = (p.node_port for p in spec.ports)
@@ -221,6 +223,7 @@ def balancer(b, name, extra=""):
     return outside(b, name)
 
 
+@pytest.mark.slow
 def test_a_balancer_gets_an_address_of_the_pool_and_node_ports_and_keeps_them():
     b = bench(**POOL)
     assert balancer(b, "web") == ["192.0.2.200"]
@@ -252,6 +255,7 @@ def test_without_a_pool_it_waits_and_says_so():
     assert b.service("web").spec.cluster_ip
 
 
+@pytest.mark.slow
 def test_a_stated_external_address_is_honoured_or_refused_and_said():
     b = bench(**POOL)
     assert balancer(b, "web", "  loadBalancerIP: 192.0.2.201\n") == ["192.0.2.201"]
@@ -259,6 +263,7 @@ def test_a_stated_external_address_is_honoured_or_refused_and_said():
     assert any("192.0.2.99 is not an address of lb_pool" in m for _, m in b.events())
 
 
+@pytest.mark.slow
 def test_a_requested_address_is_granted_when_its_holder_goes():
     b = bench(**POOL)
     balancer(b, "holder")
@@ -269,6 +274,7 @@ def test_a_requested_address_is_granted_when_its_holder_goes():
     assert [i.ip for i in b.service().status.load_balancer.ingress] == ["192.0.2.200"]
 
 
+@pytest.mark.slow
 def test_an_address_that_another_service_asks_for_is_not_handed_out():
     b = bench(**POOL)
     kind = "  type: LoadBalancer\n"
@@ -299,6 +305,7 @@ def test_what_is_no_balancer_any_more_gives_its_address_back():
     assert balancer(b, "two") == ["192.0.2.200"]
 
 
+@pytest.mark.slow
 def test_an_address_outlives_a_pool_that_was_changed():
     b = bench(**POOL)
     balancer(b, "web")
@@ -346,6 +353,7 @@ def test_where_the_pool_has_no_address_of_its_family_a_balancer_has_another():
     assert outside(b, "six") == ["2001:db8::201"]
 
 
+@pytest.mark.slow
 def test_a_stated_external_address_counts_for_its_family():
     b = bench(**BOTH)
     asked = "  loadBalancerIP: 2001:DB8:0::0201\n"
@@ -366,6 +374,7 @@ def test_an_address_that_is_held_stays_while_the_stated_one_cannot_be_had():
     assert outside(b, "web") == ["192.0.2.201"]
 
 
+@pytest.mark.slow
 def test_stating_an_external_address_takes_it_from_nobody():
     b = bench(**POOL)
     balancer(b, "elder")
@@ -381,6 +390,7 @@ def test_stating_an_external_address_takes_it_from_nobody():
 LOCAL = {"externalTrafficPolicy": "Local"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("first", "second", "refusal"),
     [
@@ -407,6 +417,7 @@ def test_who_may_share_an_address(first, second, refusal):
     assert (verdict.state == "Unsettled") == bool(refusal)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "granted"),
     [
@@ -433,6 +444,7 @@ def test_a_key_alone_shares_until_the_ports_collide():
     assert (held(b, late), held(b, keys[0])) == ([SECOND], [FIRST])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("consent", [{MOVE_ADDRESS: "true"}, {KEY: "a"}])
 def test_an_upgrade_moves_no_address_but_a_person_does(consent):
     b = bench(**POOL)

@@ -142,6 +142,7 @@ def test_a_node_that_is_short_as_well_takes_nobody():
     assert len(bench.on("n1")) == 3
 
 
+@pytest.mark.slow
 def test_a_pod_without_a_set_stays_with_its_identity():
     bench = Cluster()
     bench.apply(BARE)

@@ -53,6 +53,7 @@ def test_a_stricter_namespace_does_not_refuse_a_failover(cluster):
     assert cluster.db.spec.node_name in ("n1", "n3")
 
 
+@pytest.mark.slow
 def test_a_failover_that_a_step_refuses_keeps_the_old_pod(cluster, monkeypatch):
     def deny(request):
         raise Forbidden("no")
@@ -64,6 +65,7 @@ def test_a_failover_that_a_step_refuses_keeps_the_old_pod(cluster, monkeypatch):
     assert cluster.db == before
 
 
+@pytest.mark.slow
 def test_who_never_heard_of_the_policy_runs_it_on_without_a_lease():
     made = Cluster()
     made.apply(DB)
@@ -79,6 +81,7 @@ def test_who_never_heard_of_the_policy_runs_it_on_without_a_lease():
     assert "stays bound to that node" in away_message(before, made.snapshot, made.now)
 
 
+@pytest.mark.slow
 def test_what_has_begun_without_a_lease_is_not_made_again_though_it_is_pending():
     made = Cluster()
     made.apply(DB)
@@ -107,6 +110,7 @@ def test_once_made_it_stays(cluster):
     assert cluster.db.metadata.uid == uid
 
 
+@pytest.mark.slow
 def test_a_node_that_is_back_within_the_lease_keeps_it(cluster):
     before = cluster.db
     cluster.away("n2")
@@ -116,6 +120,7 @@ def test_a_node_that_is_back_within_the_lease_keeps_it(cluster):
     assert cluster.db.metadata.uid == before.metadata.uid
 
 
+@pytest.mark.slow
 def test_where_no_majority_of_voters_is_reached_it_stays_until_one_is(cluster):
     before = cluster.db
     cluster.votes.say(None)
@@ -151,6 +156,7 @@ def test_a_longer_belief_of_the_policy_counts(cluster):
     assert cluster.db.metadata.uid != before.metadata.uid
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("what", ["deleting", "finalizer", "ended", "no policy"])
 def test_what_is_left_as_it_is(cluster, what):
     pod = cluster.db

@@ -133,6 +133,7 @@ def test_of_two_with_one_slot_the_one_that_runs_keeps_it(cluster):
     assert places(cluster) == ["0", "1", "2"]
 
 
+@pytest.mark.slow
 def test_a_policy_that_comes_later_gives_slots_to_those_that_run():
     cluster = Cluster()
     cluster.apply(deployment_yaml(replicas=2))

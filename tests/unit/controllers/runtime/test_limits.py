@@ -35,6 +35,7 @@ def count(bench):
     return len(bench.snapshot.list(ConfigMap, "default"))
 
 
+@pytest.mark.slow
 def test_a_large_namespace_is_emptied_in_several_transactions(monkeypatch):
     monkeypatch.setattr(namespace, "DELETES_MAX", 4)
     bench = Bench()
@@ -67,6 +68,7 @@ def test_many_orphans_are_released_in_several_transactions(monkeypatch):
     assert bench.snapshot.get(ConfigMap, "default", "parent") is None
 
 
+@pytest.mark.slow
 def test_many_dependents_go_first_in_several_transactions(monkeypatch):
     monkeypatch.setattr(gc, "DEPENDENTS_MAX", 4)
     bench = Bench()
@@ -80,6 +82,7 @@ def test_many_dependents_go_first_in_several_transactions(monkeypatch):
     assert count(bench) == 0
 
 
+@pytest.mark.slow
 def test_the_pods_of_a_removed_node_go_in_several_transactions(monkeypatch):
     monkeypatch.setattr(podgc, "DELETES_MAX", 2)
     bench = Bench()

@@ -27,6 +27,7 @@ def bench():
     return Bench(host=facts(cpu="4"))
 
 
+@pytest.mark.slow
 def test_a_pod_is_bound_and_told(bench):
     bench.apply(deployment_yaml(replicas=1))
     bench.settle()
@@ -86,6 +87,7 @@ def test_a_pod_that_ends_makes_room(bench):
     assert bench.snapshot.get(Pod, "default", waiting.metadata.name).spec.node_name == "n1"
 
 
+@pytest.mark.slow
 def test_room_that_was_kept_for_one_that_went_is_used(bench):
     """Another member has just made the more important pod, and is left to bind it."""
     kind = "apiVersion: scheduling.k8s.io/v1\nkind: PriorityClass\nmetadata: {name: high}\n"
@@ -152,6 +154,7 @@ def test_pods_that_arrive_together_are_bound_in_one_transaction(bench):
     assert all(p.spec.node_name == "n1" for p in bench.pods())
 
 
+@pytest.mark.slow
 def test_pods_of_one_transaction_see_each_other(bench):
     bench.apply(hungry("1500m", replicas=4))
     bench.settle(["deployment", "replicaset"])

@@ -126,6 +126,7 @@ def offer_gpu(bench, name):
     bench.settle()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("container", [{}, {"resources": {"limits": {"nvidia.com/gpu": 1}}}])
 def test_a_pod_of_the_class_nvidia_waits_for_a_cdi_spec(bench, container):
     apply(bench, container, runtimeClassName="nvidia")
@@ -134,6 +135,7 @@ def test_a_pod_of_the_class_nvidia_waits_for_a_cdi_spec(bench, container):
     assert bench.pods()[0].spec.node_name == "n3"
 
 
+@pytest.mark.slow
 def test_a_class_object_for_nvidia_is_placed_in_a_cluster_without_specs(bench):
     bench.apply(NVIDIA)
     apply(bench, {}, runtimeClassName="gpu")
@@ -149,6 +151,7 @@ def test_a_class_object_for_nvidia_waits_for_the_node_with_a_spec(bench):
     assert not bench.pods()[0].spec.node_name
 
 
+@pytest.mark.slow
 def test_the_remedies_for_a_cdi_spec_lead_to_the_guide(bench):
     apply(bench, {})
     (pod,) = bench.pods()
@@ -178,6 +181,7 @@ def test_a_monitoring_agent_goes_to_the_host_with_its_grant(bench, type, propaga
     assert bench.pods()[0].spec.node_name == "n3"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("path", "told"), [("/var/log/pods/", True), ("/var/log", False)])
 def test_only_a_log_shipper_is_told_of_the_grant_for_logs(bench, path, told):
     apply(bench, {}, volumes=[{"name": "v", "hostPath": {"path": path}}])

@@ -117,6 +117,7 @@ def test_the_node_binds_a_pod_that_an_older_member_has_refused(level, is_bound):
     assert (Bind(pod.key, "n1", uid=pod.metadata.uid) in writes) is is_bound
 
 
+@pytest.mark.slow
 def test_too_little_ephemeral_storage_is_no_missing_device():
     bench = Bench()
     resources = {"requests": {"ephemeral-storage": "9Ti"}}
@@ -126,6 +127,7 @@ def test_too_little_ephemeral_storage_is_no_missing_device():
     assert "lower its requests" in verdict.remedy
 
 
+@pytest.mark.slow
 def test_a_full_empty_dir_is_mended_in_the_deployment():
     bench = Bench()
     bench.apply(web())

@@ -271,6 +271,7 @@ def test_a_node_that_has_the_image_is_preferred_by_what_it_saves():
     assert scores(short, (having("a", 900, "docker.io/library/mynginx:1"),))[0].images is None
 
 
+@pytest.mark.slow
 def test_equal_nodes_share_pods_and_everyone_agrees():
     rooms = [room(node(name), []) for name in ("a", "b", "c")]
     chosen = [best(pod(f"p{n}"), *rooms) for n in range(60)]

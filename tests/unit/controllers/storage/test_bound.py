@@ -270,6 +270,7 @@ def test_a_volume_that_became_retain_waits_for_its_node_until_that_is_removed():
     assert not volumes(cluster)
 
 
+@pytest.mark.slow
 def test_join_import_takes_a_claim_that_a_statefulset_owns():
     alone = Bench()
     owners = {"kept": ("apps/v1", "StatefulSet"), "ephemeral": ("v1", "Pod")}

@@ -130,6 +130,7 @@ def test_only_the_home_node_of_a_volume_gives_it_away(bench):
     assert "waiting for its home node n2" in state(bench, claim(bench))
 
 
+@pytest.mark.slow
 def test_an_idle_volume_is_taken_over_from_a_home_node_that_is_away(bench):
     bench.apply(volume_yaml(meta={"annotations": {HOME: "n2"}}))
     bench.away("n2")
@@ -167,6 +168,7 @@ def test_read_write_once_keeps_the_pods_of_a_shared_volume_on_one_node(bench):
     assert node
 
 
+@pytest.mark.slow
 def test_a_pod_that_waits_for_an_unreachable_user_of_its_volume_names_the_remedy(bench):
     bench.apply(volume_yaml(nfs=NFS["nfs"]), claim_yaml(volumeName="disk"))
     for node in ("n1", "n2", "n3"):
@@ -179,6 +181,7 @@ def test_a_pod_that_waits_for_an_unreachable_user_of_its_volume_names_the_remedy
     assert "`edgek delete pod old -n default --force`" in refusal(pod(bench))
 
 
+@pytest.mark.slow
 def test_a_free_volume_without_a_class_says_how_to_bind_it(bench):
     bench.apply(volume_yaml(), claim_yaml(), pod_yaml())
     bench.settle()

@@ -41,6 +41,7 @@ def test_every_node_gets_one_pod_including_one_that_joins():
     assert [line for line in cluster.log if line.startswith("daemonset")] == []
 
 
+@pytest.mark.slow
 def test_pods_follow_the_node_selector():
     cluster = Cluster(pod="nodeSelector: {radio: 'yes'}")
     assert cluster.state() == "Settled: no node can run it"
@@ -220,6 +221,7 @@ def test_two_owners_delete_the_same_one_of_their_two_pods():
     assert cluster.versions() == {"n1": ["1"], "n2": ["1"], "n3": ["1"]}
 
 
+@pytest.mark.slow
 def test_after_a_partition_the_running_pod_stays_and_the_pending_one_goes():
     cluster = Cluster()
     running = cluster.on("n2")
@@ -243,6 +245,7 @@ def test_a_pending_pod_goes_with_its_node():
     assert "n4" not in cluster.versions()
 
 
+@pytest.mark.slow
 def test_a_template_that_admission_refuses_removes_no_pod():
     cluster = Cluster()
     level = {"pod-security.kubernetes.io/enforce": "restricted"}
@@ -295,6 +298,7 @@ def test_the_oldest_revisions_are_pruned():
     assert cluster.revisions() == {3: "3", 4: "4"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "stay", "go", "placed"),
     [
@@ -327,6 +331,7 @@ def test_bad_limits_are_refused(rolling, message):
         admit(yaml.safe_load(text), create=True)
 
 
+@pytest.mark.slow
 def test_undoing_a_broken_surge_leaves_every_node_available():
     cluster = Cluster(spec=SURGE)
     cluster.apply(manifest("bad", SURGE))

@@ -122,6 +122,7 @@ def test_an_evicted_pod_that_is_being_deleted_is_counted_once(bench):
     assert not may_evict(second, bench.snapshot, bench.now).refusal
 
 
+@pytest.mark.slow
 def test_pods_that_no_budget_minds(bench):
     pod = bench.live()[0]
     assert may_evict(pod, bench.snapshot, bench.now).pdb is None

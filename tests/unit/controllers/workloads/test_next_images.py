@@ -92,6 +92,7 @@ def test_another_template_replaces_the_request_and_the_old_one_withdraws_it(cls)
     assert verdict(bench, cls).state == "Settled"
 
 
+@pytest.mark.slow
 @both
 @pytest.mark.parametrize(("image", "waits"), [("img:1", False), ("img:latest", True)])
 def test_the_same_name_is_fetched_again_only_with_always(cls, image, waits):
@@ -108,6 +109,7 @@ def test_nothing_waits_for_a_node_that_the_new_pod_must_leave(cls):
     assert not bench.live()
 
 
+@pytest.mark.slow
 @both
 def test_nothing_waits_for_an_older_agent(cls):
     bench = running(cls)

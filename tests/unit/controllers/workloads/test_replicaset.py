@@ -38,6 +38,7 @@ def names(bench):
     return {p.metadata.name for p in bench.live()}
 
 
+@pytest.mark.slow
 def test_pods_carry_slot_attempt_owner_and_template(bench):
     bench.apply(set_yaml())
     bench.settle()
@@ -59,6 +60,7 @@ def test_names_are_the_same_for_the_same_set_and_differ_by_node(bench):
     assert names(one) == names(two)
 
 
+@pytest.mark.slow
 def test_a_deleted_pod_is_replaced_at_once_under_another_name(bench):
     bench.apply(set_yaml())
     bench.run_all()
@@ -134,6 +136,7 @@ def test_orphans_are_adopted_and_count(bench):
     assert len([p for p in bench.live() if p.metadata.labels["app"] == "web"]) == 2
 
 
+@pytest.mark.slow
 def test_a_pod_that_has_done_its_work_is_nobodys_replica(bench):
     done = orphan("migrate", {"app": "web"})
     bench.commit(done, PutStatus(done.key, {"phase": "Succeeded"}))
@@ -183,6 +186,7 @@ def test_a_failing_slot_is_retried_ever_more_slowly(bench):
     assert marks == {"7", "8"}  # the failed one, and the attempt that follows it
 
 
+@pytest.mark.slow
 def test_a_failing_slot_does_not_hold_up_the_others_and_is_tidied_when_healed(bench):
     bench.apply(set_yaml(replicas=3))
     bench.settle()
@@ -214,6 +218,7 @@ def test_more_than_a_burst_is_made_in_several_transactions(bench):
     assert bench.live() == []
 
 
+@pytest.mark.slow
 def test_no_pod_is_made_in_a_namespace_that_ends(bench):
     bench.apply(set_yaml(replicas=1))
     bench.run_all()
@@ -247,6 +252,7 @@ def test_no_pod_is_made_that_its_namespace_forbids(bench):
     assert bench.pods() == ()
 
 
+@pytest.mark.slow
 def test_an_agent_that_restarts_makes_no_pod_twice(bench):
     bench.apply(set_yaml(replicas=3))
     bench.settle(["replicaset"])
@@ -315,6 +321,7 @@ def test_a_crowded_node_gives_first():
     assert ranked(*crowd)[-1] == "y"
 
 
+@pytest.mark.slow
 def test_a_set_stored_above_the_limit_stops_at_the_limit(bench, monkeypatch):
     monkeypatch.setattr("edgek.controllers.workloads.replicaset.REPLICAS_MAX", 4)
     bench.apply(set_yaml(replicas=1000))

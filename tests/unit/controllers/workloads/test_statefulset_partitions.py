@@ -43,6 +43,7 @@ def move_home(cluster, name):
     cluster.settle()
 
 
+@pytest.mark.slow
 def test_a_pod_on_an_unreachable_node_is_neither_replaced_nor_updated():
     cluster = on_n2()
     cluster.away("n2")
@@ -56,6 +57,7 @@ def test_a_pod_on_an_unreachable_node_is_neither_replaced_nor_updated():
     assert steps(cluster) == ""
 
 
+@pytest.mark.slow
 def test_it_is_replaced_once_its_node_is_removed():
     cluster = on_n2()
     cluster.away("n2")
@@ -84,6 +86,7 @@ def test_a_fenced_pod_moves_under_the_same_lease_even_from_its_home_node():
     assert FENCED not in pod(cluster, 0).metadata.annotations
 
 
+@pytest.mark.slow
 def test_a_majority_does_not_create_a_pod_that_the_home_node_may_have_created():
     cluster = on_n2()
     move_home(cluster, "n3")
@@ -96,6 +99,7 @@ def test_a_majority_does_not_create_a_pod_that_the_home_node_may_have_created():
     assert steps(cluster) == "+1"
 
 
+@pytest.mark.slow
 def test_a_home_node_in_the_minority_neither_creates_nor_deletes():
     cluster = on_n2()
     cluster.away("n2", "n3", cut_off=True)

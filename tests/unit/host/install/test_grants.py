@@ -139,6 +139,7 @@ def test_after_an_interruption_no_half_grant_is_published_and_all_can_be_removed
     assert (contents(etc), ledger.recorded()) == ({}, [])
 
 
+@pytest.mark.slow
 def test_low_ports_only_widen_and_a_revocation_restores_the_hosts_value(etc, monkeypatch):
     sysctl = etc.with_name("sysctl")
     sysctl.write_text("900\n")

@@ -28,6 +28,7 @@ def test_it_verifies_clean(tmp_path: Path):
     assert (done.returncode, done.stdout + done.stderr) == (0, "")
 
 
+@pytest.mark.slow
 @needs_analyze
 def test_its_exposure_stays_low():
     done = run("systemd-analyze", "security", "--offline=true", SYSTEMD / "edgek-fencer.service")

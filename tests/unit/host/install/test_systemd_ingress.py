@@ -23,6 +23,7 @@ def test_they_verify_clean(tmp_path: Path):
     assert (done.returncode, done.stdout + done.stderr) == (0, "")
 
 
+@pytest.mark.slow
 @needs_analyze
 def test_its_exposure_stays_low():
     done = run("systemd-analyze", "security", "--offline=true", SERVICE)

@@ -39,6 +39,7 @@ def test_the_agents_unit_verifies_clean(tmp_path: Path):
     assert (done.returncode, done.stdout + done.stderr) == (0, "")
 
 
+@pytest.mark.slow
 @needs_analyze
 def test_its_exposure_stays_low_and_is_what_the_manual_says():
     done = run("systemd-analyze", "security", "--offline=true", SYSTEMD / "edgek.service")

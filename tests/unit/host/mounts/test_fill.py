@@ -31,6 +31,7 @@ def filled(volume, path="/data", **more):
     return {str(p.relative_to(volume)): p.is_file() and p.read_text() for p in volume.rglob("*")}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("left", "after"),
     [
@@ -54,6 +55,7 @@ def test_a_link_in_the_image_stays_in_the_image(volume):
     assert filled(volume, "/out") == {}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("before", "owned", "after"),
     [

@@ -89,6 +89,7 @@ def test_a_file_below_a_file_is_refused():
         project({"a": b""}, items, None, optional=False, what="w")
 
 
+@pytest.mark.slow
 def test_sizes_are_bounded():
     at = {"a": b"x" * PROJECTION_BYTES_MAX}
     assert project(at, (), None, optional=False, what="w")

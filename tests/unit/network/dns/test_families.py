@@ -56,6 +56,7 @@ def ips(b):
     return {p.status.pod_ip for p in b.pods()}
 
 
+@pytest.mark.slow
 def test_a_service_has_records_of_the_families_it_has(bench):
     four, six = bench.service().spec.cluster_ips
     assert (ask(bench, WEB, "A"), ask(bench, WEB)) == ({four}, {six})
@@ -71,11 +72,13 @@ def test_a_service_has_records_of_the_families_it_has(bench):
     )
 
 
+@pytest.mark.slow
 def test_the_server_itself_has_both(bench):
     name, six = "ns.dns.cluster.local", ipv6_of(PREFIX, "10.43.0.10")
     assert (ask(bench, name, "A"), ask(bench, name)) == ({"10.43.0.10"}, {six})
 
 
+@pytest.mark.slow
 def test_a_headless_service_is_its_endpoints_in_both(bench):
     sixes = {ipv6_of(PREFIX, ip) for ip in ips(bench)}
     assert (ask(bench, DB, "A"), ask(bench, DB)) == (ips(bench), sixes)
@@ -111,6 +114,7 @@ def test_a_named_port_leads_to_the_addresses_of_both(bench):
     assert ask(bench, f"_pg._tcp.{DB}", "SRV", "additional") == every
 
 
+@pytest.mark.slow
 def test_a_pod_has_both_addresses_by_either_of_its_names(bench):
     four = min(ips(bench))
     six = ipv6_of(PREFIX, four)
@@ -120,6 +124,7 @@ def test_a_pod_has_both_addresses_by_either_of_its_names(bench):
     assert ask(bench, "2001-db8--1.default.pod.cluster.local") == "NXDOMAIN"
 
 
+@pytest.mark.slow
 def test_reverse_names_lead_back(bench):
     assert reverse(bench, bench.service().spec.cluster_ips[1]) == {f"{WEB}."}
     (name,) = reverse(bench, ipv6_of(PREFIX, min(ips(bench))))
@@ -139,6 +144,7 @@ def test_reverse_names_around_the_prefix(bench):
     assert ask(bench, prefix.split(".", 1)[-1], "PTR") == "upstream"
 
 
+@pytest.mark.slow
 def test_each_family_has_slices_of_its_own_and_they_go_with_it(bench):
     def addresses(name):
         found = {}

@@ -28,6 +28,7 @@ def snapshot():
     return bench.snapshot
 
 
+@pytest.mark.slow
 def test_the_forms_of_a_secret():
     assert basic({"auth": FILE, "other": "x"}, name="default/users") == BasicLogin(USERS)
     assert basic({"any": FILE}, "traefik") == BasicLogin(USERS)

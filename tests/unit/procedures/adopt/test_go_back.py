@@ -88,6 +88,7 @@ def test_the_owners_link_keeps_working(project):
     project.go_back()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("project", [2], indirect=True)
 def test_a_recorded_link_may_be_made_again(project):
     (project.folder / "media").unlink()
@@ -105,6 +106,7 @@ def test_a_link_that_a_pod_makes_as_it_stops_is_not_mounted(project, monkeypatch
     project.go_back()
 
 
+@pytest.mark.slow
 def test_the_plan_refuses_before_anything_stops(project):
     project.replace("conf")
     with pytest.raises(Failure, match="is a link to"):
@@ -127,12 +129,14 @@ def test_a_volume_that_stands_for_a_path_is_checked_too(project):
     project.assert_is_refused()
 
 
+@pytest.mark.slow
 def test_a_link_of_the_system_need_not_be_recorded(project):
     assert Path("/var/run").is_symlink()
     project.host.containers[0].doc["Mounts"] += (project.host.bind("/var/run/dbus", "/bus"),)
     project.go_back()
 
 
+@pytest.mark.slow
 def test_docker_gets_no_project_whose_disk_is_missing(project, monkeypatch):
     monkeypatch.setattr("edgek.host.mounts.seen_disks.SeenDisks.all", lambda _: {project.disk})
     with pytest.raises(Failure, match=f"needs the disk at {project.disk}, which is not mounted"):

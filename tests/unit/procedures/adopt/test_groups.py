@@ -174,6 +174,7 @@ def test_a_group_whose_route_does_not_answer_is_not_adopted(host, monkeypatch, c
     assert "Downtime, as a visitor saw it" in said.partition("it runs in Docker again")[2]
 
 
+@pytest.mark.slow
 def test_the_way_back_ends_early_for_a_container_that_keeps_restarting(host, monkeypatch, capsys):
     host.adopt("solo")
     check = visitor.Check(visitor.Route("http", "127.0.0.1", 80, "solo.test"), 200)
@@ -196,6 +197,7 @@ def test_only_a_project_that_has_moved_keeps_its_new_ufw_grant(host, monkeypatch
     assert revoked == ["blog", "proxy"]
 
 
+@pytest.mark.slow
 def test_an_interrupted_way_back_leaves_the_arguments_that_finish_it(host, monkeypatch):
     def interrupt(*_):
         raise KeyboardInterrupt

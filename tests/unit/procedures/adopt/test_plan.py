@@ -21,6 +21,7 @@ __all__ = ["site"]
 ANONYMOUS = "a" * 64
 
 
+@pytest.mark.slow
 def test_named_anonymous_and_external_volumes_get_the_claims_that_are_mounted(site):
     site.declared = {"/cache": {}}
     mounts = (("shop_db", "/db"), (ANONYMOUS, "/cache"), ("old", "/old"))
@@ -54,6 +55,7 @@ def test_a_volume_that_docker_mounts_from_elsewhere_is_not_copied_empty(site):
         )
 
 
+@pytest.mark.slow
 def test_a_volume_of_two_projects_and_an_unhealthy_service_are_refused(site):
     text = "services: {db: {image: app, volumes: [db:/db]}}\nvolumes: {db: }"
     site.runs("db", site.volume("shop_db", "/db"))

@@ -252,6 +252,7 @@ def test_a_host_that_is_not_ready_gets_no_token(site, node, files, said):
     assert not (attic / "copy").exists()
 
 
+@pytest.mark.slow
 def test_a_failed_login_names_a_command_to_try(site, node):
     assert "ssh -- 'pi@no where' true" in node("add", "pi@no where", code=1)
 

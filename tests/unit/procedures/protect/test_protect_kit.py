@@ -203,6 +203,7 @@ def test_a_named_kit_is_never_replaced_by_that_of_another_repository(fake):
     assert (fake.kits(), list(fake.passwords)) == (before, [GOOD])
 
 
+@pytest.mark.slow
 def test_the_command_ends_by_reading_with_nothing_but_the_kit(fake):
     assert json.loads(fake.protect("--to", GOOD, "-o", "json").stdout)["kitProven"]
     before = fake.kits()
@@ -213,6 +214,7 @@ def test_the_command_ends_by_reading_with_nothing_but_the_kit(fake):
     assert fake.kits() == before
 
 
+@pytest.mark.slow
 def test_a_kit_is_written_again_over_another_only_if_it_is_proven(fake):
     fake.protect("--to", GOOD)
     before = fake.kits()[KIT]

@@ -64,6 +64,7 @@ def rendered(path, variables=None):
     return summary(list(yaml.safe_load_all(done.stdout)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("dotenv", "variables", "expected"), CASES)
 def test_the_files_are_those_that_docker_chooses(folder, dotenv, variables, expected):
     write(folder, {".env": dotenv})

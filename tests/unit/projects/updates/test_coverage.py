@@ -38,6 +38,7 @@ def with_volumes(docs):
     return snapshot
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("mounts", "claims", "is_media"),
     [

@@ -144,6 +144,7 @@ def test_a_failed_image_is_remembered_until_its_workload_is_named(then):
     assert site.take().writes
 
 
+@pytest.mark.slow
 def test_the_running_image_is_shown_by_its_version_label():
     site = StartBench(service("web"))
     site.offer()

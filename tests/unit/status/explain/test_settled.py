@@ -110,6 +110,7 @@ def test_what_a_container_waits_for_before_it_can_be_made_is_said_in_short(bench
     assert state(bench, bench.deployment())[1].endswith(f"; {pod.key}: {expected}")
 
 
+@pytest.mark.slow
 def test_the_init_container_that_runs_is_named_not_the_next_one(bench):
     bench.settle()
     pod = container(bench, bench.pods()[0], waiting="PodInitializing", message="")
@@ -147,6 +148,7 @@ def test_a_pod_that_its_node_stopped_while_cut_off_does_not_flap(bench):
     assert state(bench, pod) == (SETTLED, "running and ready")
 
 
+@pytest.mark.slow
 def test_unschedulable_says_why_per_node(bench):
     bench.edit(Node, "n1", lambda d: d["spec"].update(unschedulable=True), namespace="")
     bench.settle()
@@ -216,6 +218,7 @@ def test_a_container_that_never_started_has_no_logs_to_read(bench):
     assert "edgek logs" not in why(bench, pod)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("probe", "message"),
     [
@@ -239,6 +242,7 @@ def test_what_readiness_waits_for_is_said(probe, message):
     assert f"container c becomes ready when {message}" in why(bench, pod)
 
 
+@pytest.mark.slow
 def test_a_local_image_that_is_not_there_is_explained():
     bench = Bench()
     bench.apply(deployment_yaml(replicas=1, image="localhost/mine:1"))
@@ -257,6 +261,7 @@ def test_a_pod_names_the_policies_that_isolate_it(bench):
     assert "isolated for ingress by NetworkPolicy shut" in why(bench, bench.pods()[0])
 
 
+@pytest.mark.slow
 def test_a_node_that_is_not_ready_says_why_to_the_pod_it_refuses():
     bench = Bench()
     bench.board.report(RUNTIME, ok=False, reason="RuntimeUnavailable", message="nobody listens")
@@ -267,6 +272,7 @@ def test_a_node_that_is_not_ready_says_why_to_the_pod_it_refuses():
     assert "node n1 is not ready: RuntimeUnavailable: nobody listens" in why(bench, pod)
 
 
+@pytest.mark.slow
 def test_a_failed_pod(bench):
     bench.settle()
     bench.fail_pod(bench.pods()[0], reason="OutOfcpu")
@@ -274,6 +280,7 @@ def test_a_failed_pod(bench):
     assert state(bench, pod) == (UNSETTLED, "failed: OutOfcpu")
 
 
+@pytest.mark.slow
 def test_a_missed_deadline_names_the_pod_behind_it():
     bench = Bench()
     bench.apply(deployment_yaml(extra="  progressDeadlineSeconds: 30\n"))
@@ -325,6 +332,7 @@ def test_in_the_middle_of_a_rollout(bench):
 # --- Services --------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_service_whose_pods_lack_the_named_port(bench):
     bench.run_all()
     bench.edit(Service, "web", lambda d: d["spec"]["ports"][0].update(targetPort="nope"))
@@ -334,6 +342,7 @@ def test_a_service_whose_pods_lack_the_named_port(bench):
     assert message in why(bench, bench.service())
 
 
+@pytest.mark.slow
 def test_a_service_waits_until_its_slices_say_what_its_pods_are(bench):
     bench.run_all()
     bench.run_pod(bench.pods()[0], ready=False)
@@ -342,6 +351,7 @@ def test_a_service_waits_until_its_slices_say_what_its_pods_are(bench):
     assert state(bench, bench.service()) == (SETTLED, "1 of 2 pods ready")
 
 
+@pytest.mark.slow
 def test_a_service_that_selects_nothing_says_so(bench):
     bench.apply(service_yaml("lonely"))
     bench.settle()
@@ -454,6 +464,7 @@ def test_what_a_deleted_owner_leaves_is_on_its_way_before_it_is_collected(bench)
     assert summary(bench.snapshot, bench.now).state == SETTLING, "their containers still run"
 
 
+@pytest.mark.slow
 def test_a_namespace_says_what_is_left_in_it(bench):
     bench.run_all()
     bench.delete(Namespace, "default", namespace="")
@@ -464,6 +475,7 @@ def test_a_namespace_says_what_is_left_in_it(bench):
     assert "kubernetes: edgek removes it when the namespace is empty" in why(bench, namespace)
 
 
+@pytest.mark.slow
 def test_an_owner_that_is_not_known_is_said_to_prove_nothing(bench):
     bench.run_all()
     pod = bench.pods()[0]
@@ -472,6 +484,7 @@ def test_an_owner_that_is_not_known_is_said_to_prove_nothing(bench):
     assert "has not seen; this object is kept" in why(bench, lost)
 
 
+@pytest.mark.slow
 def test_a_node(bench):
     bench.settle()
     assert state(bench, bench.node()) == (SETTLED, "all components are ready")
@@ -493,6 +506,7 @@ def test_kinds_without_a_story_are_settled(bench):
     assert why(bench, found) == ""
 
 
+@pytest.mark.slow
 def test_a_clock_that_went_back_gives_no_negative_ages(bench):
     bench.run_all()
     bench.now -= 3600
@@ -507,6 +521,7 @@ def test_names_in_a_reason_are_bounded():
     assert named("pod", ["a", "b", "c", "d"]) == "4 pods"
 
 
+@pytest.mark.slow
 def test_a_set_that_cannot_make_pods(bench):
     bench.settle()
     rs = bench.sets()[0]

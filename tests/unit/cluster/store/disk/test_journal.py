@@ -112,6 +112,7 @@ def test_a_record_out_of_its_place_does_not_count():
     assert scanned(journal_of([group]) + journal_of([group])) == [group]
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=2000))
 def test_random_bytes_are_no_records_and_no_header(data):
     assert scanned(data) == []
@@ -120,6 +121,7 @@ def test_random_bytes_are_no_records_and_no_header(data):
         check_header(data)
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=400))
 def test_random_changes_are_an_error_or_some_changes(body):
     try:

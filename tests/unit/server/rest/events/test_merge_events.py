@@ -91,6 +91,7 @@ def test_whatever_is_believed_can_be_shown(items):
     tables.table(behaviour_of(kind).columns, told, 0.0)
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=200))
 def test_any_bytes_are_read_or_refused(data):
     with suppress(PeerUnavailable):
