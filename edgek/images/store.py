@@ -40,7 +40,7 @@ class _Need(NamedTuple):
         return f"the image stays under another name, because {self.why}; {self.remedy}"
 
 
-@define(eq=False)
+@define(eq=False, slots=False)
 class ImageStore:
     runtime: Runtime
     _imported: Imported

@@ -206,7 +206,7 @@ def addresses_of(pod: Pod) -> tuple[str, ...]:
     return tuple(ip.ip for ip in pod.status.pod_ips) or tuple(filter(None, (pod.status.pod_ip,)))
 
 
-@define(eq=False)
+@define(eq=False, slots=False)
 class Addresses:
     """Allocates a unique address to each pod of this node.
 

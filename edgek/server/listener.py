@@ -45,7 +45,7 @@ def limits_of(config: Config) -> ConnectionLimits:
     )
 
 
-@define(eq=False)
+@define(eq=False, slots=False)
 class Server:
     """All connections of one listener."""
 

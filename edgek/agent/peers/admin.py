@@ -48,7 +48,7 @@ class Voting(Protocol):
     async def replace_removed_voters(self, removed: str) -> None: ...
 
 
-@define(eq=False, repr=False)
+@define(eq=False, repr=False, slots=False)
 class ClusterAdmin:
     """`restart` shuts the agent down so that its supervisor starts it again. It is called before
     the response to a join is sent, and must leave time for that."""

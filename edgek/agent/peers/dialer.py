@@ -27,7 +27,7 @@ DIAL_TIMEOUT_S = 10.0  # with TLS and the other side's "ready"
 READY_BYTES_MAX = 4096  # a refusal takes about 300 bytes
 
 
-@define(eq=False, repr=False)
+@define(eq=False, repr=False, slots=False)
 class Dialer:
     """One per agent. `now` gives seconds since the epoch."""
 

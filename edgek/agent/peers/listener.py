@@ -59,7 +59,7 @@ class ListenerStatistics:
     problem: str  # "": listening
 
 
-@define(eq=False, repr=False)
+@define(eq=False, repr=False, slots=False)
 class Listener:
     """All connections of `peer_port`."""
 

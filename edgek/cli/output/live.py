@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 import sys
 from collections.abc import Sequence
 
@@ -27,7 +26,9 @@ class Live:
         if not self._terminal:
             self._append(lines)
             return
-        width, height = shutil.get_terminal_size()
+        from shutil import get_terminal_size  # It is slow to import.
+
+        width, height = get_terminal_size()
         shown = [line[: width - 1] for line in lines[: max(1, height - 2)]]
         if len(lines) > len(shown):
             shown[-1] = f"... and {len(lines) - len(shown) + 1} more"

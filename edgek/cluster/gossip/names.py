@@ -18,7 +18,7 @@ CLASHES_MAX = 256  # reported conflicts; beyond this, the end of the oldest is n
 Age = Callable[[str], tuple[float, str]]  # node id -> sorts the elder first
 
 
-@define(eq=False, repr=False)
+@define(eq=False, repr=False, slots=False)
 class Names:
     """`me`: our own node id. `is_live`, `age` and `address` answer for any node id added."""
 

@@ -56,7 +56,7 @@ class Relay:
     incarnation: int  # of the target, as the asker knows it
 
 
-@define(eq=False, repr=False)
+@define(eq=False, repr=False, slots=False)
 class Prober:
     _settings: Settings
     _roster: Roster

@@ -25,7 +25,7 @@ from edgek.util.classes import define
 TIMER: Key = ("silence", "")
 
 
-@define(eq=False, repr=False)
+@define(eq=False, repr=False, slots=False)
 class Silence:
     _settings: Settings
     _roster: Roster

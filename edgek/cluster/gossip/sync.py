@@ -31,7 +31,7 @@ CALLS_OPEN_MAX = 64  # unanswered exchanges; beyond this, only those that an ope
 CONTACT_INTERVAL_S = 1.0  # exchanges because of strangers or returned members: at most this often
 
 
-@define(eq=False, repr=False)
+@define(eq=False, repr=False, slots=False)
 class Syncer:
     _settings: Settings
     _roster: Roster

@@ -72,7 +72,7 @@ class Replay:
         return events, True
 
 
-@define(eq=False, repr=False)
+@define(eq=False, repr=False, slots=False)
 class Watch:
     """One listener. See `store.api.Watcher`."""
 

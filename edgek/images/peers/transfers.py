@@ -127,7 +127,7 @@ class Transfers:
         return self._locks.setdefault(key, trio.Lock())
 
 
-@define(eq=False)
+@define(eq=False, slots=False)
 class _Download:
     """The blobs of one image. A node that fails is not asked again, and the next one resumes."""
 

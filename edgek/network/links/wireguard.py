@@ -41,7 +41,7 @@ class WireGuardConfig:
     kernel: WireGuardKernel
 
 
-@define(eq=False, repr=False)
+@define(eq=False, repr=False, slots=False)
 class WireGuardLink:
     _links: Links
     _key: WireGuardKey

@@ -148,7 +148,7 @@ class Prober:
         return result, output or f"command ended with exit code {done.exit_code}"
 
 
-@define(eq=False)
+@define(eq=False, slots=False)
 class _ProbeLoop:
     """Starts the probes of one run of a container when they are due."""
 

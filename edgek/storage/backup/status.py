@@ -24,7 +24,7 @@ LISTED_MAX = 20  # problems and warnings in the status
 PROGRESS_S = 0.9
 
 
-@define(eq=False)
+@define(eq=False, slots=False)
 class Reporter:
     """Holds the schedule with its latest status, even if the store has refused the write."""
 

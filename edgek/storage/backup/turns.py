@@ -30,7 +30,7 @@ class RepositoryLost(Exception):
         self.error = error
 
 
-@define(eq=False)
+@define(eq=False, slots=False)
 class Turns:
     """Supervises the transfers of one attempt."""
 

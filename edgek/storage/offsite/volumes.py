@@ -70,7 +70,7 @@ class _NotSetAside(Exception):
         self.parts = parts
 
 
-@define(eq=False)
+@define(eq=False, slots=False)
 class Sender:
     """Saves the parts once. `_check_versions` raises if their data must not be saved at present."""
 
