@@ -171,6 +171,7 @@ async def run(
             copy_images=images.copy_for,
         )
         storage = Storage(context)
+        kept = KeptAddresses(config.run_dir)
         deps = Dependencies(
             config=config,
             cluster=cluster,
@@ -183,9 +184,7 @@ async def run(
             devices=devices or Devices(),
             grants=grants or Grants(config),
             images=images,
-            addresses=Addresses(
-                config, store, cache, host_ip, network, KeptAddresses(config.run_dir)
-            ),
+            addresses=Addresses(config, store, cache, host_ip, network, kept),
             claims=storage,
             events=events,
             host_ip=host_ip,

@@ -152,15 +152,19 @@ def make(
             plan.notes.append(f"{key} is suspended; to resume it: {command('patch', key, _RESUME)}")
     _note_waiting(plan, created, docs, node, existing)
     for doc in created.values():
-        referents = {text: keys[text] for text in strings(doc) if text in keys}
-        # An older Service or Ingress wins a conflict, which one of a running cluster must not lose.
-        # A filled volume's age tells since when it has writes that older copies lack.
-        is_new = namespace or doc in plan.filled.values()
-        born = "" if is_new else doc["metadata"].get("creationTimestamp", "")
-        if doc["kind"] == VOLUME and not is_new:
-            doc = _annotated(doc, {pv.RESTORED_AT: str(int(now))})
-        plan.writes.append(Create(key_in(doc), doc, referents=referents, born=born))
+        is_new = bool(namespace) or doc in plan.filled.values()
+        plan.writes.append(_creation(doc, keys, now, is_new=is_new))
     return plan
+
+
+def _creation(doc: Document, keys: Mapping[str, ObjectKey], now: float, *, is_new: bool) -> Create:
+    referents = {text: keys[text] for text in strings(doc) if text in keys}
+    # An older Service or Ingress wins a conflict, which one of a running cluster must not lose.
+    # A filled volume's age tells since when it has writes that older copies lack.
+    born = "" if is_new else doc["metadata"].get("creationTimestamp", "")
+    if doc["kind"] == VOLUME and not is_new:
+        doc = _annotated(doc, {pv.RESTORED_AT: str(int(now))})
+    return Create(key_in(doc), doc, referents=referents, born=born)
 
 
 def leave_out(plan: Plan, refused: Collection[ObjectKey]) -> None:
