@@ -101,6 +101,7 @@ def begin_restore(
     console: Console,
     *,
     discard: bool = False,
+    is_confirmed: bool = False,
     path: str = "",
 ) -> str:
     """Ask for a planned restore, wait while its point is fetched, and return the request's id.
@@ -109,7 +110,11 @@ def begin_restore(
     the project's future folder, and the restore is done at once, without a request."""
     point = plan["point"]
     project = plan["project"]
-    query: dict[str, str | bool] = {"point": point["name"], "discard": discard}
+    query: dict[str, str | bool] = {
+        "point": point["name"],
+        "discard": discard,
+        "confirmed": is_confirmed,
+    }
     if "lostNodes" in plan:
         query.update(node=plan["node"], path=path, force=True)
     if point["store"] != "local":

@@ -215,9 +215,13 @@ def test_an_owner_upgrades_undoes_protects_and_recovers_a_project(boot):
 
     *on_the_first_host, emptying, restoring = tours()[OWNER]
     lost = new_host("lost", "--sample")
+    ends = [
+        step for step in on_the_first_host if re.search("hello:2/hello:1|--at now", step.command)
+    ]
+    assert len(ends) == 2  # the last commands of the undo and of the recovery
     for step in on_the_first_host:
         on_a_terminal(lost, step)
-        if step.command == "sudo edgek project dismiss notes":
+        if step in ends:
             lost.settle()
             assert_has_the_notes(lost)
     saved = lost.run(f"tar -cP /mnt/backups {KIT} | base64")

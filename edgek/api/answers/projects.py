@@ -174,6 +174,7 @@ class RequestProgress(TypedDict):
     copiedBytes: int
     outcome: str  # It is "" while the request is open.
     point: str  # the point that the request has taken, which undoes a restore
+    confirmed: NotRequired[bool]  # The restore needs no dismissal. An older agent does not say.
     problem: str
     remedy: str
     notes: list[str]

@@ -30,6 +30,8 @@ class PointRequest:
     asked_at: float
     target: str = ""  # the point to go back to
     discards: bool = False  # The restore does not save the present.
+    # A person has agreed to the restore at a prompt. An older leader ignores and drops this.
+    is_confirmed: bool = False
     next_images: tuple[ImageVersion, ...] = ()  # the images that wait for the snapshot
     outcome: str = ""  # DONE or REFUSED, once it has ended
     point: str = ""  # the point that was taken; for a restore, the one that undoes it

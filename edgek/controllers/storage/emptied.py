@@ -1,7 +1,8 @@
 """Notes that a claim has lost most or all of its files between two copies. The functions are pure.
 
-The note is one of the claim's losses, so the claim is Unsettled and keeps the preceding copy until
-a person dismisses it. An inbox is meant to become empty, and gets no such note.
+The note is one of the claim's losses, so the preceding copy stays until a person dismisses it. The
+claim is Unsettled until then, or until a restore takes the removal back.
+An inbox is meant to become empty, and gets no such note.
 """
 
 from __future__ import annotations
@@ -36,6 +37,13 @@ def report(
     cause = f"most of its data was removed {span}"
     # The removed files may be of any age, even older than a restored or imported claim.
     loss = losses.Loss(
-        cause, losses.BEGINNING, before, node, entry, reason=losses.EMPTIED, point=point
+        cause,
+        losses.BEGINNING,
+        before,
+        node,
+        entry,
+        reason=losses.EMPTIED,
+        point=point,
+        noticed=int(after),
     )
     return losses.report(claim, loss)

@@ -7,6 +7,7 @@ dismissal (`admission/storage.py`) removes only those that the dismissing node k
 from __future__ import annotations
 
 import json
+import math
 import zlib
 from collections.abc import Iterator
 from contextlib import suppress
@@ -14,6 +15,7 @@ from contextlib import suppress
 from edgek.api import released_texts
 from edgek.api.kinds.persistentvolume import NODE, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import LOSS_PREFIX, PersistentVolumeClaim
+from edgek.api.kinds.restorepoint import ProjectHistory
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
 from edgek.cluster.cache import claims
@@ -21,7 +23,7 @@ from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Write
 from edgek.controllers.claims.known_copies import problem_of, recover_command
 from edgek.controllers.runtime.writes import edit, with_annotations
-from edgek.util.classes import asdict, evolve, field, frozen
+from edgek.util.classes import asdict, field, frozen
 
 ROLLBACK = "Rollback"  # the reason of a gap that the rollback of an update leaves
 FAILOVER = "Failover"  # that of a gap which a whole project has, after its volumes were lost
@@ -50,6 +52,14 @@ class Loss(Gap):
     node: str = ""
     copy: str = ""  # the name of a volume or of an entry of the trash; "" if there is none
     point: str = field(default="", kw_only=True)  # the restore point that has them, if any
+    # A person has agreed to it at a prompt, and the restore has saved the present first.
+    is_confirmed: bool = field(default=False, kw_only=True)
+    # For an emptying: the time of the first copy that lacks the files. Releases do not record it.
+    noticed: int = field(default=0, kw_only=True)
+
+    def is_rewind(self) -> bool:
+        """Return whether a restore point caused the loss. Any other rollback names a copy."""
+        return self.is_rollback() and not self.copy
 
 
 def marks(*losses: Loss) -> dict[str, str | None]:
@@ -60,10 +70,9 @@ def marks(*losses: Loss) -> dict[str, str | None]:
 
 def _encoded(loss: Loss) -> str:
     doc = asdict(loss)
-    if not loss.reason:  # An older member that reports the same loss must give it the same name.
-        del doc["reason"]
-    if not loss.point:
-        del doc["point"]
+    for key in ("reason", "point", "is_confirmed", "noticed"):
+        if not doc[key]:  # An older member that reports the same loss must give it the same name.
+            del doc[key]
     return json.dumps(doc, separators=(",", ":"))
 
 
@@ -91,6 +100,33 @@ def of(claim: PersistentVolumeClaim) -> list[Loss]:
     return sorted((loss for _, loss in _read(claim)), key=lambda loss: (loss.since, loss.until))
 
 
+def pending(claim: PersistentVolumeClaim) -> list[Loss]:
+    """Return the losses that wait for a person's decision, oldest first. They make it Unsettled.
+
+    The others only keep their copies: a confirmed restore, and an emptying that was taken back."""
+    every = of(claim)
+    return [loss for loss in every if not (loss.is_confirmed or _is_mended(loss, every))]
+
+
+def _is_mended(loss: Loss, every: list[Loss]) -> bool:
+    """Return whether the loss is an emptying that the claim's present data has not been through."""
+    instant = math.inf  # It follows the data back through each rewind.
+    for rewind in sorted(filter(Loss.is_rewind, every), key=lambda each: -each.until):
+        if rewind.until < instant:  # Otherwise a later restore has gone to before this one.
+            if rewind.since < loss.noticed <= rewind.until:
+                return True
+            instant = rewind.since
+    return False
+
+
+def restore_advice(claim: PersistentVolumeClaim, snapshot: Snapshot) -> str:
+    """Say how a project gets the files of its emptied claim back, or return "" for other claims."""
+    project = claim.key.namespace
+    if snapshot.has(ProjectHistory, project) and any(it.reason == EMPTIED for it in pending(claim)):
+        return f"go back to before the removal with `edgek project restore {project} --at now`"
+    return ""
+
+
 def failed_over_with(claim: PersistentVolumeClaim, snapshot: Snapshot) -> list[str]:
     """Return the names of the other claims that have lost writes in a failover of this one."""
 
@@ -105,7 +141,7 @@ def failed_over_with(claim: PersistentVolumeClaim, snapshot: Snapshot) -> list[s
 def describe(claim: PersistentVolumeClaim, snapshot: Snapshot, said: str = "") -> str:
     """Say what the claim has lost and what to do about it, or return "". Advice that is in `said`
     is not repeated."""
-    found = of(claim)
+    found = pending(claim)
     if not found:
         return ""
     told = [sentence(loss, snapshot) for loss in found[-SHOWN_MAX:]]
@@ -132,6 +168,9 @@ def span(loss: Loss) -> str:
 
 def _place(loss: Loss, snapshot: Snapshot) -> str:
     volume = snapshot.get(PersistentVolume, "", loss.copy)
+    if loss.reason == EMPTIED:  # Restore points and backups may have the files too.
+        entry = f"the entry {loss.copy}, in the trash of node {loss.node}"
+        return f"which are kept in {f'the backup {loss.point}' if loss.point else entry}"
     if loss.point:
         return f"which are only in the restore point {loss.point}"
     if not loss.copy:
@@ -165,5 +204,15 @@ def _read(claim: PersistentVolumeClaim) -> Iterator[tuple[str, Loss]]:
                 reason = str(doc.get("reason", ""))
                 if not reason and released_texts.is_rollback(cause):
                     reason = ROLLBACK
-                loss = Loss(cause, since, until, str(doc["node"]), str(doc["copy"]), reason=reason)
-                yield name, evolve(loss, point=str(doc.get("point", "")))
+                loss = Loss(
+                    cause,
+                    since,
+                    until,
+                    str(doc["node"]),
+                    str(doc["copy"]),
+                    reason=reason,
+                    point=str(doc.get("point", "")),
+                    is_confirmed=doc.get("is_confirmed") is True,
+                    noticed=int(doc.get("noticed", 0)),
+                )
+                yield name, loss

@@ -62,7 +62,9 @@ def why_kept(volume: PersistentVolume | None, snapshot: Snapshot, *, replica: bo
     if (claim := claim_of(volume, snapshot)) is not None:
         if not has_intact_volume(claim, snapshot):
             return "its claim has no intact volume"
-        return "its claim has a loss that is not dismissed" if losses.of(claim) else ""
+        # Nobody need dismiss a confirmed restore, and a restore point has what it replaced.
+        is_needed = not all(loss.is_confirmed for loss in losses.of(claim))
+        return "its claim has a loss that is not dismissed" if is_needed else ""
     uid = volume.claim_uid()
     if uid and not snapshot.tombstoned(uid):
         return "its claim is missing, but was not deleted"

@@ -50,6 +50,7 @@ class Result(TypedDict):
     point: Point
     alreadyRestored: bool
     fetchedAs: NotRequired[str]  # the local copy of a replica or a backup
+    confirmed: bool  # It needs no dismissal.
     undoPoint: str
     undoCommand: str
     notes: list[str]
@@ -84,6 +85,7 @@ def run(client: Client, plan: Plan, console: Console, timeout_s: float) -> Resto
         "project": project,
         "point": answer["point"],
         "alreadyRestored": plan.is_repeated,
+        "confirmed": state.get("confirmed", False),
         "undoPoint": state["point"],
         "undoCommand": _command(project, state["point"]) if state["point"] else "",
         "notes": [*state["notes"], *missing_images.ways_out(answer, waiting)],
@@ -103,7 +105,9 @@ def _begin(client: Client, plan: Plan, console: Console) -> str:
     require_consent(console, yes=options.yes)
     # The question's promise holds even if the restore that this one replaces has ended.
     discard = options.discards and not answer["replaces"]
-    return projects.begin_restore(client, answer, console, discard=discard)
+    return projects.begin_restore(
+        client, answer, console, discard=discard, is_confirmed=not options.yes
+    )
 
 
 def await_ready(client: Client, restored: Restored, console: Console) -> None:
@@ -192,7 +196,8 @@ def result_lines(result: Result) -> Iterator[str]:
     for path in result["missingFiles"]:
         fetch = _command(project, f"{result['point']['name']} --file {shlex.quote(path)}")
         yield f"{path} is missing. To get it back, run: {fetch}"
-    yield f"To keep this, run: edgek project dismiss {project}"
+    if not result["confirmed"]:
+        yield f"To keep this, run: edgek project dismiss {project}"
     if result["undoCommand"]:
         yield f"To undo this, run: {result['undoCommand']}"
 

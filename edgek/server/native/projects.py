@@ -10,6 +10,8 @@ DELETE /NAME/restore[?dryRun=]                withdraws the open restore
 GET    /NAME/requests/ID                      how far a request is
 GET    /NAME/starts                           a stream of how far each service has started
 
+With `confirmed`, a person has agreed to the restore at a prompt, so it needs no dismissal.
+
 A restore also takes a point of a replica or a backup, and then `takenAt`, which that must still
 have. It fetches the point before it answers, and reports a failure of that under "problem". If the
 project's host is lost, it comes back at once on `node`, by default this one, on the disk of `path`.
@@ -203,7 +205,7 @@ async def _restore(context: Context, name: str, request: Request) -> Answer:
     if dry_run(request):
         answer = await _with_missing_images(answer, context, project, point)
     elif not request_id:
-        request_id = await _ask_restore(context, project, point, discards)
+        request_id = await _ask_restore(context, project, point, request)
     return Reply.json({**answer, "request": request_id})
 
 
@@ -244,7 +246,7 @@ async def _restore_other(context: Context, project: Project, request: Request) -
         asked = _request_under_way(
             context, project, point, restore_plan.of(point, snapshot), discards
         )
-        return {**answer, "request": asked or await _ask_restore(context, project, point, discards)}
+        return {**answer, "request": asked or await _ask_restore(context, project, point, request)}
 
     return await slow_answer(fetch_and_ask)
 
@@ -276,13 +278,20 @@ def _request_under_way(
 
 
 async def _ask_restore(
-    context: Context, project: Project, point: RestorePoint, discards: bool
+    context: Context, project: Project, point: RestorePoint, request: Request
 ) -> str:
     """Store the request for a restore, and return its id."""
     request_id = secrets.token_hex(6)
     own = await _history(context, project)
     name = point.key.name
-    writes = point_requests.ask_restore(own, request_id, context.now(), name, discards=discards)
+    writes = point_requests.ask_restore(
+        own,
+        request_id,
+        context.now(),
+        name,
+        discards=request.query.flag("discard"),
+        is_confirmed=request.query.flag("confirmed"),
+    )
     await commit(context, writes)
     return request_id
 

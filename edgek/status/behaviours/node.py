@@ -119,7 +119,8 @@ def _settled(node: Node, snapshot: Snapshot, now: float) -> Settled:
         if ready.status != "True":
             reason += f". The node is not ready ({ready.reason})"
         warnings = tuple(_warnings(node, snapshot))
-        return Settled(UNSETTLED, reason, since_s, remedy=shortages.remedy(full), warnings=warnings)
+        remedy = shortages.remedy(full, name, snapshot)
+        return Settled(UNSETTLED, reason, since_s, remedy=remedy, warnings=warnings)
     since_s = seconds_since(ready.last_transition_time, now)
     if ready.status == "True":
         verdict = _problem(node, snapshot, now)
@@ -219,7 +220,7 @@ def _warnings(node: Node, snapshot: Snapshot) -> Iterator[Caution]:
             continue  # The verdict names that disk.
         if condition.type in _PRESSURES and condition.status == "True":
             text = f"short of {_PRESSURES[condition.type]}: {condition.message}"
-            yield Caution(text, shortages.remedy(condition))
+            yield Caution(text, shortages.remedy(condition, node.key.name, snapshot))
         elif condition.reason == HIDES_LAN:
             yield Caution(f"part of its LAN is hidden: {condition.message}", _DOCTOR)
         elif condition.type == NAMES_RESOLVE:

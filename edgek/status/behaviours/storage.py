@@ -69,6 +69,8 @@ def _claim_state(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled:
         return evolve(verdict, reason=f"{said}; earlier, {lost}", causes=(), topic="")
     dismiss = f"edgek dismiss pvc/{claim.key.name} -n {claim.key.namespace}"
     remedy = f"{_recover(claim)}, or accept the loss with `{dismiss}`"
+    if restore := losses.restore_advice(claim, snapshot):
+        remedy = f"{restore}, or {remedy}"
     if shared:
         shared = evolve(shared, warnings=verdict.warnings)  # The project may lack its folder.
     shared = shared or rewinds.of_claim(claim, snapshot)
@@ -303,10 +305,14 @@ def _claim_settled(claim: PersistentVolumeClaim, snapshot: Snapshot, now: float)
         found = (each.problem_since for each in reports_of(volume, snapshot.list(Node)).values())
         since = max(filter(None, found), default=None)  # An older node does not report it.
         return evolve(state, since_s=seconds_since(since, now) if since else 0.0)
-    if lost := losses.of(claim):
+    if lost := losses.pending(claim):
         return evolve(state, since_s=max(0.0, now - max(loss.until for loss in lost)))
     if volume is not None and state.state == SETTLED:
         state = evolve(state, warnings=(*state.warnings, *renames.cautions(claim, snapshot)))
+    if losses.of(claim):
+        from edgek.status.explain import rewinds
+
+        state = rewinds.with_confirmed(claim, state, snapshot, now)
     return _settled(state, claim, now)
 
 
@@ -324,8 +330,12 @@ def _why_claim(claim: PersistentVolumeClaim, snapshot: Snapshot, now: float) -> 
         if failed := move.move_of(volume, MOVE_FAILED):
             yield f"its last move, to node {failed.node}, was given up: {failed.failure}"
         yield _reclaim(volume)
+    pending = losses.pending(claim)
     for loss in losses.of(claim):
-        yield losses.sentence(loss, snapshot)
+        if loss.reason == losses.EMPTIED and loss not in pending:
+            yield f"{loss.cause}, and a restore has taken that back"
+        else:
+            yield losses.sentence(loss, snapshot)
     if pods := [pod.metadata.name for pod in consumers(claim, snapshot)]:
         yield f"used by {named('pod', pods)}"
     if snapshot.list(VolumeReplica, claim.key.namespace):

@@ -71,14 +71,16 @@ def of_claim(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled | None
     What the lost host wrote to the old volumes after the failover belongs to it too."""
     project = claim.key.namespace
     own = snapshot.list(PersistentVolumeClaim, project)
-    every = sorted((loss for each in own for loss in losses.of(each)), key=lambda loss: loss.until)
+    every = sorted(
+        (loss for each in own for loss in losses.pending(each)), key=lambda loss: loss.until
+    )
     failed_over = [loss for loss in every if loss.reason == losses.FAILOVER]
     nodes = {loss.node for loss in failed_over}
 
     def belongs(loss: Loss) -> bool:
         return loss.reason == losses.FAILOVER or (not loss.reason and loss.node in nodes)
 
-    if not (failed_over and all(map(belongs, losses.of(claim)))):
+    if not (failed_over and all(map(belongs, losses.pending(claim)))):
         return None
     lost = list(filter(belongs, every))
     spans = " and ".join(list(dict.fromkeys(map(losses.span, lost)))[-losses.SHOWN_MAX :])

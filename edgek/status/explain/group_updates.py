@@ -46,7 +46,9 @@ def verdict(
             if first == (workload.key,) and not of_data
             else ()
         )
-        names = " ".join(c.key.name for c in claims if losses.of(c) and restored_by(c, snapshot))
+        names = " ".join(
+            c.key.name for c in claims if losses.pending(c) and restored_by(c, snapshot)
+        )
         kept = f"; what was written to {names.replace(' ', ', ')} meanwhile is in the trash"
         return evolve(own, remedy=own.remedy + kept) if names else own
     topic, since_s = f"group {state.policy}", max(0.0, now - state.since)
@@ -94,7 +96,7 @@ def rolled_back(namespace: str, update: Update, snapshot: Snapshot) -> tuple[Obj
 def restored_by(claim: PersistentVolumeClaim, snapshot: Snapshot) -> tuple[ObjectKey, ...]:
     """Return the member whose rollback restored the claim, while it is rolled back."""
     namespace = claim.key.namespace
-    is_all = {loss.is_rollback() for loss in losses.of(claim)} == {True}
+    is_all = {loss.is_rollback() for loss in losses.pending(claim)} == {True}
     for update in map(update_of, groups.workloads(namespace, snapshot) if is_all else ()):
         if update and update.group and update.group.fault and claim.key.name in update.group.claims:
             return rolled_back(namespace, update, snapshot)[:1]

@@ -17,12 +17,14 @@ from edgek.projects.updates import probation
 from edgek.projects.updates.attempts import group_state, project_attempts
 from edgek.util.classes import evolve
 
+WARNING_S = 24 * 3600  # how long a confirmed restore is a warning
+
 
 def of_claim(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled | None:
     """Return the verdict that all rewound claims share, unless this claim has other losses."""
     project = claim.key.namespace
     rewinds = _rewinds(project, snapshot)
-    if not rewinds or not all(map(_is_rewind, losses.of(claim))):
+    if not rewinds or not all(map(Loss.is_rewind, losses.pending(claim))):
         return None
     spans = list(dict.fromkeys(map(_span, rewinds)))
     shown = " and ".join(spans[-losses.SHOWN_MAX :])
@@ -34,6 +36,30 @@ def of_claim(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled | None
         remedy=remedy(project, snapshot),
         topic=f"rewound at {rewinds[-1].until}",
         is_rolled_back=True,
+    )
+
+
+def with_confirmed(
+    claim: PersistentVolumeClaim, own: Settled, snapshot: Snapshot, now: float
+) -> Settled:
+    """Return the verdict `own`, with the project's one warning of its last confirmed restore."""
+    project = claim.key.namespace
+    claims = snapshot.list(PersistentVolumeClaim, project)
+    confirmed = [(loss, it.key) for it in claims for loss in losses.of(it) if loss.is_confirmed]
+    if not confirmed:
+        return own
+    last, source = max(confirmed, key=lambda it: (it[0].until, it[0].point, it[1]))
+    left_s = last.until + WARNING_S - now
+    if left_s <= 0:
+        return own
+    advice = "nothing needs to be done, and this warning ends after a day"
+    if snapshot.get(RestorePoint, project, last.point):
+        advice += f"; to undo the restore, run `edgek project restore {project} {last.point}`"
+    text = f"the project {project} was restored, so it lacks any writes {_span(last)}"
+    return evolve(
+        own,
+        warnings=(*own.warnings, Caution(text, advice, source)),
+        changes_in_s=min(left_s, own.changes_in_s or left_s),
     )
 
 
@@ -92,18 +118,13 @@ def caution(workload: Workload) -> Caution:
 
 
 def _rewinds(project: str, snapshot: Snapshot) -> list[Loss]:
-    """Return the undismissed losses from going back to restore points, the latest last. Of one
+    """Return the pending losses from going back to restore points, the latest last. Of one
     rewind, those whose writes are in a point come last."""
     if not snapshot.has(ProjectHistory, project):
         return []
     claims = snapshot.list(PersistentVolumeClaim, project)
-    every_loss = (loss for claim in claims for loss in losses.of(claim))
-    return sorted(filter(_is_rewind, every_loss), key=lambda it: (it.until, it.since, it.point))
-
-
-def _is_rewind(loss: Loss) -> bool:
-    """Return whether a restore point caused the loss. Any other rollback names a copy."""
-    return loss.is_rollback() and not loss.copy
+    every_loss = (loss for claim in claims for loss in losses.pending(claim))
+    return sorted(filter(Loss.is_rewind, every_loss), key=lambda it: (it.until, it.since, it.point))
 
 
 def _span(loss: Loss) -> str:

@@ -16,12 +16,14 @@ from edgek.api.kinds.node import (
     USED_BY_PODS,
     USER,
 )
+from edgek.api.kinds.restorepoint import RestorePoint
 from edgek.api.meta import Condition, ObjectKey
+from edgek.cluster.cache.snapshot import Snapshot
 
 FREE_SPACE = "free space on that host, for example with `edgek volume rm` or `edgek volume purge`"
 
 
-def remedy(condition: Condition) -> str:
+def remedy(condition: Condition, node: str, snapshot: Snapshot) -> str:
     """Return the remedy for DisksHaveRoom or a pressure condition, by what uses most."""
     is_outside = condition.facts.get(USED_BY) == USED_BY_HOST
     if condition.type == "MemoryPressure" and is_outside:
@@ -34,7 +36,11 @@ def remedy(condition: Condition) -> str:
         return f"stop the program that starts so many; on that host, `{find}` shows which"
     if condition.type == "PIDPressure":
         return "stop the pod or program that starts so many processes"
-    return _of_disk(condition)
+    if not snapshot.has(RestorePoint):
+        return _of_disk(condition)
+    from edgek.projects.updates.points import retention  # An idle agent does not need its memory.
+
+    return "; ".join((_of_disk(condition), *retention.dismissal_advice(node, snapshot)))
 
 
 def _of_disk(condition: Condition) -> str:

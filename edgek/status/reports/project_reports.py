@@ -81,7 +81,7 @@ def overview(project: Project, now: float) -> answers.Overview:
         "newerImages": list(_newer_images(project)),
         "points": len(points),
         "lastPoint": _taken_at(points[-1]) if points else None,
-        "rewound": any(loss.is_rollback() for claim in claims for loss in losses.of(claim)),
+        "rewound": any(loss.is_rollback() for claim in claims for loss in losses.pending(claim)),
     }
 
 
@@ -364,6 +364,7 @@ def request_item(project: Project, progress: RequestState, now: float) -> answer
         "copiedBytes": progress.copied_bytes,
         "outcome": request.outcome,
         "point": request.point,
+        "confirmed": request.is_confirmed,
         "problem": request.problem,
         "remedy": request.remedy or progress.remedy,
         "notes": notes,

@@ -52,7 +52,7 @@ def reports(project: str, snapshot: Snapshot, now: float) -> list[Report]:
 def has_failed_for_good(obj: Object | None, snapshot: Snapshot, now: float) -> bool:
     """Return whether an Unsettled object stays so until a person acts."""
     if isinstance(obj, PersistentVolumeClaim):
-        return bool(losses.of(obj))
+        return bool(losses.pending(obj))
     if isinstance(obj, Deployment | Job) and COMPOSE_SERVICE in obj.metadata.labels:
         return start_of(obj, snapshot, now).is_final
     return isinstance(obj, Job) and "Failed" in _outcomes(obj)

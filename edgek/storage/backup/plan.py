@@ -437,7 +437,7 @@ def _epoch_of(replica: Document, created: Mapping[ObjectKey, Document]) -> str:
 
 
 def _losses(doc: Document) -> list[str]:
-    """Return a warning for each loss of writes that the claim records, unless it was dismissed."""
+    """Return a warning for each loss of writes on the claim that nobody has accepted."""
     if not any(name.startswith(pvc.LOSS_PREFIX) for name in doc["metadata"].get("annotations", ())):
         return []
     claim = structure_lenient(doc)
@@ -445,7 +445,7 @@ def _losses(doc: Document) -> list[str]:
     return [
         f"claim {claim.key.namespace}/{claim.key.name} lacks any writes "
         f"{losses.span(loss)}: {loss.cause}"
-        for loss in losses.of(claim)
+        for loss in losses.pending(claim)
     ]
 
 

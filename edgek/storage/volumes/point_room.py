@@ -298,8 +298,10 @@ class PointRoom:
     async def _with_notes(
         self, shortage: Shortage, volumes: Sequence[PersistentVolume]
     ) -> Shortage:
-        """Return the shortage with the remedy for each folder whose own disk is not used."""
+        """Return the shortage with the remedy for each folder whose own disk is not used, and for
+        the points that wait for a dismissal."""
         notes = [await self._volumes.other_disk_note(volume) for volume in volumes]
+        notes += retention.dismissal_advice(self._context.config.node_name, self._context.snapshot)
         return evolve(shortage, notes=tuple(filter(None, notes)))
 
     async def _warn_of_other_disks(self, volumes: Sequence[PersistentVolume]) -> None:

@@ -199,7 +199,6 @@ def update(owner: Owner) -> None:
     owner.write("third")
     owner.follow("edgek project restore blog --before-update")
     owner.has(2, "second")
-    owner.follow("edgek project dismiss blog")
     owner.follow("edgek rollout retry deploy/app -n blog")
     owner.has(4, "second")
     owner.follow("edgek rollout accept deploy/app -n blog")
@@ -223,7 +222,7 @@ def go_back(owner: Owner) -> None:
     owner.write("spoilt")
     owner.follow('edgek project restore blog --at "yesterday 18:00"')
     owner.has(4, "second")
-    owner.follow("edgek project dismiss blog")
+    assert "the project blog was restored" in owner.run("edgek status")
 
 
 def fail_over(owner: Owner) -> None:

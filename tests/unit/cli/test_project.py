@@ -121,7 +121,9 @@ def test_files_are_missing_only_from_a_folder_that_this_machine_has(tmp_path):
 def test_a_restore_says_how_to_get_a_missing_file_back():
     result = dict.fromkeys(("alreadyRestored", "notes", "differences", "undoCommand"), ())
     result |= {"project": "blog", "point": {"name": "p", "takenAt": "2026-11-25T03:00:00Z"}}
-    text = "\n".join(rewind.result_lines({**result, "missingFiles": ["/my blog/.env"]}))
+    text = "\n".join(
+        rewind.result_lines({**result, "confirmed": False, "missingFiles": ["/my blog/.env"]})
+    )
     assert "run: edgek project restore blog p --file '/my blog/.env'\n" in text
 
 

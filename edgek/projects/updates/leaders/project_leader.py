@@ -218,7 +218,12 @@ class ProjectLeader:
         writes = (*self._enter(attempt, PASSED), *map(delete, surplus))
         served = (request for request in self.requests.values() if self._satisfies(group, request))
         for request in served:
-            done = evolve(request, outcome=SERVED, point="" if group.discards else group.snapshot)
+            done = evolve(
+                request,
+                outcome=SERVED,
+                point="" if group.discards else group.snapshot,
+                is_confirmed=rewind.is_confirmed(self.history, group),
+            )
             writes += point_requests.record_outcome(self.history, done)
         return writes
 

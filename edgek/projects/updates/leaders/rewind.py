@@ -22,6 +22,7 @@ from edgek.api.stored.group_record import (
     UNGROUPED,
     Group,
 )
+from edgek.api.stored.point_requests import open_requests
 from edgek.api.stored.update_record import update_of, wanted
 from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot
@@ -58,7 +59,7 @@ def begin(
     writes = [
         *project_attempts.enter(own, restore, REVERTING, now, me),
         *overtaken.restore_marks(own, point),
-        *_report_losses(restore, lost, snapshot),
+        *_report_losses(own, restore, lost, snapshot),
     ]
     if failed := _failed_update(restore, snapshot):
         return *writes, *Leader(failed, snapshot, now, me).revert_members()
@@ -84,7 +85,15 @@ def in_one_commit(
         yield from Leader(ended, snapshot, now, me).revert_members(ROLLED_BACK)
 
 
-def _report_losses(restore: Attempt, gaps: list[str], snapshot: Snapshot) -> Iterator[Write]:
+def is_confirmed(own: ProjectHistory, group: Group) -> bool:
+    """Return whether a person has agreed to the open restore at a prompt, and can undo it."""
+    agreed = {request.id for request in open_requests(own) if request.is_confirmed}
+    return group.request in agreed and not group.discards
+
+
+def _report_losses(
+    own: ProjectHistory, restore: Attempt, gaps: list[str], snapshot: Snapshot
+) -> Iterator[Write]:
     """Yield the writes that report the periods of lost writes on each rewound claim."""
     group = restore.group
     cause = f"it was restored to {group.target}" if group.request else released_texts.ROLLED_BACK
@@ -97,7 +106,13 @@ def _report_losses(restore: Attempt, gaps: list[str], snapshot: Snapshot) -> Ite
         for gap in gaps:
             since, until = map(float, gap.split())
             loss = losses.Loss(
-                cause, since, until, volume.node(), reason=losses.ROLLBACK, point=saved
+                cause,
+                since,
+                until,
+                volume.node(),
+                reason=losses.ROLLBACK,
+                point=saved,
+                is_confirmed=is_confirmed(own, group),
             )
             marks |= losses.marks(loss)
         yield from edit(claim, with_annotations(claim, marks))

@@ -57,10 +57,23 @@ def ask_snapshot(
 
 
 def ask_restore(
-    history: ProjectHistory, id: str, now: float, target: str, *, discards: bool = False
+    history: ProjectHistory,
+    id: str,
+    now: float,
+    target: str,
+    *,
+    discards: bool = False,
+    is_confirmed: bool = False,
 ) -> tuple[Write, ...]:
     """Return the write that asks to go back to the point `target`."""
-    request = PointRequest(id=id, purpose=RESTORE, asked_at=now, target=target, discards=discards)
+    request = PointRequest(
+        id=id,
+        purpose=RESTORE,
+        asked_at=now,
+        target=target,
+        discards=discards,
+        is_confirmed=is_confirmed,
+    )
     return _ask(history, request)
 
 

@@ -5,6 +5,7 @@ The functions are pure. `storage/volumes/point_room.py` removes them when a disk
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
 
 from edgek.api.kinds.persistentvolume import UPDATES_PREFIX, PersistentVolume
@@ -22,6 +23,7 @@ from edgek.api.stored.update_record import update_of
 from edgek.cluster.cache import update_marks
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.cache.update_marks import Taken
+from edgek.controllers.settled import named
 from edgek.controllers.storage import losses
 from edgek.projects.updates import history
 from edgek.projects.updates.attempts import coverage, groups
@@ -43,6 +45,22 @@ def removable(namespace: str, snapshot: Snapshot) -> list[RestorePoint]:
     for claim in snapshot.list(PersistentVolumeClaim, namespace):
         needed |= {loss.point for loss in losses.of(claim)}
     return [point for point in points if _is_automatic(point) and point.key.name not in needed]
+
+
+def dismissal_advice(node: str, snapshot: Snapshot) -> Iterator[str]:
+    """Yield, for each project, the points that take room on the node until a loss is dismissed."""
+    claims = snapshot.list(PersistentVolumeClaim)
+    held = {(claim.key.namespace, loss.point) for claim in claims for loss in losses.of(claim)}
+    by_project = defaultdict[str, list[str]](list)
+    for project, name in sorted(held):
+        point = snapshot.get(RestorePoint, project, name)
+        if point and any(claim.node == node for claim in point.spec.claims):
+            by_project[project].append(name)
+    for project, names in by_project.items():
+        yield (
+            f"the rewound writes of {project} take room in {named('restore point', names)}, "
+            f"which may give way after `edgek project dismiss {project}`"
+        )
 
 
 def surplus(namespace: str, snapshot: Snapshot) -> list[RestorePoint]:

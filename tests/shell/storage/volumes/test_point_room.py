@@ -177,6 +177,22 @@ async def test_nothing_gives_way_in_vain(site, history, autojump_clock):
 
 
 @pytest.mark.slow
+async def test_a_refusal_names_the_point_of_a_confirmed_restore(site, history, autojump_clock):
+    def claim():
+        return site.snapshot.get(PersistentVolumeClaim, "default", "data")
+
+    await site.add_point("rewound", 50, kinds.BEFORE_RESTORE)
+    await site.add_point("new")
+    loss = losses.Loss("a restore", 2, 3, point="rewound", is_confirmed=True)
+    await site.commit(*losses.report(claim(), loss))
+    with pytest.raises(NoRoom, match=r"restore point rewound, .* `edgek project dismiss default`"):
+        await site.update()
+    await site.commit(*edit(claim(), with_annotations(claim(), dict.fromkeys(losses.marks(loss)))))
+    await site.update()
+    assert "rewound" not in await site.kept()
+
+
+@pytest.mark.slow
 async def test_a_disk_that_fills_loses_its_oldest_points_but_none_that_is_needed(
     site, history, autojump_clock
 ):

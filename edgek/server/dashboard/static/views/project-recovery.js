@@ -97,7 +97,7 @@ export function Restore({ name, subject: point, openRestore, onClose }) {
   const isDone = state?.outcome === "Done";
   async function act() {
     // With `takenAt`, the agent refuses a replica that was renewed after the plan was shown.
-    const [statePath] = await carryOut(name, `${path}takenAt=${plan.point.takenAt}`, follow);
+    const [statePath] = await carryOut(name, `${path}confirmed=true&takenAt=${plan.point.takenAt}`, follow);
     // The way back is offered at once, because it matters most if the services do not start.
     follow(statePath, ({ unready }) => !unready.length).catch(() => {});
     return `The data and versions of ${name} are restored. Your Compose and env files were not changed.`;
@@ -106,7 +106,7 @@ export function Restore({ name, subject: point, openRestore, onClose }) {
     command=${["project", "restore", name, point]} onClose=${onClose}
     more=${isDone && state.point && html`<button type="button" class="other" onClick=${openRestore(state.point)}>Undo</button>`}>
     ${waiting || (isDone ? html`<${Lines} lines=${[...state.notes, ...(state.unready.length ? unreadyLines(state.unready) : ["Every service that should run is ready."]),
-      state.point && `${state.point} has what was rewound.`, `To keep this, run \`edgek project dismiss ${name}\`.`]} />`
+      state.point && `${state.point} has what was rewound.`, !state.confirmed && `To keep this, run \`edgek project dismiss ${name}\`.`]} />`
       : needsTerminal ? html`<p class="notice warn">The project needs a new home, which takes root on a host. Use the command below.</p>`
       : html`<${RestorePlan} plan=${plan} />`)}
     <${Progress} state=${state} />
