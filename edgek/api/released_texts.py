@@ -9,12 +9,14 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Mapping
+from datetime import datetime
 from typing import Any
 
 # The writers build their messages from these parts.
 ROLLED_BACK = "an update was rolled back with its data"
 RESTORED_FROM = "it was restored from"  # begins the cause of a restore in place of a failover
 UNDONE = "a person undid the update with its data"
+EMPTIED = "most of its data was removed between"  # followed by "TIME and TIME"
 FOLDER_MISSING = "is missing, although pods have used it"
 NOT_RESTORED = "its data is another revision's, and "
 NO_FILES = "has no files"
@@ -118,6 +120,16 @@ def is_rollback(cause: str) -> bool:
 def is_restore(cause: str) -> bool:
     """Return whether a loss's cause is a restore in place of a failover."""
     return cause.startswith(RESTORED_FROM)
+
+
+def emptied_at(cause: str) -> float | None:
+    """Return the time of the first copy without the files, if a loss's cause is their removal."""
+    if not cause.startswith(EMPTIED):
+        return None
+    try:
+        return datetime.fromisoformat(cause.rpartition(" ")[2]).timestamp()
+    except ValueError:
+        return None
 
 
 def is_undone_by_hand(fault: str) -> bool:

@@ -19,6 +19,8 @@ from edgek.client.watching import Deadline
 from edgek.util.humanize import binary_size
 
 if TYPE_CHECKING:
+    from datetime import datetime
+
     from edgek.api.answers import projects as answers
     from edgek.api.stored.project_record import ProjectRecord
 
@@ -53,10 +55,15 @@ def listed(client: Client) -> list[answers.ListedProject]:
 
 
 def history(
-    client: Client, project: str, stores: Literal["", "replica", "all"] = ""
+    client: Client,
+    project: str,
+    stores: Literal["", "replica", "all"] = "",
+    at: datetime | None = None,
 ) -> answers.History:
-    """Return the local points, and with `stores` also those of replicas or of all stores."""
-    return cast("answers.History", call(client, "GET", project, "history", stores=stores))
+    """Return the local points, and with `stores` also those of replicas or of all stores. Their
+    standings are the present ones, or those of the time `at`."""
+    query = {"stores": stores, "at": str(max(1, int(at.timestamp()))) if at else ""}
+    return cast("answers.History", call(client, "GET", project, "history", **query))
 
 
 def recorded_files(client: Client, project: str) -> ProjectRecord:

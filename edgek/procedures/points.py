@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from datetime import datetime
+from typing import NamedTuple
 
 from edgek.api.answers.projects import Change, History, Image, Point
 from edgek.client import projects
@@ -19,26 +21,42 @@ _REASONS = {
     "FromBackup": "from a backup",
     "FromOtherCluster": "from ANOTHER CLUSTER's backup",
 }
+_SLOWEST_FIRST = ("backup", "replica", "local")
 
 
-def whole_history(client: Client, project: str, console: Console) -> History:
+class StandingText(NamedTuple):
+    label: str
+    meaning: str
+
+
+STANDINGS = {
+    "TakenBack": StandingText("taken back", "it has what a restore or a rollback took back"),
+    "Doubtful": StandingText("doubtful", "it is from after most of a volume's files were removed"),
+    "Future": StandingText("in the future", "it is dated after now, so a host's clock is wrong"),
+}
+
+
+def whole_history(
+    client: Client, project: str, console: Console, at: datetime | None = None
+) -> History:
     """Return the history with the points of replicas and backups, and warn of unread stores."""
-    history = projects.history(client, project, "all")
+    history = projects.history(client, project, "all", at)
     for problem in history["unread"]:
         console.note(f"Warning: {one_line(problem)}")
     return history
 
 
 def every_point(history: History) -> list[Point]:
-    """Return the points of all stores that a history has, oldest first."""
-    points = (*history["items"], *history.get("otherItems", ()))
-    return sorted(points, key=lambda point: point["takenAt"])
+    """Return the points of all stores, oldest first, without the fetched copies of listed ones."""
+    local = (point for point in history["items"] if "copyOf" not in point)
+    points = (*local, *history.get("otherItems", ()))
+    return sorted(points, key=lambda each: (each["takenAt"], _SLOWEST_FIRST.index(each["store"])))
 
 
 def find_point(history: History, name: str) -> Point:
-    """Return the named point of a project's history. Raises Failure."""
+    """Return the named local point of a project's history. Raises Failure."""
     project = history["project"]
-    points = {point["name"]: point for point in every_point(history)}
+    points = {point["name"]: point for point in history["items"]}
     if name not in points:
         hint = f"`edgek project history {project}` lists them"
         raise Failure(f"the project {project} has no restore point {name!r}", hint)
@@ -67,6 +85,18 @@ def version(image: Image) -> str:
 
 def versions(images: Iterable[Image]) -> str:
     return ", ".join(dict.fromkeys(map(version, images)))
+
+
+def outcome_lines(project: str, point: Point) -> list[str]:
+    """Say which version and which time a restore gives, and warn of a point that is not good."""
+    data = f"its data of {local_time.show(point['takenAt'])}"
+    images = versions(point["versions"])
+    lines = [
+        f"{project} will have {images} with {data}." if images else f"{project} will have {data}."
+    ]
+    if standing := STANDINGS.get(point.get("standing", "")):
+        lines.append(f"That point is {standing.label}: {standing.meaning}.")
+    return lines
 
 
 def change_line(change: Change) -> str:

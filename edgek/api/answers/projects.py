@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from typing import NotRequired, TypedDict, final
+from typing import Literal, NotRequired, TypedDict, final
+
+Standing = Literal["Good", "TakenBack", "Doubtful", "Future"]
 
 
 class Image(TypedDict):
@@ -72,6 +74,8 @@ class Point(TypedDict):
     lacks: list[str]
     lacksAsInFile: NotRequired[list[str]]  # only in a local point
     problem: str  # why it cannot be restored now, or ""
+    standing: NotRequired[Standing]  # An agent of 2026.12.4 does not tell.
+    copyOf: NotRequired[str]  # the listed replica or backup from which a local point was fetched
 
 
 class PastRestore(TypedDict):
@@ -85,6 +89,7 @@ class History(TypedDict):
     beforeUpdate: str  # This key and the next name a point, or are "".
     restoring: str
     restores: list[PastRestore]
+    now: NotRequired[str]  # by the agent's clock; after 2026.12.4
     otherItems: NotRequired[list[Point]]  # of replicas and backups, if those were asked for
     unread: NotRequired[list[str]]  # a sentence for each store that did not answer
 

@@ -18,14 +18,15 @@ from edgek.cli.output import reports
 from edgek.cli.projects import common, naming
 from edgek.cli.volumes.places import size, warn_of_silent
 from edgek.client import cluster, projects
-from edgek.client.failure import tolerating
+from edgek.client.console import Console, say_lines
+from edgek.client.failure import Failure, tolerating
 from edgek.client.http import Client
 from edgek.procedures import local_time, points
 from edgek.status.printers.ages import human
 
 _COPIES = ("lastSnapshot", "lastReplica", "lastBackup")
 _PROJECTS = ("PROJECT", "STATE", "HOST", "ADDRESSES", "NEWER IMAGES", "POINT", "REPLICA", "BACKUP")
-_POINTS = ("POINT", "TAKEN", "STORE", "WHY", "VERSIONS", "HOST", "SIZE", "WRITTEN")
+_POINTS = ("POINT", "TAKEN", "STORE", "WHY", "VERSIONS", "HOST", "SIZE", "WRITTEN", "STANDING")
 _SNAPSHOTS = ("CLAIM", "SNAPSHOT", "TAKEN", "HOST", "SIZE")
 
 
@@ -141,11 +142,11 @@ def _point_lines(answer: History) -> Iterator[str]:
         yield from points.cautions(point)
         if point["problem"]:
             yield f"{point['name']} cannot be restored now: {point['problem']}."
-    for other in answer["otherItems"]:
-        start = f"from-{other['store']}-"
-        for point in answer["items"]:
-            if point["name"].startswith(start) and point["takenAt"] == other["takenAt"]:
-                yield f"{point['name']} is the local copy that a restore made of {other['name']}."
+    yield from _standing_lines(every)
+    for point in answer["items"]:
+        if "copyOf" in point:
+            delete = f"edgek project delete-point {project} {point['name']}"
+            yield f"A restore has left a local copy of {point['copyOf']}, which `{delete}` removes."
     if answer["otherItems"]:
         command = f"edgek project restore {project} POINT --dry-run"
         yield f"For the versions and the size of a replica or a backup, run: {command}"
@@ -157,18 +158,54 @@ def _point_lines(answer: History) -> Iterator[str]:
             yield f"That empties {', '.join(empty)}, which had no data then."
 
 
+def ask_which_point(client: Client, project: str, console: Console) -> str:
+    """Show the timeline, and return the name of the point that the person picks. Raises Failure."""
+    every = points.every_point(points.whole_history(client, project, console))
+    if not every:
+        hint = f"to take one, run: edgek project snapshot {project}"
+        raise Failure(f"{project} has no restore point", hint)
+    numbered = {str(len(every) - index): point for index, point in enumerate(every)}
+    rows = [(number, *_summary(point), _standing(point)) for number, point in numbered.items()]
+    header = ("NO.", "TAKEN", "STORE", "WHY", "VERSIONS", "STANDING")
+    say_lines(console, (*output.table([header, *rows]).splitlines(), *_standing_lines(every)))
+    question = "Go back to which point? (its number, or Enter for none)"
+    while answer := console.prompt(question, default="").strip():
+        if answer in numbered:
+            return numbered[answer]["name"]
+    raise Failure("nothing was changed")
+
+
 def _point_row(point: Point) -> tuple[str, ...]:
-    next_versions = points.versions(point["nextImages"])
     return (
         point["name"],
+        *_summary(point),
+        ",".join(point["nodes"]) or "-",
+        size(point["sizeBytes"]),
+        size(point["writtenBytes"]),
+        _standing(point),
+    )
+
+
+def _summary(point: Point) -> tuple[str, ...]:
+    """Return the cells that say when, where and why a point was taken, and of which versions."""
+    next_versions = points.versions(point["nextImages"])
+    return (
         local_time.show(point["takenAt"]),
         point["store"],
         f"before {next_versions}" if next_versions else points.reason(point),
         points.versions(point["versions"]) or "-",
-        ",".join(point["nodes"]) or "-",
-        size(point["sizeBytes"]),
-        size(point["writtenBytes"]),
     )
+
+
+def _standing(point: Point) -> str:
+    text = points.STANDINGS.get(point.get("standing", ""))
+    return text.label if text else "-"
+
+
+def _standing_lines(every: Sequence[Point]) -> Iterator[str]:
+    for label, meaning in points.STANDINGS.values():
+        if label in map(_standing, every):
+            yield f"`--at now` passes over a point that is {label}: {meaning}."
 
 
 def _snapshot_lines(project: str, snapshots: Sequence[Doc]) -> Iterator[str]:

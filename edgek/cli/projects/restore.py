@@ -10,7 +10,7 @@ import click
 
 from edgek.cli import options
 from edgek.cli.output import reports
-from edgek.cli.projects import common, move, naming
+from edgek.cli.projects import common, listing, move, naming
 from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.client.http import Client
@@ -22,6 +22,7 @@ from edgek.procedures.restore.options import RestoreOptions
 
 @click.command(
     epilog=options.examples("""
+edgek project restore blog
 edgek project restore blog --before-update
 edgek project restore blog --at "yesterday 18:00"
 edgek project restore blog POINT --dry-run
@@ -33,7 +34,7 @@ edgek project restore blog POINT --file db:dump.sql --to /tmp
     "words", metavar="[PROJECT] [POINT]", nargs=-1, shell_complete=naming.complete_points
 )
 @click.option("--before-update", is_flag=True, help="The point before the last change of version.")
-@click.option("--at", metavar="TIME", help="The newest point up to this local time.")
+@click.option("--at", metavar="TIME", help="The newest good point up to this local time.")
 @click.option("--file", "path", metavar="PATH", help="Only this file or folder, or VOLUME:PATH.")
 @click.option(
     "--to",
@@ -77,6 +78,7 @@ def restore(
 ) -> None:
     """Put a project or one file back to an earlier time.
 
+    With no point or time, a terminal gets the timeline to choose from.
     It stops the project, saves the present as another point, and returns when the services are
     ready. Your Compose and env files stay as they are. After an interruption, run it again.
     A project that was deleted, or whose host is lost, comes back from its backup on this host.
@@ -91,6 +93,11 @@ def restore(
     flags = [before_update, at is not None, cancel]
     project, names = _arguments(client, words, namespace, flags.count(True))
     console = common.console_for(form)
+    if not (names or any(flags) or yes) and console.can_ask:
+        names = [listing.ask_which_point(client, project, console)]
+    if len(names) + flags.count(True) != 1 or "" in names:
+        hint = f"`edgek project history {project}` lists the points"
+        raise Failure("give exactly one of POINT, --before-update and --at TIME", hint)
     if cancel:
         answer = rewind.cancel(client, project, dry_run=dry_run)
         console.say(f"The restore of {project} {'would be' if dry_run else 'is'} cancelled.")
@@ -146,10 +153,5 @@ def _arguments(
 ) -> naming.Named:
     """Return the project, and the point unless a flag stands for it. Raises Failure."""
     if len(words) + flag_count == 2 and words:
-        named = naming.Named(naming.project(client, words[0], namespace), words[1:])
-    else:
-        named = naming.project_and_points(client, words, namespace)
-    if len(named.points) + flag_count != 1:
-        hint = f"`edgek project history {named.project}` lists the points"
-        raise Failure("give exactly one of POINT, --before-update and --at TIME", hint)
-    return named
+        return naming.Named(naming.project(client, words[0], namespace), words[1:])
+    return naming.project_and_points(client, words, namespace)

@@ -78,7 +78,11 @@ def recover(claim: str, source: str, node: str, force: bool, namespace: str, for
     if listing["risk"] and chosen.get("losesSince", True) and asks and not force:
         terminal.confirm_or_abort(f"Warning: {listing['risk']}.\nIs that host switched off?")
         force = True
-    query = {"from": chosen["id"], "node": node or chosen["node"], "force": str(force).lower()}
+    query = {
+        "from": _released_id(chosen),
+        "node": node or chosen["node"],
+        "force": str(force).lower(),
+    }
     done = snapshots.run("POST", "recover", place, **query)
     _report(done, place, form)
     if done["changed"] and done.get("stalled"):
@@ -177,11 +181,17 @@ def _no_copy(listing: Item, name: str) -> Failure:
     return Failure(f"the claim {name} has no usable copy{where}", hint)
 
 
+def _released_id(item: Item) -> str:
+    """Return the name by which the agents of every release know a copy."""
+    is_backup = item.get("kind") == BACKUP
+    return f"{BACKUP}-{item['name'].rpartition('/')[2]}" if is_backup else str(item["id"])
+
+
 def _choose(listing: Item, source: str, node: str) -> Item:
     items = [
         item for item in listing["items"] if node in ("", item["node"]) or item["kind"] == BACKUP
     ]
-    found = [item for item in items if source == item["id"]] or [
+    found = [item for item in items if source in (item["id"], _released_id(item))] or [
         item for item in items if source.removeprefix("pv/") in (item["kind"], item["name"])
     ]
     if source == BACKUP:  # Another cluster's is taken only by its own name.

@@ -39,6 +39,7 @@ class KnownCopy:
     taken: bool = False  # It is a backup, or a replica or a snapshot that is in the trash.
     origin: tuple[str, int] = ("", 0)  # its claim's uid and its epoch, even if that claim is gone
     cluster: str = ""  # the id of the cluster that made this backup, unless that is this one
+    point: str = ""  # the id of the project's backup of which it is a part
     foreign: bool = False  # This cluster was not restored from that one, so the data is not its.
 
     def is_usable(self) -> bool:

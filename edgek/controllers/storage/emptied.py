@@ -7,6 +7,7 @@ An inbox is meant to become empty, and gets no such note.
 
 from __future__ import annotations
 
+from edgek.api import released_texts
 from edgek.api.kinds.persistentvolumeclaim import INBOX, PersistentVolumeClaim
 from edgek.api.machinery import times
 from edgek.cluster.store.api import Write
@@ -33,8 +34,8 @@ def report(
     is empty for an inbox, and if the claim has this note already."""
     if is_inbox(claim):
         return ()
-    span = f"between {times.epoch_to_wire(before)} and {times.epoch_to_wire(after)}"
-    cause = f"most of its data was removed {span}"
+    span = f"{times.epoch_to_wire(before)} and {times.epoch_to_wire(after)}"
+    cause = f"{released_texts.EMPTIED} {span}"
     # The removed files may be of any age, even older than a restored or imported claim.
     loss = losses.Loss(
         cause,

@@ -49,8 +49,8 @@ STOP_S = 30.0  # for pods to stop, beyond their grace period
 
 
 def short_name(copy: KnownCopy) -> str:
-    if copy.kind == BACKUP:  # It has the same name on every node.
-        return f"{BACKUP}-{copy.name.rpartition('/')[2]}"
+    if copy.kind == BACKUP:  # It has the same name on every node, and in the project's history.
+        return f"{BACKUP}-{copy.point or copy.name.rpartition('/')[2]}"
     return f"{copy.kind}-{zlib.crc32(f'{copy.node}/{copy.name}'.encode()) >> 8:06x}"
 
 

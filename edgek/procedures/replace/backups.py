@@ -16,8 +16,9 @@ from edgek.procedures.replace import copies
 
 
 def in_history(history: History) -> list[Point]:
-    """Return the backups that this cluster has made, of a history with all stores."""
-    return [p for p in history["otherItems"] if p["store"] == copies.BACKUP and not p["foreign"]]
+    """Return this cluster's backups in a history, without taken-back ones if there are others."""
+    own = [p for p in history["otherItems"] if p["store"] == copies.BACKUP and not p["foreign"]]
+    return [point for point in own if point.get("standing") != "TakenBack"] or own
 
 
 def restore(

@@ -182,6 +182,8 @@ def _plan_lines(plan: BringBackPlan) -> Iterator[str]:
         yield f"  claim {name}: it is intact, and keeps its present data, which is newer"
     yield from (f"  {points.change_line(change)}" for change in plan["changes"])
     yield from (f"  {note}" for note in plan["notes"])
+    if not plan["intactClaims"]:
+        yield from points.outcome_lines(project, point)
     yield from points.cautions(point)
     if not plan["isDeleted"]:
         yield "Its Compose files are those of the last apply. The lost volumes are kept."

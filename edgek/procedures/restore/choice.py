@@ -1,4 +1,4 @@
-"""Chooses the point that `edgek project restore` goes to, among all stores. It is pure."""
+"""Chooses the point that `edgek project restore` goes to, by the agent's standings. It is pure."""
 
 from __future__ import annotations
 
@@ -8,9 +8,8 @@ from datetime import datetime
 from edgek.api.answers.projects import History, Point
 from edgek.client.failure import Failure
 from edgek.procedures import local_time
-from edgek.procedures.points import every_point, lacked
+from edgek.procedures.points import STANDINGS, every_point, lacked
 
-_SLOWEST_FIRST = ("backup", "replica", "local")
 PASSED_OVER_MAX = 3  # that are named
 
 
@@ -18,61 +17,60 @@ def before_update(history: History) -> str:
     """Return the name of the point before the last change of version. Raises Failure."""
     project = history["project"]
     if not history["beforeUpdate"]:
-        hint = f"`edgek project history {project}` lists its other points and snapshots"
-        raise Failure(f"{project} has no restore point from before an update", hint)
+        message = f"{project} has no restore point from before an update that is still in effect"
+        raise Failure(message, f"`edgek project history {project}` lists its other points")
     return history["beforeUpdate"]
 
 
-def newest(history: History, moment: datetime) -> tuple[Point, list[Point]]:
-    """Return the best point without any data from after a moment, and the newer ones that were
-    passed over. Raises Failure. Of one instant, the best is that which is fastest to reach."""
-    points = [
-        each
-        for each in every_point(history)
-        if datetime.fromisoformat(each.get("newestPartAt") or each["takenAt"]) <= moment
+def up_to(history: History, moment: datetime | None) -> list[Point]:
+    """Return the points without any data from after a moment, or else all, newest first."""
+    return [
+        point
+        for point in reversed(every_point(history))
+        if not moment
+        or datetime.fromisoformat(point.get("newestPartAt", point["takenAt"])) <= moment
     ]
-    points.sort(key=lambda each: (each["takenAt"], _SLOWEST_FIRST.index(each["store"])))
-    own = [each for each in points if not each["foreign"]]
-    usable = [each for each in own if not each["problem"]]
-    whole = [each for each in usable if not each["partial"]]
-    wanted = [each for each in whole if not _was_rewound(each, history, moment)]
-    if not own:
-        project = history["project"]
-        hint = f"`edgek project history {project}` lists its points and snapshots"
-        if later := [each for each in every_point(history) if not each["foreign"]]:
-            taken = local_time.show(later[0]["takenAt"])
-            hint = f"its oldest is {later[0]['name']} of {taken}; {hint}"
-        if points:
-            command = f"edgek project restore {project} {points[-1]['name']}"
-            hint = f"for the data of another cluster's {project}, run: {command}"
-        raise Failure(f"{project} has no restore point that is so old", hint)
-    chosen = (wanted or whole or usable or own)[-1]
-    return chosen, [each for each in points if each["takenAt"] > chosen["takenAt"]]
 
 
-def _was_rewound(point: Point, history: History, moment: datetime) -> bool:
-    """Return whether a point has what a restore or a rollback took back before the moment.
-
-    It has not if the last restore up to then went to that point, and so undid the other one."""
-    if point["reason"] != "BeforeRestore" or datetime.fromisoformat(point["takenAt"]) >= moment:
-        return False
-    restores = history["restores"]
-    targets = [each["to"] for each in restores if datetime.fromisoformat(each["at"]) <= moment]
-    return point["takenAt"] not in targets[-1:]
+def is_good(point: Point) -> bool:
+    """Return whether a point may be taken without being named."""
+    return point["standing"] == "Good" and not point["foreign"]
 
 
-def passed_over_lines(points: list[Point]) -> Iterator[str]:
-    for each in points[-PASSED_OVER_MAX:]:
-        taken = local_time.show(each["takenAt"])
-        yield f"{each['name']} of {taken} is newer, but is passed over: {_flaw(each)}."
+def newest(points: list[Point]) -> Point:
+    """Return the first good point, and if possible one that is whole and can be restored now."""
+    good = filter(is_good, points)
+    return min(good, key=lambda point: (bool(point["problem"]), point["partial"]))
+
+
+def passed_over_lines(points: list[Point], chosen: Point | None) -> Iterator[str]:
+    """Say why the points that are newer than the chosen one are not taken."""
+    newer = [point for point in points if not chosen or point["takenAt"] > chosen["takenAt"]]
+    for point in newer[:PASSED_OVER_MAX]:
+        taken = local_time.show(point["takenAt"])
+        yield f"{point['name']} of {taken} is passed over: {_flaw(point)}."
+    if more := len(newer[PASSED_OVER_MAX:]):
+        yield f"So are {more} more." if more > 1 else "So is one more."
 
 
 def _flaw(point: Point) -> str:
-    """Return why a point is passed over."""
     if point["foreign"]:
         return "it is of another cluster"
-    if point["problem"]:
-        return point["problem"]
-    if point["partial"]:
-        return f"it lacks {lacked(point) or 'some data'}"
-    return "it has what a restore or a rollback took back"
+    if not is_good(point):
+        return STANDINGS[point["standing"]].meaning
+    return point["problem"] or f"it lacks {lacked(point) or 'some data'}"
+
+
+def none_fits(history: History, points: list[Point]) -> Failure:
+    """Return the error for a time up to which there are only these points, and none is good."""
+    project = history["project"]
+    if any(point["standing"] == "Doubtful" for point in points):
+        hint = f"`edgek status -n {project}` says where the removed files are"
+        return Failure(f"{project} has no restore point from before its data was removed", hint)
+    if points:
+        hint = f"to take one all the same, run: edgek project restore {project} {points[0]['name']}"
+        return Failure(f"every restore point of {project} up to that time is passed over", hint)
+    hint = f"`edgek project history {project}` lists its points and snapshots"
+    if later := list(filter(is_good, every_point(history))):
+        hint = f"its oldest is {later[0]['name']} of {local_time.show(later[0]['takenAt'])}; {hint}"
+    return Failure(f"{project} has no restore point that is so old", hint)

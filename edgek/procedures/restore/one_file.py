@@ -20,8 +20,8 @@ from edgek.client.console import Console, require_consent, say_lines
 from edgek.client.failure import INTERRUPTED, Failure, escaped
 from edgek.client.file_sessions import is_local, session_at
 from edgek.client.http import Client
-from edgek.procedures import local_time, points
-from edgek.procedures.restore import planning
+from edgek.procedures import local_time
+from edgek.procedures.restore import choice, planning
 from edgek.procedures.restore.options import RestoreOptions
 from edgek.projects.compose.names import dns_name
 from edgek.storage import file_access
@@ -29,7 +29,9 @@ from edgek.storage.file_access import Records, Refused
 from edgek.storage.point_files import quoted, unquoted
 from edgek.util.humanize import binary_size, counted
 
-SEARCHED_MAX = 12  # of the other points, for a file that the chosen one lacks
+
+class _NotInPoint(Failure):
+    """The point lacks the path."""
 
 
 class Source(NamedTuple):
@@ -131,8 +133,33 @@ def _refusal_as_failure() -> Iterator[None]:
 
 @_refusal_as_failure()
 def plan(client: Client, path: str, options: RestoreOptions, console: Console) -> Plan:
-    """Find a path in the point, and check that it can be written. Raises Failure."""
-    point = planning.point_name(client, options, console)
+    """Find a path in the point, and check that it can be written. For a time, that is the newest
+    good point which has the path. Raises Failure."""
+    if options.at is None:
+        return _plan_from(
+            client, planning.point_name(client, options, console), path, options, console
+        )
+    fitting = planning.points_up_to(client, options.project, options.at, console)
+    flawed = [point for point in fitting if not choice.is_good(point)]
+    for point in filter(choice.is_good, fitting):
+        try:
+            found = _plan_from(client, point["name"], path, options, console)
+        except Failure as failure:
+            is_away = point["problem"] and failure.reason in ("NotFound", "ServiceUnavailable")
+            if not (is_away or isinstance(failure, _NotInPoint)):
+                raise
+            say_lines(console, [f"{point['name']} is passed over: {failure.message}."])
+        else:
+            say_lines(console, choice.passed_over_lines(flawed, point))
+            return found
+    say_lines(console, choice.passed_over_lines(flawed, None))
+    hint = f"check the path, or name a point from `edgek project history {options.project}`"
+    raise Failure(f"no good restore point up to that time has {path}", hint)
+
+
+def _plan_from(
+    client: Client, point: str, path: str, options: RestoreOptions, console: Console
+) -> Plan:
     about = projects.point_contents(client, options.project, point)
     record = project_record.decode(about["record"]) if about["record"] else None
     homes = list(filter(None, (about["folder"], record.folder if record else "")))
@@ -232,26 +259,16 @@ def _plan_put_back(source: Source, found: Doc) -> PutBack:
 
 
 def _find_in_point(client: Client, source: Source) -> Doc:
-    """Return the path's size and journal in the point. Raises Failure if the point lacks the path,
-    and names the nearby points that have it."""
+    """Return the path's size and journal in the point. Raises Failure if it lacks the path."""
     if source.claim["time"] is not None:
         found = client.get(source.url("has"))
         if found["exists"]:
             return found
-    history = projects.history(client, source.project, "replica")
-    others = [each for each in points.every_point(history) if each["name"] != source.point]
-    having = []
-    for each in others[-SEARCHED_MAX:]:
-        with suppress(Failure):
-            claims = projects.point_contents(client, source.project, each["name"])["claims"]
-            claim = next(claim for claim in claims if claim["name"] == source.claim["name"])
-            if client.get(source._replace(point=each["name"], claim=claim).url("has"))["exists"]:
-                having.append(f"{each['name']} of {local_time.show(each['takenAt'])}")
-    command = f"edgek project history {source.project}"
-    hint = f"no recent local point or replica has it; `{command}` lists the backups"
-    if having:
-        hint = f"these points have it: {', '.join(having)}"
-    raise Failure(f"{source.point} does not have {source.title()}", hint)
+    command = (
+        f"edgek project restore {source.project} --at now --file {shlex.quote(source.title())}"
+    )
+    hint = f"to take the newest point that has it, run: {command}"
+    raise _NotInPoint(f"that point does not have {source.title()}", hint)
 
 
 def _download(source: Source, size: int, directory: int, name: str, console: Console) -> None:

@@ -6,9 +6,10 @@ from contextlib import ExitStack
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
+from edgek.api.answers.projects import History, Point
 from edgek.client import projects
 from edgek.client.console import Console, say_lines
-from edgek.client.failure import Failure
+from edgek.client.failure import Failure, tolerating
 from edgek.client.http import Client
 from edgek.procedures import local_time, points
 from edgek.procedures.move import planning as move
@@ -26,13 +27,34 @@ def point_name(client: Client, options: RestoreOptions, console: Console) -> str
     if options.at is None:
         history = projects.history(client, options.project)
         return points.find_point(history, options.point or choice.before_update(history))["name"]
-    local_time.parse(options.at, datetime.now(UTC))  # A mistake is told before any store is asked.
-    history = points.whole_history(client, options.project, console)
-    moment = local_time.parse(options.at, datetime.now(UTC))
-    say_lines(console, [f'"{options.at}" is {local_time.show(moment)}.'])
-    chosen, passed_over = choice.newest(history, moment)
-    say_lines(console, choice.passed_over_lines(passed_over))
+    fitting = points_up_to(client, options.project, options.at, console)
+    chosen = choice.newest(fitting)
+    say_lines(console, choice.passed_over_lines(fitting, chosen))
     return chosen["name"]
+
+
+def points_up_to(client: Client, project: str, at: str, console: Console) -> list[Point]:
+    """Return the points up to the time that a text names, newest first. At least one is good."""
+    now = datetime.now(UTC)
+    with tolerating("NotFound"):  # A deleted project is restored on the agent's own host.
+        now = _time_of(projects.history(client, project))
+    moment = local_time.parse(at, now)
+    limit = None if moment == now else moment  # "now" also names what a wrong clock dates later.
+    history = points.whole_history(client, project, console, limit)
+    say_lines(console, [f'"{at}" is {local_time.show(min(moment, _time_of(history)))}.'])
+    fitting = choice.up_to(history, limit)
+    if not any(map(choice.is_good, fitting)):
+        say_lines(console, choice.passed_over_lines(fitting, None))
+        raise choice.none_fits(history, fitting)
+    return fitting
+
+
+def _time_of(history: History) -> datetime:
+    """Return the agent's time. An agent that does not tell it gives no standings either."""
+    if "now" not in history:
+        hint = f"name a point from `edgek project history {history['project']}`"
+        raise Failure("this agent is too old to tell which points were taken back", hint)
+    return datetime.fromisoformat(history["now"])
 
 
 def plan(

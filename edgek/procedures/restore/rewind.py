@@ -154,6 +154,7 @@ def _plan_lines(plan: RewindPlan, *, discards: bool) -> Iterator[str]:
     if all(points.versions(c["from"]) == points.versions(c["to"]) for c in plan["changes"]):
         yield "  no version changes"
     yield from (f"  {note}" for note in plan["notes"])
+    yield from points.outcome_lines(plan["project"], point)
     if "fetch" in plan:
         yield from _fetch_lines(point, plan["fetch"]["nodes"])
     if plan["replaces"]:

@@ -34,8 +34,7 @@ from edgek.controllers.claims.known_copies import problem_of
 from edgek.controllers.runtime.writes import create
 from edgek.controllers.storage import losses
 from edgek.projects.project import Project
-from edgek.projects.updates.attempts import project_attempts
-from edgek.projects.updates.points import new_points
+from edgek.projects.updates.points import new_points, timeline
 from edgek.projects.updates.records import saved_config, saved_files, versions
 from edgek.util.classes import evolve, frozen
 
@@ -193,8 +192,9 @@ def _gaps(other: OtherPoint, contents: Contents) -> tuple[str, ...]:
     """Return the periods before the point's time whose writes its data lacks."""
     if other.is_foreign:
         return (f"{losses.BEGINNING} {other.taken_at}",)
-    last = project_attempts.last(other.project, contents.objects)
-    return tuple(last.group.gaps) if last else ()
+    # A replica has no objects of its own, and may be older than the project's last restore.
+    gaps = timeline.gaps_at(other.project, contents.objects, other.taken_at)
+    return tuple(f"{gap.since} {gap.until}" for gap in gaps)
 
 
 def _local_name(other: OtherPoint, spec: RestorePointSpec, snapshot: Snapshot) -> str:

@@ -1,7 +1,8 @@
 """The routes of `edgek project`, below /apis/edgek.dev/v1/projects. Any member serves them.
 
 GET                                           the projects that the client may see
-GET    /NAME/history[?stores=replica|all]     the restore points, also those of the other stores
+GET    /NAME/history[?stores=replica|all&at=] the restore points, also those of the other stores,
+                                              with their standings now or at that Unix time
 GET    /NAME/readiness                        the services that are not ready
 GET    /NAME/activity                         its unreachable hosts, and what replaces its data
 POST   /NAME/snapshot[?dryRun=]               asks for a point, and answers with the request's id
@@ -21,6 +22,7 @@ project's host is lost, it comes back at once on `node`, by default this one, on
 
 from __future__ import annotations
 
+import math
 import secrets
 import time
 from functools import partial
@@ -48,7 +50,7 @@ from edgek.projects.updates.attempts import project_attempts
 from edgek.projects.updates.points import point_requests, restore_plan
 from edgek.projects.updates.records import versions
 from edgek.server.context import Context, caught_up, commit, dry_run
-from edgek.server.http.messages import Answer, Reply, Request, Send, Stream
+from edgek.server.http.messages import Answer, Query, Reply, Request, Send, Stream
 from edgek.server.http.slow_answer import slow_answer
 from edgek.server.native.insight import DATA_KINDS
 from edgek.server.routes import Route
@@ -72,7 +74,7 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
         case ("GET",):
             answer = {"items": _list(context)}
         case ("GET", name, "history"):
-            answer = await _points(context, name, request.query.get("stores"))
+            answer = await _points(context, name, request.query)
         case ("GET", name, "readiness"):
             answer = reports.readiness(_project(context, name), context.now())
         case ("GET", name, "activity"):
@@ -112,11 +114,13 @@ async def _serve_data(context: Context, project: Project, route: Route, request:
     return await other_points.serve_member(context, project.name, route.rest[1:], request)
 
 
-async def _points(context: Context, name: str, stores: str) -> answers.History:
+async def _points(context: Context, name: str, query: Query) -> answers.History:
     """Return a project's history. With `stores`, add its points in replicas, or in all stores."""
+    stores = query.get("stores")
+    as_of = query.integer("at") or math.inf
     project = _project(context, name, may_be_deleted=stores == "all")
     if not stores:
-        return reports.history_of(project)
+        return reports.history_of(project, context.now(), as_of=as_of)
     from edgek.storage.operations import other_points
 
     backups = list[OtherPoint]()
@@ -127,8 +131,7 @@ async def _points(context: Context, name: str, stores: str) -> answers.History:
         _project(context, name)
     others = [*other_points.in_replicas(name, project.snapshot), *backups]
     others.sort(key=lambda other: other.taken_at)
-    items = [reports.other_item(other, project.snapshot) for other in others]
-    return {**reports.history_of(project), "otherItems": items, "unread": unread}
+    return {**reports.history_of(project, context.now(), others, as_of), "unread": unread}
 
 
 async def _send_starts(context: Context, project: str, send: Send) -> None:

@@ -50,6 +50,7 @@ def fetch_plan(
     local = answer["point"]
     item = reports.other_item(other, project.snapshot)
     item.update({"versions": local["versions"], "lacks": local["lacks"]})
+    item["standing"] = local["standing"]
     nodes = [] if project.snapshot.find(point.key) else list(filter(None, local["nodes"]))
     notes = answer["notes"]
     if any(not claim.uid for claim in point.spec.claims):
@@ -114,9 +115,11 @@ def _bring_back_plan(
     names = [claim.key.name for claim in claims]
     present = versions.present(project.name, snapshot)
     older = failover.older_versions(project.name, names, contents.workloads, snapshot)
+    (item,) = reports.history_of(project, context.now(), [other])["otherItems"]
+    images = reports.images_of(project.name, contents.workloads)
     return {
         "project": project.name,
-        "point": {**reports.other_item(other, snapshot), "lacks": list(contents.lacks)},
+        "point": {**item, "versions": images, "lacks": list(contents.lacks)},
         "node": context.config.node_name,
         "isDeleted": is_gone,
         "lostNodes": lost,

@@ -18,6 +18,7 @@ from edgek.projects import wording
 from edgek.projects.updates import port_check, probation
 from edgek.projects.updates.attempts import project_attempts, rewind_limits
 from edgek.projects.updates.attempts.groups import Attempt, has_run
+from edgek.projects.updates.points import timeline
 from edgek.projects.updates.records import empty_points
 
 EARLY_S = 30.0  # A port that is missing for this long is Unsettled, unless a person set a deadline.
@@ -129,7 +130,7 @@ def _patience_s(workload: Workload, attempt: Attempt, snapshot: Snapshot) -> flo
 
 def _remedy(workload: Workload, attempt: Attempt, snapshot: Snapshot) -> str:
     """Return a person's choices about an update that does not work and is not rolled back."""
-    back = f"edgek project restore {attempt.namespace} --before-update"
+    back = timeline.undo_command(attempt.namespace, attempt.group.snapshot, snapshot)
     if not attempt.group.claims:
         changed = [part.workload for part in attempt.changed()] or [workload]
         back = command("rollout undo", changed[0].key)

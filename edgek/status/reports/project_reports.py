@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+import math
+from collections.abc import Iterable, Iterator, Sequence
 
 from edgek.api.answers import projects as answers
 from edgek.api.core import Service
@@ -42,9 +43,9 @@ from edgek.projects.recovery.fetched_points import LOCAL, REPLICA, OtherPoint
 from edgek.projects.updates import history
 from edgek.projects.updates.attempts import coverage, group_waits, project_attempts
 from edgek.projects.updates.attempts.group_waits import Wait
-from edgek.projects.updates.points import new_points, restore_plan
+from edgek.projects.updates.points import new_points, restore_plan, timeline
 from edgek.projects.updates.points.point_requests import RequestState, state_of
-from edgek.projects.updates.records import last_update, saved_config, versions
+from edgek.projects.updates.records import saved_config, versions
 from edgek.status.behaviours.registry import behaviour_of, settled
 
 DOWN = "Down"  # the state of a project that has data or a history, and no workload
@@ -169,21 +170,53 @@ def points_of(project: Project) -> list[RestorePoint]:
     ]
 
 
-def history_of(project: Project) -> answers.History:
-    """Return the answer of `edgek project history`."""
+def history_of(
+    project: Project, now: float, others: Sequence[OtherPoint] = (), as_of: float = math.inf
+) -> answers.History:
+    """Return the local points and the `others`, with the standings that they had at `as_of`."""
+    snapshot = project.snapshot
     points = points_of(project)
-    before_update = last_update.point_before(points, project.snapshot)
+    items = [_point_item(point, snapshot) for point in points]
+    other_items = [other_item(other, snapshot) for other in others]
+    entries = list(map(_entry, (*points, *others)))
+    standings = timeline.standings(project.name, entries, snapshot, now, as_of)
+    for item, standing in zip((*items, *other_items), standings, strict=True):
+        item["standing"] = standing
+    for other, origin in zip(others, other_items, strict=True):
+        for item in () if origin["problem"] else items:
+            if (item["reason"], item["takenAt"]) == (other.reason, origin["takenAt"]):
+                item.update({"copyOf": other.name, "standing": origin["standing"]})
+                origin["versions"] = item["versions"]
+    before_update = timeline.before_update(project.name, snapshot)
     restore = open_request(project, group_record.RESTORE)
     return {
         "project": project.name,
-        "items": [_point_item(point, project.snapshot) for point in points],
-        "beforeUpdate": before_update.key.name if before_update else "",
+        "now": times.epoch_to_wire(now),
+        "items": items,
+        "otherItems": other_items,
+        "beforeUpdate": before_update.key.name if before_update and before_update in points else "",
         "restoring": restore.target if restore else "",
         "restores": [
-            {"at": times.epoch_to_wire(at), "to": times.epoch_to_wire(to)}
-            for at, to in new_points.past_restores(project.name, project.snapshot)
+            {"at": times.epoch_to_wire(gap.until), "to": times.epoch_to_wire(gap.since)}
+            for gap in timeline.restores(project.name, snapshot)
         ],
     }
+
+
+def _entry(point: RestorePoint | OtherPoint) -> timeline.Entry:
+    if isinstance(point, OtherPoint):
+        sizes = {claim: part.size_bytes for claim, part in point.parts.items()}
+        return timeline.Entry(point.store, int(point.taken_at), sizes)
+    sizes = {claim.name: claim.size_bytes for claim in point.spec.claims}
+    return timeline.Entry(LOCAL, new_points.taken_at(point), sizes)
+
+
+def images_of(project: str, workloads: Iterable[WorkloadVersion]) -> list[answers.WorkloadImage]:
+    return [
+        {"workload": _title(workload.key_in(project)), **_image_item(image)}
+        for workload in workloads
+        for image in workload.images
+    ]
 
 
 def _point_item(point: RestorePoint, snapshot: Snapshot) -> answers.Point:
@@ -199,11 +232,7 @@ def _point_item(point: RestorePoint, snapshot: Snapshot) -> answers.Point:
         "takenAt": _taken_at(point),
         "partial": _is_partial(point, snapshot),
         "reason": spec.reason,
-        "versions": [
-            {"workload": _title(workload.key_in(namespace)), **_image_item(image)}
-            for workload in spec.workloads
-            for image in workload.images
-        ],
+        "versions": images_of(namespace, spec.workloads),
         "nextImages": list(map(_image_item, spec.next_images)),
         "claims": [claim.name for claim in spec.claims],
         "nodes": nodes,
@@ -274,6 +303,7 @@ def described_plan(
     The point may be one that is yet to be fetched."""
     snapshot = project.snapshot
     item = _point_item(point, snapshot)
+    (item["standing"],) = timeline.standings(project.name, [_entry(point)], snapshot, math.inf)
     claims = snapshot.list(PersistentVolumeClaim, project.name)
     folders = {claim.key.name: claim.folder() for claim in claims}
     lacks = item["lacksAsInFile"]

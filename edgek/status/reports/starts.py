@@ -29,7 +29,7 @@ from edgek.controllers.storage import losses
 from edgek.projects.start_report import Report, Stage, Start
 from edgek.projects.updates import port_check, probation
 from edgek.projects.updates.attempts import group_state, migrations, rewind_limits
-from edgek.projects.updates.points import new_points
+from edgek.projects.updates.points import new_points, timeline
 from edgek.projects.updates.records import empty_points
 from edgek.status.behaviours.pod import all_ready_s, awaited_images, last_exit
 from edgek.status.behaviours.registry import settled
@@ -96,7 +96,7 @@ def _report(workload: Workload, snapshot: Snapshot, now: float) -> Report:
     project = workload.key.namespace
     point = snapshot.get(RestorePoint, project, group.snapshot) if group else None
     if point:
-        restore = f"edgek project restore {project} --before-update"
+        restore = timeline.undo_command(project, point.key.name, snapshot)
         age_s = int(now - new_points.taken_at(point))
         report = report._replace(
             caveat=empty_points.restore_warning(project, point.key.name, snapshot)

@@ -15,6 +15,7 @@ from edgek.api.machinery import times
 from edgek.cluster.cache import claims
 from edgek.controllers.claims import known_copies, replicas
 from edgek.controllers.claims.known_copies import BACKUP, BOUND, KnownCopy
+from edgek.controllers.storage.recovery import short_name
 from edgek.errors import EdgekError
 from edgek.storage.offsite import layout, reader, sender, stall
 from edgek.storage.offsite.sender import Access
@@ -30,6 +31,10 @@ class Backup:
     access: Access
     snapshot: str
     command: str  # brings back the claim itself
+
+    def is_named(self, name: str) -> bool:
+        """Releases up to 2026.12.4 name it after its own snapshot, and not after its point."""
+        return name in (short_name(self.copy), f"{BACKUP}-{self.snapshot}")
 
 
 async def of(
@@ -64,11 +69,12 @@ async def of(
         earlier_parts = dict[str, list[str]]()
         last_point = dict[str, str]()
         for point in layout.points(saved):
-            for part in point.parts:
-                if part.get("claim") != f"{key.namespace}/{key.name}":
-                    continue
+            parts = [p for p in point.parts if p.get("claim") == f"{key.namespace}/{key.name}"]
+            for part in parts:
                 restore = f"{command}{key.name} --point {point.saved.id}"
                 copy = _copy(part, claim, node, own)
+                if part.get("instant") or len(parts) == 1:  # The others are of retained volumes.
+                    copy = evolve(copy, point=point.saved.id)
                 backups[part.id] = Backup(copy, access, part.id, restore)
                 if copy.foreign and part.time < began:
                     earlier_parts.setdefault(copy.cluster, []).append(part.id)

@@ -27,7 +27,7 @@ from edgek.errors import Conflict, EdgekError, NotFound, Unavailable
 from edgek.projects.recovery.fetched_points import BACKUP, REPLICA, Contents, OtherPoint, Part
 from edgek.projects.updates.attempts import coverage
 from edgek.projects.updates.records import versions
-from edgek.storage.offsite import layout, reader, sender, stall
+from edgek.storage.offsite import layout, reader, sender, sizes, stall
 from edgek.storage.offsite.sender import Access
 from edgek.storage.operations import backups, lookup
 from edgek.storage.operations.context import Context, is_administrator, node_volumes
@@ -126,7 +126,7 @@ async def _in_repository(
             store=BACKUP,
             id=point.point.id,
             taken_at=point.taken_at,
-            parts={name: Part(time=p.time, snapshot=p.id) for name, p in point.parts.items()},
+            parts={name: _part(saved) for name, saved in point.parts.items()},
             schedule=schedule,
             lacks=covered.omitted_names(point.parts),
             is_whole=point.is_whole,
@@ -136,6 +136,11 @@ async def _in_repository(
         )
         for point in points
     ]
+
+
+def _part(saved: layout.Saved) -> Part:
+    size = sizes.Size(0, 0) if layout.EMPTY in saved.tags else sizes.recorded(saved)
+    return Part(time=saved.time, snapshot=saved.id, size_bytes=size.used_bytes if size else None)
 
 
 async def _bound_volumes(

@@ -457,7 +457,7 @@ async def _chosen(context: Context, key: ObjectKey, name: str, volumes: NodeVolu
         return LocalCopy(copy, await directory_for(context, claim, volumes))
     if name.startswith(BACKUP):
         saved, unread = await backups.of(context, claim)
-        backup = next((each for each in saved if recovery.short_name(each.copy) == name), None)
+        backup = next((each for each in saved if each.is_named(name)), None)
         if backup is None:
             raise NotFound("; ".join((f"there is no copy {name}", *unread)), hint=hint)
         if not claim.metadata.uid:

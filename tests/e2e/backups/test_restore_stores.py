@@ -148,7 +148,13 @@ def test_a_backup_gives_back_files_and_the_project(pair, outside: Path, tmp_path
     diary.node.run(*shlex.split(remove))
     assert "open for writing" in diary.restore(local, "--file=db:open", "--yes", check=False)
     diary.node.edgek("project", "snapshot", "diary")
-    assert "these points have it" in diary.restore(backup, "--file=data/new", check=False)
+    said = diary.restore(backup, "--file=data/new", check=False)
+    diary.sh("rm /data/new")
+    diary.node.edgek("project", "snapshot", "diary")
+    diary.node.run(*shlex.split(said.rpartition("run: ")[2]), "--yes")
+    assert diary.sh("cat /data/new") == "new\n"
+    copies = diary.node.json("volume", "recover", "diary/db")["items"]
+    assert [copy["id"] for copy in copies if copy["kind"] == "backup"] == [backup]
     diary.restore(backup, "--file", ".env", "--to", str(outside))
     assert (outside / ".env").read_text() == "PASSWORD=secret-1\n"
     assert stat.S_IMODE((outside / ".env").stat().st_mode) == 0o600

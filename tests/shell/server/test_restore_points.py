@@ -166,6 +166,7 @@ async def test_no_history_begins_beside_an_older_member():
 async def test_before_update_skips_restores_and_one_off_images_and_points_without_data():
     async with project() as it:
         newer = [version("app:2")]
+        await it.put(workload("Deployment", "web", container={"image": "app:2"}))
         await as_agent(
             it,
             point("update", 2, reason="BeforeUpdate", nextImages=[{"image": "app:2"}]),

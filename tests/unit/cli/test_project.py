@@ -133,21 +133,6 @@ def test_no_file_is_read_through_a_link(tmp_path):
     assert own_files.read_text(tmp_path / ".env") is None
 
 
-def test_the_history_pairs_a_fetched_point_with_its_source():
-    point = dict.fromkeys(("sizeBytes", "writtenBytes", "problem", "spansHosts", "foreign"))
-    point |= dict.fromkeys(("nextImages", "versions", "nodes", "lacks"), ())
-    point |= {"takenAt": "2026-11-25T03:00:00Z", "reason": "FromBackup", "schedule": "offsite"}
-    saved = {**point, "name": "backup-1", "store": "backup"}
-    older = {**saved, "name": "backup-0", "takenAt": "2026-11-24T03:00:00Z"}
-    history = {"project": "blog", "restoring": "", "beforeUpdate": "", "otherItems": [older, saved]}
-    lines = listing._point_lines(
-        {**history, "items": [{**point, "name": "from-backup-1", "store": "local"}]}
-    )
-    assert [line for line in lines if "local copy" in line] == [
-        "from-backup-1 is the local copy that a restore made of backup-1."
-    ]
-
-
 @pytest.mark.parametrize("has_lost_writes", [False, True])
 def test_a_move_back_says_if_it_trashes_the_only_copy_of_lost_writes(has_lost_writes):
     claim = {"node": "b", "oldFolder": "/db", "folder": "/db", "sizeBytes": 1, "returns": True}

@@ -130,16 +130,6 @@ def _point_before_first_run(attempt: Attempt, snapshot: Snapshot) -> RestorePoin
     return min(filter(None, points), key=taken_at, default=None)
 
 
-def past_restores(namespace: str, snapshot: Snapshot) -> list[tuple[float, float]]:
-    """Return when the project was restored and to which time, oldest first, as far as the lost
-    periods recorded for its current data and its points show."""
-    last = project_attempts.last(namespace, snapshot)
-    gaps = set(last.group.gaps if last else ())
-    for point in snapshot.list(RestorePoint, namespace):
-        gaps.update(point.metadata.annotations.get(GAPS, "").splitlines())
-    return sorted((float(until), float(since)) for since, until in map(str.split, gaps))
-
-
 def taken_at(point: RestorePoint) -> float:
     """Return when the restore point was taken, in seconds since the epoch."""
     return times.to_epoch(point.spec.taken_at) if point.spec.taken_at else 0.0

@@ -25,11 +25,9 @@ from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.cache.update_marks import Taken
 from edgek.controllers.settled import named
 from edgek.controllers.storage import losses
-from edgek.projects.updates import history
 from edgek.projects.updates.attempts import coverage, groups
-from edgek.projects.updates.points import point_requests
+from edgek.projects.updates.points import point_requests, timeline
 from edgek.projects.updates.points.new_points import taken_at
-from edgek.projects.updates.records import last_update
 
 NEWEST_KEPT = 10  # unless a policy has keepSnapshots
 DAYS_KEPT = 14  # before the newest point; the first point of each is kept too
@@ -39,7 +37,10 @@ DAY_S = 24 * 3600
 def removable(namespace: str, snapshot: Snapshot) -> list[RestorePoint]:
     """Return the restore points that may be removed when disk space is short, oldest first."""
     points = sorted(snapshot.list(RestorePoint, namespace), key=taken_at)
-    needed = {point.key.name for point in (*points[-1:], *_before_last_change(points, snapshot))}
+    newest = (*points[-1:], *timeline.not_taken_back(namespace, snapshot)[:1])
+    before_change = timeline.before_change(namespace, snapshot)
+    before_update = timeline.before_update(namespace, snapshot)  # It may be of an undone change.
+    needed = {point.key.name for point in (*newest, before_change, before_update) if point}
     needed |= point_requests.points_in_use(namespace, snapshot)
     needed |= _newest_complete(namespace, points, snapshot)
     for claim in snapshot.list(PersistentVolumeClaim, namespace):
@@ -121,23 +122,9 @@ def _is_automatic(point: RestorePoint) -> bool:
     return point.spec.reason in (BEFORE_UPDATE, BEFORE_RESTORE, *fetched)
 
 
-def _before_last_change(points: Sequence[RestorePoint], snapshot: Snapshot) -> list[RestorePoint]:
-    """Return the point before the last change of version, and that before the last one which was
-    not undone. They differ after a failed update."""
-    lasting = [point for point in points if not _was_undone(point, snapshot)]
-    before = (last_update.point_before(among, snapshot) for among in (points, lasting))
-    return list(filter(None, before))
-
-
 def _daily_firsts(points: Sequence[RestorePoint]) -> list[RestorePoint]:
     """Return the first point of each of the last days. The days count from the newest point, so
     that the mere passing of time removes nothing."""
     first_by_day = {taken_at(point) // DAY_S: point for point in reversed(points)}
     newest_day = max(first_by_day, default=0.0)
     return [point for day, point in first_by_day.items() if day > newest_day - DAYS_KEPT]
-
-
-def _was_undone(point: RestorePoint, snapshot: Snapshot) -> bool:
-    """Return whether an image that started after the point has been undone."""
-    past = history.of(point.key.namespace, snapshot)
-    return past is not None and any(history.is_undone(past, i) for i in point.spec.next_images)

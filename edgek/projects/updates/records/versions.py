@@ -117,6 +117,17 @@ def present(namespace: str, snapshot: Snapshot) -> dict[ObjectKey, WorkloadVersi
     return {key: _with_started_images(version, own) for key, version in sorted(versions.items())}
 
 
+def has_other_images(point: RestorePoint, snapshot: Snapshot) -> bool:
+    """Return whether one of the point's workloads has since run an image that it lacked then."""
+    namespace = point.key.namespace
+    earlier = {version.key_in(namespace): version.images for version in point.spec.workloads}
+    return not all(
+        history.is_among(image, earlier.get(version.key_in(namespace), version.images))
+        for version in (*present(namespace, snapshot).values(), *_job_versions(namespace, snapshot))
+        for image in version.images
+    )
+
+
 def capture(namespace: str, point: str, snapshot: Snapshot) -> Captured:
     """Return the versions for the new restore point of this name."""
     versions = present(namespace, snapshot)

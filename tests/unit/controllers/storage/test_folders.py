@@ -190,7 +190,7 @@ def test_a_projects_folder_that_was_removed_with_its_mount_is_in_no_backup(is_mo
     remedy = registry.settled(claim(bench), bench.snapshot, bench.now).remedy
     assert "`edgek project restore default --at now`" in remedy
     assert ("edgek delete" in remedy) != is_mounted
-    items = project_reports.history_of(Project("default", bench.snapshot))["items"]
+    items = project_reports.history_of(Project("default", bench.snapshot), bench.now)["items"]
     assert {item["name"]: item["partial"] for item in items} == {"a": False, "b": True}
     assert "brings it back empty" in restore_plan.named("default", "a", bench.snapshot).notes[0]
 

@@ -4,7 +4,7 @@ from datetime import datetime
 
 import pytest
 
-from edgek.client.failure import Failure
+from edgek.procedures.points import STANDINGS
 from edgek.procedures.restore import choice
 
 
@@ -13,14 +13,15 @@ def at(hour):
 
 
 def point(store, hour, **more):
-    flawless = {"problem": "", "foreign": False, "partial": False, "reason": ""}
+    flawless = {"problem": "", "foreign": False, "partial": False, "lacks": [], "standing": "Good"}
     return {"name": f"{store}-{hour}", "store": store, "takenAt": at(hour), **flawless, **more}
 
 
 def chosen(hour, *points):
     history = {"project": "blog", "items": [], "restores": [], "otherItems": points}
-    best, passed_over = choice.newest(history, datetime.fromisoformat(at(hour)))
-    return [each["name"] for each in (best, *passed_over)]
+    fitting = choice.up_to(history, datetime.fromisoformat(at(hour)))
+    best = choice.newest(fitting)
+    return [best["name"], *(line.split()[0] for line in choice.passed_over_lines(fitting, best))]
 
 
 def test_the_newest_point_wins_and_then_the_cheapest():
@@ -30,7 +31,15 @@ def test_the_newest_point_wins_and_then_the_cheapest():
     assert chosen(9, *points, point("backup", 3)) == ["backup-3"]
 
 
-@pytest.mark.parametrize("flaw", [{"foreign": True}, {"partial": True}, {"problem": "away"}])
+@pytest.mark.parametrize(
+    "flaw",
+    [
+        {"foreign": True},
+        {"partial": True},
+        {"problem": "away"},
+        *({"standing": s} for s in STANDINGS),
+    ],
+)
 def test_a_flawed_point_is_passed_over_and_named(flaw):
     assert chosen(9, point("backup", 1), point("backup", 2, **flaw)) == ["backup-1", "backup-2"]
 
@@ -39,11 +48,9 @@ def test_a_partial_point_is_better_than_none():
     assert chosen(9, point("backup", 2, partial=True)) == ["backup-2"]
 
 
-def test_what_a_restore_took_back_does_not_return_by_a_later_time():
-    undone = point("local", 2, reason="BeforeRestore")
-    assert chosen(9, point("backup", 1), undone) == ["backup-1", "local-2"]
-    assert chosen(2, point("backup", 1), undone) == ["local-2"]
-    assert chosen(9, undone) == ["local-2"]
+def test_a_partial_point_is_better_than_one_that_was_taken_back():
+    points = point("backup", 1, partial=True), point("local", 2, standing="TakenBack")
+    assert chosen(9, *points) == ["backup-1", "local-2"]
 
 
 def test_no_part_is_newer_than_the_time():
@@ -51,6 +58,7 @@ def test_no_part_is_newer_than_the_time():
 
 
 def test_another_clusters_point_is_taken_only_by_name():
-    with pytest.raises(Failure) as refused:
-        chosen(9, point("backup", 2, foreign=True))
-    assert "edgek project restore blog backup-2" in refused.value.hint
+    foreign = point("backup", 2, foreign=True)
+    assert not choice.is_good(foreign)
+    hint = choice.none_fits({"project": "blog"}, [foreign]).hint
+    assert "edgek project restore blog backup-2" in hint

@@ -3,10 +3,7 @@
 import json
 from datetime import UTC, datetime
 
-import pytest
-
 from edgek.api.codec import structure_lenient
-from edgek.client.failure import Failure
 from edgek.cluster.cache.index import Index
 from edgek.procedures import points
 from edgek.procedures.restore import choice
@@ -21,10 +18,9 @@ def test_a_stored_point_of_another_cluster_is_marked_and_passed_over():
     objects = Index()
     for doc in json.loads(FIXTURE.read_text()):
         objects.put(structure_lenient(doc))
-    history = project_reports.history_of(Project("default", objects))
+    history = project_reports.history_of(Project("default", objects), 2e9)
     reasons = ["from a replica", "from a backup", "from ANOTHER CLUSTER's backup"]
     assert list(map(points.reason, history["items"])) == reasons
-    chosen, passed_over = choice.newest(history, datetime(2027, 1, 1, tzinfo=UTC))
-    assert [chosen, *passed_over] == history["items"][1:]
-    with pytest.raises(Failure, match="its oldest is from-replica-20261230-200000 of"):
-        choice.newest(history, datetime(2026, 1, 1, tzinfo=UTC))
+    assert choice.newest(choice.up_to(history, None)) == history["items"][1]
+    assert choice.up_to(history, datetime(2026, 1, 1, tzinfo=UTC)) == []
+    assert "its oldest is from-replica-20261230-200000 of" in choice.none_fits(history, []).hint

@@ -7,8 +7,7 @@ from edgek.api.kinds.pod_state import AWAITS_POINT, OVERTAKEN
 from edgek.api.kinds.restorepoint import ImageVersion, RestorePoint
 from edgek.api.podspec.options import COMPOSE_RUN
 from edgek.projects.updates import history
-from edgek.projects.updates.points import new_points, retention
-from edgek.projects.updates.records import last_update
+from edgek.projects.updates.points import new_points, retention, timeline
 from edgek.projects.updates.triggers import image_gate, on_apply
 from edgek.status.behaviours.registry import settled
 from tests.support.benches.controllerkit import Bench
@@ -110,8 +109,8 @@ def test_a_late_update_saves_the_present_and_only_a_person_rewinds_it():
     site.up(service("web", 2))
     site.fail()
     assert (site.restored, site.state().phase) == ([], "Probation")
-    first, late = (site.snapshot.get(RestorePoint, "default", name) for name in site.points())
-    assert last_update.point_before([first, late], site.snapshot) == first
+    first, _late = (site.snapshot.get(RestorePoint, "default", name) for name in site.points())
+    assert timeline.before_update("default", site.snapshot) == first
     assert first not in retention.removable("default", site.snapshot)
 
 

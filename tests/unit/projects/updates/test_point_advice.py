@@ -1,6 +1,5 @@
 """What a person is told before and during a project's snapshot, restore or rollback."""
 
-from datetime import UTC, datetime
 from types import SimpleNamespace
 
 import pytest
@@ -11,7 +10,7 @@ from edgek.api.stored.group_record import REVERTING, STOPPING
 from edgek.cli.output import status_page
 from edgek.client import causes
 from edgek.errors import Conflict
-from edgek.procedures.restore import choice, rewind
+from edgek.procedures.restore import rewind
 from edgek.projects.project import Project
 from edgek.projects.updates.attempts import project_attempts
 from edgek.projects.updates.points import restore_plan
@@ -86,25 +85,6 @@ def test_the_age_of_a_rewind_does_not_pass_for_its_length():
     (reason,) = (cause.reason for cause in bench.summary().causes if "rewound" in cause.reason)
     assert causes.age({"reason": reason, "sinceSeconds": 30}) == " (reported 30s ago)"
     assert causes.age({"reason": "it crashes", "sinceSeconds": 30}) == " (30s)"
-
-
-def test_a_time_finds_the_point_from_before_a_restore_while_that_restore_is_undone():
-    bench = WithHistory()
-    first = bench.take()
-    moments = []
-
-    def go_to(point):
-        saved = bench.restore(point).request.point
-        bench.work(60)
-        moments.append(datetime.fromtimestamp(bench.now - 30, UTC))
-        return saved
-
-    saved = go_to(first)
-    go_to(saved)
-    go_to(first)
-    history = project_reports.history_of(Project("default", bench.snapshot))
-    chosen = [choice.newest(history, moment)[0]["name"] for moment in moments]
-    assert chosen == [first, saved, first]
 
 
 def test_the_status_names_a_project_for_as_long_as_it_is_on_probation():

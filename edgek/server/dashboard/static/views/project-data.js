@@ -41,12 +41,14 @@ function Timeline({ points, restorer }) {
 function usePoints(name, lists) {
   const path = `${NATIVE}/projects/${name}/history?stores=`;
   const near = useLive(`${path}replica`, lists);
-  // This request reads the repositories, so only a finished backup repeats it.
+  // This request reads the repositories, so only a finished backup, a restore or a change of standings repeats it.
   const schedules = lists.at(-1);
   const finished = schedules.items?.map(({ status }) => status?.lastSuccessTime).join();
-  const far = useLive((schedules.items?.length || schedules.forbidden) && `${path}all`, [finished]);
+  const hasDoubts = near.data && [...near.data.items, ...near.data.otherItems].some(({ standing }) => standing === "Doubtful");
+  const far = useLive(near.data && (schedules.items?.length || schedules.forbidden) && `${path}all`, [finished, near.data?.restores.length, hasDoubts]);
   const others = ({ data }, store) => data?.otherItems?.filter((point) => point.store === store) ?? [];
-  const points = near.data && [...others(far, "backup"), ...others(near, "replica"), ...near.data.items]
+  const isCopy = (point) => point.copyOf || far.data?.items.some(({ name, copyOf }) => name === point.name && copyOf?.startsWith("backup-"));
+  const points = near.data && [...others(far, "backup"), ...others(near, "replica"), ...near.data.items.filter((point) => !isCopy(point))]
     .sort((a, b) => a.takenAt.localeCompare(b.takenAt)).reverse();
   return { points, unread: far.data?.unread ?? [], error: near.error ?? far.error, reading: near.loading || far.loading };
 }

@@ -8,13 +8,19 @@ import { Command } from "./command.js";
 export const NATIVE = "/apis/edgek.dev/v1";
 const POLL_MS = 500;
 const REASONS = { BeforeUpdate: "before an update", BeforeRestore: "before a restore", Manual: "by hand" };
+const STANDINGS = {
+  TakenBack: "Taken back: it has what a restore or a rollback took back.",
+  Doubtful: "Doubtful: it is from after most of a volume's files were removed.",
+  Future: "In the future: it is dated after now, so a host's clock is wrong.",
+};
 
 export const reasonOf = ({ reason }) => REASONS[reason] ?? reason.replace(/\B[A-Z]/g, " $&").toLowerCase();
 export const versions = (images) => [...new Set(images.map(({ image, version, digest }) =>
   `${image.split("@")[0].split("/").pop()} (${version || digest.split(":").pop().slice(0, 7)})`.replace(" ()", "")))].join(", ");
 
 /** What a person must know before choosing a point, apart from what it lacks. */
-export const cautionsOf = ({ foreign, partial, partTimes = {} }) => [foreign && "It is from another cluster.", partial && "That backup is incomplete.",
+export const cautionsOf = ({ foreign, partial, standing, partTimes = {} }) => [STANDINGS[standing], foreign && "It is from another cluster.",
+  partial && "That backup is incomplete.",
   ...Object.entries(partTimes).map(([claim, time]) => `Its part ${claim} is of ${time}.`)];
 
 const placeOf = (claim) => claim.folder || `claim ${claim.name}`;
@@ -82,7 +88,7 @@ export function Snapshot({ name, onClose }) {
 
 function RestorePlan({ plan: { project, point, claims, changes, notes, replaces, fetch } }) {
   const change = ({ workload, from, to }) => `${workload}: ${versions(from) === versions(to) ? "the same image, with its earlier settings" : `${versions(from)} → ${versions(to)}`}`;
-  return html`<p><${Prose} text="This stops ${project} and puts it back to ${point.takenAt}:" /></p>
+  return html`<p><${Prose} text="This stops ${project} and puts it back to ${[versions(point.versions), `its data of ${point.takenAt}`].filter(Boolean).join(" with ")}:" /></p>
     <${Lines} lines=${[...claims.map((claim) => `${placeOf(claim)}: everything written since then is rewound`), ...changes.map(change),
       ...notes, ...cautionsOf(point), fetch?.nodes.length > 0 && `It is first copied to ${fetch.nodes.join(", ")}. Keep this tab open meanwhile.`]} />
     ${replaces && html`<p>This takes the place of the unfinished restore to ${replaces.target}.</p>`}

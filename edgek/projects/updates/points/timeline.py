@@ -1,0 +1,151 @@
+"""Gives each of a project's points its standing, whichever store has it. The functions are pure.
+
+A rollback or a restore of the whole project leaves a gap in its data, from the instant of its point
+to its own. The data takes over the gaps of that point too, so undoing a restore closes its gap.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import NamedTuple
+
+from edgek.api import released_texts
+from edgek.api.answers.projects import Standing
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.kinds.restorepoint import BEFORE_UPDATE, RestorePoint
+from edgek.api.stored.point_requests import REFUSED, requests_of
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.controllers.storage import losses
+from edgek.projects.updates import history
+from edgek.projects.updates.attempts import project_attempts
+from edgek.projects.updates.points.new_points import GAPS, taken_at
+from edgek.projects.updates.records import versions
+
+
+class Gap(NamedTuple):
+    since: float
+    until: float
+
+
+class Entry(NamedTuple):
+    """A point in any store."""
+
+    store: str
+    taken_at: float  # in whole seconds
+    sizes: Mapping[str, int | None]  # in bytes, by claim
+
+
+def standings(
+    project: str, entries: Sequence[Entry], snapshot: Snapshot, now: float, as_of: float = math.inf
+) -> Iterator[Standing]:
+    """Yield the standing of each entry, as it was at the time `as_of`."""
+    gaps = gaps_at(project, snapshot, as_of)
+    doubtful = list(_doubtful(project, entries, gaps, snapshot))
+    for entry in entries:
+        if _is_in_gap(entry.taken_at, gaps):
+            yield "TakenBack"
+        elif entry in doubtful:
+            yield "Doubtful"
+        else:
+            yield "Future" if entry.taken_at > now else "Good"
+
+
+def gaps_at(project: str, snapshot: Snapshot, moment: float = math.inf) -> Sequence[Gap]:
+    """Return the gaps that the project's data had at a moment, by default the present ones."""
+    last = project_attempts.last(project, snapshot)
+    present = _parse(last.group.gaps if last else ())
+    if all(gap.until < moment for gap in present):
+        return present
+    earlier = [gaps for gap, gaps in restores(project, snapshot).items() if gap.until < moment]
+    return earlier[-1] if earlier else ()
+
+
+def restores(project: str, snapshot: Snapshot) -> dict[Gap, Sequence[Gap]]:
+    """Return the gap of each known restore or rollback, oldest first, with all gaps after it."""
+    points = snapshot.list(RestorePoint, project)
+    recorded = [_parse(point.metadata.annotations.get(GAPS, "").splitlines()) for point in points]
+    found = {
+        gap: gaps[: index + 1]
+        for gaps in (*recorded, gaps_at(project, snapshot))
+        for index, gap in enumerate(gaps)
+        if gap.since != losses.BEGINNING  # Another cluster's data has that gap without a restore.
+    }
+    return {gap: found[gap] for gap in sorted(found, key=lambda gap: gap.until)}
+
+
+def not_taken_back(project: str, snapshot: Snapshot) -> list[RestorePoint]:
+    """Return the local points from which the present data has come, newest first."""
+    gaps = gaps_at(project, snapshot)
+    points = sorted(snapshot.list(RestorePoint, project), key=taken_at, reverse=True)
+    return [point for point in points if not _is_in_gap(taken_at(point), gaps)]
+
+
+def before_update(project: str, snapshot: Snapshot) -> RestorePoint | None:
+    """Return the point before the newest change of version that was not rolled back.
+
+    After a person's undo it is still that undo's point, so a repeated command goes no further."""
+    own = history.of(project, snapshot)
+    asked = [r.target for r in requests_of(own) if r.target and r.outcome != REFUSED] if own else []
+    updating = [
+        update.group.snapshot for update in project_attempts.open_updates(project, snapshot)
+    ]
+    return before_change(project, snapshot, also=(*asked[-1:], *updating))
+
+
+def undo_command(project: str, point: str, snapshot: Snapshot) -> str:
+    """Return the command that undoes an open update, which has taken this point."""
+    taken = snapshot.get(RestorePoint, project, point)
+    by_name = taken and not versions.has_other_images(taken, snapshot)
+    return f"edgek project restore {project} {point if by_name else '--before-update'}"
+
+
+def before_change(
+    project: str, snapshot: Snapshot, also: Sequence[str] = ()
+) -> RestorePoint | None:
+    """Return the newest point before an update whose restore would change an image, or that `also`
+    names. A change begins when its first new image runs, which may be in `edgek compose run`."""
+    points = not_taken_back(project, snapshot)
+    names = {point.key.name for point in points}
+    own = history.of(project, snapshot)
+    before_runs = [mark.point for mark in history.overtaken(own)] if own else []
+    for point in points:
+        follows_run = any(mark.point in names for mark in history.overtaken(point))
+        if point.spec.reason != BEFORE_UPDATE or not point.spec.next_images or follows_run:
+            continue
+        if point.key.name in (*also, *before_runs) or versions.has_other_images(point, snapshot):
+            return point
+    return None
+
+
+def _doubtful(
+    project: str, entries: Sequence[Entry], gaps: Sequence[Gap], snapshot: Snapshot
+) -> Iterator[Entry]:
+    """Yield the entries from after an emptying that nobody has dismissed or taken back.
+
+    An emptying is only known to lie between two copies. Sizes tell about the entries in between."""
+    for claim in snapshot.list(PersistentVolumeClaim, project):
+        for loss in losses.of(claim):
+            noticed = released_texts.emptied_at(loss.cause)
+            if noticed is None or _is_in_gap(noticed, gaps):
+                continue
+            for entry in (entry for entry in entries if entry.taken_at > loss.until):
+                if entry.taken_at >= noticed or _has_shrunk(entry, claim.key.name, loss, entries):
+                    yield entry
+
+
+def _has_shrunk(entry: Entry, claim: str, emptying: losses.Loss, entries: Sequence[Entry]) -> bool:
+    """Return whether the entry has nothing of the claim, or less than half of what its store had
+    before the emptying."""
+    before = (e for e in entries if e.store == entry.store and e.taken_at <= emptying.until)
+    full = max(before, key=lambda each: each.taken_at, default=entry).sizes.get(claim)
+    size = entry.sizes.get(claim)
+    return size is not None and 2 * size < (full or 1)
+
+
+def _is_in_gap(moment: float, gaps: Iterable[Gap]) -> bool:
+    return any(gap.since < moment <= gap.until for gap in gaps)
+
+
+def _parse(texts: Iterable[str]) -> list[Gap]:
+    return [Gap(*map(float, text.split())) for text in texts]
