@@ -1,4 +1,4 @@
-"""Plays an owner of a Compose project on two real hosts, and checks seven rules after each step.
+"""Plays an owner of a Compose project on two real hosts, and checks eight rules after each step.
 
 Run it as root. The exit code is 1 if a seed fails. See edgek/docs/soak.md.
 """

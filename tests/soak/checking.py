@@ -13,7 +13,7 @@ from tests.soak.waiting import View
 
 
 def check(owner: Owner, *, later: bool, is_last: bool = False) -> None:
-    """Apply rules 1 to 5. With `later`, an owner whose application answers puts nothing right.
+    """Apply rules 1 to 5 and 8. With `later`, nothing is put right if the application answers.
 
     The advice to wait for a newer image is taken too, except in the last check."""
     view = _look(owner)
@@ -108,6 +108,9 @@ def _check_data(owner: Owner, answer: Answer) -> bool:
     data.damaged -= owner.damage_accepted
     if owner.live_kind() == DAMAGING and owner.live_version() != owner.leaving:
         data.damaged.clear()  # edgek cannot see this damage, so it counts after the owner's undo.
+    if owner.intent:
+        owner.judge(rules.restore_is_as_meant(owner.intent, answer.version, data))
+        owner.intent = None
     violations = [
         *rules.writes_are_kept(owed, data, owner.terminal.reported, owner.copy_taken),
         *rules.rows_have_uploads(data.rows - owner.written_off, data),

@@ -40,6 +40,7 @@ class Laptop(socketserver.ThreadingTCPServer):
         self.images = Images()
         self.git = gitserver.Repository(folder / "site")
         self.starts: list[Start] = []
+        self.migrates = True  # Otherwise a version exits on another's data, as PostgreSQL does.
         self.log = log
 
     def __enter__(self) -> "Laptop":
@@ -65,6 +66,10 @@ class _Handler(gitserver.Http):
         content = self.server.images.content
         match self.path.strip("/").split("/"):
             case ["started", version, found]:
+                if not self.server.migrates and found not in ("0", version):
+                    self.server.log(f"version {version} refuses the data of version {found}")
+                    self._send(b"refuse")
+                    return
                 self.server.starts.append(Start(time.time(), int(version), int(found)))
                 self.server.log(f"version {version} starts on the data of version {found}")
                 self.answer(200)

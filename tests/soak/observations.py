@@ -69,6 +69,15 @@ class Promise:
     rewound: set[int] = field(default_factory=set)  # rows that must be gone
 
 
+@dataclass(frozen=True)
+class Intent:
+    """What the owner means to have after a restore. Nothing that edgek prints goes into it."""
+
+    version: int
+    kept: frozenset[int]  # rows that must be there
+    gone: frozenset[int] = frozenset()
+
+
 def upload_of(number: int) -> Upload:
     uploads = (
         Upload(f"files/{number}", 33, link=f"links/{number}"),

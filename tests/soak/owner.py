@@ -13,7 +13,7 @@ from tests.soak.hosts.point_files import Files
 from tests.soak.laptop import Laptop
 from tests.soak.ledger import project
 from tests.soak.ledger.images import GOOD
-from tests.soak.observations import Answer, Promise, Span
+from tests.soak.observations import Answer, Intent, Promise, Span
 from tests.soak.rules import Violation
 from tests.soak.terminal import Done, Terminal
 
@@ -100,6 +100,7 @@ class Owner:
     # For the rules
     seen: Answer = field(default_factory=lambda: Answer("node1", 1, 0))
     promise: Promise = field(default_factory=lambda: Promise({"node1"}, {1}, {0}))
+    intent: Intent | None = None  # of a restore whose data has not been read yet
     copy_taken: float = 0.0  # No copy that was used since the data was last read is older.
     undone: dict[int, float] = field(default_factory=dict)  # when, by version
     written_off: set[int] = field(default_factory=set)  # rows whose loss is accounted for
@@ -180,6 +181,12 @@ class Owner:
         self.copy_taken = min(self.copy_taken, taken.since)
         newer = (write for write in self.client.writes if write.sent > taken.until)
         self.promise.rewound = {w.number for w in newer if w.acknowledged < self.began}
+
+    def means(self, version: int, until: float) -> None:
+        """Expect that version, with the writes up to that time and none of the rewound ones."""
+        held = frozenset(w.number for w in self.client.writes if w.acknowledged < until)
+        self.intent = Intent(version, held - self.written_off, frozenset(self.promise.rewound))
+        self.promise.versions = {version}
 
     def expect(self, state: str) -> None:
         self.state = state

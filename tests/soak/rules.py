@@ -1,11 +1,11 @@
-"""The seven rules, as pure functions from observations to violations."""
+"""The eight rules, as pure functions from observations to violations."""
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
 from tests.soak.hosts.point_files import Files
 from tests.soak.hosts.usage import Usage
-from tests.soak.observations import Answer, Data, Promise, Span, Start, Write, upload_of
+from tests.soak.observations import Answer, Data, Intent, Promise, Span, Start, Write, upload_of
 
 ROUNDING_S = 1.0  # edgek prints whole seconds
 MIB = 1 << 20
@@ -137,3 +137,16 @@ def point_is_unchanged(name: str, first: Files, now: Files) -> Iterator[Violatio
         path = changed[0]
         detail = f"{path} was {first.get(path)}, and is {now.get(path)}"
         yield Violation(7, "point-changed", f"{len(changed)} files of {name} differ: {detail}")
+
+
+def restore_is_as_meant(intent: Intent, version: int, data: Data) -> Iterator[Violation]:
+    """Rule 8: a restore gives the data and the version that the owner meant.
+
+    Unlike in rule 1, no report of a loss excuses anything."""
+    if version != intent.version:
+        detail = f"version {version} serves, and the owner meant {intent.version}"
+        yield Violation(8, "other-version", detail)
+    if missing := intent.kept - data.rows:
+        yield Violation(8, "rows-missing", "rows are gone that the owner meant to have", missing)
+    if unwanted := intent.gone & data.rows:
+        yield Violation(8, "rows-unwanted", "rows are there that the owner took back", unwanted)

@@ -185,7 +185,9 @@ def _take(owner: Owner, action: Action) -> None:
         owner.strike = Strike(accident, action.delay_s)
     arguments = [action.choice] if action.choice else []
     try:
-        STEPS[action.step].run(owner, *arguments)
+        for _ in STEPS[action.step].run(owner, *arguments) or ():
+            checking.check(owner, later=True)
+            owner.began = time.time()
     finally:
         owner.wait_out_accident()
         owner.strike = None

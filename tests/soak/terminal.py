@@ -55,14 +55,15 @@ class Terminal:
         self.commands: list[str] = []
         self.reported: set[Span] = set()  # what edgek has printed as lost or rewound
         self.status = Status()  # current only within `watching`
+        self.typed = ""  # set within `answering`
         self._hosts = hosts
         self._log = log
         self._running: subprocess.Popen[str] | None = None
 
     def run(self, arguments: str, stdin: str = "") -> Done:
         command = f"{self.node}$ edgek {arguments}"
-        self._log(f"{command}\n{stdin}")
-        with self._start(arguments) as self._running:
+        self._log(f"{command}\n{stdin or self.typed}")
+        with self._input() as source, self._start(arguments, source) as self._running:
             try:
                 out, err = self._running.communicate(stdin, COMMAND_S)
             finally:
@@ -72,6 +73,28 @@ class Terminal:
         self._log(f"exit {code}\n{err}{out}")
         self._note_spans(err + out)
         return Done(code == 0, out, err)
+
+    @contextmanager
+    def answering(self, typed: str) -> Iterator[None]:
+        """Give each command a terminal as its input meanwhile, on which this line is typed."""
+        self.typed = typed
+        try:
+            yield
+        finally:
+            self.typed = ""
+
+    @contextmanager
+    def _input(self) -> Iterator[int]:
+        if not self.typed:
+            yield subprocess.PIPE
+            return
+        keyboard, device = os.openpty()
+        try:
+            os.write(keyboard, f"{self.typed}\n".encode())
+            yield device
+        finally:
+            os.close(keyboard)
+            os.close(device)
 
     def press_ctrl_c(self) -> None:
         if self._running:
@@ -109,11 +132,11 @@ class Terminal:
         self.reported |= {Span(seconds(since), time.time()) for since in REWIND.findall(text)}
         self.reported |= {Span(seconds(f"{at}Z"), time.time()) for at in KIT_LOSS.findall(text)}
 
-    def _start(self, arguments: str) -> subprocess.Popen[str]:
+    def _start(self, arguments: str, source: int = subprocess.PIPE) -> subprocess.Popen[str]:
         argv = self._hosts.command(self.node, "edgek", *shlex.split(arguments))
         pipe = subprocess.PIPE
         return subprocess.Popen(
-            argv, stdin=pipe, stdout=pipe, stderr=pipe, text=True, process_group=0
+            argv, stdin=source, stdout=pipe, stderr=pipe, text=True, process_group=0
         )
 
     @staticmethod

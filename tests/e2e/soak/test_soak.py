@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.soak import checking, waiting
+from tests.soak import actions, checking, waiting
 from tests.soak.owner import APP, RuleBrokenError
 from tests.soak.runner import Plan, Result, lacking, new_owner, play
 from tests.soak.steps import lifecycle, points
@@ -25,6 +25,24 @@ def test_a_short_seed(tmp_path: Path) -> None:
 def test_a_seed(seed: int, tmp_path: Path) -> None:
     result = play(Plan(seed), tmp_path / "log")
     assert not result.failure, str(result)
+
+
+@pytest.mark.parametrize(
+    ("step", "shape"),
+    [
+        ("update-twice:crashing", ""),
+        ("back-up-bad-version", ""),
+        ("empty-folders:backup", "replica"),
+        ("try-old-tag", ""),
+        ("retry-after-down", ""),
+        ("confirm-restore", ""),
+    ],
+)
+def test_going_back_lands_where_the_owner_meant(step: str, shape: str, tmp_path: Path) -> None:
+    plan = Plan(replay=[actions.parse(step)], shape=frozenset(shape.split()), strict=True)
+    result = play(plan, tmp_path / "log")
+    assert not result.failure, str(result)
+    assert result.taken == plan.replay
 
 
 def test_each_rule_notices_sabotage(tmp_path: Path) -> None:

@@ -22,8 +22,13 @@ DEAD = "dead"  # its supervisor runs, and the application does not
 DAMAGING = "damaging"  # damages every row and serves
 
 PROGRAMS = ("busybox", "sqlite3")
-APPLETS = "chown find grep httpd ln mkdir sed sh sleep stat sync timeout wget"
-SCRIPTS = {"start": "start.sh", "www/cgi-bin/write": "write.sh", "www/cgi-bin/read": "read.sh"}
+APPLETS = "cat chown cp find grep httpd ln mkdir rm sed sh sleep stat sync timeout wget"
+SCRIPTS = {
+    "start": "start.sh",
+    "load": "load.sh",
+    "www/cgi-bin/write": "write.sh",
+    "www/cgi-bin/read": "read.sh",
+}
 
 
 class Images:

@@ -4,7 +4,8 @@ trap 'exit 0' TERM
 sql() { sqlite3 -bail -cmd '.timeout 20000' /data/ledger.db "pragma synchronous = extra; $1"; }
 
 found=$(sql 'pragma user_version') || exit 1
-until timeout 5 wget -qO /dev/null "$LAPTOP/started/$VERSION/$found"; do sleep 0.5; done
+until order=$(timeout 5 wget -qO - "$LAPTOP/started/$VERSION/$found"); do sleep 0.5; done
+[ "$order" != refuse ] || exit 1
 
 mkdir -p "$UPLOADS/files" "$UPLOADS/links" "$UPLOADS/.git/objects" || exit 1
 migration='create table if not exists entries (number integer primary key, note text);'

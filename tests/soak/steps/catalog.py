@@ -1,11 +1,11 @@
 """The list of steps, and the decorator that adds one."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 
 from tests.soak.owner import Owner
 
-Run = Callable[..., None]
+Run = Callable[..., Iterator[None] | None]  # A long step yields where the rules are to be checked.
 
 
 @dataclass(frozen=True)

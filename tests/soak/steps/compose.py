@@ -37,7 +37,7 @@ def is_at_home(owner: Owner) -> bool:
     return _uses_compose(owner) and owner.data_node() == owner.home
 
 
-def _compose(owner: Owner, arguments: str) -> str:
+def command(owner: Owner, arguments: str) -> str:
     return f"compose --project-directory {owner.hosts.project_dir(owner.home)} {arguments}"
 
 
@@ -54,7 +54,7 @@ def pull_down_up(owner: Owner, kind: str) -> None:
 @step(4, _can_update, updates.KINDS)
 def pull_restart_up(owner: Owner, kind: str) -> None:
     def restart() -> None:
-        owner.must(_compose(owner, "restart"))
+        owner.must(command(owner, "restart"))
         waiting.at_rest(owner)
         if owner.live_version() != owner.update.old:
             owner.judge([Violation(5, "unasked-version", "a restart has taken a pulled image")])
@@ -66,7 +66,7 @@ def pull_restart_up(owner: Owner, kind: str) -> None:
 def pull_migrate_up(owner: Owner, kind: str) -> None:
     def migrate() -> None:
         take_down(owner, "stop")
-        owner.must(_compose(owner, "run --rm -e ONLY_MIGRATE=1 app"))
+        owner.must(command(owner, "run --rm -e ONLY_MIGRATE=1 app"))
         if owner.live_version() != owner.update.new:
             owner.judge([Violation(5, "not-migrated", "`run` has not used the pulled image")])
 
@@ -102,12 +102,12 @@ def load_and_dump(owner: Owner, verb: str) -> None:
     copy = f"{owner.hosts.project_dir(owner.home)}/dumped"
     if verb == "cp":
         owner.hosts.path(owner.home, copy).write_text(text)
-        owner.must(_compose(owner, f"cp {copy} app:/data/loaded"))
+        owner.must(command(owner, f"cp {copy} app:/data/loaded"))
         owner.hosts.path(owner.home, copy).unlink()
     else:
-        command = "exec -T" if verb == "exec" else "run --rm -T"
-        owner.must(_compose(owner, f"{command} app sh -c 'busybox cat > /data/loaded'"), text)
-    owner.must(_compose(owner, f"cp app:/data/loaded {copy}"))
+        start = "exec -T" if verb == "exec" else "run --rm -T"
+        owner.must(command(owner, f"{start} app sh -c 'busybox cat > /data/loaded'"), text)
+    owner.must(command(owner, f"cp app:/data/loaded {copy}"))
     if owner.hosts.path(owner.home, copy).read_text() != text:
         owner.judge([Violation(5, "not-loaded", f"the input of {verb} has not come back whole")])
 
@@ -117,10 +117,10 @@ def _update(owner: Owner, kind: str, before_up: Callable[[], None]) -> None:
     old = owner.live_version()
     owner.update = Update(time.time(), old, owner.publish(kind), is_edit=False, has_point=True)
     sources.save(owner)
-    owner.must(_compose(owner, "pull"))
+    owner.must(command(owner, "pull"))
     before_up()
     # A version that never serves has ten minutes, which the owner does not wait for.
-    done = _up(owner, f"--wait --wait-timeout {waiting.DEADLINE_S}" if kind == DEAD else "-d")
+    done = up(owner, f"--wait --wait-timeout {waiting.DEADLINE_S}" if kind == DEAD else "-d")
     if done.ok and kind == GOOD:
         owner.promise.versions = {owner.update.new}
     elif kind == GOOD and not owner.strike:
@@ -131,13 +131,13 @@ def _update(owner: Owner, kind: str, before_up: Callable[[], None]) -> None:
 
 def take_down(owner: Owner, way: str) -> None:
     """Stop the application, which must not answer once the command has returned."""
-    owner.must(_compose(owner, WAYS_DOWN[way]))
+    owner.must(command(owner, WAYS_DOWN[way]))
     if owner.client.read(owner.data_node()) is not None:
         owner.judge([Violation(5, "not-stopped", f"the application still answers after {way}")])
 
 
-def _up(owner: Owner, flags: str = "-d") -> Done:
-    done = owner.edgek(_compose(owner, f"up {flags}"))
+def up(owner: Owner, flags: str = "-d") -> Done:
+    done = owner.edgek(command(owner, f"up {flags}"))
     owner.takes_points = True
     owner.recorded = owner.tag, owner.setting
     owner.promise.settings.add(owner.setting)
@@ -145,7 +145,7 @@ def _up(owner: Owner, flags: str = "-d") -> Done:
 
 
 def up_unchanged(owner: Owner) -> None:
-    done = _up(owner)
+    done = up(owner)
     if not done.ok:
         owner.judge([Violation(5, "refused", f"`up`: {done.err.strip()}")])
     owner.note("recreated")

@@ -118,8 +118,9 @@ def restore(owner: Owner, target: str) -> Done:
     began = time.time()
     version = owner.live_version()
     lacked = lacking(owner)
+    command = f"project restore ledger {target} --timeout 4m"
     with owner.laptop.images.withdrawn():
-        done = owner.edgek(f"project restore ledger {target} --yes --timeout 4m")
+        done = owner.edgek(command if owner.terminal.typed else f"{command} --yes")
     owner.before_restore = None
     if not done.ok or owner.is_struck():  # A repeated restore saves what the first has restored.
         return done
@@ -170,4 +171,4 @@ def go_to(owner: Owner, point: Point, target: str) -> None:
         owner.promise.settings = set(point.settings)
     if owner.state == "stopped":
         lifecycle.start(owner)
-    owner.promise.versions = {point.version}
+    owner.means(point.version, point.taken.since)

@@ -33,6 +33,17 @@ def _is_new(owner: Owner, item: dict) -> bool:
     return seconds(item["takenAt"]) >= int(owner.began)
 
 
+def await_replica(owner: Owner, since: float) -> dict:
+    """Return the replica once it is no older than that time."""
+    deadline = time.monotonic() + 2 * project.REPLICA_INTERVAL_S
+    while (item := _newest(owner, "replica")) is None or seconds(item["takenAt"]) < since:
+        if time.monotonic() > deadline:
+            owner.judge([Violation(5, "no-replica", "the history lists no new replica")])
+        due = seconds(item["takenAt"]) + project.REPLICA_INTERVAL_S if item else 0
+        time.sleep(max(due - time.time(), 0) + 3)
+    return item
+
+
 def _remember(owner: Owner, item: dict) -> Point:
     taken_at = seconds(item["takenAt"])
     lacking = points.lacking(owner)
@@ -62,14 +73,7 @@ def restore_from_backup(owner: Owner) -> None:
 @step(5, lambda owner: may_restore(owner) and "replica" in owner.shape, can_be_struck=False)
 def restore_from_replica(owner: Owner) -> None:
     """Go back to the replica's next pass, which is then far from being renewed."""
-    deadline = time.monotonic() + 2 * project.REPLICA_INTERVAL_S
-    while (item := _newest(owner, "replica")) is None or not _is_new(owner, item):
-        if time.monotonic() > deadline:
-            owner.judge([Violation(5, "no-replica", "the history lists no new replica")])
-            return
-        due = seconds(item["takenAt"]) + project.REPLICA_INTERVAL_S if item else 0
-        time.sleep(max(due - time.time(), 0) + 3)
-    point = _remember(owner, item)
+    point = _remember(owner, await_replica(owner, int(owner.began)))
     time.sleep(1)  # for some later writes
     owner.began = time.time()
     owner.takes_points = True

@@ -91,7 +91,7 @@ def _judge_undo(owner: Owner, done: Done) -> None:
         owner.promise.settings = set(range(owner.setting + 1))
         waiting.at_rest(owner)
     if owner.live_version() == last.old:
-        _expect_undone(owner, last)
+        expect_undone(owner, last)
         return
     if done.ok:
         detail = f"version {owner.live_version()} runs after the undo, and not {last.old}"
@@ -127,7 +127,7 @@ def undo_by_hand(owner: Owner) -> None:
     owner.must(f"rollout undo {APP}")
     owner.tag = owner.tag_of[last.old]
     owner.note("undone by hand")
-    _expect_undone(owner, last)
+    expect_undone(owner, last)
     lifecycle.start(owner)
 
 
@@ -151,14 +151,14 @@ def go_forward(owner: Owner) -> None:
     owner.leaving = owner.live_version()
     owner.undone.pop(owner.leaving, None)
     edit_version(owner, GOOD)
-    owner.update = None
+    owner.update = owner.intent = None
     owner.note("gave up")
 
 
-def _expect_undone(owner: Owner, last: Update) -> None:
+def expect_undone(owner: Owner, last: Update) -> None:
     starts = (start for start in owner.laptop.starts if start.at > last.began)
     migrated = next(start.at for start in starts if start.version == last.new)
     owner.goes_back_to(Span(last.began, migrated))
-    owner.promise.versions = {last.old}
+    owner.means(last.old, last.began)
     owner.leaving = last.new
     owner.mark_undone(last.old)

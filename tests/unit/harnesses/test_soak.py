@@ -149,6 +149,38 @@ def owner():
     )
 
 
+@pytest.mark.parametrize(
+    ("version", "rows", "broken"),
+    [
+        (2, {2}, []),
+        (2, {2, 3}, []),  # It was written while the copy was taken.
+        (1, {2}, ["other-version"]),
+        (2, set(), ["rows-missing"]),
+        (2, {2, 4}, ["rows-unwanted"]),
+    ],
+)
+def test_a_restore_gives_what_was_meant_whatever_is_reported(owner, version, rows, broken):
+    owner.terminal.reported = {Span(0, 50)}
+    owner.written_off = {1}
+    owner.began = 50
+    owner.goes_back_to(Span(25, 35))
+    owner.means(2, until=25)
+    assert kinds(rules.restore_is_as_meant(owner.intent, version, Data(rows))) == broken
+
+
+@pytest.mark.parametrize(
+    ("on_release", "stays", "is_taken"),
+    [(True, False, False), (False, False, True), (True, True, True)],
+)
+def test_old_hosts_are_spared_only_until_their_upgrade(owner, on_release, stays, is_taken):
+    owner.laptop = Mock(starts=[], images=Mock(kinds={1: "good"}))
+    owner.shape |= {"old"}
+    owner.takes_points = True
+    owner.on_release = on_release
+    owner.stays_on_release = stays
+    assert STEPS["update-twice"].when(owner) == is_taken
+
+
 @pytest.mark.parametrize(("rows", "is_known"), [({3, 4}, True), ({1, 3}, False)])
 def test_an_upload_from_before_both_copies_must_be_recovered(owner, rows, is_known):
     owner.note("recovered")
