@@ -13,6 +13,7 @@ LOGIN = (
     "if it is private, run `edgek create secret docker-registry NAME --docker-server {} "
     "--docker-username USER` and name it in imagePullSecrets"
 )
+RETRY_UP = "edgek compose up -d --retry"
 
 
 def command(verb: str, key: ObjectKey, arguments: str = "") -> str:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from edgek.api.advice import command
+from edgek.api.advice import RETRY_UP, command
+from edgek.api.kinds.gitsource import CREATOR
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.pod import Pod
 from edgek.api.meta import Object, ObjectKey
@@ -82,6 +83,13 @@ def compose_command(verb: str, obj: Object, snapshot: Snapshot, container: str =
 def edit(workload: Object, snapshot: Snapshot) -> str:
     """Return how to change a workload."""
     return EDIT_FILE if service_of(workload, snapshot) else command("edit", workload.key)
+
+
+def retry(workload: Object) -> str:
+    """Return the command that tries an undone version again. A project from git has no `up`."""
+    meta = workload.metadata
+    has_up = COMPOSE_SERVICE in meta.labels and CREATOR not in {*meta.annotations, *meta.labels}
+    return RETRY_UP if has_up else command("rollout retry", workload.key)
 
 
 def start(workload: Object, snapshot: Snapshot) -> str:

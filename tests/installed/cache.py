@@ -255,20 +255,22 @@ def images() -> Path:
     return _cached("images", (SUITE, SERVERS, IMAGES, NGINX_SETUP), build)
 
 
-def postgres() -> Path:
-    """An archive with a small image of PostgreSQL, under the name of the official one."""
+def postgres(major: str = "17", suite: str = SUITE) -> Path:
+    """An archive with a small image of a suite's PostgreSQL, under the name of the official one."""
+    name, setup = (text.replace("17", major) for text in (POSTGRES, POSTGRES_SETUP))
+    config = [line.replace("17", major) for line in POSTGRES_CONFIG]
 
     def build(into: Path) -> None:
         work = into / "work"
         work.mkdir(parents=True)
-        _debian(work / "root", "postgresql-17 busybox-static", POSTGRES_SETUP)
+        _debian(work / "root", f"postgresql-{major} busybox-static", setup, _base(suite))
         image = (work / "root" / "image").rename(work / "image")
         (image / "entrypoint").write_text(POSTGRES_ENTRYPOINT)
         (image / "entrypoint").chmod(0o755)
-        _save(image, {"postgres.tar": (POSTGRES, "docker-archive", POSTGRES_CONFIG)}, into)
+        _save(image, {"postgres.tar": (name, "docker-archive", config)}, into)
         shutil.rmtree(work)
 
-    recipe = (SUITE, POSTGRES, POSTGRES_CONFIG, POSTGRES_SETUP, POSTGRES_ENTRYPOINT)
+    recipe = (suite, name, config, setup, POSTGRES_ENTRYPOINT)
     return _cached("postgres", recipe, build) / "postgres.tar"
 
 

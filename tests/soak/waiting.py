@@ -86,7 +86,8 @@ def is_as_promised(owner: Owner, view: View) -> bool:
 
 def is_rolled_back(entry: dict[str, Any]) -> bool:
     """Return whether this cause or object of the status offers to retry an update."""
-    return "edgek rollout retry" in entry["reason"] + entry.get("remedy", "")
+    text = entry["reason"] + entry.get("remedy", "")
+    return "edgek rollout retry" in text or "edgek compose up -d --retry" in text
 
 
 def snapshots_since(owner: Owner, since: float) -> list[dict[str, Any]]:

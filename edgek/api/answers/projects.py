@@ -242,3 +242,13 @@ class PointSize(TypedDict):
     shortages: list[str]
     leaveOut: list[LargeFolder]
     once: list[str]
+    empty: NotRequired[list[str]]  # the claims without data
+
+
+class UndoneImage(TypedDict):
+    """An image that a Compose file asks for, and that does not start without a retry."""
+
+    container: str
+    image: str
+    instead: str  # the image that would run, if any
+    data: dict[str, str]  # each place that the service writes to, with its volume's node or ""

@@ -7,9 +7,8 @@ at all.
 from __future__ import annotations
 
 import time
-from collections.abc import Collection
 from itertools import compress
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import orjson
 import trio
@@ -44,6 +43,9 @@ from edgek.status.behaviours.registry import behaviour_of
 from edgek.status.printers.describe import describe
 from edgek.util import memory
 from edgek.util.timeslice import TimeSlice, pause_after
+
+if TYPE_CHECKING:
+    from edgek.server.native.apply_versions import Versions
 
 STATUS_INTERVAL_S = 0.2  # `status?watch=true` collects changes for at least this long.
 STATUS_INTERVAL_MAX_S = 2.0
@@ -95,25 +97,31 @@ async def _apply(context: Context, request: Request) -> Reply:
         return Reply.json({**of_error(error), "lacks": await lacks_of_valid(context, planned)}, 422)
     ordered = sorted(range(len(items)), key=lambda n: items[n].key.kind != "Namespace")
     warnings = [*batch.warnings]
-    taken = await _image_records(context, items, warnings) if body.get("takeImages") else {}
+    versions = await _versions(context, items, body)
+    first = versions.retry() if versions and body.get("retry") is True else []
+    if versions and body.get("takeImages"):
+        versions.take_images()
+    taken = versions.records() if versions else {}
     writes: list[Write] = [
         Apply(items[n].key, items[n].doc, records=taken.get(items[n].key, {})) for n in ordered
     ]
-    warnings += await _version_warnings(context, writes, taken)
+    if versions:
+        warnings += versions.warnings(writes, time.time())
     if dry:
         previews = [_previewed(context, item) for item in items]
         for item, preview in zip(items, previews, strict=True):
             if item.key in taken:
                 _add_next_images(preview, taken[item.key])
         extra = {} if planned is None else await plan(context, previews)
+        if versions and "takeImages" in body:
+            extra |= versions.questions(time.time())
         return Reply.json({"items": previews, **extra}, 200, warning_headers(tuple(warnings)))
-    first: list[Write] = []
     if "projectFiles" in body:
         from edgek.projects.updates.triggers import on_apply
 
         await caught_up(context)
         writes += _record_writes(context, request, body["projectFiles"], items, warnings)
-        first = on_apply.writes(
+        first += on_apply.writes(
             writes,
             context.cache.snapshot,
             context.config,
@@ -137,24 +145,22 @@ def _first_images(body: dict[str, Any]) -> list[str]:
     return names
 
 
-async def _image_records(
-    context: Context, items: list[_Item], warnings: list[str]
-) -> dict[ObjectKey, dict[str, str]]:
-    """Return the annotations that give the applied services their pulled or built images."""
-    from edgek.projects.updates.triggers import on_up
+async def _versions(context: Context, items: list[_Item], body: dict[str, Any]) -> Versions | None:
+    """Return the versions of the applied workloads, unless they are of no Compose project."""
+    workloads = [item for item in items if item.key.kind in WORKLOADS]
+    has_history = (context.cache.snapshot.has(ProjectHistory, it.key.namespace) for it in workloads)
+    if not (body.get("takeImages") or any(has_history)):
+        return None
+    from edgek.server.native.apply_versions import Versions
 
     await caught_up(context)
-    snapshot = context.cache.snapshot
-    records = {}
-    for item in (item for item in items if item.key.kind in WORKLOADS):
+    services = []
+    for item in workloads:
         stored = item._replace(old=context.store.get(item.key))
         service = codec.structure_lenient(_previewed(context, stored)["after"])
         assert isinstance(service, Workload)
-        new = on_up.with_next_images(service, snapshot, context.config.node_name, warnings.append)
-        if new is not service:
-            changed = new.metadata.annotations.items() - service.metadata.annotations.items()
-            records[item.key] = dict(changed)
-    return records
+        services.append(service)
+    return Versions(services, context.cache.snapshot, context.config.node_name)
 
 
 def _add_next_images(preview: dict[str, Any], records: dict[str, str]) -> None:
@@ -164,19 +170,6 @@ def _add_next_images(preview: dict[str, Any], records: dict[str, str]) -> None:
     preview["after"] = {**after, "metadata": {**after["metadata"], "annotations": annotations}}
     if preview["before"]:
         preview["outcome"] = "configured"
-
-
-async def _version_warnings(
-    context: Context, writes: list[Write], updated: Collection[ObjectKey]
-) -> list[str]:
-    """Return the warnings about undone and earlier versions of the applied Compose services."""
-    namespaces = {write.key.namespace for write in writes}
-    if not any(context.cache.snapshot.has(ProjectHistory, name) for name in namespaces):
-        return []
-    from edgek.projects.updates.triggers import on_apply
-
-    await caught_up(context)
-    return list(on_apply.warnings(writes, context.cache.snapshot, time.time(), updated))
 
 
 def _record_writes(

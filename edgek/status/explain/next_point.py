@@ -58,11 +58,12 @@ def of_apply(objects: Sequence[Object], snapshot: Snapshot) -> Iterator[NextPoin
         new = [service for service in own if set(digests.names_in(service.template())) - known]
         if known and (new or pulled):
             has_policy = any(policy_for(service, "rollback", after) for service in new)
-            yield {**describe(project, snapshot, objects), "hasPolicy": has_policy or bool(pulled)}
+            is_taken = any(map(digests.is_taken, pulled))
+            yield {**describe(project, snapshot, objects), "hasPolicy": has_policy or is_taken}
 
 
 def _takes_digests(service: Workload, snapshot: Snapshot) -> bool:
-    """Return whether the apply updates the service to an image that was pulled or built."""
+    """Return whether the apply gives the service an image that was pulled, built or retried."""
     stored = snapshot.find(service.key)
     before = digests.record_of(stored).count if stored else 0
     return digests.record_of(service).count > before

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from edgek.api.advice import command
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import ProjectHistory, RestorePoint
 from edgek.api.machinery import times
@@ -13,6 +12,7 @@ from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.settled import UNSETTLED, Cause, Caution, Settled
 from edgek.controllers.storage import losses
 from edgek.controllers.storage.losses import Loss
+from edgek.projects import wording
 from edgek.projects.updates import probation
 from edgek.projects.updates.attempts import group_state, project_attempts
 from edgek.util.classes import evolve
@@ -110,7 +110,7 @@ def of_workload(workload: Workload, update: Update, running: Settled) -> Settled
 
 def caution(workload: Workload) -> Caution:
     """Return the warning that a restored workload differs from its spec."""
-    retry = command("rollout retry", workload.key)
+    retry = wording.retry(workload)
     return Caution(
         "it runs the version and settings of a restore point, and not those that were applied last",
         f"apply the version that you want, or run the newer one again: {retry}",

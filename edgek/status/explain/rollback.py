@@ -6,7 +6,6 @@ from collections.abc import Iterator
 
 from attrs import evolve
 
-from edgek.api.advice import command
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.workloadpolicy import PolicyRollback
 from edgek.api.machinery import times
@@ -46,7 +45,7 @@ def verdict(
         if not probation.is_current(update, workload):
             waits = Settled(SETTLING, "the controller has not processed the change yet")
             return waits if running.state == SETTLED else running
-        retry = command("rollout retry", workload.key)
+        retry = wording.retry(workload)
         correction = _correction(workload, update, running, snapshot)
         return Settled(
             UNSETTLED,

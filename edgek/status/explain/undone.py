@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from edgek.api.advice import command
 from edgek.api.stored.group_record import REVERTING
 from edgek.api.stored.update_record import ROLLED_BACK, update_of
 from edgek.api.workload import Workload
@@ -37,7 +36,7 @@ def verdict(workload: Workload, own: Settled, snapshot: Snapshot) -> Settled:
         return evolve(own, reason=f"{reason}; {own.reason}", remedy=f"{put_back}; or {own.remedy}")
     if own.state != SETTLED:
         return own
-    remedy = f"{put_back}, or try {names} again: {command('rollout retry', workload.key)}"
+    remedy = f"{put_back}, or try {names} again: {wording.retry(workload)}"
     if not is_rolled_back:
         reason += " with the file's other settings"
     if rewinds.is_by_hand(update):  # It runs what a person asked for.

@@ -28,12 +28,19 @@ class Candidate:
 async def measure(volumes: NodeVolumes, claims: Sequence[Covered], snapshot: Snapshot) -> PointSize:
     """Return the bytes that a point of the claims would write, and any shortage of space."""
     written = dict[str, int]()
+    empty = []
     for claim in claims:
         estimate = await volumes.points.bytes_to_take(claim.volume, claim.left_out)
         written[claim.name] = estimate.written_bytes
+        if not (estimate.size_bytes or claim.left_out):
+            empty.append(claim.name)
     shortages = await _shortages(volumes, claims, ())
     answer = PointSize(
-        writtenBytes=sum(written.values()), shortages=list(shortages.values()), leaveOut=[], once=[]
+        writtenBytes=sum(written.values()),
+        shortages=list(shortages.values()),
+        leaveOut=[],
+        once=[],
+        empty=empty,
     )
     if not shortages:
         return answer

@@ -176,7 +176,7 @@ def test_a_failed_up_goes_back_to_before_the_migration_on_another_host(
     until(lambda: owner.starts() == "good good", "the data is as before the migration", 180)
 
     owner.compose("pull")
-    retry = re.search("`edgek (rollout retry .*?)`", owner.compose("up", "-d").stderr)
+    retry = re.search("`edgek (compose up -d --retry)`", owner.compose("up", "-d").stderr)
     owner.compose(*MIGRATE)
     assert retry
     assert owner.starts() == "good good migrate-good"

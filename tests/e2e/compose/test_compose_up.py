@@ -137,7 +137,7 @@ def test_an_undone_import_with_a_migration_fails_only_once(host):
     project.edgek("compose up -d", 1)
     assert project.versions() == {"one"}
     output = project.edgek("compose up -d").stderr
-    assert "rollout retry" in output
+    assert "edgek compose up -d --retry" in output
     assert "Created" not in output, "the rollback keeps the migration"
 
     project.load("latest", "three", RUN)

@@ -199,7 +199,7 @@ def update(owner: Owner) -> None:
     owner.write("third")
     owner.follow("edgek project restore blog --before-update")
     owner.has(2, "second")
-    owner.follow("edgek rollout retry deploy/app -n blog")
+    owner.follow("edgek compose up -d --retry")
     owner.has(4, "second")
     owner.follow("edgek rollout accept deploy/app -n blog")
 

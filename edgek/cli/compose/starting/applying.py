@@ -13,7 +13,7 @@ from edgek.api.document import Doc
 from edgek.cli.compose import progress, services, waiting
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.images import build, pull
-from edgek.cli.compose.starting import grants, selection
+from edgek.cli.compose.starting import grants, questions, selection
 from edgek.cli.compose.starting.selection import containers_of, key_of
 from edgek.cli.objects import renames
 from edgek.cli.objects.rollout import RESTARTED
@@ -52,6 +52,7 @@ class ApplyFlags(NamedTuple):
     quiet_pull: bool = False
     quiet_build: bool = False
     agreed: bool = False
+    retry: bool = False
 
 
 class ServiceApply:
@@ -102,7 +103,7 @@ class ServiceApply:
         stored = {key_of(doc): doc for doc in present}
         for doc in filter(containers_of, request.docs):
             self._adjust(doc, stored.get(key_of(doc)))
-        preview = request.preview()
+        preview = self._agree_on_versions(request)
         previews = preview["items"]
         projects.check_hosts(context.namespace, previews)
         projects.warn_of_other_sources(
@@ -128,6 +129,33 @@ class ServiceApply:
         lacks = [lack for lack in lacks if lack["command"] not in context.shown_grants]
         sys.stderr.writelines(f"{line}\n" for line in lack_lines(lacks))
         return self._report(changed)
+
+    def _agree_on_versions(self, request: apply_request.Request) -> Doc:
+        """Ask about undone images and a rewind, and return the preview of what was agreed."""
+        context = self._context
+        flags = self._flags
+        console = context.reader.console
+        request.flags["retry"] = flags.retry
+        preview = request.preview()
+        if context.dry_run:
+            return preview
+        asks = console.can_ask and console.is_live and not flags.agreed
+        undone = preview.get("undoneImages", [])
+        volumes = selection.named_volumes(request.docs)
+        is_empty = partial(questions.has_empty_data, context.client, context.namespace)
+        empty = [it for it in undone if not self._runs(it["container"]) and is_empty(it, volumes)]
+        if questions.wants_retry(console, undone, empty, asks=asks and not self._data_for):
+            request.flags["retry"] = True
+            preview = request.preview()
+        if not flags.agreed:
+            rewinds = preview.get("rewinds", [])
+            questions.confirm_rewinds(console, rewinds, asks=asks, retry=flags.retry)
+        return preview
+
+    def _runs(self, container: str) -> bool:
+        """Return whether a service was running when the command began."""
+        before = self._before.get(container)
+        return before is not None and before.start.stage in (Stage.STARTED, Stage.HEALTHY)
 
     def _prepare_host(self) -> list[Loaded]:
         """Provide the services' images and grants, and return all objects of the project."""
@@ -323,7 +351,7 @@ class ServiceApply:
                 progress.report(self._context, name, "Created")
             elif dns_name(name) in changed:
                 progress.report(self._context, name, "Recreate")
-            elif before.start.stage in (Stage.STARTED, Stage.HEALTHY):
+            elif self._runs(dns_name(name)):
                 progress.report(self._context, name, "Running")
                 running.append(name)
         return running

@@ -19,6 +19,13 @@ _SOURCES = {  # by a volume's type, the kind that it mounts and the field with t
 Key = tuple[str, str]  # kind and name
 
 
+def named_volumes(docs: Iterable[Doc]) -> set[str]:
+    """Return the names of the claims that start empty, unlike those of folders and file servers."""
+    claims = (doc for doc in docs if doc["kind"] == CLAIM and not doc["spec"].get("volumeName"))
+    metas = (doc["metadata"] for doc in claims)
+    return {it["name"] for it in metas if "edgek.dev/folder" not in it.get("annotations", ())}
+
+
 def unneeded_images(services: Doc, names: Sequence[str]) -> set[str]:
     """Return the images whose VOLUMEs cannot affect the pods of the named services."""
     may_share_pods = [name for name in services if ":" in str(services[name].get("network_mode"))]

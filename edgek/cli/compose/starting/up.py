@@ -83,6 +83,7 @@ edgek compose up --exit-code-from tests
 @click.option("--wait-timeout", type=click.IntRange(0), metavar="SECONDS", help="Limit --wait.")
 @click.option("--no-deps", is_flag=True, help="Leave the dependencies alone.")
 @click.option("--no-start", is_flag=True, help="Create the services, but start none.")
+@click.option("--retry", is_flag=True, help="Try images and settings again that were undone.")
 @_create_options
 @click.option("--always-recreate-deps", is_flag=True, help="Replace the dependencies' containers.")
 @click.option("--quiet-build", is_flag=True, help="Build without printing the output.")
@@ -115,6 +116,9 @@ def up(context: Context, /, names: tuple[str, ...], **given: Any) -> None:
     A new image is an update: a restore point is taken first, and the command waits until the new
     version is ready. If it is undone, the exit code is 1. Without -d, the command prints the
     services' output, and Ctrl-C stops them.
+
+    Unless you add --yes, it asks on a terminal before it rewinds data, or runs another image than
+    the file names.
     """
     chosen = _read(context, names, given)
     shown = _attached_services(chosen, given)

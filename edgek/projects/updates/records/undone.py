@@ -96,13 +96,13 @@ def retry(workload: Workload, snapshot: Snapshot, me: str) -> tuple[Write, ...]:
             if failed := dict(_failed_digests(new)):
                 new = digests.taken(new, failed, me)
         asked = history.images_in(wanted(new), digests.record_of(new))
-        asked += tuple(_next_images(new, snapshot))
+        asked += tuple(next_images(new, snapshot))
         released = history.without_images(released, history.UNDONE, asked)
         writes += edit(member, new, expected=True)
     return *edit(own, released), *writes
 
 
-def _next_images(workload: Workload, snapshot: Snapshot) -> Iterator[ImageVersion]:
+def next_images(workload: Workload, snapshot: Snapshot) -> Iterator[ImageVersion]:
     """Yield the pulled and built images that the next `up` would take. A restore may have undone
     them after a mere `compose run`, of which the workload has no record."""
     for name in digests.keys_of(workload.template()):

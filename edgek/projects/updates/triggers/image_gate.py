@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from shlex import quote
 
+from edgek.api.advice import RETRY_UP
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import ImageVersion, ProjectHistory, RestorePoint
@@ -75,7 +76,7 @@ def decide(
             writes=edit(project, marked),
             reason=podstate.IMAGE_UNDONE,
             message=f'the image "{image.image}" was undone, and stays off the data',
-            remedy=f"name another image; `edgek project history {namespace}` shows what ran",
+            remedy=f"name another image, or try this one again: {RETRY_UP}",
         )
     for held in overtaken.pending(project, snapshot):
         if history.is_same(image, held.old):

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
 from edgek.api import levels
-from edgek.api.advice import command
 from edgek.api.cluster import Member
 from edgek.api.codec import structure_lenient
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
@@ -22,6 +21,7 @@ from edgek.api.workload import WORKLOADS, Workload
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Apply, Write
 from edgek.config import Config
+from edgek.projects import wording
 from edgek.projects.membership import compose_project
 from edgek.projects.project import Project
 from edgek.projects.updates import history, probation
@@ -97,13 +97,8 @@ def warnings(
         entry = versions.present(service.key.namespace, snapshot).get(service.key)
         if own is None or entry is None:
             continue
-        if point_name := _rollback_point(service, snapshot, now):
-            caveat = empty_points.restore_warning(service.key.namespace, point_name, snapshot)
-            yield (
-                f"{service.key.name}: the old version is back during the probation of the new one, "
-                f"so the data is rewound to {point_name}{caveat}; the present is saved first, and "
-                "`edgek status` then says how to return to it"
-            )
+        if rewind := rewind_warning(service, snapshot, now):
+            yield rewind
             continue
         running = {c.name: c.image for c in entry.template.spec.every_container}
         unstarted = {image.image for image in entry.images if not history.has_run(own, image)}
@@ -114,7 +109,7 @@ def warnings(
             yield (
                 f"{service.key.name}: what this file asks for was undone, so the earlier image and "
                 "settings keep running; edit the service, or try the file again with "
-                f"`{command('rollout retry', service.key)}`"
+                f"`{wording.retry(service)}`"
             )
         for container in service.template().spec.every_container:
             name = container.image or ""
@@ -125,7 +120,7 @@ def warnings(
                 yield (
                     f"{container.name}: the file names {name}, which was undone, so {runs} runs, "
                     "and further edits apply to it; put that back, or try the undone one again "
-                    f"with `{command('rollout retry', service.key)}`"
+                    f"with `{wording.retry(service)}`"
                 )
             elif runs in unstarted:
                 continue
@@ -138,17 +133,38 @@ def warnings(
                 )
 
 
+def rewind_warning(service: Workload, snapshot: Snapshot, now: float) -> str:
+    """Return the warning that applying the service rewinds its project's data, or ""."""
+    point = _rollback_point(service, snapshot, now)
+    if not point:
+        return ""
+    caveat = empty_points.restore_warning(service.key.namespace, point, snapshot)
+    return (
+        f"{service.key.name}: the old version is back during the probation of the new one, "
+        f"so the data is rewound to {point}{caveat}; the present is saved first, and "
+        "`edgek status` then says how to return to it"
+    )
+
+
 def stays_undone(service: Workload, snapshot: Snapshot) -> bool:
     """Return whether the service asks for the very template that a restore or rollback undid."""
-    stored = snapshot.find(service.key)
+    update = rolled_back(service, snapshot)
+    metadata = evolve(service.metadata, annotations=_records(service, snapshot))
+    return update is not None and probation.is_current(update, evolve(service, metadata=metadata))
+
+
+def rolled_back(service: Workload, snapshot: Snapshot) -> update_record.Update | None:
+    """Return the service's last update, if a restore or a rollback undid it."""
+    update = update_record.merged(_records(service, snapshot))
+    return update if update and update.state == update_record.ROLLED_BACK else None
+
+
+def _records(service: Workload, snapshot: Snapshot) -> Mapping[str, str]:
+    """Return the annotations with the service's records, which its history has after `down`."""
+    if stored := snapshot.find(service.key):
+        return stored.metadata.annotations
     entry = history.entry_of(service.key, snapshot)
-    remembered = entry.records if entry else {}
-    records = stored.metadata.annotations if stored else remembered
-    update = update_record.merged(records)
-    if update is None or update.state != update_record.ROLLED_BACK:
-        return False
-    asked = evolve(service, metadata=evolve(service.metadata, annotations=records))
-    return probation.is_current(update, asked)
+    return entry.records if entry else {}
 
 
 def _rollback_point(service: Workload, snapshot: Snapshot, now: float) -> str:

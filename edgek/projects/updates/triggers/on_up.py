@@ -8,13 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
-from edgek.api.advice import command
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.restorepoint import ImageVersion
 from edgek.api.stored import digests
 from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.runtime.writes import with_annotations
+from edgek.projects import wording
 from edgek.projects.project import Project
 from edgek.projects.updates import history
 from edgek.projects.updates.records import good_template, imports, pulled
@@ -28,13 +28,8 @@ def with_next_images(
     """Return the service with its new images requested in its digests, or itself if it has none.
 
     `service` is as the apply leaves it. `warn` is told of each image that stays undone."""
-    own = history.of(service.key.namespace, snapshot)
     entry = history.inherited_entry(service, snapshot)
-    known = service
-    if own and entry and entry.uid != service.metadata.uid:
-        known = digests.with_record(service, good_template.digests_from(entry, own, service), node)
-    # The controller puts back the stand-ins that are still needed.
-    known = digests.with_record(known, evolve(digests.record_of(known), stand_ins={}), node)
+    known = with_known_digests(service, snapshot, node)
     due = {}
     undone = list(_undone_imports(known, snapshot))
     for image in _pulled_images(known, snapshot):
@@ -53,6 +48,17 @@ def with_next_images(
     if due:
         updated = digests.taken(updated, due, node)
     return service if updated is known else updated
+
+
+def with_known_digests(service: Workload, snapshot: Snapshot, node: str) -> Workload:
+    """Return the service with the digests that it had before any `down`, and without stand-ins.
+    The controller puts back those that are still needed."""
+    own = history.of(service.key.namespace, snapshot)
+    entry = history.inherited_entry(service, snapshot)
+    known = service
+    if own and entry and entry.uid != service.metadata.uid:
+        known = digests.with_record(service, good_template.digests_from(entry, own, service), node)
+    return digests.with_record(known, evolve(digests.record_of(known), stand_ins={}), node)
 
 
 def _pulled_images(service: Workload, snapshot: Snapshot) -> Iterator[ImageVersion]:
@@ -81,7 +87,7 @@ def _is_undone(image: ImageVersion, service: Workload, snapshot: Snapshot) -> bo
 def _undone_warning(service: Workload, name: str) -> str:
     return (
         f"{service.key.name}: the newest image of {name} was undone, so the earlier one runs; "
-        f"to try it again, run `{command('rollout retry', service.key)}`"
+        f"to try it again, run `{wording.retry(service)}`"
     )
 
 
