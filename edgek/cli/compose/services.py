@@ -94,12 +94,15 @@ class Service(NamedTuple):
         """The containers to list. A service without a pod has one, made from its template."""
         if self.containers:
             return self.containers
+        from edgek.api.stored import running_images  # It takes long to import.
+
+        spec = self.workload["spec"]["template"]["spec"]
         is_as_created = self.is_stopped and self.workload["metadata"].get("generation") == 1
         is_over = self.has_ended and not is_as_created
         status = {"name": self.container, "state": {"terminated" if is_over else "waiting": {}}}
         pod = {
             "metadata": self.workload["metadata"],
-            "spec": self.workload["spec"]["template"]["spec"],
+            "spec": {**spec, "containers": running_images.containers(self.workload)},
             "status": {"containerStatuses": [status]},
         }
         return [Container(self.first_name, self.name, self.container, pod)]

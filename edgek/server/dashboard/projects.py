@@ -12,6 +12,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from edgek.api.codec import unstructure
 from edgek.api.document import Doc, Document
 from edgek.api.meta import ObjectKey
+from edgek.api.stored import running_images
 from edgek.projects import state, stopping
 from edgek.projects.project import AnyWorkload, Project, compose_name
 from edgek.server.context import Context, caught_up
@@ -77,6 +78,7 @@ def _project_item(project: Project, workloads: Sequence[AnyWorkload], *, shows_p
             "name": workload.key.name,
             "state": state.of_workload(workload, pods[workload.metadata.uid]),
             "pods": [pod.key.name for pod in pods[workload.metadata.uid]],
+            "runningImages": running_images.of(doc),
             **plans([doc] if workload.metadata.uid in uids else [], by_name=True),
         }
         for workload, doc in zip(workloads, docs, strict=True)

@@ -10,6 +10,7 @@ from attrs import define, evolve
 from edgek.api.kinds.controllerrevision import REVISION_HASH
 from edgek.api.kinds.daemonset import ROLLING_UPDATE, DaemonSet
 from edgek.api.pod import Pod
+from edgek.api.stored import running_images
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
 from edgek.controllers.settled import SETTLED, SETTLING, UNSETTLED, Settled, named
@@ -102,7 +103,7 @@ def _describe(page: Page, doc: Document, reader: Reader, now: float) -> None:
     for title, name in _COUNTS:
         page.field(title, status.get(name) or 0)
     pods_status(page, doc, reader)
-    pod_template(page, spec.get("template") or {})
+    pod_template(page, spec.get("template") or {}, running_images.of(doc))
 
 
 def _node_selector(doc: Document, _: float) -> str:

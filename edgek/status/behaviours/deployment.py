@@ -9,6 +9,7 @@ from edgek.api.apps import Deployment, ReplicaSet
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.meta import ObjectKey, ObjectMeta, get_condition
 from edgek.api.pod import Pod
+from edgek.api.stored import running_images
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
 from edgek.controllers.admission.chain import Room
@@ -189,7 +190,7 @@ def _describe(page: Page, doc: Document, reader: Reader, _now: float) -> None:
             "RollingUpdateStrategy",
             f"{rolling.get('maxUnavailable')} max unavailable, {rolling.get('maxSurge')} max surge",
         )
-    pod_template(page, spec.get("template") or {})
+    pod_template(page, spec.get("template") or {}, running_images.of(doc))
     conditions(page, status.get("conditions"), ("Type", "Status", "Reason"))
     _replica_sets(page, doc, reader)
 

@@ -12,6 +12,7 @@ from edgek.api.core import Service
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.statefulset import ROLLING, StatefulSet
 from edgek.api.pod import Pod
+from edgek.api.stored import running_images
 from edgek.api.volume import EphemeralVolumeSource, Volume
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
@@ -126,7 +127,7 @@ def _describe(page: Page, doc: Document, reader: Reader, _now: float) -> None:
     phases["Waiting"] = phases["Pending"]
     shown = ("Running", "Waiting", "Succeeded", "Failed")
     page.field("Pods Status", " / ".join(f"{phases[phase]} {phase}" for phase in shown))
-    pod_template(page, spec.get("template") or {})
+    pod_template(page, spec.get("template") or {}, running_images.of(doc))
     claims = [_claim_text(claim) for claim in spec.get("volumeClaimTemplates") or ()]
     page.field("Volume Claims", "; ".join(claims) or NONE)
     policy = spec.get("persistentVolumeClaimRetentionPolicy") or {}

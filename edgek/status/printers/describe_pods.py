@@ -123,13 +123,22 @@ def pod(page: Page, doc: Document, _now: float) -> None:
     mapping(page, "Node-Selectors", spec.get("nodeSelector"))
 
 
-def pod_template(page: Page, template: Mapping[str, Any]) -> None:
+def pod_template(
+    page: Page, template: Mapping[str, Any], running: Mapping[str, str] | None = None
+) -> None:
+    """`running` has the images that run in place of the template's, by their containers' names."""
+
+    def shown(container: Mapping[str, Any]) -> Mapping[str, Any]:
+        if image := (running or {}).get(container["name"]):
+            return {**container, "image": f"{image} (in place of {container.get('image')})"}
+        return container
+
     page.heading("Pod Template")
     labels = (template.get("metadata") or {}).get("labels") or {}
     page.field("Labels", ",".join(f"{k}={v}" for k, v in sorted(labels.items())) or NONE, 2)
     spec = template.get("spec") or {}
     for title, field in _SECTIONS:
-        _containers(page, title, spec.get(field) or (), {}, indent=2)
+        _containers(page, title, list(map(shown, spec.get(field) or ())), {}, indent=2)
     _volumes(page, spec.get("volumes") or (), indent=2)
 
 

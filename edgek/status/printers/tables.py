@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
+from edgek.api.stored import running_images
 from edgek.cluster.store.api import Document
 from edgek.status.printers.ages import age
 from edgek.util.classes import frozen
@@ -101,8 +102,7 @@ def joined(*path: str) -> Cell:
 
 
 def _of_containers(field: str) -> Cell:
-    find = at("spec", "template", "spec", "containers", default=())
-    return lambda doc, now: ",".join(c.get(field, "") for c in find(doc, now)) or NONE
+    return lambda doc, _: ",".join(c[field] for c in running_images.containers(doc)) or NONE
 
 
 def selector_at(*path: str) -> Cell:

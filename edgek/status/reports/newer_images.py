@@ -11,7 +11,7 @@ from edgek.api.kinds.job import Job
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import HEALTHCHECK
-from edgek.api.stored import digests, offers
+from edgek.api.stored import digests, offers, running_images
 from edgek.api.stored.update_record import ROLLED_BACK, as_run, update_of
 from edgek.api.workload import Workload
 from edgek.cluster.accounts import pull_secret_names
@@ -45,6 +45,8 @@ def item(
     record, due = digests.record_of(workload), offers.of(workload, failed=named)
     runs = digests.run_by(as_run(workload).template(), record)
     failed = {i: d for i, d in digests.of(workload).items() if d not in runs.get(i, ())}
+    others = running_images.of_workload(workload)
+    in_place_of = {c.image: others.get(c.name) for c in workload.template().spec.every_container}
     images, notes = [], list[str]()
     for image in digests.pullable(digests.with_stand_ins(workload)):
         offer = known.get(image, offers.Offer())
@@ -60,6 +62,7 @@ def item(
         versions = {offer.over: offer.was, offer.digest: offer.version}
         versions = {digest: text for digest, text in versions.items() if text} | record.versions
         running = next(filter(None, map(versions.get, own)), _short(own[0]))
+        running = in_place_of.get(image) or running
         entry: dict[str, object] = {"image": image, "running": running, "problem": problem}
         if image in newer or (image in failed and failed[image] == offer.digest):
             entry |= {

@@ -21,6 +21,7 @@ from tests.e2e.conftest import cluster, hosts
 from tests.e2e.harness.dashboard import MARKUP, Observer, region, visit
 from tests.e2e.harness.three_hosts import until
 from tests.support.browser import CHROMIUM, chromium
+from tests.support.pods import archives
 
 NAME = "dashphon"
 PHONE = {"width": 390, "height": 844}
@@ -197,6 +198,33 @@ def test_a_snapshot_is_restored_and_the_restore_is_undone(two, phone):
     press(dialog, "Close")
     assert "the project diary was restored" in two[0].run("edgek", "status", check=False).stdout
     look(page, "rewound")
+    two[0].edgek("project", "dismiss", "diary")
+
+
+def test_every_page_shows_the_image_that_runs_after_an_undo(two, phone, tmp_path):
+    archive = tmp_path / "image.tar"
+    archive.write_bytes(archives.docker("localhost/undone:2", mark="2"))
+    with archive.open("rb") as image:
+        two[0].edgek("image", "import", "-", stdin=image)
+    file = two[0].projects_dir / "diary/compose.yaml"
+    file.write_text(COMPOSE.replace("edgek-hello:1", "undone:2"))
+    two[0].edgek("compose", "-f", str(file), "up", "-d")
+    two[0].edgek("rollout", "accept", "deploy/web", "-n", "diary")
+    two[0].edgek("project", "restore", "diary", "--before-update", "--yes")
+
+    page = phone(link_of(two[1]))
+    expect(page.get_by_role("table", name="Services")).to_contain_text("edgek-hello:1")
+    visit(page, "workloads")
+    workloads = page.get_by_role("table", name="Workloads")
+    expect(workloads).to_contain_text("edgek-hello:1")
+    workloads.get_by_role("link", name="web").click()
+    expect(page.get_by_role("table", name="Containers")).to_contain_text("edgek-hello:1")
+    two[0].edgek("compose", "-f", str(file), "stop")
+    for view in (("ps", "-a"), ("images",)):
+        assert "edgek-hello" in two[0].edgek("compose", "-f", str(file), *view)
+
+    file.write_text(COMPOSE)
+    two[0].edgek("compose", "-f", str(file), "up", "-d", "--wait")
     two[0].edgek("project", "dismiss", "diary")
 
 

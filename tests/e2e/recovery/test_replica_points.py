@@ -93,6 +93,32 @@ def test_a_failover_on_probation_finds_the_instant_before_the_update(tmp_path: P
         assert 0 < rows <= uploads <= rows + 1
 
 
+def test_the_advised_restore_of_an_emptied_folder_needs_no_dismissal(tmp_path: Path) -> None:
+    with hosts(2, f"{NAME}r") as (first, second):
+
+        def in_web(script: str) -> str:
+            return first.edgek("exec", "-n", "diary", "deploy/web", "--", "sh", "-c", script)
+
+        def status() -> str:
+            return first.run("edgek", "status", check=False).stdout
+
+        first.edgek("cordon", second.name)
+        apply(first, INBOX, "1", "5s", tmp_path)
+        first.edgek("uncordon", second.name)
+        in_web("echo page >/consume/scan")
+        first.edgek("project", "snapshot", "diary")
+        next_point(first, next_point(first, points(first)))
+        in_web("rm /consume/scan")
+        until(lambda: "was removed between" in status(), True, 90)
+        advice = re.search(r"`(edgek project restore [^`]*)`", status())[1]
+        said = first.run("sh", "-c", f"echo y | script -qec '{advice}' /dev/null").stdout
+        assert "To keep this" not in said
+        assert in_web("cat /consume/scan") == "page\n"
+        next_point(first, points(first))
+        until(lambda: status().startswith("Settled"), True, 60)
+        assert status().count("the project diary was restored") == 1
+
+
 def test_an_emptied_folder_is_reported_until_it_is_an_inbox(tmp_path: Path) -> None:
     with hosts(2, f"{NAME}r") as (first, second):
 

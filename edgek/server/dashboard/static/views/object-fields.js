@@ -1,6 +1,7 @@
 // The summary of an object as fields: what it is, its containers, disks, routes and certificates.
 import { useList, useMay } from "../api.js";
 import { Load } from "../host-card.js";
+import { imageOf, useRunningImages } from "../images.js";
 import { Age, ObjectLink, Section, Table, bytes, count, duration, html, quantity } from "../lib.js";
 import { isFinished, podState, podTemplate, progress, restarts } from "../pods.js";
 import { serviceFields } from "./services.js";
@@ -51,6 +52,7 @@ const FIELDS = {
 
 function Containers({ object, spec }) {
   const { metadata, status = {} } = object, isPod = object.kind === "Pod";
+  const runningImages = useRunningImages([object], metadata.namespace)(object);
   const measured = isPod && status.phase === "Running";
   const used = useList(measured && `/apis/metrics.k8s.io/v1beta1/namespaces/${metadata.namespace}/pods`)
     .items?.find((pod) => pod.metadata.name === metadata.name)?.containers;
@@ -67,7 +69,7 @@ function Containers({ object, spec }) {
     code(`${name ? `${name}: ` : ""}${containerPort}/${protocol}${hostPort ? `, host port ${hostPort}` : ""}`);
   return html`<${Section} title="Containers"><${Table} label="Containers" rowKey=${({ name }) => name}
     rows=${[...(spec.initContainers ?? []).map((each) => ({ ...each, init: true })), ...spec.containers]} columns=${[
-      ["Name", ({ name, init }) => html`${name}${init && html` <span class="muted">init</span>`}`], ["Image", ({ image }) => code(image)],
+      ["Name", ({ name, init }) => html`${name}${init && html` <span class="muted">init</span>`}`], ["Image", (container) => code(imageOf(container, runningImages))],
       ...(isPod ? [["State", state]] : []), ["Ports", ({ ports }) => lines(ports?.map(port))],
       ["Cores", amounts("cpu", (n) => +n.toFixed(3))], ["Memory", amounts("memory", bytes)],
     ]} /><//>`;

@@ -2,7 +2,8 @@
 import { useConnection, useList, useLive } from "../api.js";
 import { Badge, Empty, ErrorNote, Loading, ObjectLink, Section, Table, html } from "../lib.js";
 import { collection } from "../namespaces.js";
-import { isFinished, podState, podTemplate, progress, restarts } from "../pods.js";
+import { imagesOf } from "../images.js";
+import { isFinished, podState, progress, restarts } from "../pods.js";
 import { Prose, Remedy, useVerdicts } from "../verdicts.js";
 import { Logs } from "./object-logs.js";
 import { ProjectActions, serviceOf, servicesOf } from "./project-actions.js";
@@ -115,7 +116,7 @@ function Project({ project, dataLists }) {
     ["Pods", (w) => (["Stopped", "Completed"].includes(states.get(w).state) ? "" : progress(w))],
     ["Host", (w) => [...new Set(pods(w).map(({ spec }) => spec.nodeName))].join(", ")],
     ["Restarts", (w) => pods(w).reduce((sum, pod) => sum + restarts(pod), 0)],
-    ["Image", (w) => podTemplate(w).spec.containers.map(({ image }) => image).join(", ")],
+    ["Image", (w) => imagesOf(w, project.memberOf(w).runningImages)],
     ["Addresses", (w) => html`<${Addresses} pods=${pods(w)} routes=${project.routes.filter((r) => servicesOf(w).includes(serviceOf(r)))} />`],
     ["", (w) => html`<${ProjectActions} project=${project} one=${w} />`],
   ];

@@ -1,24 +1,24 @@
 // Tables of workloads and pods, or of any other kind, with a filter.
 import { useKinds, useList } from "../api.js";
+import { imagesOf, useRunningImages } from "../images.js";
 import { Age, Empty, ErrorNote, Loading, ObjectLink, Table, html, useChoices, useState } from "../lib.js";
 import { NamespacePicker, collection, useNamespace } from "../namespaces.js";
-import { hasFailed, podState, podTemplate, progress, restarts } from "../pods.js";
+import { hasFailed, podState, progress, restarts } from "../pods.js";
 import { Verdict, useVerdicts } from "../verdicts.js";
 
 const PAGE = 100; // rows drawn before "Show more"
 const PODS = { base: "/api/v1", name: "pods", kind: "Pod", namespaced: true };
 
-const images = (workload) => (podTemplate(workload)?.spec.containers ?? []).map((c) => c.image).join(", ");
 const labels = ({ metadata }) => Object.entries(metadata.labels ?? {}).map(([key, value]) => `${key}=${value}`).join(" ");
 
 // Each column is [heading, the text that the filter searches, and the cell if it is more than that text].
 const NAMESPACE = ["Namespace", (o) => o.metadata.namespace];
 const AGE = ["Age", () => "", (o) => html`<${Age} time=${o.metadata.creationTimestamp} />`];
 const LABELS = ["Labels", labels];
-const WORKLOAD_COLUMNS = [
+const workloadColumns = (runningOf) => [
   ["Kind", (o) => o.kind],
   ["Status", progress],
-  ["Images", images],
+  ["Images", (o) => imagesOf(o, runningOf(o))],
 ];
 const POD_COLUMNS = [
   ["Status", podState],
@@ -62,15 +62,17 @@ function Objects({ title, plural, lists, columns, showNamespace, filter, keep = 
 
 function Workloads({ resources, namespace, filter }) {
   const lists = resources.filter((r) => r.workload).map(({ base, name }) => useList(collection(base, name, namespace)));
+  const runningOf = useRunningImages(lists.flatMap((list) => list.items ?? []), namespace);
   // A Deployment's ReplicaSets and a CronJob's Jobs are on their owner's page.
-  return html`<${Objects} title="Workloads" lists=${lists} columns=${WORKLOAD_COLUMNS} showNamespace=${!namespace}
+  return html`<${Objects} title="Workloads" lists=${lists} columns=${workloadColumns(runningOf)} showNamespace=${!namespace}
     filter=${filter} keep=${(o) => !o.metadata.ownerReferences?.length} />`;
 }
 
 function OneKind({ resource: { base, name, kind, namespaced, workload }, namespace, filter, host }) {
   const list = useList(collection(base, name, namespaced && namespace));
+  const runningOf = useRunningImages(list.items ?? [], namespace);
   const isPod = name === "pods";
-  const columns = isPod ? POD_COLUMNS : workload ? WORKLOAD_COLUMNS.slice(1) : [LABELS];
+  const columns = isPod ? POD_COLUMNS : workload ? workloadColumns(runningOf).slice(1) : [LABELS];
   return html`<${Objects} title=${isPod ? `Pods${host && ` on ${host}`}` : kind} plural=${name} lists=${[list]} columns=${columns}
     showNamespace=${namespaced && !namespace} filter=${filter} keep=${(o) => !isPod || !host || o.spec.nodeName === host} />`;
 }
