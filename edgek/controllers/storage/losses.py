@@ -54,7 +54,7 @@ class Loss(Gap):
     point: str = field(default="", kw_only=True)  # the restore point that has them, if any
     # A person has agreed to it at a prompt, and the restore has saved the present first.
     is_confirmed: bool = field(default=False, kw_only=True)
-    # For an emptying: the time of the first copy that lacks the files. Releases do not record it.
+    # For an emptying: the time of the first copy that lacks the files.
     noticed: int = field(default=0, kw_only=True)
 
     def is_rewind(self) -> bool:
@@ -213,6 +213,6 @@ def _read(claim: PersistentVolumeClaim) -> Iterator[tuple[str, Loss]]:
                     reason=reason,
                     point=str(doc.get("point", "")),
                     is_confirmed=doc.get("is_confirmed") is True,
-                    noticed=int(doc.get("noticed", 0)),
+                    noticed=int(doc.get("noticed") or released_texts.emptied_at(cause) or 0),
                 )
                 yield name, loss

@@ -10,7 +10,6 @@ import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
-from edgek.api import released_texts
 from edgek.api.answers.projects import Standing
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import BEFORE_UPDATE, RestorePoint
@@ -126,8 +125,8 @@ def _doubtful(
     An emptying is only known to lie between two copies. Sizes tell about the entries in between."""
     for claim in snapshot.list(PersistentVolumeClaim, project):
         for loss in losses.of(claim):
-            noticed = released_texts.emptied_at(loss.cause)
-            if noticed is None or _is_in_gap(noticed, gaps):
+            noticed = loss.noticed
+            if not noticed or _is_in_gap(noticed, gaps):
                 continue
             for entry in (entry for entry in entries if entry.taken_at > loss.until):
                 if entry.taken_at >= noticed or _has_shrunk(entry, claim.key.name, loss, entries):
