@@ -14,7 +14,8 @@ from edgek.api.workload import Workload
 
 def of(doc: Document) -> dict[str, str]:
     """Return the images that run in place of those in the spec, by their containers' names."""
-    if not records.records_in(doc["metadata"].get("annotations")):
+    # A CronJob's template of a Job has no kind, and may lack metadata.
+    if "kind" not in doc or not records.records_in(doc["metadata"].get("annotations")):
         return {}
     workload = structure_lenient(doc)
     return of_workload(workload) if isinstance(workload, Workload) else {}
