@@ -48,6 +48,8 @@ class Report(NamedTuple):
     phase: str = ""  # of its open update
     point: str = ""  # the restore point from before its new version
     point_age_s: int = 0
+    point_taken_at: str = ""
+    returns_to: str = ""  # the versions that a rollback to that point would bring back
     way_back: str = ""  # the command that undoes its new version
     caveat: str = ""  # what to know before running that command
     undone: str = ""  # why it runs an earlier version

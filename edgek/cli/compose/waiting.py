@@ -20,6 +20,7 @@ from edgek.client import kinds, watching
 from edgek.client.failure import Failure, printable, tolerating
 from edgek.client.http import MERGE_PATCH, Client
 from edgek.client.targets import Target
+from edgek.procedures import local_time
 from edgek.projects.compose.names import dns_name
 from edgek.projects.start_report import Report, Stage, Start
 from edgek.projects.stopping import DEPENDS_ON
@@ -170,6 +171,8 @@ class StartWait:
         is_new = report.point_age_s <= time.monotonic() - self._context.began + ROUNDING_S
         if stage == Stage.UPDATING and report.point and is_new:
             self._print_once(report.point, "Taken", kind="Restore point")
+        elif stage == Stage.UPDATING and report.returns_to:
+            self._warn_of_earlier_point(report)
         if report.phase == "Reverting":
             self._print_once(self._context.name, "Undoing the update", kind="Project")
         if stage in (Stage.STARTED, Stage.HEALTHY, Stage.UNHEALTHY, Stage.EXITED):
@@ -180,6 +183,20 @@ class StartWait:
             patience = self._patience.setdefault(reason, watching.Deadline(SLOW_S))
             if not patience.left_s:
                 self._print_once(name, f"Waiting: {reason}")
+
+    def _warn_of_earlier_point(self, report: Report) -> None:
+        """Say once how far a failure goes back, as the update's point is older than the command."""
+        if report.point in self._printed:
+            return
+        self._printed.add(report.point)
+        taken = local_time.show(report.point_taken_at)
+        accept = f"edgek rollout accept deploy/{report.name} -n {self._context.namespace}"
+        warn(
+            "this continues an update that has not passed yet, so it gets no new restore point\n"
+            f"  A failure returns to {printable(report.returns_to)} and the data of "
+            f"{taken} ({report.point}).\n"
+            f"  To keep the present data even then, run `{accept}`."
+        )
 
     def _print_once(self, name: str, state: str, kind: str = "Service") -> None:
         if f"{name} {state}" not in self._printed:

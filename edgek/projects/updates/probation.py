@@ -52,6 +52,7 @@ from edgek.projects.updates import port_check
 
 DEADLINE_S = progress.PROGRESS_DEADLINE_S
 UNDONE_MAX = 10
+READY_S = 3.0  # Without a health check, even a program that exits at once is ready for a moment.
 RECHECK_S = 30.0  # Not every change of a pod or a node wakes a Deployment.
 EVENTS = {
     PROBATION: ("Normal", "The new template is on probation"),

@@ -22,7 +22,6 @@ from edgek.projects.updates.points import timeline
 from edgek.projects.updates.records import empty_points
 
 EARLY_S = 30.0  # A port that is missing for this long is Unsettled, unless a person set a deadline.
-READY_S = 3.0  # Without a health check, even a program that exits at once is ready for a moment.
 
 
 def verdict(
@@ -110,7 +109,7 @@ def _ready(pods: list[Pod], running: Settled, now: float, *, settles: bool) -> S
     ready = evolve(running, reason=f"{running.reason}; the new template is on probation")
     if not settles:
         return evolve(ready, state=SETTLING)
-    left_s = times.left_s(max(map(_ready_at, pods)), READY_S, now)
+    left_s = times.left_s(max(map(_ready_at, pods)), probation.READY_S, now)
     return evolve(ready, state=SETTLING, changes_in_s=left_s) if left_s else ready
 
 

@@ -14,10 +14,12 @@ from edgek.api.kinds.job import Job
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.pod import HEALTHY, PORTS_FREE
 from edgek.api.kinds.restorepoint import RestorePoint
+from edgek.api.machinery import times
 from edgek.api.meta import Object, get_condition
 from edgek.api.pod import ContainerStatus, Pod
 from edgek.api.podspec.hooks import POST_START_ERROR
 from edgek.api.podspec.options import COMPOSE_SERVICE, DEPENDS_ON, entries
+from edgek.api.stored import digests
 from edgek.api.stored.group_record import PROBATION
 from edgek.api.stored.restarts import CONFIG_HASH
 from edgek.api.stored.update_record import ROLLED_BACK, as_run, group_of, update_of, wanted
@@ -28,9 +30,9 @@ from edgek.controllers.settled import PATIENCE_S, UNSETTLED, Settled
 from edgek.controllers.storage import losses
 from edgek.projects.start_report import Report, Stage, Start
 from edgek.projects.updates import port_check, probation
-from edgek.projects.updates.attempts import group_state, migrations, rewind_limits
+from edgek.projects.updates.attempts import group_state, migrations, next_update, rewind_limits
 from edgek.projects.updates.points import new_points, timeline
-from edgek.projects.updates.records import empty_points
+from edgek.projects.updates.records import empty_points, versions
 from edgek.status.behaviours.pod import all_ready_s, awaited_images, last_exit
 from edgek.status.behaviours.registry import settled
 from edgek.status.explain import open_updates, remedies
@@ -99,7 +101,9 @@ def _report(workload: Workload, snapshot: Snapshot, now: float) -> Report:
         restore = timeline.undo_command(project, point.key.name, snapshot)
         age_s = int(now - new_points.taken_at(point))
         report = report._replace(
-            caveat=empty_points.restore_warning(project, point.key.name, snapshot)
+            caveat=empty_points.restore_warning(project, point.key.name, snapshot),
+            point_taken_at=times.epoch_to_wire(new_points.taken_at(point)),
+            returns_to=_returns_to(workload, snapshot, now),
         )
         return report._replace(point=point.key.name, point_age_s=age_s, way_back=restore)
     has_snapshots = group.claims if group else update.data
@@ -135,6 +139,22 @@ def _is_updating(workload: Workload) -> bool:
     if update and update.group:
         return not update.group.is_over
     return bool(update and update.is_open and update.good)
+
+
+def _returns_to(workload: Workload, snapshot: Snapshot, now: float) -> str:
+    """Return the versions that a failure would bring back with their data, or "" if none would."""
+    attempt = rewind_limits.attempt_of(workload, snapshot)
+    if not (attempt and attempt.group.claims) or next_update.is_undecided(attempt):
+        return ""
+    if rewind_limits.why_forbidden(attempt, snapshot, now):
+        return ""
+    titles = set[str]()
+    for part in attempt.changed():
+        for image in versions.images_of(part.workload, part.good):
+            detail = image.version or "".join(image.digests[:1])[:19]
+            is_ambiguous = detail and image.image in digests.names_in(part.new)
+            titles.add(f"{image.image} ({detail})" if is_ambiguous else image.image)
+    return ", ".join(sorted(titles))
 
 
 def _is_being_updated(container: str, project: str, snapshot: Snapshot) -> bool:
@@ -190,7 +210,7 @@ def _on_probation(workload: Workload, own: Start, snapshot: Snapshot, now: float
         return own
     pods = _current_pods(workload, snapshot, now)
     attempt = rewind_limits.attempt_of(workload, snapshot)
-    if own.stage == Stage.HEALTHY and all_ready_s(pods, now) >= open_updates.READY_S:
+    if own.stage == Stage.HEALTHY and all_ready_s(pods, now) >= probation.READY_S:
         lacks_port = attempt and any(port_check.fault(workload, pod, snapshot) for pod in pods)
         if not lacks_port:
             return own

@@ -30,6 +30,7 @@ SERVE = "httpd -f -h /data -p"
 # What each version's web server does once it has stamped the data.
 VERSIONS = {
     "good": f"exec {SERVE} 3000",
+    "better": f"exec {SERVE} 3000",
     "dead": "exit 1",
     "brief": f"exec busybox timeout 4 {SERVE} 3000",
     "slow": f"until [ -e /data/migrated ]; do sleep 1; done; exec {SERVE} 3000",
@@ -100,6 +101,15 @@ class Forge:
         services = {"forge": {**forge, "volumes": ["data:/data"]}}
         self.text = json.dumps({"name": self.name, "services": services, "volumes": {"data": {}}})
         return self.host.run("edgek", "apply", "-f", "-", *flags, input=self.text, check=False)
+
+    def up(self, tag: str) -> subprocess.CompletedProcess[str]:
+        """Edit the tag in the file that was last applied, and run `compose up`."""
+        doc = json.loads(self.text)
+        doc["services"]["forge"]["image"] = f"{REGISTRY}/{self.name}:{tag}"
+        up = ("edgek", "compose", "-f", "-", "up", "-d", "--pull", "always")
+        done = self.host.run(*up, input=json.dumps(doc), check=False)
+        print(done.stdout, done.stderr)
+        return done
 
     def begin(self, **keys: object) -> None:
         """Run the good version under the tag `latest`, until its ports are known."""
@@ -189,6 +199,29 @@ def test_exits_rewind_an_edited_tag_and_fail_the_wait(forge: Forge) -> None:
     assert "its update was rolled back" in done.stderr
     assert forge.versions() == {"good"}
     print(done.stderr, forge.host.edgek("events", "-n", forge.name))
+
+
+@pytest.mark.parametrize("moves_tag", [False, True])
+def test_a_second_upgrade_that_crashes_keeps_the_first(forge: Forge, moves_tag: bool) -> None:
+    forge.begin()
+    for version, phase in (("better", "Probation"), ("crashing", "RolledBack")):
+        tag = "latest" if moves_tag else version
+        forge.publish(version, tag)
+        said = forge.up(tag).stderr
+        assert ("Taken" in said, "A failure returns" in said, forge.phase()) == (True, False, phase)
+    assert forge.versions() == {"good", "better"}
+
+
+def test_up_says_where_a_failure_returns_after_a_version_that_does_not_work(forge: Forge) -> None:
+    forge.begin()
+    forge.apply("dead")
+    forge.wait_for("nothing listens on port 3000")
+    forge.publish("better")
+    said = forge.up("better").stderr
+    assert f"A failure returns to {REGISTRY}/{forge.name}:latest and the data of " in said
+    (accept,) = re.findall(r"`edgek (rollout accept .*)`", said)
+    forge.host.edgek(*accept.split())
+    until(lambda: forge.phase() == "Passed", "the update passes", 30)
 
 
 def test_the_keys_extend_undo_and_accept(forge: Forge) -> None:

@@ -308,12 +308,18 @@ def snapshot_by_hand(world: PointWorld, accident: Callable | None = None, at: in
 
 
 def failed_update(world: PointWorld, accident: Callable | None = None, at: int = 0) -> int:
-    """Let an update roll back by itself. Return the number of steps.
-
-    After an accident during the probation, edgek leaves the restore to a person."""
+    """Let an update roll back by itself. Return the number of steps."""
     broken = "serves-and-crashes:2"
     steps = trials.plan_accident(world, accident, at)
     world.apply(world.rng.choice(world.agents), broken)
+    _await_rollback(world, FIRST, may_need_person=accident is not None)
+    return len(steps)
+
+
+def _await_rollback(world: PointWorld, good: str, *, may_need_person: bool) -> None:
+    """Wait until the good version is back, and put it into the file again.
+
+    After an accident during the probation, edgek leaves the restore to a person."""
 
     def is_left_to_a_person() -> bool:
         histories = (history.of(PROJECT, agent.snapshot) for agent in world.agents)
@@ -321,14 +327,30 @@ def failed_update(world: PointWorld, accident: Callable | None = None, at: int =
 
     world.await_(lambda: world.was_rewound() or is_left_to_a_person(), "it is not rolled back")
     if not world.was_rewound():
-        expect(accident is not None, "it is not rolled back by itself")
+        expect(may_need_person, "it is not rolled back by itself")
         world.insist(world.points(BEFORE_UPDATE)[-1])
-    world.await_running(FIRST)
+    world.await_running(good)
     world.on_step = None
     world.net.run(trials.AWAY_S[-1] + 30.0)
     expect(len(world.points(BEFORE_RESTORE)) == 1, "the rewound data is not in exactly one point")
-    world.apply(world.agents[0], FIRST)
+    world.apply(world.agents[0], good)
     world.calm()
+
+
+def second_upgrade(world: PointWorld, accident: Callable | None = None, at: int = 0) -> int:
+    """Ask for a crashing version while a sound one is on probation. Return the number of steps.
+
+    The accident comes once the sound one has passed, since it could rightly prevent that."""
+    world.apply(world.agents[0], SECOND)
+    world.await_running(SECOND)
+    world.net.run(world.rng.uniform(2.0, 15.0))
+    expect(SECOND not in world.ledger.passed, "the probation has ended too early for this trial")
+    written = world.data.present()
+    world.apply(world.rng.choice(world.agents), "serves-and-crashes:3")
+    world.await_(lambda: SECOND in world.ledger.passed, "the first upgrade does not pass")
+    steps = trials.plan_accident(world, accident, at)
+    _await_rollback(world, SECOND, may_need_person=accident is not None)
+    expect(written <= world.data.present(), "the writes under the first upgrade are rewound")
     return len(steps)
 
 

@@ -30,6 +30,7 @@ pytestmark = pytest.mark.slow
         long(FILES, points.failed_update, trials.power_cut),
         long(COMPOSE, points.failed_update, points.down_and_up),
         long(ONE_HOST, points.failed_update, points.stop_and_start),
+        long(COMPOSE, points.second_upgrade, trials.power_cut),
     ],
     ids=name_of,
 )
@@ -47,6 +48,8 @@ def test_a_project_survives_an_accident_at_any_step(shape, trial, accident):
     ("shape", "trial"),
     [
         (ONE_HOST, points.database_runs_on),
+        (COMPOSE, points.second_upgrade),
+        long(TAGS, points.second_upgrade),
         long(ONE_HOST, points.restore_on_probation),
         long(FILES, points.present_does_not_fit),
         long(TAGS, points.slow_host),

@@ -6,11 +6,13 @@ does each node's part.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from typing import NamedTuple
 
 from edgek.api.apps import ReplicaSet
 from edgek.api.core import Node
+from edgek.api.duration import Duration
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.controllerrevision import ControllerRevision
 from edgek.api.kinds.job import Job
@@ -105,6 +107,19 @@ class Part:
         pods = list(filter(podstate.is_active, self.pods(snapshot)))
         return bool(pods) and all(podstate.is_available(pod, 0, 0) for pod in pods)
 
+    def passes_in_s(self, snapshot: Snapshot, now: float, at_most_s: float) -> float:
+        """Return the seconds until the member passes its probation, which may be infinite.
+
+        A member that a person has stopped counts only if it has a new template."""
+        update = update_of(self.workload)
+        rule = probation.rule_of(self.workload, snapshot)
+        if not (update and rule and self.workload.desired()):
+            return math.inf if self.changes else 0.0
+        if rule.probation and rule.probation.seconds > at_most_s:
+            rule = evolve(rule, probation=Duration.parse(f"{at_most_s:g}s"))
+        new, old = probation.pods_of(self.tried(), snapshot)
+        return probation.passes_in_s(self.workload, update, rule, new, old, snapshot, now)
+
     def awaits(self, *goals: str) -> set[str]:
         """Return the names of the containers that the member's new pods wait for."""
         needs = entries(self.new.metadata.annotations, DEPENDS_ON)
@@ -125,6 +140,14 @@ class Attempt:
     def changed(self) -> list[Part]:
         """Return the members that get another template."""
         return [part for part in self.parts if part.changes]
+
+    def judged(self) -> list[Part]:
+        """Return the members that must pass the probation."""
+        return [part for part in self.parts if part.uid in self.group.judged]
+
+    def passes_in_s(self, snapshot: Snapshot, now: float, at_most_s: float = math.inf) -> float:
+        """Return the seconds until all judged members pass, if no probation exceeds `at_most_s`."""
+        return max((p.passes_in_s(snapshot, now, at_most_s) for p in self.judged()), default=0.0)
 
     def keeps_images(self) -> bool:
         """Return whether no member gets another image or digest."""

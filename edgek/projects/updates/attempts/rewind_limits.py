@@ -117,9 +117,7 @@ def _interruptions(attempt: Attempt, snapshot: Snapshot) -> Iterator[str]:
     present = {workload.metadata.uid for workload in groups.workloads(attempt.namespace, snapshot)}
     if attempt.group.was_down or not present.issuperset(attempt.group.judged):
         yield "a service was taken down during the probation"
-    for part in attempt.parts:
-        if part.uid not in attempt.group.judged:
-            continue
+    for part in attempt.judged():
         pods = probation.pods_of(as_run(part.workload), snapshot).new
         if not part.workload.desired() or any(map(podstate.is_deleting, pods)):
             yield f"{part.title(snapshot)} was stopped during the probation"
@@ -145,8 +143,8 @@ def _has_rebooted(attempt: Attempt, snapshot: Snapshot, me: str) -> bool:
     started = snapshot.presence.started
     if started <= attempt.since:
         return False
-    judged = (part for part in attempt.parts if part.uid in attempt.group.judged)
-    here = (pod for part in judged for pod in part.pods(snapshot) if pod.spec.node_name == me)
+    pods = (pod for part in attempt.judged() for pod in part.pods(snapshot))
+    here = (pod for pod in pods if pod.spec.node_name == me)
     return not all(_runs_since(pod, started) for pod in here)
 
 

@@ -64,6 +64,7 @@ from edgek.projects.updates.attempts import (
     group_waits,
     groups,
     migrations,
+    next_update,
     partial_points,
     project_attempts,
     rewind_limits,
@@ -276,12 +277,12 @@ class Leader:
         may_revert = not self.waits or any(by_hand)
         if withdrawn and group.claims and may_revert:  # It must not get the new data.
             return self._revert(withdrawn[0], "its new template was withdrawn during the probation")
-        if not group.claims and attempt.keeps_images() and not asked.keeps_images():
-            plan = groups.planned(attempt.namespace, group.policy, snapshot)
-            if plan and plan.group.claims:  # The data has just moved, and now needs a snapshot.
-                return self._end(PASSED)
-        if not (may_rewind or withdrawn) and _has_other_images(asked, attempt):
-            return Result(self._end(PASSED).writes)  # They get a point with what was written since.
+        next_in_s = next_update.begins_in_s(attempt, asked, snapshot, self.now)
+        if next_in_s < math.inf and not (withdrawn and group.claims):
+            if next_in_s:
+                return Result(requeue_after_s=next_in_s)
+            passed = self._end(PASSED)
+            return passed if may_rewind else Result(passed.writes)  # It may not have worked.
         if _key(asked) != _key(attempt) and not (withdrawn and group.claims):
             more = (part.uid for part in asked.changed() if part.workload.desired())
             self.group = evolve(group, judged=tuple(dict.fromkeys((*group.judged, *more))))
@@ -291,11 +292,10 @@ class Leader:
                 )
             self.attempt = evolve(asked, number=attempt.number + 1)
             return self._switch()
-        judged = [part for part in attempt.parts if part.uid in group.judged]
-        left_s = max(map(self._passes_in_s, judged), default=0.0)
+        left_s = attempt.passes_in_s(snapshot, self.now)
         if left_s == 0 or probation.is_accepted(attempt.parts[0].workload, snapshot):
             return self._end(PASSED)
-        fault = next(self._faults(judged), None) if may_rewind and not self.waits else None
+        fault = next(self._faults(), None) if may_rewind and not self.waits else None
         if fault:
             if group.purpose and not tried_versions.members_that_ran(attempt, snapshot):
                 self.group = evolve(group, claims=(), rewound=())  # Only the templates go back.
@@ -336,21 +336,11 @@ class Leader:
         cause = min(reopened.changed(), key=lambda p: p.uid != asker.uid)
         return self._revert(cause, UNDONE, reason=REQUESTED)
 
-    def _passes_in_s(self, part: Part) -> float:
-        """Return the seconds until the member passes its probation, which may be infinite.
-
-        A member that a person has stopped counts only if it has a new template."""
-        update = update_of(part.workload)
-        rule = probation.rule_of(part.workload, self.snapshot)
-        if not (update and rule and part.workload.desired()):
-            return math.inf if part.changes else 0.0
-        new, old = probation.pods_of(part.tried(), self.snapshot)
-        return probation.passes_in_s(part.workload, update, rule, new, old, self.snapshot, self.now)
-
-    def _faults(self, judged: list[Part]) -> Iterator[Fault]:
+    def _faults(self) -> Iterator[Fault]:
         """Yield the failures of awaited Jobs, and then the faults that nodes have reported.
 
         Changed members come first, because they are the likelier cause."""
+        judged = self.attempt.judged()
         for job in self.attempt.jobs(self.snapshot):
             failed = get_condition(job.status.conditions, "Failed")
             names = groups.container_names(job.template().spec)
@@ -490,13 +480,6 @@ def _key(attempt: Attempt) -> object:
     """Return the claims and revisions of an attempt, to compare it with another attempt."""
     revisions = [(part.uid, part.revision, bool(part.fault)) for part in attempt.parts]
     return attempt.group.purpose, attempt.group.claims, revisions
-
-
-def _has_other_images(asked: Attempt, tried: Attempt) -> bool:
-    """Return whether a member asks for another image or digest than the one on probation."""
-    pairs = zip(asked.parts, tried.parts, strict=True)
-    steps = [evolve(part, good=running.new) for part, running in pairs]
-    return not evolve(asked, parts=steps).keeps_images()
 
 
 def _predates_group(update: Update) -> bool:

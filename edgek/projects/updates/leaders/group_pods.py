@@ -23,7 +23,13 @@ from edgek.api.stored.update_record import as_run, group_of, update_of
 from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.projects.updates import history, probation
-from edgek.projects.updates.attempts import group_state, groups, migrations, project_attempts
+from edgek.projects.updates.attempts import (
+    group_state,
+    groups,
+    migrations,
+    next_update,
+    project_attempts,
+)
 from edgek.projects.updates.points import point_requests
 from edgek.projects.updates.records import versions
 
@@ -140,6 +146,10 @@ def _why_job_waits(job: Job, snapshot: Snapshot) -> str:
         state = group_state.state_of(workload, snapshot)
         if state and migrations.is_newer_than_record(job, workload):
             return "its group is being updated"
+        if state and state.phase == PROBATION:
+            attempt = groups.recorded(job.key.namespace, state.policy, snapshot)
+            if attempt and next_update.is_undecided(attempt):
+                return "its group is being updated"
         if state and state.phase not in (PROBATION, PASSED):
             members = filter(None, map(snapshot.find, state.members))
             is_undone = not is_copy and any(u and u.fault for u in map(update_of, members))

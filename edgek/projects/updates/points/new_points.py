@@ -95,7 +95,8 @@ def new_images(attempt: Attempt) -> list[ImageVersion]:
 def reusable_point(attempt: Attempt, snapshot: Snapshot, now: float) -> RestorePoint | None:
     """Return the recent point that was taken before a new image started ahead of the update.
 
-    That image may have migrated the data since, so the update must go back to that point."""
+    That image may have migrated the data since, so the update must go back to that point. It never
+    goes back past another update, so the same versions must have run ever since."""
     last = project_attempts.last(attempt.namespace, snapshot)
     if last is None or (last.group.purpose, last.group.phase) != (SNAPSHOT, PASSED):
         return None
@@ -110,12 +111,19 @@ def reusable_point(attempt: Attempt, snapshot: Snapshot, now: float) -> RestoreP
     ended = last.since if point.key.name == last.group.snapshot else taken_at(point)
     if abs(now - ended) > REUSE_S:
         return None
-    ran = {version.key_in(attempt.namespace): version.template for version in point.spec.workloads}
-    if not all(probation.is_same(p.good, ran.get(p.workload.key, p.good)) for p in attempt.parts):
+    points = snapshot.list(RestorePoint, attempt.namespace)
+    since = (other for other in points if taken_at(other) >= taken_at(point))
+    if not all(_has_good_templates(other, attempt) for other in since):
         return None
     volumes = attempt.volumes(snapshot).values()
     group = evolve(last.group, snapshot=point.key.name)
     return point if all(groups.is_saved(volume, group) for volume in volumes) else None
+
+
+def _has_good_templates(point: RestorePoint, attempt: Attempt) -> bool:
+    """Return whether the members in the point have the templates that the attempt starts from."""
+    ran = {version.key_in(attempt.namespace): version.template for version in point.spec.workloads}
+    return all(probation.is_same(p.good, ran.get(p.workload.key, p.good)) for p in attempt.parts)
 
 
 def _point_before_first_run(attempt: Attempt, snapshot: Snapshot) -> RestorePoint | None:

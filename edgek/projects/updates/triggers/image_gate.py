@@ -176,10 +176,15 @@ def _point_for(
 
 
 def _update_with(image: ImageVersion, namespace: str, snapshot: Snapshot) -> groups.Attempt | None:
-    """Return the update on probation that brings this image for a member or an awaited Job."""
+    """Return the update on probation that brings this image for a member or an awaited Job.
+
+    A Job that was applied during the probation may belong to the next update."""
     for attempt in project_attempts.open_updates(namespace, snapshot):
         templates = [part.new for part in attempt.changed()]
-        templates += (job.template() for job in attempt.jobs(snapshot))
+        for job in attempt.jobs(snapshot):
+            created = job.metadata.creation_timestamp
+            if not created or times.to_epoch(created) <= attempt.since:
+                templates.append(job.template())
         names = {c.image for template in templates for c in template.spec.every_container}
         if attempt.group.phase == PROBATION and image.image in names:
             return attempt

@@ -101,6 +101,8 @@ def warnings(
             yield rewind
             continue
         running = {c.name: c.image for c in entry.template.spec.every_container}
+        passed = history.entry_of(service.key, snapshot) or entry
+        good = {c.name: c.image for c in passed.template.spec.every_container}
         unstarted = {image.image for image in entry.images if not history.has_run(own, image)}
         names = digests.names_in(service.template())
         is_updated = service.key in updated
@@ -122,9 +124,10 @@ def warnings(
                     "and further edits apply to it; put that back, or try the undone one again "
                     f"with `{wording.retry(service)}`"
                 )
-            elif runs in unstarted:
                 continue
-            elif point := _last_point_with(name, service, snapshot):
+            if runs in unstarted:  # The data is still that of the good version.
+                runs = good.get(container.name, name)
+            if runs != name and (point := _last_point_with(name, service, snapshot)):
                 caveat = empty_points.restore_warning(point.key.namespace, point.key.name, snapshot)
                 yield (
                     f"{container.name}: {name} is an earlier version, and may not understand the "

@@ -56,6 +56,15 @@ def test_only_a_point_of_this_command_is_called_taken(capsys, age_s, is_named):
     assert ("point-1  Taken" in capsys.readouterr().err) == is_named
 
 
+@pytest.mark.parametrize(("age_s", "count"), [(0, 0), (3600, 1)])
+def test_it_says_once_that_a_failure_returns_to_an_earlier_point(capsys, age_s, count):
+    waiting = wait()
+    for late_s in (0, 1):
+        fields = {"point": "point-1", "point_age_s": age_s + late_s, "returns_to": "app:1"}
+        waiting.step(reports(Stage.UPDATING, point_taken_at="2027-01-02T03:04:05Z", **fields))
+    assert capsys.readouterr().err.count("A failure returns to app:1 and the data of ") == count
+
+
 def test_an_undone_digest_fails_only_the_command_that_tried_it(capsys):
     undone = reports(Stage.HEALTHY, undone="it crashed")
     first = wait()

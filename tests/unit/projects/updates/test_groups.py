@@ -96,11 +96,20 @@ def test_a_retry_of_any_member_tries_all_again():
 
 def test_a_corrected_template_goes_back_to_the_first_snapshot():
     bench = on_probation()
+    bench.run_pod(bench.pod_of("web"), ready=False)
     bench.apply(web(3))
     bench.work()
     assert bench.running() == {"web:3", "db:1"}
     fail(bench)
     assert (bench.steps, bench.running()) == (["Stopping", "Reverting"], OLD)
+
+
+def test_an_image_after_a_working_one_gets_its_own_snapshot():
+    bench = on_probation()
+    bench.apply(web(3))
+    bench.work()
+    fail(bench)
+    assert (bench.steps.count("Stopping"), bench.running()) == (2, {"web:2", "db:1"})
 
 
 def test_an_undo_during_the_probation_takes_the_data_back_too():

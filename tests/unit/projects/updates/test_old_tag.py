@@ -149,9 +149,18 @@ def test_the_failure_of_a_tag_that_never_started_takes_back_only_the_tag():
 
 def test_a_mistyped_tag_does_not_hide_the_version_that_ran_before_it():
     site = OnProbation()
+    site.run_pod(site.pod_of("web"), ready=False)
     site.up(service("web", 99))
     site.up(service("web", 1))
     assert (site.restored, site.running()) == ([site.point], OLD)
+
+
+def test_a_mistyped_tag_does_not_hide_the_version_that_passed_before_it():
+    site = OnProbation()
+    site.up(service("web", 99))
+    site.up(service("web", 1))
+    assert "web:1 is an earlier version, and may not understand the data of web:2" in site.warnings
+    assert site.point in site.warnings
 
 
 def test_advice_to_restore_an_empty_claim_says_so():
