@@ -178,7 +178,7 @@ def history_of(
     points = points_of(project)
     items = [_point_item(point, snapshot) for point in points]
     other_items = [other_item(other, snapshot) for other in others]
-    entries = list(map(_entry, (*points, *others)))
+    entries = [*map(_entry, points), *map(_entry, others)]
     standings = timeline.standings(project.name, entries, snapshot, now, as_of)
     for item, standing in zip((*items, *other_items), standings, strict=True):
         item["standing"] = standing

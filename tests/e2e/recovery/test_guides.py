@@ -134,6 +134,8 @@ class Owner:
                     screen += chunk
                     if screen.lower().endswith(b"[y/n]: "):
                         os.write(ours, b"y\n")
+                    if screen.endswith(b"Enter for none): "):
+                        os.write(ours, b"\n")
         os.close(ours)
         lines = left_on_screen(screen.decode())
         print(f"$ {line}", *lines, sep="\n", flush=True)
@@ -215,7 +217,7 @@ def protect(owner: Owner) -> None:
 
 
 def go_back(owner: Owner) -> None:
-    owner.follow("edgek project history blog")
+    owner.follow("edgek project restore blog", code=1)  # The owner picks no point.
     owner.write("spoilt")
     owner.follow("edgek project restore blog --at yesterday --file ./data/uploads/a.jpg")
     owner.has(4, "second")

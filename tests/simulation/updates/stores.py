@@ -6,6 +6,7 @@ from __future__ import annotations
 import json
 from collections.abc import Callable
 
+from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.client.failure import Failure
@@ -117,6 +118,30 @@ def from_a_replica(world: StoresWorld, accident: Callable | None = None, at: int
     world.calm()
     world.expect_new_backup()
     return len(steps)
+
+
+def backup_of_an_undone_version(world: StoresWorld) -> None:
+    """The host dies right after an undo, so the newest backup has the version that was undone."""
+    world.apply(world.home.agent, SECOND)
+    trials._await_outcome(world, SECOND)
+    later = world.write_more()
+    world.back_up(world.home.agent)
+    world.net.run(PASS_S)
+    suspend = """--type merge -p '{"spec": {"suspend": true}}'"""
+    for schedule in world.home.agent.snapshot.list(BackupSchedule):
+        terminal.run(world.home.agent, f"edgek patch backupschedule/{schedule.key.name} {suspend}")
+    undone = world.newest("backup", world.spare)
+    world.insist(world.spare, f"{RESTORE} --before-update")
+    world.kill(world.home)
+    history = terminal.run(world.spare.agent, f"edgek project history {PROJECT} -o json")
+    standings = {
+        item["name"]: item["standing"] for item in json.loads(history.output)["otherItems"]
+    }
+    expect(standings[undone] == "TakenBack", f"the spare has these standings: {standings}")
+    expect(standings[world.backup] == "Good", f"the spare has these standings: {standings}")
+    world.insist(world.spare, f"{RESTORE} {world.backup} --force")
+    world.await_running(FIRST, world.spare)
+    world.expect_backup(later)
 
 
 def lost_host(world: StoresWorld, accident: Callable | None = None, at: int = 0) -> int:

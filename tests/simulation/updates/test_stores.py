@@ -19,6 +19,7 @@ pytestmark = pytest.mark.slow
         long(THREE, stores.lost_host),
         long(TWO, stores.interrupted),
         long(TWO, stores.backup_before_a_failover),
+        long(TWO, stores.backup_of_an_undone_version),
         long(TWO, stores.from_a_backup),
         long(TWO, stores.from_a_replica),
         long(THREE, stores.point_left_behind),

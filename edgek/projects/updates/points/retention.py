@@ -37,10 +37,10 @@ DAY_S = 24 * 3600
 def removable(namespace: str, snapshot: Snapshot) -> list[RestorePoint]:
     """Return the restore points that may be removed when disk space is short, oldest first."""
     points = sorted(snapshot.list(RestorePoint, namespace), key=taken_at)
-    newest = (*points[-1:], *timeline.not_taken_back(namespace, snapshot)[:1])
+    before_updates = [point for point in points if point.spec.next_images]
+    newest = (*points[-1:], *before_updates[-1:], *timeline.not_taken_back(namespace, snapshot)[:1])
     before_change = timeline.before_change(namespace, snapshot)
-    before_update = timeline.before_update(namespace, snapshot)  # It may be of an undone change.
-    needed = {point.key.name for point in (*newest, before_change, before_update) if point}
+    needed = {point.key.name for point in (*newest, before_change) if point}
     needed |= point_requests.points_in_use(namespace, snapshot)
     needed |= _newest_complete(namespace, points, snapshot)
     for claim in snapshot.list(PersistentVolumeClaim, namespace):

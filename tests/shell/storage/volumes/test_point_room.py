@@ -46,6 +46,11 @@ def meta(name: str) -> ObjectMeta:
     return ObjectMeta(name=name, namespace="default")
 
 
+def running(image: str) -> tuple[kinds.WorkloadVersion]:
+    images = (kinds.ImageVersion(image=image),)
+    return (kinds.WorkloadVersion(kind="Deployment", name="app", images=images),)
+
+
 class FolderNode:
     """A node whose claim `data` is a folder."""
 
@@ -81,13 +86,16 @@ class FolderNode:
         text = evolve(marks, snapshots=(*marks.snapshots, taken)).encoded()
         await self.commit(*edit(volume, with_annotations(volume, {f"{UPDATES_PREFIX}group": text})))
 
-    async def add_point(self, name, units=0, reason=kinds.BEFORE_UPDATE, image="") -> None:
+    async def add_point(
+        self, name, units=0, reason=kinds.BEFORE_UPDATE, image="", ran="app:3"
+    ) -> None:
         await self.add_snapshot(name, units)
         claim = kinds.ClaimSnapshot(name="data", uid=self.rig.volume().claim_uid(), node=NODE)
         spec = kinds.RestorePointSpec(
             taken_at=times.from_epoch(self.now),
             reason=reason,
             claims=(claim,),
+            workloads=running(ran),
             next_images=(kinds.ImageVersion(image=image),) if image else (),
         )
         await self.commit(create(kinds.RestorePoint(metadata=meta(name), spec=spec)))
@@ -132,8 +140,9 @@ async def site(node, tmp_path, monkeypatch, autojump_clock):
 
 @pytest.fixture
 async def history(site):
-    empty = kinds.ProjectHistory(metadata=meta(kinds.HISTORY))
-    await site.commit(create(with_undone(empty, [kinds.ImageVersion(image="app:bad")])))
+    spec = kinds.ProjectHistorySpec(workloads=running("app:3"))
+    own = kinds.ProjectHistory(metadata=meta(kinds.HISTORY), spec=spec)
+    await site.commit(create(with_undone(own, [kinds.ImageVersion(image="app:bad")])))
     return site.snapshot.get(kinds.ProjectHistory, "default", kinds.HISTORY)
 
 
@@ -200,8 +209,8 @@ async def test_a_disk_that_fills_loses_its_oldest_points_but_none_that_is_needed
     await site.add_point("target", 5)
     await site.add_point("rewound", 5, kinds.BEFORE_RESTORE)
     await site.add_point("dismissed", 5, kinds.BEFORE_RESTORE)
-    await site.add_point("before-2", 5, image="app:2")
-    await site.add_point("before-3", 5, image="app:3")
+    await site.add_point("before-2", 5, image="app:2", ran="app:1")
+    await site.add_point("before-3", 5, image="app:3", ran="app:2")
     await site.add_point("before-bad", 5, image="app:bad")
     await site.add_point("newest", 5)
     claim = site.snapshot.get(PersistentVolumeClaim, "default", "data")
