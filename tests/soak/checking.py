@@ -9,6 +9,7 @@ from tests.soak.ledger.images import DAMAGING
 from tests.soak.observations import Answer, Promise
 from tests.soak.owner import Owner
 from tests.soak.steps import points, updates
+from tests.soak.terminal import seconds
 from tests.soak.waiting import View
 
 
@@ -65,7 +66,9 @@ def check_points(owner: Owner) -> None:
             files |= owner.hosts.point_files(node, name)
         owner.log(f"{name} has {len(files)} files")
         first = owner.point_files.setdefault(name, files)
-        violations = list(rules.point_is_unchanged(name, first, files))
+        taken = seconds(item["takenAt"])
+        was_empty = any(span.since <= taken <= span.until for span in owner.empty_spans)
+        violations = list(rules.point_is_unchanged(name, first, files, was_empty=was_empty))
         # An automatic point may have given way since it was listed.
         if violations and name in (each["name"] for each in points.history(owner)["items"]):
             owner.judge(violations)

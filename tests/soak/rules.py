@@ -128,10 +128,12 @@ def usage_is_bounded(node: str, first: Usage, now: Usage, steps: int) -> Iterato
             yield Violation(6, name, f"{node} uses {getattr(now, name)}, and may use {limit}")
 
 
-def point_is_unchanged(name: str, first: Files, now: Files) -> Iterator[Violation]:
+def point_is_unchanged(
+    name: str, first: Files, now: Files, *, was_empty: bool = False
+) -> Iterator[Violation]:
     """Rule 7: a restore point stays byte for byte what it was, with its owners and modes."""
     changed = sorted(path for path in first | now if first.get(path) != now.get(path))
-    if not now:
+    if not now and not was_empty:
         yield Violation(7, "point-empty", f"the point {name} is listed, and has no files")
     elif changed:
         path = changed[0]

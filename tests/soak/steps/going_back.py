@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from tests.soak import rules, sources, waiting
 from tests.soak.ledger import project
 from tests.soak.ledger.images import CRASHING, DAMAGING, GOOD
+from tests.soak.observations import Span
 from tests.soak.owner import APP, Owner, Update
 from tests.soak.rules import Violation
 from tests.soak.steps import compose, copies, points, stores, updates
@@ -69,8 +70,10 @@ def empty_folders(owner: Owner, copy: str) -> None:
         f"/{name}/* /{name}/.??*" for name in project.folders(owner.shape)
     )
     owner.must(f"exec {APP} -- sh -c '{remove} || {remove}'")  # A write may come in between.
-    stores.await_replica(owner, time.time())
+    emptied = time.time()
+    stores.await_replica(owner, emptied)
     _restore_newest(owner, owner.began)
+    owner.empty_spans.append(Span(emptied, time.time()))
     owner.before_restore = None  # That point lacks the database.
 
 
@@ -102,7 +105,9 @@ def retry_after_down(owner: Owner) -> Iterator[None]:
     for name in project.folders(owner.shape):
         (home / name).rename(home / f"{name}.old")
     sources.create_folder(owner)
+    emptied = time.time()
     _up_with_retry(owner)
+    owner.empty_spans.append(Span(emptied, time.time()))
     _await_writes(owner)
     for name in project.folders(owner.shape):
         (home / f"{name}.old").rename(home / name / "dump")

@@ -295,3 +295,5 @@ def test_a_point_that_is_written_through_a_hard_link_has_changed(tmp_path):
     assert broken() == ["point-changed"]
     (data / "file").unlink()
     assert broken() == ["point-empty"]
+    assert not kinds(rules.point_is_unchanged("point", {}, {}, was_empty=True))
+    assert kinds(rules.point_is_unchanged("point", first, {}, was_empty=True)) == ["point-changed"]
