@@ -208,8 +208,8 @@ def test_every_page_shows_the_image_that_runs_after_an_undo(two, phone, tmp_path
         two[0].edgek("image", "import", "-", stdin=image)
     file = two[0].projects_dir / "diary/compose.yaml"
     file.write_text(COMPOSE.replace("edgek-hello:1", "undone:2"))
-    two[0].edgek("compose", "-f", str(file), "up", "-d")
-    two[0].edgek("rollout", "accept", "deploy/web", "-n", "diary")
+    two[0].edgek("apply", "-f", str(file.parent))
+    until(lambda: "undone:2" in two[0].edgek("compose", "-f", str(file), "ps"), "the new image")
     two[0].edgek("project", "restore", "diary", "--before-update", "--yes")
 
     page = phone(link_of(two[1]))

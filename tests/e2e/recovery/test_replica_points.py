@@ -115,7 +115,7 @@ def test_the_advised_restore_of_an_emptied_folder_needs_no_dismissal(tmp_path: P
         assert "To keep this" not in said
         assert in_web("cat /consume/scan") == "page\n"
         next_point(first, points(first))
-        until(lambda: status().startswith("Settled"), True, 60)
+        first.settled()
         assert status().count("the project diary was restored") == 1
 
 
