@@ -241,6 +241,8 @@ def _report(done: Item, place: Place, form: str) -> None:
             output.write(f"Its former volume pv/{kept['volume']} on node {kept['node']} is kept.\n")
             if folder := escaped(kept.get("folder", "")):
                 output.write(f"The folder {folder} there is now stale: pods do not use it.\n")
+                move = f"edgek project move {place.namespace} {kept['node']}"
+                output.write(f"To bring the recovered data into that folder, run: {move}\n")
         for other in done.get("elsewhere", ()):
             name, node = f"{place.namespace}/{other}", copy["node"]
             output.write(

@@ -118,12 +118,14 @@ def caution(workload: Workload) -> Caution:
 
 
 def _rewinds(project: str, snapshot: Snapshot) -> list[Loss]:
-    """Return the pending losses from going back to restore points, the latest last. Of one
-    rewind, those whose writes are in a point come last."""
+    """Return the losses from going back to restore points, the latest last, if one is pending. Of
+    one rewind, those whose writes are in a point come last."""
     if not snapshot.has(ProjectHistory, project):
         return []
     claims = snapshot.list(PersistentVolumeClaim, project)
-    every_loss = (loss for claim in claims for loss in losses.pending(claim))
+    if not any(loss.is_rewind() for claim in claims for loss in losses.pending(claim)):
+        return []
+    every_loss = (loss for claim in claims for loss in losses.of(claim))
     return sorted(filter(Loss.is_rewind, every_loss), key=lambda it: (it.until, it.since, it.point))
 
 

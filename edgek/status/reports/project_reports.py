@@ -187,11 +187,13 @@ def history_of(
             if (item["reason"], item["takenAt"]) == (other.reason, origin["takenAt"]):
                 item.update({"copyOf": other.name, "standing": origin["standing"]})
                 origin["versions"] = item["versions"]
+    claims = snapshot.list(PersistentVolumeClaim, project.name)
     before_update = timeline.before_update(project.name, snapshot)
     restore = open_request(project, group_record.RESTORE)
     return {
         "project": project.name,
         "now": times.epoch_to_wire(now),
+        "emptied": [claim.key.name for claim in claims if losses.is_emptied(claim)],
         "items": items,
         "otherItems": other_items,
         "beforeUpdate": before_update.key.name if before_update and before_update in points else "",

@@ -56,8 +56,9 @@ def test_any_other_restore_is_unsettled_also_after_a_confirmed_one(options):
     bench = Owned()
     assert not bench.restore(bench.take(), **options).request.is_confirmed
     assert bench.said().state == "Unsettled"
-    bench.confirm(bench.take())
+    undo = bench.confirm(bench.take()).point
     assert bench.said().state == "Unsettled"
+    assert undo in bench.said().remedy
 
 
 def test_an_emptying_is_unsettled_whenever_the_data_has_been_through_it():

@@ -218,6 +218,18 @@ def test_a_restore_ends_the_doubt_about_later_backups_without_a_dismissal():
     assert site.copy() == site.chosen()
 
 
+def test_an_emptied_replica_without_any_other_point_leads_to_its_last_full_copy():
+    site = Site()
+    site.notice_emptying(site.now)
+    assert site.chosen() is None
+    assert "--at now" not in site.verdict(site.claim()).remedy
+    history = site.timeline()
+    fitting = choice.up_to(history, None)
+    (line,) = choice.kept_replica_lines(history, fitting)
+    for text in (line, choice.none_fits(history, fitting).hint):
+        assert "edgek volume recover default/tables" in text
+
+
 def test_a_point_that_is_dated_after_now_is_named_and_not_taken():
     site = Site()
     older = site.copy()
