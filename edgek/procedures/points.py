@@ -30,7 +30,7 @@ class StandingText(NamedTuple):
 
 
 STANDINGS = {
-    "TakenBack": StandingText("taken back", "it has what a restore or a rollback took back"),
+    "TakenBack": StandingText("taken back", "it has writes that a restore or a rollback undid"),
     "Doubtful": StandingText("doubtful", "it is from after most of a volume's files were removed"),
     "Future": StandingText("in the future", "it is dated after now, so a host's clock is wrong"),
 }
@@ -95,7 +95,7 @@ def outcome_lines(project: str, point: Point) -> list[str]:
         f"{project} will have {images} with {data}." if images else f"{project} will have {data}."
     ]
     if standing := STANDINGS.get(point.get("standing", "")):
-        lines.append(f"That point is {standing.label}: {standing.meaning}.")
+        lines.append(f"That point is marked as {standing.label}, because {standing.meaning}.")
     return lines
 
 

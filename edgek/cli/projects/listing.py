@@ -172,6 +172,7 @@ def ask_which_point(client: Client, project: str, console: Console) -> str:
     while answer := console.prompt(question, default="").strip():
         if answer in numbered:
             return numbered[answer]["name"]
+        console.say(f"The numbers go from 1 to {len(every)}.")
     raise Failure("nothing was changed")
 
 
@@ -205,7 +206,7 @@ def _standing(point: Point) -> str:
 def _standing_lines(every: Sequence[Point]) -> Iterator[str]:
     for label, meaning in points.STANDINGS.values():
         if label in map(_standing, every):
-            yield f"`--at now` passes over a point that is {label}: {meaning}."
+            yield f"A point is {label} if {meaning}."
 
 
 def _snapshot_lines(project: str, snapshots: Sequence[Doc]) -> Iterator[str]:

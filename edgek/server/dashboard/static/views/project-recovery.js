@@ -9,7 +9,7 @@ export const NATIVE = "/apis/edgek.dev/v1";
 const POLL_MS = 500;
 const REASONS = { BeforeUpdate: "before an update", BeforeRestore: "before a restore", Manual: "by hand" };
 const STANDINGS = {
-  TakenBack: "Taken back: it has what a restore or a rollback took back.",
+  TakenBack: "Taken back: it has writes that a restore or a rollback undid.",
   Doubtful: "Doubtful: it is from after most of a volume's files were removed.",
   Future: "In the future: it is dated after now, so a host's clock is wrong.",
 };
