@@ -22,4 +22,4 @@ def lost_spans(claim: Document) -> list[str]:
                 since, until = (datetime.fromtimestamp(loss[k], UTC) for k in ("since", "until"))
                 start = f"from {since:%FT%TZ} to" if loss["since"] > BEGINNING else "until"
                 spans.append(f"{start} {until:%FT%TZ}")
-    return sorted(spans)
+    return sorted(set(spans))

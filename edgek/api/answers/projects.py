@@ -89,8 +89,7 @@ class History(TypedDict):
     beforeUpdate: str  # This key and the next name a point, or are "".
     restoring: str
     restores: list[PastRestore]
-    now: NotRequired[str]  # by the agent's clock. 2026.12.4 lacks this key and the next.
-    emptied: NotRequired[list[str]]  # the claims that have lost most of their files
+    now: NotRequired[str]  # by the agent's clock; after 2026.12.4
     otherItems: NotRequired[list[Point]]  # of replicas and backups, if those were asked for
     unread: NotRequired[list[str]]  # a sentence for each store that did not answer
 

@@ -13,10 +13,9 @@ from collections.abc import Iterator
 from contextlib import suppress
 
 from edgek.api import released_texts
-from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.kinds.persistentvolume import NODE, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import LOSS_PREFIX, PersistentVolumeClaim
-from edgek.api.kinds.restorepoint import ProjectHistory, RestorePoint
+from edgek.api.kinds.restorepoint import ProjectHistory
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
 from edgek.cluster.cache import claims
@@ -120,15 +119,10 @@ def _is_mended(loss: Loss, every: list[Loss]) -> bool:
     return False
 
 
-def is_emptied(claim: PersistentVolumeClaim) -> bool:
-    return any(loss.reason == EMPTIED for loss in pending(claim))
-
-
 def restore_advice(claim: PersistentVolumeClaim, snapshot: Snapshot) -> str:
     """Say how a project gets the files of its emptied claim back, or return "" for other claims."""
     project = claim.key.namespace
-    has_points = snapshot.has(RestorePoint, project) or snapshot.has(BackupSchedule)
-    if has_points and snapshot.has(ProjectHistory, project) and is_emptied(claim):
+    if snapshot.has(ProjectHistory, project) and any(it.reason == EMPTIED for it in pending(claim)):
         return f"go back to before the removal with `edgek project restore {project} --at now`"
     return ""
 

@@ -55,15 +55,17 @@ def is_due(seconds_left: float, *, short: bool) -> bool:
     return seconds_left <= (KEEP_S - LEAST_S if short else 0)
 
 
-def why_kept(volume: PersistentVolume | None, snapshot: Snapshot, *, replica: bool = False) -> str:
+def why_kept(
+    volume: PersistentVolume | None, snapshot: Snapshot, *, replica: bool = False, name: str = ""
+) -> str:
     """Return why an entry must not expire, or "". `volume` is the one in the entry's record."""
     if volume is None or not volume.metadata.name:
         return "its claim is unknown"
     if (claim := claim_of(volume, snapshot)) is not None:
         if not has_intact_volume(claim, snapshot):
             return "its claim has no intact volume"
-        # Nobody need dismiss a confirmed restore, and a restore point has what it replaced.
-        is_needed = not all(loss.is_confirmed for loss in losses.of(claim))
+        # A loss that needs no decision keeps only the entry that it names.
+        is_needed = losses.pending(claim) or (name and name in {it.copy for it in losses.of(claim)})
         return "its claim has a loss that is not dismissed" if is_needed else ""
     uid = volume.claim_uid()
     if uid and not snapshot.tombstoned(uid):

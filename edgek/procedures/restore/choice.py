@@ -61,19 +61,11 @@ def _flaw(point: Point) -> str:
     return point["problem"] or f"it lacks {lacked(point) or 'some data'}"
 
 
-def kept_replica_lines(history: History, points: list[Point]) -> Iterator[str]:
-    """Name what an emptied replica had before. That is of one claim, and so it is no point."""
-    if any((point["store"], point["standing"]) == ("replica", "Doubtful") for point in points):
-        for claim in history["emptied"]:
-            command = f"edgek volume recover {history['project']}/{claim}"
-            yield f"The replica's last full copy may be newer than any point; `{command}` lists it."
-
-
 def none_fits(history: History, points: list[Point]) -> Failure:
     """Return the error for a time up to which there are only these points, and none is good."""
     project = history["project"]
-    if emptied := history.get("emptied"):
-        hint = f"to go on from the last full copy, run: edgek volume recover {project}/{emptied[0]}"
+    if doubtful := [c for p in points if p["standing"] == "Doubtful" for c in p["claims"]]:
+        hint = f"`edgek volume recover {project}/{doubtful[0]}` lists other copies"
         return Failure(f"{project} has no restore point from before its data was removed", hint)
     if points:
         hint = f"to take one all the same, run: edgek project restore {project} {points[0]['name']}"

@@ -95,6 +95,7 @@ class Plan(NamedTuple):
     point: str
     what: str  # the file and the point's time, for a person
     step: PutBack | CopyOut | ReplaceOwnFile
+    follows_emptying: bool = False
 
     def lines(self) -> Iterator[str]:
         step = self.step
@@ -151,7 +152,9 @@ def plan(client: Client, path: str, options: RestoreOptions, console: Console) -
             say_lines(console, [f"{point['name']} is passed over: {failure.message}."])
         else:
             say_lines(console, choice.passed_over_lines(flawed, point))
-            return found
+            return found._replace(
+                follows_emptying=any(it["standing"] == "Doubtful" for it in flawed)
+            )
     say_lines(console, choice.passed_over_lines(flawed, None))
     hint = f"check the path, or name a point from `edgek project history {options.project}`"
     raise Failure(f"no good restore point up to that time has {path}", hint)
@@ -187,6 +190,9 @@ def run(plan: Plan, console: Console) -> Doc:
         return plan.document()
     done = _relay(step.source, step.found, console)
     say_lines(console, _result_lines(step.source, plan.what, done, step.restarts()))
+    if plan.follows_emptying:
+        dismiss = f"edgek project dismiss {plan.options.project}"
+        say_lines(console, [f"If all the removed files are back now, run: {dismiss}"])
     counts = {key: done[key] for key in ("added", "replaced", "unchanged")}
     return {**plan.document(), "kept": done["kept"] and step.source.title(done["kept"]), **counts}
 

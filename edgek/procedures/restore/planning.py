@@ -46,7 +46,6 @@ def points_up_to(client: Client, project: str, at: str, console: Console) -> lis
     if not any(map(choice.is_good, fitting)):
         say_lines(console, choice.passed_over_lines(fitting, None))
         raise choice.none_fits(history, fitting)
-    say_lines(console, choice.kept_replica_lines(history, fitting))
     return fitting
 
 

@@ -58,7 +58,7 @@ class OtherPoint:
 
     project: str
     store: str
-    id: str  # the node of a replica, or restic's id of a backup's objects
+    id: str  # restic's id of a backup's objects; a replica's node, with @TIME for a former copy
     taken_at: float  # Later writes may be missing from it.
     parts: Mapping[str, Part]  # by the claim's name
     schedule: str = ""  # of a backup
@@ -70,6 +70,11 @@ class OtherPoint:
     @property
     def name(self) -> str:
         return f"{self.store}-{self.id}"
+
+    @property
+    def node(self) -> str:
+        """Return the node that has a replica."""
+        return self.id.partition("@")[0]
 
     @property
     def reason(self) -> str:

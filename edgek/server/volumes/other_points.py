@@ -2,7 +2,7 @@
 
 Members ask each other below /apis/edgek.dev/v1/projects/NAME, with the client's rights:
 
-GET  /replica                       this node's copies as they are on its disk, with their versions
+GET  /replica[?former=POINT]        this node's copies as they are on its disk, with their versions
 GET  /replica/CLAIM?time=           a tar archive of one, unless it has been renewed since
 POST /fetch?source=&name=[&stage=]  makes this node's snapshots `name`, or only stages their files
 """
@@ -21,13 +21,14 @@ from edgek.cluster.store.api import Document
 from edgek.controllers.access import project_rights
 from edgek.errors import Forbidden, NotFound, Unavailable, UnknownRoute
 from edgek.projects.recovery.fetched_points import BACKUP, Contents, OtherPoint, Part
+from edgek.projects.updates.points import timeline
 from edgek.server.context import Context
 from edgek.server.http.messages import Answer, Call, Query, Reply, Request, Send, Stream
 from edgek.server.http.slow_answer import slow_answer
 from edgek.server.streams import forward
 from edgek.server.volumes import answers
 from edgek.storage import programs
-from edgek.storage.operations import other_points
+from edgek.storage.operations import former_replicas, other_points
 from edgek.storage.operations.context import is_administrator, node_volumes
 from edgek.storage.operations.fetch_point import Fetch
 from edgek.storage.operations.snapshots import ARCHIVE
@@ -57,12 +58,13 @@ async def read(context: Context, other: OtherPoint) -> tuple[OtherPoint, Content
     """Return the point as its store has it now, with its versions. Raises EdgekError."""
     if other.store == BACKUP:
         return other, await other_points.read_backup(context, other)
-    if other.id == context.config.node_name:
-        answer = await _own_replica(context, other.project)
+    former = "" if other.id == other.node else other.name
+    if other.node == context.config.node_name:
+        answer = await _own_replica(context, other.project, former)
     else:
-        answers.require_reachable(context, other.id, "the replica", "")
-        call = Call("GET", f"{PATH}/{other.project}/replica")
-        answer = orjson.loads(await forward.fetch(context, call, other.id, ANSWER_BYTES_MAX))
+        answers.require_reachable(context, other.node, "the replica", "")
+        call = Call("GET", f"{PATH}/{other.project}/replica", Query((("former", former),)))
+        answer = orjson.loads(await forward.fetch(context, call, other.node, ANSWER_BYTES_MAX))
     on_disk = decode(answer["point"])
     ran = structure_lenient(answer["versions"])
     assert isinstance(ran, RestorePoint)
@@ -95,7 +97,7 @@ async def serve_member(
     query = request.query
     match request.method, *rest:
         case ("GET", "replica"):
-            return Reply.json(await _own_replica(context, project))
+            return Reply.json(await _own_replica(context, project, query.get("former")))
         case ("GET", "replica", claim):
             project_rights.require_snapshot(project, context.rights)
             pace = answers.pacer_of(context, request).pace
@@ -147,10 +149,10 @@ async def _fetch_here(
 async def _read_replica(context: Context, other: OtherPoint, claim: str, send: Send) -> None:
     """Write a tar archive of a claim's copy, which may be on another node."""
     time = int(other.parts[claim].time)
-    if other.id == context.config.node_name:
+    if other.node == context.config.node_name:
         await _pack(context, other.project, claim, time, send)
         return
-    answers.require_reachable(context, other.id, "the replica", "")
+    answers.require_reachable(context, other.node, "the replica", "")
     query = Query((("time", str(time)),))
     call = Call("GET", f"{PATH}/{other.project}/replica/{claim}", query)
 
@@ -158,14 +160,20 @@ async def _read_replica(context: Context, other: OtherPoint, claim: str, send: S
         if data:  # A stream begins with an empty piece.
             await send(data)
 
-    await forward.stream(context, call, other.id).produce(send_data)
+    await forward.stream(context, call, other.node).produce(send_data)
 
 
-async def _own_replica(context: Context, project: str) -> Document:
-    """Describe this node's copies of the project, and the versions that ran on them."""
-    async with other_points.kept_replica(context, project) as kept:
-        ran = RestorePoint(spec=RestorePointSpec(workloads=kept.workloads))
-        return {"point": asdict(other_points.of_replicas(kept.point)), "versions": unstructure(ran)}
+async def _own_replica(context: Context, project: str, former: str) -> Document:
+    """Describe this node's present or `former` copies, and the versions that ran on them."""
+    if former:
+        point = await former_replicas.measured(context, await find(context, project, former))
+        workloads = timeline.versions_at(project, context.cache.snapshot, point.taken_at)
+    else:
+        async with other_points.kept_replica(context, project) as kept:
+            point = other_points.of_replicas(kept.point)
+            workloads = kept.workloads
+    ran = RestorePoint(spec=RestorePointSpec(workloads=workloads))
+    return {"point": asdict(point), "versions": unstructure(ran)}
 
 
 async def _pack(context: Context, project: str, claim: str, time: int, send: Send) -> None:

@@ -194,7 +194,7 @@ def _node_with(
             if present and part.uid == present.metadata.uid:
                 return part.node
     elif claim in point.parts and point.store != BACKUP:
-        return point.id
+        return point.node
     elif claim in point.parts:
         is_usable = volume and not replicas.is_lost(volume.node(), project.snapshot)
         return volume.node() if volume and is_usable else context.config.node_name

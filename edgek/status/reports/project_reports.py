@@ -187,13 +187,11 @@ def history_of(
             if (item["reason"], item["takenAt"]) == (other.reason, origin["takenAt"]):
                 item.update({"copyOf": other.name, "standing": origin["standing"]})
                 origin["versions"] = item["versions"]
-    claims = snapshot.list(PersistentVolumeClaim, project.name)
     before_update = timeline.before_update(project.name, snapshot)
     restore = open_request(project, group_record.RESTORE)
     return {
         "project": project.name,
         "now": times.epoch_to_wire(now),
-        "emptied": [claim.key.name for claim in claims if losses.is_emptied(claim)],
         "items": items,
         "otherItems": other_items,
         "beforeUpdate": before_update.key.name if before_update and before_update in points else "",
@@ -259,7 +257,7 @@ def _is_partial(point: RestorePoint, snapshot: Snapshot) -> bool:
 
 def other_item(other: OtherPoint, snapshot: Snapshot) -> answers.Point:
     """Describe a point of a replica or a backup. Its versions are known only once it is read."""
-    nodes = [other.id] if other.store == REPLICA else []
+    nodes = [other.node] if other.store == REPLICA else []
     away = [node for node in nodes if replicas.is_lost(node, snapshot)]
     part_times = {claim: times.epoch_to_wire(part.time) for claim, part in other.parts.items()}
     taken_at = times.epoch_to_wire(other.taken_at)

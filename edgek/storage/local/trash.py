@@ -75,7 +75,9 @@ class Trash:
     def _why_kept(self, entry: Entry, *, is_unreported: bool) -> str:
         """Return why an entry of the trash must not expire, or "" if it may."""
         snapshot = self._context.snapshot
-        reason = retention.why_kept(entry.volume, snapshot, replica=entry.kind == records.REPLICA)
+        reason = retention.why_kept(
+            entry.volume, snapshot, replica=entry.kind == records.REPLICA, name=entry.name
+        )
         if reason:
             return reason
         if is_unreported:

@@ -29,7 +29,7 @@ from edgek.projects.updates.attempts import coverage
 from edgek.projects.updates.records import versions
 from edgek.storage.offsite import layout, reader, sender, sizes, stall
 from edgek.storage.offsite.sender import Access
-from edgek.storage.operations import backups, lookup
+from edgek.storage.operations import backups, former_replicas, lookup
 from edgek.storage.operations.context import Context, is_administrator, node_volumes
 from edgek.util.classes import evolve
 
@@ -47,8 +47,9 @@ def access_to(context: Context, schedule: str, stall_s: float = stall.STALL_S) -
 
 
 def in_replicas(project: str, snapshot: Snapshot) -> list[OtherPoint]:
-    """Return the project's point on each node with replicas, as their statuses have it."""
-    return [of_replicas(point) for point in replica_points.of(project, snapshot)]
+    """Return the project's points on the nodes with replicas, as the objects have them."""
+    present = map(of_replicas, replica_points.of(project, snapshot))
+    return [*former_replicas.points(project, snapshot), *present]
 
 
 def of_replicas(point: ReplicaPoint) -> OtherPoint:
@@ -237,7 +238,10 @@ async def replica_files(
     context: Context, project: str, claim: str, time: int
 ) -> AsyncIterator[Path]:
     """Yield the directory of this node's copy of a claim, locked against refreshes. Raises Conflict
-    unless the copy is of that time."""
+    unless the present or a former copy is of that time."""
+    if former := await former_replicas.files(context, project, claim, time):
+        yield former.path
+        return
     local = await node_volumes(context)
     async with kept_replica(context, project) as kept:
         part = next((part for part in kept.point.parts if part.claim == claim), None)

@@ -105,11 +105,15 @@ def test_the_advised_restore_of_an_emptied_folder_needs_no_dismissal(tmp_path: P
         first.edgek("cordon", second.name)
         apply(first, INBOX, "1", "5s", tmp_path)
         first.edgek("uncordon", second.name)
-        in_web("echo page >/consume/scan")
+        in_web("echo draft >/consume/scan")
         first.edgek("project", "snapshot", "diary")
+        in_web("echo page >/consume/scan")  # Only the replica gets this.
         next_point(first, next_point(first, points(first)))
         in_web("rm /consume/scan")
         until(lambda: "was removed between" in status(), True, 90)
+        fetch = "--at=now", "--file=consume:scan", f"--to={first.projects_dir}"
+        first.edgek("project", "restore", "diary", *fetch)
+        assert (first.projects_dir / "scan").read_text() == "page\n"
         advice = re.search(r"`(edgek project restore [^`]*)`", status())[1]
         said = first.run("sh", "-c", f"echo y | script -qec '{advice}' /dev/null").stdout
         assert "To keep this" not in said
@@ -117,6 +121,7 @@ def test_the_advised_restore_of_an_emptied_folder_needs_no_dismissal(tmp_path: P
         next_point(first, points(first))
         first.settled()
         assert status().count("the project diary was restored") == 1
+        assert first.edgek("volume", "trash").count("not dismissed") == 1
 
 
 def test_an_emptied_folder_is_reported_until_it_is_an_inbox(tmp_path: Path) -> None:

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from edgek.api.answers.projects import Standing
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
-from edgek.api.kinds.restorepoint import BEFORE_UPDATE, RestorePoint
+from edgek.api.kinds.restorepoint import BEFORE_UPDATE, RestorePoint, WorkloadVersion
 from edgek.api.stored.point_requests import REFUSED, requests_of
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.storage import losses
@@ -78,6 +78,13 @@ def not_taken_back(project: str, snapshot: Snapshot) -> list[RestorePoint]:
     gaps = gaps_at(project, snapshot)
     points = sorted(snapshot.list(RestorePoint, project), key=taken_at, reverse=True)
     return [point for point in points if not _is_in_gap(taken_at(point), gaps)]
+
+
+def versions_at(project: str, snapshot: Snapshot, moment: float) -> tuple[WorkloadVersion, ...]:
+    """Return what ran at a recent moment. Each change of version begins with a point."""
+    later = (point for point in snapshot.list(RestorePoint, project) if taken_at(point) >= moment)
+    first = min(later, key=taken_at, default=None)
+    return first.spec.workloads if first else tuple(versions.present(project, snapshot).values())
 
 
 def before_update(project: str, snapshot: Snapshot) -> RestorePoint | None:

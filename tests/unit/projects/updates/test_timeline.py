@@ -17,9 +17,12 @@ from edgek.procedures.restore import choice
 from edgek.projects.project import Project
 from edgek.projects.recovery import fetched_points
 from edgek.projects.recovery.fetched_points import Contents, OtherPoint, Part
+from edgek.projects.updates.points import timeline
 from edgek.projects.updates.records import versions
 from edgek.status.reports import project_reports
+from edgek.storage.operations import former_replicas
 from tests.simulation.seeds import seeds
+from tests.support.benches.controllerkit import NODE
 from tests.support.benches.rollbackkit import PROBATION_S
 from tests.unit.projects.updates.grouped import WithHistory, web
 
@@ -218,16 +221,18 @@ def test_a_restore_ends_the_doubt_about_later_backups_without_a_dismissal():
     assert site.copy() == site.chosen()
 
 
-def test_an_emptied_replica_without_any_other_point_leads_to_its_last_full_copy():
+def test_the_last_full_copy_of_an_emptied_replica_is_a_point_with_the_version_of_its_time():
     site = Site()
-    site.notice_emptying(site.now)
-    assert site.chosen() is None
-    assert "--at now" not in site.verdict(site.claim()).remedy
-    history = site.timeline()
-    fitting = choice.up_to(history, None)
-    (line,) = choice.kept_replica_lines(history, fitting)
-    for text in (line, choice.none_fits(history, fitting).hint):
-        assert "edgek volume recover default/tables" in text
+    site.copy()
+    last_full = site.now
+    site.work()
+    site.commit(*emptied.report(site.claim(), last_full, site.now, node=NODE, entry="kept"))
+    site.upgrade(2)
+    (former,) = former_replicas.points("default", site.snapshot)
+    site.others[former.name] = former, timeline.versions_at("default", site.snapshot, last_full)
+    assert site.chosen() == former.name
+    site.go_to(former.name)
+    assert "web:1" in site.running()
 
 
 def test_a_point_that_is_dated_after_now_is_named_and_not_taken():
