@@ -66,14 +66,18 @@ class StartWait:
         *,
         healthy: Collection[str] = (),
         running: Collection[str] = (),
+        earlier: Collection[str] = (),
         no_deps: bool = False,
     ) -> None:
         """Those in `healthy` must also become healthy, or complete if they are Jobs. Those in
         `running` have started earlier. With `no_deps`, they start even if a dependency that is not
-        among them is stopped or has failed."""
+        among them is stopped or has failed.
+
+        The containers in `earlier` are meant to run an earlier image than the file names."""
         self._context = context
         self._names = {dns_name(name): name for name in names}
         self._healthy = healthy
+        self._earlier = earlier
         self._no_deps = no_deps
         self._printed = {f"{name} Started" for name in running}
         self._reports: dict[str, Report] = {}  # by the service's name in the file
@@ -113,7 +117,9 @@ class StartWait:
     def conclude(self) -> None:
         """Say how an update has ended. Raises Failure if what was asked for is undone."""
         for name, report in self._reports.items():
-            if report.undone and (report.differs_from_file or name in self._tried):
+            is_meant = any(container in self._earlier for container in report.containers)
+            differs = report.differs_from_file and not is_meant
+            if report.undone and (differs or name in self._tried):
                 message = f"service {name} runs its earlier version: {report.undone}"
                 raise Failure(message, report.undone_remedy)
             if report.undone:

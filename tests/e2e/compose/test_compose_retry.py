@@ -37,7 +37,7 @@ def test_a_retry_runs_what_the_file_names_after_a_point(host, name, tag, meanwhi
     project.edgek("compose up -d", 1)
     if name == "edited":
         project.write(app={**new, "environment": {"A": "b"}}, db=shell(RUN))
-        project.edgek("compose up -d", 1)
+        assert "further edits apply to it" in project.edgek("compose up -d").stderr
     project.edgek("compose exec -T app sh -c >/data/versions")
     project.edgek(f"compose {meanwhile}")
     project.edgek("compose --dry-run up -d --retry")
@@ -72,7 +72,9 @@ def test_a_terminal_is_asked_before_a_rewind_and_before_an_earlier_image(host):
 
     project.write(app=new)
     assert "nothing was changed" in up("\n")
-    assert "would run localhost/asked:1" in up("e\n")
+    output = up("e\n", "&& echo succeeded")
+    assert "would run localhost/asked:1" in output
+    assert "succeeded" in output
     assert project.versions() == {"one"}
     assert "Restore point" in up("r\n")
     assert project.versions() == {"one", "two"}

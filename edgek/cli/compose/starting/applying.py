@@ -79,6 +79,7 @@ class ServiceApply:
         active = self.project.doc["services"]
         self.named = list(names if names or data_for else active)
         self.names = self.named if flags.no_deps else with_dependencies(active, self.named)
+        self.kept_earlier: list[str] = []  # the containers whose earlier image the person chose
         self._before: dict[str, Report] = {}  # by container
         self._names_in_file: dict[str, str] = {}  # likewise, if there are orphans
         for name in flags.scale:
@@ -147,6 +148,8 @@ class ServiceApply:
         if questions.wants_retry(console, undone, empty, asks=asks and not self._data_for):
             request.flags["retry"] = True
             preview = request.preview()
+        elif asks:
+            self.kept_earlier = [it["container"] for it in undone]
         if not flags.agreed:
             rewinds = preview.get("rewinds", [])
             questions.confirm_rewinds(console, rewinds, asks=asks, retry=flags.retry)

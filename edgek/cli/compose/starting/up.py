@@ -128,7 +128,12 @@ def up(context: Context, /, names: tuple[str, ...], **given: Any) -> None:
         return
     healthy = chosen.names if given["wait"] else ()
     wait = StartWait(
-        context, chosen.names, healthy=healthy, running=running, no_deps=given["no_deps"]
+        context,
+        chosen.names,
+        healthy=healthy,
+        running=running,
+        earlier=chosen.kept_earlier,
+        no_deps=given["no_deps"],
     )
     if given["wait"]:
         wait.run(given["wait_timeout"] or 0)
