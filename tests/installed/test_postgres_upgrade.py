@@ -33,7 +33,7 @@ WAYS = {
 
 @pytest.mark.parametrize("has_tried", [True, False], ids=["after-a-try", "at-once"])
 def test_dump_and_load(boot, has_tried):
-    host = boot("pgmajor")
+    host = boot("pgtried" if has_tried else "pgmajor")
     environments.install(host)
     for image in (cache.postgres("15", "bookworm"), cache.postgres()):
         with image.open("rb") as archive:
