@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shlex
 import shutil
 import sys
@@ -99,7 +100,7 @@ class SequenceHost:
         return folder
 
     def run_line(self, folder: str, line: str) -> Result:
-        typed = line.replace("docker compose", f"{self.program} compose")
+        typed = re.sub(r"\bdocker(?= [a-z])", self.program, line)
         script = shlex.quote((FOLDER / "helpers.sh").read_text() + typed)
         as_owner = f"runuser -u owner -- env -C {folder} XDG_RUNTIME_DIR=/run/user/1000"
         shell = f"timeout -k 5 {LINE_TIMEOUT_S} bash -o pipefail -c {script}"
