@@ -28,6 +28,23 @@ namespace_option = click.option(
 )
 
 
+def _project(_ctx: click.Context, _param: click.Parameter, name: str | None) -> str:
+    if name == "":  # An unset shell variable must not choose all projects.
+        raise click.BadParameter("the value is empty")
+    return name or ""
+
+
+project_option = click.option(
+    "-n",
+    "--namespace",
+    metavar="PROJECT",
+    envvar="EDGEK_NAMESPACE",
+    callback=_project,
+    help="Only in this project.  [env: EDGEK_NAMESPACE]",
+    shell_complete=complete.namespaces,
+)
+
+
 all_namespaces_option = click.option(
     "-A", "--all-namespaces", "everywhere", is_flag=True, help="In all namespaces."
 )

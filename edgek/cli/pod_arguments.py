@@ -1,6 +1,6 @@
 """Finds the pod and the container that a verb acts on: `web` is a pod, and `deploy/web` its pods.
 
-As in kubectl, a bare name always means a pod, because a program run in a guessed pod could not be
+As in kubectl, a bare name here means a pod, because a program run in a guessed pod could not be
 undone. If a workload or Service has that name instead, the error suggests the corrected command.
 
 As in Kubernetes, the API refuses to choose among several containers, and the client does it. The
@@ -12,6 +12,7 @@ from __future__ import annotations
 import shlex
 import sys
 from collections.abc import Callable
+from contextlib import suppress
 from typing import TypeVar
 
 from edgek.api.document import Doc
@@ -98,6 +99,19 @@ def _suggestion(client: Client, namespace: str, name: str) -> str:
         except Failure:
             continue
         return f"there is a {kind.singular} {name}: {_retyped(name, f'{short}/{name}')}"
+    return _as_container(client, name)
+
+
+def _as_container(client: Client, name: str) -> str:
+    """Return a hint for a name that may be meant as a container of a Compose project."""
+    from edgek.cli.plain import names
+
+    with suppress(Failure):
+        if (it := names.find(client, "", name)) and (not it.service or it.service.containers):
+            pod = f"-n {it.context.namespace} {it.container.pod_name}"
+            return f"{name} is a container of the project {it.context.name}; its pod is `{pod}`"
+        if names.projects(client, ""):
+            return names.LIST_THEM
     return ""
 
 

@@ -26,10 +26,9 @@ ELSEWHERE = {
     "cluster-info": "status",
     "up": "compose up or apply",
     "down": "compose down or delete",
-    "ps": "compose ps or get pods",
-    "restart": "rollout restart",
-    "stats": "top",
 }
+_TAKE_CONTAINERS = ("exec", "logs", "cp", "start", "stop")  # See `plain/reading.py`.
+_DIFFER_IN_DOCKER = ("image", "run", "top", "volume")  # See `plain/elsewhere.py`.
 # These ignore -n, as in kubectl. Other verbs without it refuse it, lest it seem to confine them.
 _IGNORE_NAMESPACE = frozenset(
     {
@@ -57,10 +56,12 @@ class Verbs(click.Group):
         """Move global flags such as -n behind the last word of the verb, which is what has them."""
         command: click.Command | None = self
         head, moved, rest = list[str](), list[str](), list(args)
+        verb = ""
         while rest and isinstance(command, click.Group):
             flag = rest[0].partition("=")[0] if rest[0].startswith("--") else rest[0][:2]
             size = 2 if flag == rest[0] else 1
             if not flag.startswith("-"):
+                verb = verb or rest[0]
                 head.append(rest.pop(0))
                 command = command.get_command(ctx, head[-1])
                 if command is not None and command.name == "compose":  # It has Docker's flags.
@@ -74,7 +75,7 @@ class Verbs(click.Group):
             moved = []
         if command is self and rest[:1] != ["--"]:
             moved = []  # The error should name the flag that may not stand before the verb.
-        if command is None or command is self:
+        if command is None or command is self or verb in _TAKE_CONTAINERS:
             return super().parse_args(ctx, head + moved + rest)
         if command.name in _IGNORE_NAMESPACE and all("-n" not in p.opts for p in command.params):
             command.params += [click.Option(["-n", "--namespace"], hidden=True, expose_value=False)]
@@ -96,6 +97,17 @@ class Verbs(click.Group):
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         verb = args[0] if args else ""
+        if verb in _TAKE_CONTAINERS:
+            from edgek.cli.plain.reading import as_docker
+
+            if not ctx.resilient_parsing and (command := as_docker(ctx, verb, args[1:])):
+                return verb, command, []
+            name, command, rest = super().resolve_command(ctx, args)
+            return name, command, with_plain_flags(command, rest) if command else rest
+        if verb and (verb in _DIFFER_IN_DOCKER or verb not in VERBS) and not ctx.resilient_parsing:
+            from edgek.cli.plain import elsewhere
+
+            elsewhere.refuse(args)
         if verb and not verb.startswith("-") and verb not in VERBS:
             import difflib
 

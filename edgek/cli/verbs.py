@@ -38,8 +38,9 @@ SECTIONS = {
         "label": ("objects.label:label", "Set, change or remove labels"),
         "annotate": ("objects.label:annotate", "Set, change or remove annotations"),
         "scale": ("objects.scale:scale", "Change the number of replicas"),
-        "stop": ("objects.stopping:stop", "Stop workloads or a Compose project, keeping the data"),
+        "stop": ("objects.stopping:stop", "Stop containers or workloads, keeping their volumes"),
         "start": ("objects.stopping:start", "Start what was stopped"),
+        "restart": ("plain.restart:restart", "Restart containers of Compose projects"),
         "autoscale": ("objects.autoscale:autoscale", "Scale a workload by its cpu or memory use"),
         "rollout": ("objects.rollout:rollout", "Follow, undo, restart or pause a rollout"),
         "sync": ("objects.sync:sync", "Fetch and apply a GitSource's repository now"),
@@ -55,6 +56,7 @@ SECTIONS = {
         "export": ("export.command:export", "Write the objects as manifests for Kubernetes"),
     },
     "Inspect and debug": {
+        "ps": ("plain.ps:ps", "List the containers of all Compose projects"),
         "why": ("inspect.why:why", "Explain the state of an object"),
         "loops": ("inspect.loops:loops", "List what each control loop wants, sees and did"),
         "notify": ("inspect.notify:notify", "Send a test message through a Notifier"),

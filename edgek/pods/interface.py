@@ -75,6 +75,11 @@ class Pods:
                 for worker in known:
                     await worker.wait_closed()
 
+    async def layer(self, uid: str, container: str) -> str:
+        """Return the directory of a running container's writable layer, or "" if it has none."""
+        running = self.running(uid, container)
+        return str(await self._deps.runtime.layer(running.id) or "") if running else ""
+
     def signal(self, uid: str, container: str, number: int) -> None:
         """Send a person's signal to the container, if it is running."""
         from edgek.pods.options import ends

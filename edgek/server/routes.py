@@ -75,6 +75,7 @@ _CONNECT = {
     "signal": ("POST",),
     "grace": ("POST",),
 }
+_FILE_VERBS = ("ls", "du", "stat", "download", "upload", "written")
 _PROXIED = ("GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS")
 _PAGES = {"version", "healthz", "livez", "readyz", "api", "apis", "openapi"}
 CLUSTER_VERBS = frozenset(
@@ -169,7 +170,7 @@ def _native(method: str, path: str, verb: str, rest: tuple[str, ...]) -> Route:
         case ("processes", namespace, pod, container):  # It needs the permission for exec.
             _allow(method, ("GET",))
             return Route(verb, KINDS.by_name["Pod"], namespace, pod, "exec", rest=(container,))
-        case ("files", namespace, pod, "ls" | "du" | "stat" | "download" | "upload" as action):
+        case ("files", namespace, pod, action) if action in _FILE_VERBS:
             _allow(method, ("GET",))  # It needs the permission for exec too.
             return Route(verb, KINDS.by_name["Pod"], namespace, pod, "exec", rest=(action,))
         case ("images",) if path == IMAGES:

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import ctypes
 import encodings.ascii  # noqa: F401  The container's user may be unable to read Python's library.
+import heapq
 import os
 import posixpath
 import select
@@ -20,7 +21,7 @@ from contextlib import AbstractContextManager, ExitStack, suppress
 from functools import partial
 from pathlib import PurePosixPath
 
-from edgek.storage import file_access
+from edgek.storage import file_access, written_files
 from edgek.storage.file_access import Owner, Receiver, Record, Records, Refused, located, opened
 
 Verb = Callable[[Records, Record, Record], None]
@@ -28,6 +29,7 @@ Verb = Callable[[Records, Record, Record], None]
 # The capabilities that concern files, in the order of their numbers. All others are given up.
 _CAPABILITIES = ("CHOWN", "DAC_OVERRIDE", "DAC_READ_SEARCH", "FOWNER", "FSETID")
 _CAPABILITY_VERSION = 0x20080522
+_WRITTEN_MAX = 100
 _CLONE_NEWNS = 0x20000
 _PR_SET_DUMPABLE = 4
 _PR_SET_KEEPCAPS = 8
@@ -178,6 +180,20 @@ def _in_container(verb: Verb, records: Records, job: Record, request: Record) ->
     verb(records, job, request | {"path": path})
 
 
+def _written(records: Records, job: Record, _request: Record) -> None:
+    """Send the newest files that the container wrote outside its mounts.
+
+    They are those of its writable layer. The driver vfs has none, so there their times tell."""
+    if not job["pid"]:
+        return
+    mounts = written_files.mount_points(job["pid"])
+    since = 0.0 if job["layer"] else written_files.start_of(job["pid"])
+    with opened(job["layer"] or f"/proc/{job['pid']}/root", os.O_PATH) as top:
+        _drop_privileges(job)
+        for _, path in heapq.nlargest(_WRITTEN_MAX, written_files.changed(top, mounts, since)):
+            records.send("entry", path=path)
+
+
 VERBS: dict[str, Verb] = {
     "ls": file_access.VERBS["ls"],
     "du": file_access.VERBS["du"],
@@ -188,4 +204,5 @@ VERBS: dict[str, Verb] = {
 
 
 def main() -> None:
-    file_access.main({name: partial(_in_container, verb) for name, verb in VERBS.items()})
+    inside = {name: partial(_in_container, verb) for name, verb in VERBS.items()}
+    file_access.main({**inside, "written": _written})

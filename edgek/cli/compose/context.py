@@ -36,6 +36,17 @@ class Context:
         self.began = time.monotonic()
         self.shown_grants: set[str] = set()  # their commands, so that none is printed twice
 
+    @classmethod
+    def of_applied(cls, client: Client, namespace: str) -> Context:
+        """Return a project as it was last applied. No file of the current folder counts."""
+        record = origin.recorded(client, namespace)
+        context = cls({"project_name": record.name, "progress": "quiet"})
+        context.client = client
+        context.files = []
+        context.texts = list(record.files.values())
+        context._env_files_in_use = []
+        return context
+
     @cached_property
     def client(self) -> Client:
         return Client()

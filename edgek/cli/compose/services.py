@@ -22,6 +22,8 @@ from edgek.projects.compose.names import dns_name
 from edgek.projects.membership import ONE_OFF, SERVICE
 
 ALIASES = "edgek.dev/aliases"  # as in `api/kinds/service.py`
+_DOCKER_DEFAULTS = "edgek.dev/docker-defaults"  # as in `api/podspec/options.py`
+_ALIAS_CHARS_MAX = 63
 
 
 class Container(NamedTuple):
@@ -121,6 +123,26 @@ class _Naming(NamedTuple):
 
     service: str
     container_name: str = ""
+    aliases: Sequence[str] = ()  # in DNS
+
+    def completed(self, project: str, template: Doc) -> _Naming:
+        """Take a `container_name` that no file has shown from the aliases.
+
+        With Docker's defaults they have the container's name, alone and before each network's."""
+        key = self.service.lower()
+        annotations = template.get("metadata", {}).get("annotations", {})
+        if self.container_name or not self.aliases or _DOCKER_DEFAULTS not in annotations:
+            return self
+        usual = self.of_replica(project, 1)
+        if dns_name(usual) in map(dns_name, self.aliases) or len(usual) > _ALIAS_CHARS_MAX:
+            return self
+        networks = [it.removeprefix(key) for it in self.aliases if it.startswith(f"{key}.")]
+        names = [it for it in self.aliases if it not in ("", key, dns_name(key))]
+        if networks:
+            names = [it for it in names if any(it + end in self.aliases for end in networks)]
+        if len(names) > 1:  # Without a network, nothing tells it from a `hostname`.
+            return self
+        return self._replace(container_name=names[0] if names else self.service)
 
     def of_replica(self, project: str, number: int) -> str:
         return self.container_name or f"{project}-{self.service}-{number}"
@@ -135,6 +157,7 @@ def listed(context: Context) -> list[Service]:
         own_pods = [pod for pod in pods if _belongs_to(pod, workload)]
         for spec in workload["spec"]["template"]["spec"]["containers"]:
             naming = names.get(spec["name"], _Naming(spec["name"]))
+            naming = naming.completed(context.name, workload["spec"]["template"])
             name = naming.service
             first = naming.of_replica(context.name, 1)
             containers = [
@@ -247,7 +270,8 @@ def _names_in_file(context: Context) -> dict[str, _Naming]:
         aliases = [*doc["metadata"].get("annotations", {}).get(ALIASES, own).split(","), own]
         spellings = [key for key in keys if key.lower() in aliases] + aliases
         service = next((name for name in spellings if dns_name(name) == own), own)
-        names[own] = _Naming(service, next((it for it in fixed if it.lower() in aliases), ""))
+        container_name = next((it for it in fixed if it.lower() in aliases), "")
+        names[own] = _Naming(service, container_name, aliases)
     return names
 
 

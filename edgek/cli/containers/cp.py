@@ -30,6 +30,7 @@ class Place(NamedTuple):
 
 @click.command(
     epilog=options.examples("""
+edgek cp photos_db:/tmp/dump.sql .       a container of `edgek ps`, as in Docker
 edgek cp site/ web:/srv/www              copy a folder into pod web
 edgek cp web:/var/log/app.log .          copy a file out of it
 edgek cp shop/web:/etc/nginx conf -c app copy from container app in namespace shop

@@ -115,6 +115,7 @@ class ProgramCommand(click.Command):
     "exec",
     cls=ProgramCommand,
     epilog=options.examples("""
+edgek exec -it photos_db psql          a container of `edgek ps`, as in Docker
 edgek exec web -- ls /
 edgek exec -it web -- sh               an interactive shell
 edgek exec deploy/web -c app -- env    in a running pod of a Deployment
@@ -129,7 +130,7 @@ tar c . | edgek exec -i web -- tar x -C /srv
 @workdir_option
 @env_option
 @options.namespace_option
-@click.argument("pod", metavar="POD | KIND/NAME", shell_complete=complete.pods)
+@click.argument("pod", metavar="CONTAINER | POD | KIND/NAME", shell_complete=complete.pods)
 @click.argument("argv", metavar="-- PROGRAM [ARGUMENT...]", nargs=-1, type=click.UNPROCESSED)
 def exec_(
     stdin: bool,

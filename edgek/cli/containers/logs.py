@@ -23,6 +23,7 @@ Source = tuple[str, str]  # pod, container
 
 @click.command(
     epilog=options.examples("""
+edgek logs -f photos_server         a container of `edgek ps`, as in Docker
 edgek logs web-7d4b9-x2x1a
 edgek logs deploy/web -f            follow all pods of a Deployment
 edgek logs -l app=web --tail 20
@@ -31,7 +32,9 @@ edgek logs web -c sidecar -p        the log from before the last restart
 edgek logs web --since 10m --timestamps
 """)
 )
-@click.argument("args", metavar="[POD | KIND/NAME]", nargs=-1, shell_complete=complete.pods)
+@click.argument(
+    "args", metavar="[CONTAINER | POD | KIND/NAME]", nargs=-1, shell_complete=complete.pods
+)
 @options.namespace_option
 @options.selector_option
 @click.option("--all", "everything", is_flag=True, help="Every container in the namespace.")

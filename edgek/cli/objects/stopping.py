@@ -15,6 +15,7 @@ import click
 
 from edgek.api.document import Doc, Document
 from edgek.cli import options, reading
+from edgek.cli.containers import own_files
 from edgek.cli.objects import ending
 from edgek.cli.output import formats as output
 from edgek.client import kinds, pods
@@ -28,7 +29,7 @@ from edgek.projects import stopping
 from edgek.projects.membership import compose_project, service_of
 
 _choice = options.stacked(
-    options.objects_argument("[KIND NAME... | KIND/NAME...]"),
+    options.objects_argument("[CONTAINER... | KIND NAME... | KIND/NAME...]"),
     reading.files_option,
     options.namespace_option,
     options.selector_option,
@@ -38,6 +39,7 @@ _choice = options.stacked(
 
 @click.command(
     epilog=options.examples("""
+edgek stop photos_server            a container that `edgek ps` lists
 edgek stop -n blog deploy/web
 edgek stop -n blog --all            a whole Compose project
 edgek stop -f compose.yaml
@@ -50,8 +52,13 @@ def stop(timeout_s: float, **opts: Any) -> None:
 
     They stay stopped through reboots, and keep their data. `edgek start` undoes it.
     """
-    client, deadline = Client(), Deadline(timeout_s)
+    client = Client()
     workloads = [doc for doc in _asked(client, **opts) if not stopping.has_ended(doc)]
+    if own_files.has_audience():
+        of_compose = filter(compose_project, workloads)
+        ending_pods = [pod for workload in of_compose for pod in _pods_of(client, workload)]
+        own_files.warn_of_discarding(client, ending_pods)
+    deadline = Deadline(timeout_s)
     stop_workloads(client, workloads, deadline, fail_fast=False)
     if opts["reader"].files or _is_whole_project(opts):
         for project in sorted(set(map(compose_project, workloads)) - {""}):
@@ -64,6 +71,7 @@ def stop(timeout_s: float, **opts: Any) -> None:
 
 @click.command(
     epilog=options.examples("""
+edgek start photos_server           a container that `edgek ps -a` lists
 edgek start -n blog deploy/web      also starts the services that it depends on
 edgek start -n blog --all
 """)

@@ -46,7 +46,8 @@ def show(claim: str, namespace: str, everywhere: bool, form: str) -> None:
         output.write("\n".join(_details(item) for item in report["items"]))
     else:
         where = "" if everywhere else f" in the namespace {namespace}"
-        volumes = _volumes(report["items"], everywhere) or f"There are no claims{where}.\n"
+        hint = "" if everywhere else " For the volumes of all projects, run `edgek volume ls -A`."
+        volumes = _volumes(report["items"], everywhere) or f"There are no claims{where}.{hint}\n"
         output.write(volumes + _replicas(report["items"], everywhere) + _storage(report["storage"]))
 
 

@@ -19,7 +19,13 @@ from edgek.storage.programs import python_module
 
 
 def program(
-    config: Config, pod: Pod, container: Container, pid: int, verb: str, overrides: Overrides
+    config: Config,
+    pod: Pod,
+    container: Container,
+    pid: int,
+    verb: str,
+    overrides: Overrides,
+    layer: str = "",
 ) -> list[str]:
     """Return the program's command. `pid` is 0 if the container does not run. Raises BadRequest,
     Forbidden or RuntimeFailed, as an exec with these overrides would."""
@@ -36,6 +42,7 @@ def program(
         "verb": verb,
         "where": where,
         "pid": pid,
+        "layer": layer,
         "cwd": process["cwd"],
         "uid": user["uid"],
         "gid": user["gid"],

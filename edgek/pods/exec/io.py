@@ -1,7 +1,7 @@
 """Serves logs, exec, attach and port forwarding for the pods of this node.
 
-It never calls Podman: logs are files, commands are started by the exec helper, and a pidfd shows
-when a container has exited.
+None of these calls Podman: logs are files, commands are started by the exec helper, and a pidfd
+shows when a container has exited.
 """
 
 from __future__ import annotations
@@ -53,6 +53,7 @@ class Pods(Protocol):
     def running(self, uid: str, container: str) -> Running | None: ...
     def processes(self) -> Mapping[str, Mapping[str, int]]: ...
     async def start_attached(self, uid: str, container: str, *, stdin: bool) -> Attached | None: ...
+    async def layer(self, uid: str, container: str) -> str: ...
     def signal(self, uid: str, container: str, number: int) -> None: ...
     def set_grace(self, uid: str, seconds: int) -> None: ...
 
@@ -158,11 +159,15 @@ class NodePodIO:
         spec = _spec(pod, container)
         assert spec is not None, "it was just checked"
         running = await self._adopted(pod, container)
+        layer = ""
+        if verb == "written" and self.pods is not None:
+            layer = await self.pods.layer(pod.metadata.uid or "", container)
         if running is not None:
             await self._zygote.gates.wait_open([running.pid])
             running = self._running(pod, container)
         pid = running.pid if running is not None else 0
-        return await self.start_as_root(program(self._config, pod, spec, pid, verb, overrides))
+        argv = program(self._config, pod, spec, pid, verb, overrides, layer)
+        return await self.start_as_root(argv)
 
     async def replay(self, pod: Pod, container: str, *, stdin: bool = False) -> Replayed:
         """Like `attach`, with the output from the start. The process may have ended. Raises

@@ -16,7 +16,7 @@ NAME_IT = "name the project with -p; `edgek compose ls -a` lists them"
 _FILE_BYTES_MAX = 4 << 20
 _VALUE = r"[\"']? *: +[\"']?([\w$][^\"'#\r\n]*)"
 _NAME = re.compile(rf"^[\"']?name{_VALUE}", re.M)
-_CONTAINER_NAME = re.compile(rf"\bcontainer_name{_VALUE}")
+_CONTAINER_NAME = re.compile(r"\bcontainer_name[\"']? *: +[\"']?((?:\$\{[^\s\"',]*\}|[\w$.-])+)")
 _NESTED_KEY = re.compile(r"^( +)[\"']?([\w.-]+)[\"']? *:", re.M)
 # A `name` with an anchor or on several lines, a merge key, or a document that is JSON or indented
 _UNUSUAL = re.compile(

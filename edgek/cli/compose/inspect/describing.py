@@ -10,6 +10,7 @@ from edgek.cli.compose.services import Container
 from edgek.util.humanize import counted
 
 SHORT_ID = 12
+LASTING_ID = 7  # So many digits of an ID are the same for all containers of a service.
 _COMMAND_CHARS = 20
 _HEALTHY = "edgek.dev/Healthy"  # as in `api/kinds/pod.py`
 _NETWORK = "network.edgek.dev/"  # as in `compose/networks.py`
@@ -62,8 +63,12 @@ def identity(container: Container) -> str:
     """Return an ID that lasts as long as the pod. Podman's ID changes at each restart."""
     import hashlib
 
-    key = f"{container.pod['metadata']['uid']}/{container.container}"
-    return hashlib.sha256(key.encode()).hexdigest()
+    meta = container.pod["metadata"]
+    of_service, of_pod = (
+        hashlib.sha256(f"{owner}/{container.container}".encode()).hexdigest()
+        for owner in (meta.get("namespace"), meta["uid"])
+    )
+    return of_service[:LASTING_ID] + of_pod[LASTING_ID:]
 
 
 def image_name(container: Container) -> str:

@@ -22,7 +22,7 @@ from edgek.projects.compose.names import dns_name
 from edgek.util.humanize import binary_size
 
 _STATES = ("paused", "restarting", "removing", "running", "dead", "created", "exited", "unknown")
-_ALIVE = ("running", "restarting", "unknown")
+ALIVE = ("running", "restarting", "unknown")
 _PS_COLUMNS = {
     "Name": "NAME",
     "Image": "IMAGE",
@@ -83,7 +83,7 @@ def ps(
     containers = _containers(context, names, with_one_offs=everything or bool(wanted))
     containers = _mark_unreachable(context, containers)
     if wanted or not everything:
-        containers = [it for it in containers if it.state in (wanted or _ALIVE)]
+        containers = [it for it in containers if it.state in (wanted or ALIVE)]
     if quiet:
         _print_distinct(map(describing.identity, containers))
     elif only_services:
@@ -129,7 +129,7 @@ def _project_row(context: Context, namespace: str, everything: bool) -> Doc:
     if containers:
         containers = _mark_unreachable(project, containers)
     states = Counter(container.state for container in containers)
-    counted = [state for state in sorted(states) if everything or state in _ALIVE]
+    counted = [state for state in sorted(states) if everything or state in ALIVE]
     record = origin.recorded(context.client, namespace)
     return {
         "Name": record.name,
@@ -215,6 +215,12 @@ def version(short: bool, form: str | None) -> None:
         click.echo(f"edgek compose version {__version__}")
 
 
+def every_container(context: Context) -> list[Container]:
+    """Fetch the containers that `ps --all` lists."""
+    containers = _containers(context, (), with_one_offs=True)
+    return _mark_unreachable(context, containers) if containers else []
+
+
 def _containers(
     context: Context, names: Sequence[str], *, with_one_offs: bool = False
 ) -> list[Container]:
@@ -231,7 +237,7 @@ def _mark_unreachable(context: Context, containers: Sequence[Container]) -> list
     """Return the containers, with the state unknown for those last seen alive on a lost host."""
     away = services.warn_of_unreachable(context)
     return [
-        it._replace(is_out_of_date=it.state in _ALIVE and it.pod["spec"].get("nodeName") in away)
+        it._replace(is_out_of_date=it.state in ALIVE and it.pod["spec"].get("nodeName") in away)
         for it in containers
     ]
 

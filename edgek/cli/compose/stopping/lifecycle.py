@@ -12,6 +12,7 @@ from edgek.api.document import Doc
 from edgek.cli.compose import flags, progress, services
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.services import Container, Service
+from edgek.cli.containers import own_files
 from edgek.cli.objects import ending, stopping
 from edgek.cli.output.formats import warn
 from edgek.client import kinds
@@ -39,7 +40,9 @@ timeout_option = click.option(
 @click.pass_obj
 def stop(context: Context, names: Sequence[str], timeout: int | None) -> None:
     """Stop services, and wait until they have ended. They stay stopped through reboots."""
-    stop_services(context, services.chosen(context, names), timeout)
+    chosen = services.chosen(context, names)
+    _warn_of_own_files(context, chosen)
+    stop_services(context, chosen, timeout)
     for one_off in () if names else services.one_offs(context):
         if one_off.state == "running":
             warn(f"{one_off.name} still runs; `edgek compose down` ends it")
@@ -88,6 +91,7 @@ def restart(context: Context, names: Sequence[str], timeout: int | None) -> None
     for service in chosen:
         for node in {pod["spec"].get("nodeName") for pod in service.pods}.intersection(away):
             raise Failure(f"nothing was restarted: node {node} of {service.name} is unreachable")
+    _warn_of_own_files(context, chosen)
     # The service may carry the caller's own connection, as a VPN does.
     on_hangup = signal.signal(signal.SIGHUP, signal.SIG_IGN)
     hint = f"to start the stopped services, run `{' '.join(('edgek compose start', *names))}`"
@@ -191,6 +195,11 @@ def allow_time(context: Context, pods: Sequence[Doc], timeout: int | None) -> De
         if timeout is not None and spec.get("nodeName") not in (None, *away):
             _post(context, pod, "grace", seconds=str(timeout))
     return Deadline(total_s)
+
+
+def _warn_of_own_files(context: Context, chosen: Sequence[Service]) -> None:
+    if own_files.has_audience() and not context.dry_run:
+        own_files.warn_of_discarding(context.client, [pod for it in chosen for pod in it.pods])
 
 
 def _stop(context: Context, chosen: Sequence[Service], timeout: int | None) -> None:
