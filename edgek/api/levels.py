@@ -18,7 +18,7 @@ import orjson
 from edgek.api.cluster import Member
 from edgek.api.kinds import hostports
 from edgek.api.kinds.ingress_annotations import RESTRICTING
-from edgek.api.kinds.service import ALIASES, NETWORKS, SOURCE_RANGES
+from edgek.api.kinds.service import ALIASES, NETWORKS, OWN_ADDRESS, SOURCE_RANGES
 from edgek.api.podspec import hooks, options, sysctls
 from edgek.api.registry import KINDS
 from edgek.api.stored.decisions import ACCEPT, EXTEND
@@ -106,7 +106,7 @@ ANNOTATIONS: Mapping[str, Mapping[str, int]] = {
         options.ONE_OFF: 5,
         options.VOLUME_FEATURES: 5,
     },
-    "Service": dict.fromkeys((SOURCE_RANGES, ALIASES, NETWORKS), 3),
+    "Service": dict.fromkeys((SOURCE_RANGES, ALIASES, NETWORKS), 3) | {OWN_ADDRESS: 6},
 }
 _TEMPLATES = ("spec.template", "spec.jobTemplate.spec.template")
 

@@ -45,9 +45,9 @@ from edgek.network.nftables.render import (
     api_ports,
     dns_ports,
     external_addresses,
+    follows_pods,
     hairpins,
     ingress_ports,
-    is_local,
     node_ports,
     pod_ports,
     ports_of,
@@ -280,7 +280,7 @@ class ChangeTracker:
         live = view.is_live if view is not None else None
         hold = self.wakeup.hold(service, slices, answers) if self.wakeup else Hold.NONE
         # Some host must announce the address of a sleeping Service, or nothing could wake it.
-        carriers = ready_nodes(slices, live) if is_local(service) and not hold else None
+        carriers = ready_nodes(slices, live) if follows_pods(service) and not hold else None
         if self._routes.note(key, external_addresses(service), carriers):
             self.links_dirty = True
         here = Place(self._config.node_name, self._zone_of, self._config.ipv6_prefix)

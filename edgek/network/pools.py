@@ -1,7 +1,7 @@
 """Decides which addresses a LoadBalancer may have, and which nodes may announce them. Pure.
 
 The allocator, the announcer and the verdicts all ask here. The setting `lb_pool` counts as one more
-pool, which has no name and serves every Service.
+pool, which has no name and serves every Service. A Service's own address is a pool for it alone.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from ipaddress import ip_address
 
 from edgek.api.core import Namespace, Node, Service
 from edgek.api.kinds.addresspool import IPAddressPool, L2Advertisement, address_span
-from edgek.api.kinds.service import pool_name
+from edgek.api.kinds.service import own_address, pool_name
 from edgek.api.machinery.dualstack import family
 from edgek.api.meta import LabelSelector, Object
 from edgek.api.selectors import matches
@@ -63,14 +63,29 @@ def named_pool(service: Service, snapshot: Snapshot) -> str:
 def pools_for(service: Service, snapshot: Snapshot, setting: Spans = ()) -> list[Pool]:
     """Return the pools that may give this Service an address, in the order in which to try them."""
     name, objects = named_pool(service, snapshot), snapshot.list(IPAddressPool)
-    nodes = snapshot.list(Node) if objects or setting else ()
+    own = own_address(service)
+    nodes = snapshot.list(Node) if objects or setting or own else ()
     hosts = frozenset(a.address for node in nodes for a in node.status.addresses)
+    if own:
+        return [Pool((_span_of(own),), automatic=False, hosts=hosts)]
     found = [
         Pool(spans_of(p), bool(name or p.spec.auto_assign), bool(p.spec.avoid_buggy_ips), hosts)
         for p in sorted(objects, key=_rank)
         if name in ("", p.key.name) and _serves(p, service, snapshot)
     ]
     return [*found, Pool(setting, hosts=hosts)] if setting and not name else found
+
+
+def announceable(addresses: Iterable[str], snapshot: Snapshot, setting: Spans) -> Spans:
+    """Return the spans of all pools, and of those `addresses` that are a Service's own."""
+    holders = (s for ip in addresses for s in snapshot.indexed(Service, "external", ip))
+    own = map(_span_of, filter(None, map(own_address, holders)))
+    return sum(map(spans_of, snapshot.list(IPAddressPool)), (*setting, *own))
+
+
+def _span_of(ip: str) -> tuple[int, int]:
+    number = int(ip_address(ip))
+    return number, number + 1
 
 
 def covered(advertisement: L2Advertisement, snapshot: Snapshot) -> list[IPAddressPool]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Literal, NotRequired, TypedDict
 
+from edgek.api.answers.moves import AddressChange
 from edgek.api.answers.projects import Unready
 
 
@@ -37,6 +38,9 @@ class Failover(TypedDict):
     switchedOff: bool
     takesOver: list[str]  # the objects that other hosts lead from now on
     projects: list[ProjectFailover]
+    addresses: NotRequired[list[AddressChange]]
+    displaced: NotRequired[list[str]]  # the projects that can move back to the node
+    hasReturned: NotRequired[bool]  # The node is reachable, and this agent has caught up.
     claimNodes: NotRequired[dict[str, str]]  # by NAMESPACE/NAME; only in the progress
 
 

@@ -33,6 +33,16 @@ class StayingPlace(TypedDict):
     workloads: list[str]
 
 
+class AddressChange(TypedDict):
+    """A service that clients reach at its host's address, and that changes its host."""
+
+    project: str
+    service: str
+    ports: list[int]  # It may be empty for a service on the host's network.
+    old: str
+    new: str  # It is "" until the service has a host.
+
+
 class MovePlan(Destination):
     formerNodes: list[str]
     formerPath: str
@@ -41,6 +51,7 @@ class MovePlan(Destination):
     staying: list[StayingPlace]
     pointsLeft: list[str]
     hasReplicas: bool
+    addresses: NotRequired[list[AddressChange]]
     state: Literal["New", "UnderWay", "Done"]
 
 

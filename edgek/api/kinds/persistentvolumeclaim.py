@@ -26,6 +26,8 @@ BOUND_CLASS = "edgek.dev/storage-class"  # the class of its volume, if its spec 
 ANY_SIZE = "edgek.dev/any-size"  # if "true", it may hold more than it asks for
 BACK_UP = "edgek.dev/back-up"  # "true" or "false": whether backups copy its static volume
 EPOCH_PREFIX = "edgek.dev/epoch-"
+# The volume that a failover has left on another node. It ends when the claim changes nodes again.
+FAILED_OVER_FROM = "edgek.dev/failed-over-from"
 INBOX = "edgek.dev/inbox"  # "true": its files come and go, so it may become empty
 LOSS_PREFIX = "edgek.dev/loss-"  # writes that it lacks, as JSON; see controllers/storage/losses.py
 

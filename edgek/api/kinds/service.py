@@ -53,6 +53,8 @@ STATED_NODE_PORTS = "edgek.dev/stated-node-ports"
 SOURCE_RANGES = "service.beta.kubernetes.io/load-balancer-source-ranges"
 # An annotation that lets a Service give up its address for the one that it asks for.
 MOVE_ADDRESS = "edgek.dev/move-address"
+# With "true", a LoadBalancer's loadBalancerIP needs no pool, and it gets no node ports.
+OWN_ADDRESS = "edgek.dev/own-address"
 ALIASES = "edgek.dev/aliases"  # An annotation with more names in the Service's namespace.
 NETWORKS = "edgek.dev/networks"  # Namespaces resolve each other's Services that share one.
 SHARING_KEYS = ("metallb.io/allow-shared-ip", "metallb.universe.tf/allow-shared-ip")
@@ -153,6 +155,16 @@ def requested_address(spec: ServiceSpec) -> str:
     """Returns loadBalancerIP in the pool's notation, since IPv6 has several spellings."""
     stated = spec.load_balancer_ip or ""
     return str(parse_address(stated) or stated)
+
+
+def own_address(service: Service) -> str:
+    """Returns the address that an administrator has given a LoadBalancer without a pool, or ""."""
+    is_own = service.metadata.annotations.get(OWN_ADDRESS) == "true"
+    return requested_address(service.spec) if is_own else ""
+
+
+def has_node_ports(service: Service) -> bool:
+    return service.spec.type in _WITH_NODE_PORTS and not own_address(service)
 
 
 def address_annotations(service: Service) -> list[str]:

@@ -8,7 +8,7 @@ import click
 
 from edgek.cli import options
 from edgek.cli.output import reports
-from edgek.cli.projects import common, naming
+from edgek.cli.projects import common, move_back, naming
 from edgek.client.console import require_consent
 from edgek.client.failure import Failure
 from edgek.client.http import Client
@@ -22,6 +22,7 @@ edgek project move blog attic                   to the same path on attic
 edgek project move blog pi@attic:/mnt/ssd/blog  with your login there, to another path
 edgek project move blog cellar:/mnt/ssd/blog    to another disk of the host that has it
 edgek project move blog --cancel
+edgek project move --back cellar                all projects, after a failover
 """)
 )
 @click.argument(
@@ -30,6 +31,7 @@ edgek project move blog --cancel
     nargs=-1,
     shell_complete=naming.complete_projects,
 )
+@move_back.option
 @options.bandwidth_option
 @click.option("--cancel", is_flag=True, help="End the move, and keep the project where it is.")
 @click.option(
@@ -47,6 +49,7 @@ edgek project move blog --cancel
 def move(
     *,
     words: tuple[str, ...],
+    back: str | None,
     bandwidth: str,
     cancel: bool,
     login: str,
@@ -61,6 +64,11 @@ def move(
     The data is copied while the services run, and they stop only for the rest. The old folder is
     kept. The agents go on if this command is interrupted; run it again to follow them.
     """
+    if back is not None:
+        if words or cancel or namespace:
+            raise click.UsageError("--back moves all projects, and takes only the node")
+        move_back.run(back, login, bandwidth, timeout_s, form, yes=yes, dry_run=dry_run)
+        return
     names = words if cancel else words[:-1]
     if len(names) > 1 or not (words or cancel):
         raise click.UsageError("expected [PROJECT] NODE[:PATH], or [PROJECT] --cancel")

@@ -117,10 +117,12 @@ def _local_point(history: History, name: str) -> Point:
 @click.command(
     epilog=options.examples("""
 edgek project dismiss blog
+edgek project dismiss blog wiki photos
 edgek project dismiss paperless --inbox consume    this folder may become empty from now on
 """)
 )
 @naming.project_argument
+@click.argument("others", metavar="[PROJECT]...", nargs=-1, shell_complete=naming.complete_projects)
 @click.option(
     "--inbox",
     "inboxes",
@@ -131,15 +133,30 @@ edgek project dismiss paperless --inbox consume    this folder may become empty 
 @common.dry_run_option
 @reports.form_option
 def dismiss(
-    name: str | None, namespace: str | None, inboxes: tuple[str, ...], dry_run: bool, form: str
+    name: str | None,
+    others: tuple[str, ...],
+    namespace: str | None,
+    inboxes: tuple[str, ...],
+    dry_run: bool,
+    form: str,
 ) -> None:
     """Accept that writes were rewound, lost or removed.
 
     `edgek status` no longer reports them, and the point that has them may give way to newer ones.
     """
+    if others and (inboxes or form != "text"):
+        raise click.UsageError("--inbox and -o take only one project")
     client = Client()
-    project = naming.project(client, name, namespace)
-    projects.history(client, project)  # It fails if there is no such project.
+    named = [naming.project(client, each, namespace) for each in (name, *others)]
+    for project in named:
+        projects.history(client, project)  # It fails if there is no such project.
+    for project in named:
+        _dismiss(client, project, inboxes, form, dry_run=dry_run)
+
+
+def _dismiss(
+    client: Client, project: str, inboxes: tuple[str, ...], form: str, *, dry_run: bool
+) -> None:
     kind = kinds.find("PersistentVolumeClaim")
     for inbox in inboxes:
         _mark_inbox(client, kind.path(project, inbox) + "?dryRun=All")

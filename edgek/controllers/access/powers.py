@@ -19,7 +19,13 @@ from edgek.api.kinds.issuer import Issuer
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import FOLDER, PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import HISTORY, ProjectHistory, RestorePoint, WorkloadVersion
-from edgek.api.kinds.service import NETWORKS, held_addresses, requested_addresses, sharing_key
+from edgek.api.kinds.service import (
+    NETWORKS,
+    OWN_ADDRESS,
+    held_addresses,
+    requested_addresses,
+    sharing_key,
+)
 from edgek.api.kinds.statefulset import StatefulSet
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.kinds.workloadpolicy import APPLY, RESTORE, WorkloadPolicy
@@ -98,6 +104,8 @@ def of_object(obj: Object, rights: Rights) -> Powers:
     elif isinstance(obj, Service):
         if obj.spec.external_ips:
             yield "spec.externalIPs", "it takes over the traffic to any address"
+        if OWN_ADDRESS in obj.metadata.annotations:
+            yield f"metadata.annotations[{OWN_ADDRESS}]", "it takes over any address of the LAN"
         yield from _of_sharing(obj, snapshot)
         if obj.metadata.annotations.get(NETWORKS):
             yield f"metadata.annotations[{NETWORKS}]", "it answers for names in other namespaces"

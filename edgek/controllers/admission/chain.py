@@ -230,6 +230,7 @@ STEPS: tuple[Step, ...] = (
     podsecurity.enforce,
     service_addresses.check,
     service_addresses.check_pool,
+    service_addresses.check_own_address,
     service_addresses.record_move,
     storage.protect,
     storage.keep_binding,

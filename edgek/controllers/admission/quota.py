@@ -16,6 +16,7 @@ from edgek.api.core import Event, Service
 from edgek.api.kinds.persistentvolumeclaim import BOUND_CLASS, PersistentVolumeClaim
 from edgek.api.kinds.pod_state import is_deleting, is_terminal
 from edgek.api.kinds.resourcequota import ResourceQuota, ScopedResourceSelectorRequirement
+from edgek.api.kinds.service import has_node_ports
 from edgek.api.kinds.storageclass import StorageClass
 from edgek.api.meta import Object
 from edgek.api.pod import Pod
@@ -117,7 +118,8 @@ def _usage(obj: Object, view: View) -> Iterator[tuple[str, Quantity]]:
             if "/" not in name:
                 yield f"limits.{name}", amount
     elif isinstance(obj, Service) and obj.spec.type in ("NodePort", "LoadBalancer"):
-        yield "services.nodeports", spelled(Decimal(len(obj.spec.ports)))
+        if has_node_ports(obj):
+            yield "services.nodeports", spelled(Decimal(len(obj.spec.ports)))
         if obj.spec.type == "LoadBalancer":
             yield "services.loadbalancers", ONE
     elif isinstance(obj, PersistentVolumeClaim):

@@ -8,17 +8,19 @@ Values that the Service already holds are not checked again, so that it can alwa
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from ipaddress import IPv4Address, IPv4Network, ip_address
+from ipaddress import IPv4Address, IPv4Network, ip_address, ip_network
 from typing import Any
 
 from edgek.api.codec import structure_lenient
-from edgek.api.core import Service, ServiceSpec
+from edgek.api.core import Node, Service, ServiceSpec
 from edgek.api.decoding.decode import invalid
 from edgek.api.kinds.addresspool import IPAddressPool, address_span, overlaps
 from edgek.api.kinds.service import (
     MOVE_ADDRESS,
+    OWN_ADDRESS,
     STATED_NODE_PORTS,
     held_addresses,
+    own_address,
     pool_name,
     requested_addresses,
     sharing_key,
@@ -80,6 +82,33 @@ def check_pool(request: Request) -> Request:
                 message, hint = f"it overlaps {setting} {block}", "list unused LAN addresses"
                 raise invalid(request.doc, [FieldError(f"spec.addresses[{n}]", message, hint)])
     return request
+
+
+def check_own_address(request: Request) -> Request:
+    """Refuses a Service's own address if the cluster uses it for something else."""
+    is_asked = OWN_ADDRESS in (request.doc["metadata"].get("annotations") or {})
+    if not is_asked or request.delete or not isinstance(service := request.typed(), Service):
+        return request
+    ip = own_address(service)
+    is_new = ip and (request.old is None or _spec(request.old).load_balancer_ip != ip)
+    if is_new and (use := next(_uses_of(ip, request), "")):
+        error = FieldError("spec.loadBalancerIP", f"{ip} {use}", "choose an unused LAN address")
+        raise invalid(request.doc, [error])
+    return request
+
+
+def _uses_of(ip: str, request: Request) -> Iterator[str]:
+    for node in request.view.list(Node):
+        if any(each.address == ip for each in node.status.addresses):
+            yield f"is the address of the host {node.key.name}"
+    for setting in ("pod_cidr", "service_cidr", "ipv6_prefix"):
+        block = getattr(request.config, setting, "")
+        if block and ip_address(ip) in ip_network(block, strict=False):
+            yield f"is in {setting} {block}"
+    for other in request.view.indexed(Service, "external", ip):
+        is_visible = request.rights is None or request.rights.may("get", other.key)
+        if other.key.namespace != request.key.namespace and is_visible:
+            yield f"belongs to the project {other.key.namespace}"
 
 
 def record_node_ports(request: Request) -> Request:

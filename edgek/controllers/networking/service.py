@@ -32,13 +32,19 @@ from typing import cast
 from edgek.api.cluster import AddressBlocks, Member
 from edgek.api.core import Service, ServicePort
 from edgek.api.kinds.addresspool import IPAddressPool
-from edgek.api.kinds.service import MOVE_ADDRESS, held_addresses, ip_families, requested_addresses
+from edgek.api.kinds.service import (
+    MOVE_ADDRESS,
+    has_node_ports,
+    held_addresses,
+    ip_families,
+    requested_addresses,
+)
 from edgek.api.machinery.dualstack import DUAL, FAMILIES, IPV4, family, ipv4_of, ipv6_of, origin
 from edgek.api.meta import Object, ObjectKey
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Allocate, Write
 from edgek.config import Config
-from edgek.controllers.admission.service_addresses import HEADLESS, NODE_PORT_TYPES, service_range
+from edgek.controllers.admission.service_addresses import HEADLESS, service_range
 from edgek.controllers.ipam.delegation import (
     RECOVERY_RETRY_S,
     InFlight,
@@ -306,7 +312,7 @@ class Allocation:
         return next((c for c in self.given.candidates(seed) if self._address_free(c)), None)
 
     def node_ports(self) -> None:
-        wanted = self.service.spec.type in NODE_PORT_TYPES
+        wanted = has_node_ports(self.service)
         taken: dict[str, int] = {}  # "TCP/30080" -> index of the port that has it
         chosen: dict[int, int] = {}  # index -> number
         for index, port in enumerate(self.service.spec.ports):

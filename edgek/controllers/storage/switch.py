@@ -28,6 +28,7 @@ from edgek.api.kinds.persistentvolume import PersistentVolume, PersistentVolumeS
 from edgek.api.kinds.persistentvolumeclaim import (
     BIND_COMPLETED,
     EPOCH_PREFIX,
+    FAILED_OVER_FROM,
     SELECTED_NODE,
     PersistentVolumeClaim,
 )
@@ -204,7 +205,9 @@ def _rebind(
     ends[pv.ACCOUNTED_UNTIL] = str(int(gap.until)) if gap else None
     for volume in replaced:
         yield from edit(volume, with_annotations(volume, ends), expected=True)
-    marks = {SELECTED_NODE: new.node(), BIND_COMPLETED: "yes"}
+    marks: dict[str, str | None] = {SELECTED_NODE: new.node(), BIND_COMPLETED: "yes"}
+    if any(volume.node() != new.node() for volume in bound):
+        marks[FAILED_OVER_FROM] = None
     reported = losses.regained(claim, source)
     if gap is not None and gap.since != gap.until:
         places = [(volume.node(), volume.metadata.name) for volume in replaced] or [("", "")]

@@ -11,7 +11,6 @@ from ipaddress import IPv4Network
 
 from edgek.api.cluster import Member
 from edgek.api.core import Node
-from edgek.api.kinds.addresspool import IPAddressPool
 from edgek.api.machinery.dualstack import FAMILIES, IPV4, family
 from edgek.api.meta import ObjectKey
 from edgek.cluster.cache.cache import Cache
@@ -38,7 +37,7 @@ from edgek.network.links.peers import PeerLinks
 from edgek.network.links.wireguard import WireGuardConfig, WireGuardLink
 from edgek.network.nftables.dataplane import Dataplane
 from edgek.network.nftables.render import packed, raw
-from edgek.network.pools import allowed_nodes, spans_of
+from edgek.network.pools import allowed_nodes, announceable
 from edgek.network.route_plan import How, Neighbour, Offer, inner, neighbours, plan
 
 
@@ -209,8 +208,7 @@ class RouteReconciler:
             self.seeks_ipv6 = any(":" in a and uplink(a, uplinks) is None for a in mine)
             # Clients may have learned the link address of a host that has just given way.
             again = not self.behind and (bool(able[IPV4] - self._able) or rivals != self._rivals)
-            pools = map(spans_of, self._cache.snapshot.list(IPAddressPool))
-            pool = sum(pools, address_spans(self._config.lb_pool))
+            pool = announceable(mine, self._cache.snapshot, address_spans(self._config.lb_pool))
             problems += self._announcer.apply(
                 mine, uplinks, pool, again=again, lifetime_s=self.lifetime_s
             )

@@ -26,7 +26,13 @@ from ipaddress import (
 from edgek.api.apps import Endpoint, EndpointSlice
 from edgek.api.core import Service, ServicePort, ServiceSpec
 from edgek.api.kinds.hostports import ANY, HostPort
-from edgek.api.kinds.service import AFFINITY_S, ip_families, source_ranges, source_ranges_problem
+from edgek.api.kinds.service import (
+    AFFINITY_S,
+    ip_families,
+    own_address,
+    source_ranges,
+    source_ranges_problem,
+)
 from edgek.api.machinery.dualstack import IPV6, origin
 from edgek.api.pod import Pod
 from edgek.network.nftables.balancing import Hold, chain_id, chain_of, hold_chain_id
@@ -223,6 +229,11 @@ def external_addresses(service: Service) -> tuple[str, ...]:
 def is_local(service: Service) -> bool:
     """Whether what comes from outside goes only to endpoints of the host that it comes to."""
     return service.spec.external_traffic_policy == "Local"
+
+
+def follows_pods(service: Service) -> bool:
+    """Whether a host with an endpoint announces its address, so that pods see their clients'."""
+    return is_local(service) or bool(own_address(service))
 
 
 def ready_nodes(slices: Iterable[EndpointSlice], live: Live | None = None) -> frozenset[str]:

@@ -7,6 +7,7 @@ from contextlib import ExitStack
 from typing import NamedTuple
 
 from edgek.api.answers.failovers import Failover
+from edgek.api.answers.moves import AddressChange
 from edgek.client import failovers
 from edgek.client.console import Console
 from edgek.client.failure import Failure
@@ -58,4 +59,13 @@ def run(client: Client, plan: Plan, console: Console, deadline: Deadline) -> Fai
         if item["project"] in prepared and item["state"] != "Stays" and not item["command"]:
             item["home"], item["notes"] = prepared[item["project"]]
     homes.move_in(client, plan.homes, result["projects"], console, deadline)
+    result["addresses"] = _changed_addresses(plan.document, result)
     return result
+
+
+def _changed_addresses(planned: Failover, result: Failover) -> list[AddressChange]:
+    """Only the plan knows the former host of a service that the failover has pinned anew."""
+    stayed = {item["project"] for item in result["projects"] if item["state"] == "Stays"}
+    foreseen = (each for each in planned.get("addresses", ()) if each["project"] not in stayed)
+    every = (*foreseen, *result.get("addresses", ()))
+    return list({(each["project"], each["service"]): each for each in every}.values())

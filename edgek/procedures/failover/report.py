@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from edgek.api.answers.failovers import Failover, ProjectFailover
 from edgek.client.failure import Failure, one_line
-from edgek.procedures import local_time
+from edgek.procedures import addresses, local_time
 
 
 def plan_lines(planned: Failover) -> Iterator[str]:
@@ -20,6 +20,7 @@ def plan_lines(planned: Failover) -> Iterator[str]:
             yield f"  to go on from that instead, first run: edgek project restore {name} POINT"
     if not planned["projects"]:
         yield f"No project has data on {node}."
+    yield from addresses.change_lines(planned.get("addresses", ()), is_done=False)
     if planned["takesOver"]:
         yield f"The other hosts take over from {node}: {', '.join(planned['takesOver'])}."
     yield f"Until {node} returns, nothing waits for it, also after a reboot."
@@ -73,7 +74,11 @@ def result_lines(result: Failover) -> Iterator[str]:
             yield f"  To accept the loss of later writes, run: edgek project dismiss {name}"
         if item["command"]:
             yield f"  To give it a folder there, run: {item['command']}"
-    yield f"The cluster goes on without {result['node']}."
+    yield from addresses.change_lines(result.get("addresses", ()), is_done=True)
+    node = result["node"]
+    yield f"The cluster goes on without {node}."
+    if result.get("displaced"):
+        yield f"When {node} has returned, run there: edgek project move --back {node}"
 
 
 def require_done(result: Failover) -> None:

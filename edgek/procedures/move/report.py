@@ -10,6 +10,7 @@ from edgek.api.answers.projects import Unready
 from edgek.api.document import Doc
 from edgek.api.grant import host_command
 from edgek.client.failure import one_line
+from edgek.procedures import addresses
 from edgek.util.humanize import binary_size
 
 
@@ -49,6 +50,7 @@ def plan_lines(plan: MovePlan) -> Iterator[str]:
             yield "  Only it has the writes that `edgek status` reports as lost."
             yield "  The trash keeps it until you dismiss that loss."
     yield from (_staying_line(place, node) for place in plan["staying"])
+    yield from addresses.change_lines(plan.get("addresses", ()), is_done=False)
     if count := len(plan["pointsLeft"]):
         points = "Its restore point stays" if count == 1 else f"Its {count} restore points stay"
         yield f"{points} on {_source(plan)}. To restore from there, move the project back first."
@@ -107,6 +109,7 @@ def result_lines(result: Result) -> Iterator[str]:
     project = result["project"]
     yield f"{project} is {'already' if result['state'] == 'Done' else 'now'} at {_home(result)}."
     yield from result["notes"]
+    yield from addresses.change_lines(result.get("addresses", ()), is_done=True)
     for service in result["unready"]:
         kind, _, name = service["workload"].partition("/")
         if is_left_waiting(result, service):

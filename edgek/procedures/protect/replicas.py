@@ -7,6 +7,7 @@ from collections.abc import Sequence
 
 from edgek.api import levels
 from edgek.api.answers.data import DataPlace
+from edgek.api.apps import Deployment
 from edgek.api.cluster import Member
 from edgek.api.codec import structure_lenient
 from edgek.api.core import Node
@@ -19,11 +20,22 @@ from edgek.cluster.cache import claims
 from edgek.cluster.cache.index import Index
 from edgek.controllers.claims import replicas
 from edgek.controllers.claims.space import storage_on
+from edgek.procedures import addresses
 from edgek.procedures.kit import site
+from edgek.projects.project import compose_name
+from edgek.projects.recovery.addresses import host_bound_ports
 from edgek.storage.layout.on_disk import SPARE_BYTES
 from edgek.util.humanize import binary_size, counted
 
-_KINDS = ("Node", "Member", "StorageClass", "PersistentVolume", "PersistentVolumeClaim")
+_KINDS = (
+    "Node",
+    "Member",
+    "StorageClass",
+    "PersistentVolume",
+    "PersistentVolumeClaim",
+    "Deployment",
+    "Service",
+)
 
 
 def plan(client: Client, places: Sequence[DataPlace]) -> list[str]:
@@ -46,7 +58,18 @@ def plan(client: Client, places: Sequence[DataPlace]) -> list[str]:
     _check_room(due, [node for node in snapshot.list(Node) if node.key.name in reachable], snapshot)
     size = binary_size(sum(place["sizeBytes"] or 0 for place in due))
     first = f" The first copies of {counted(len(due), 'volume')} take {size}." if due else ""
-    return [f"Keep a recent copy of every project's data on another host.{first}"]
+    copying = f"Keep a recent copy of every project's data on another host.{first}"
+    return [copying, *_address_lines(snapshot)]
+
+
+def _address_lines(snapshot: Index) -> list[str]:
+    services = filter(compose_name, snapshot.list(Deployment))
+    projects = {each.key.namespace for each in services if host_bound_ports(each, snapshot)}
+    if not projects:
+        return []
+    names = ", ".join(sorted(projects))
+    change = f"After a failover, the published ports of {names} are at the other host's address."
+    return [change, addresses.ADVICE]
 
 
 def _snapshot(client: Client) -> Index:

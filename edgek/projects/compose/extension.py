@@ -1,4 +1,4 @@
-"""Translates `x-edgek`, Compose's extension for a host name, placement, data and a replica."""
+"""Translates `x-edgek`, Compose's extension for routes, an address, placement and data."""
 
 from __future__ import annotations
 
@@ -14,12 +14,13 @@ from edgek.api.machinery.fields import did_you_mean
 from edgek.api.machinery.places import BOOLEAN_WORDS
 from edgek.api.podspec.options import VOLUME_FEATURES
 from edgek.api.quantity import Quantity
-from edgek.projects.compose import labels, routers
+from edgek.projects.compose import address, labels, routers
 from edgek.projects.compose.draft import Draft, Node, Unit
 
 KEY = "x-edgek"
 # A mapping lists its keys, or has "*" for any. Those of the project are defaults for its services.
 _PROJECT = {
+    "address": object,  # `address.py` checks it.
     "nodeName": str,
     "nodeSelector": {"*": str},
     "replica": {"interval": str, "nodeName": str},
@@ -97,6 +98,7 @@ def extend(draft: Draft) -> None:
         if at := setting(draft, unit, "nodeName"):
             _pin(draft, unit, at)
     routers.publish(draft, all_routers)
+    address.publish(draft, {unit: setting(draft, unit, "address") for unit in draft.units.values()})
 
 
 def setting(draft: Draft, unit: Unit, key: str) -> Node:

@@ -24,7 +24,7 @@ from edgek.controllers.storage import losses, places
 from edgek.controllers.storage import switch as switching
 from edgek.controllers.storage.losses import Gap, Loss
 from edgek.projects.project import Project
-from edgek.projects.recovery import new_home
+from edgek.projects.recovery import displaced, new_home
 from edgek.projects.updates import history
 from edgek.projects.updates.attempts import project_attempts
 from edgek.projects.updates.attempts.groups import Attempt
@@ -54,6 +54,7 @@ def switch(
     time of that data, and `cause` a clause that says what has happened."""
     until = since if is_final else max(now, since + 1)
     writes = [*switching.switch(successors, snapshot, keep=True, gap=Gap(cause, until, until))]
+    writes += displaced.record(successors, snapshot)
     names = [key.name for volume in successors if (key := volume.claim_key())]
     if not is_final:
         gap = Gap(cause, since, until, reason=losses.FAILOVER)

@@ -112,6 +112,8 @@ class Survey:
                     yield from _share(volume, [n for n in view.list(Node) if admits(pod, n)], view)
 
     def _addresses(self, service: Service, view: Snapshot) -> Iterator[Missing]:
+        if services.own_address(service):
+            return
         pools, held = pools_for(service, view, self._lb_pool), services.held_addresses(service)
         asked = services.requested_addresses(service)
         words = tuple(ip for ip in asked if ip not in held and not any(ip in p for p in pools))

@@ -28,7 +28,7 @@ from edgek.errors import BadRequest, Conflict, NotFound, Unavailable
 from edgek.host.mounts.folders import Folders
 from edgek.network.bandwidth import bandwidth
 from edgek.projects.project import Project, every_project
-from edgek.projects.recovery import move_plan, new_home
+from edgek.projects.recovery import move_plan, moved_pods, new_home
 from edgek.projects.recovery.move_plan import Part, Plan
 from edgek.server.context import Context, caught_up, commit, dry_run
 from edgek.server.http.messages import Answer, Reply, Request
@@ -75,12 +75,16 @@ async def _start(context: Context, plan: Plan, request: Request) -> answers.Move
         return {**answer, "state": "UnderWay"}
     has_grants = request.query.flag("granted") or not dry_run(request)
     move_plan.check_start(plan, snapshot, has_grants=has_grants)
+    strays = moved_pods.replace_strays(plan, snapshot, context.now(), context.config.node_name)
     if plan.is_done(snapshot):
-        return {**answer, "state": "Done"}
+        if not strays:
+            return {**answer, "state": "Done"}
+        answer = {**answer, "path": "", "formerPath": ""}  # Only pods move, and no folder.
     if not dry_run(request):
         asked = plan.as_move(secrets.token_hex(4), context.now(), limit)
         volumes = [part.volume for part in plan.moving()]
-        await commit(context, move.request(asked, volumes) or plan.following(snapshot))
+        writes = move.request(asked, volumes) or plan.following(snapshot)
+        await commit(context, [*writes, *strays])
     return answer
 
 
@@ -128,6 +132,7 @@ def _described(plan: Plan, snapshot: Snapshot) -> answers.MovePlan:
         "staying": list(_staying(plan, snapshot)),
         "pointsLeft": [point.key.name for point in elsewhere] if leaving else [],
         "hasReplicas": any(replicas.replicas_of(key, snapshot) for key in keys),
+        "addresses": list(moved_pods.address_changes(plan, snapshot)),
         "state": "New",
     }
 

@@ -11,6 +11,7 @@ from collections.abc import Collection
 import trio
 
 from edgek.api.core import Service
+from edgek.api.kinds.service import OWN_ADDRESS
 from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import Document
 from edgek.controllers.admission.service_addresses import NODE_PORT_TYPES
@@ -47,7 +48,8 @@ def _waits(doc: Document | None) -> bool:
     spec = doc["spec"]
     if spec.get("type") == "ExternalName":
         return False
-    with_ports = spec.get("type") in NODE_PORT_TYPES
+    has_own_address = OWN_ADDRESS in (doc["metadata"].get("annotations") or {})
+    with_ports = spec.get("type") in NODE_PORT_TYPES and not has_own_address
     return not spec.get("clusterIP") or (
         with_ports and not all(port.get("nodePort") for port in spec["ports"])
     )

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 
 from attrs import evolve
 
+from edgek.api.apps import Deployment
 from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.kinds import pod_state as podstate
@@ -24,6 +25,7 @@ from edgek.api.kinds.node import (
     STORES_EQUAL,
 )
 from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.kinds.persistentvolumeclaim import FAILED_OVER_FROM, PersistentVolumeClaim
 from edgek.api.meta import get_condition
 from edgek.api.pod import LIMITS_ENFORCED
 from edgek.api.podspec.options import COMPOSE_PROJECT
@@ -240,6 +242,20 @@ def _warnings(node: Node, snapshot: Snapshot) -> Iterator[Caution]:
     if any(get_condition(pod.status.conditions, LIMITS_ENFORCED) for pod in pods):
         remedy = f"{_DOCTOR}, and then create those pods again"
         yield Caution("limits of its pods are not enforced", remedy)
+    yield from _displaced_projects(node, snapshot)
+
+
+def _displaced_projects(node: Node, snapshot: Snapshot) -> Iterator[Caution]:
+    if node.spec.unschedulable or len(snapshot.list(Node)) < 2:
+        return
+    marks = (claim.metadata.annotations for claim in snapshot.list(PersistentVolumeClaim))
+    has_services = any(COMPOSE_PROJECT in d.metadata.labels for d in snapshot.list(Deployment))
+    if has_services or any(FAILED_OVER_FROM in each for each in marks):
+        from edgek.projects.recovery import displaced  # An idle agent does not need its memory.
+
+        if names := ", ".join(displaced.projects(node.key.name, snapshot)):
+            remedy = f"move them back with `edgek project move --back {node.key.name}`"
+            yield Caution(f"these projects have left it, and run on another host: {names}", remedy)
 
 
 def _why(node: Node, snapshot: Snapshot, now: float) -> Iterator[str]:

@@ -12,11 +12,13 @@ from edgek.api.kinds.addresspool import IPAddressPool
 from edgek.api.kinds.endpointslice import SERVICE_NAME_LABEL
 from edgek.api.kinds.service import (
     MOVE_ADDRESS,
+    OWN_ADDRESS,
     POOL_KEYS,
     SOURCE_RANGES,
     address_annotations,
     held_addresses,
     ignored_annotations,
+    own_address,
     pool_name,
     requested_address,
     source_ranges,
@@ -25,6 +27,7 @@ from edgek.api.kinds.service import (
 )
 from edgek.api.meta import get_condition
 from edgek.api.pod import Pod
+from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
 from edgek.controllers.networking.endpoints import CONTROLLER, owned_slices
@@ -57,6 +60,8 @@ def _settled(service: Service, snapshot: Snapshot, now: float) -> Settled:
 
 def _external_problem(service: Service, snapshot: Snapshot) -> tuple[str, str] | None:
     """Return what a LoadBalancer asks for and does not get, and the remedy."""
+    if own_address(service):
+        return _own_address_problem(service, snapshot)
     have = held_addresses(service)
     for wanted in ungranted(service):
         why, remedy = _refusal(service, wanted, snapshot)
@@ -73,6 +78,23 @@ def _external_problem(service: Service, snapshot: Snapshot) -> tuple[str, str] |
     return _unannounced(service, snapshot) or _annotation_problem(service, snapshot)
 
 
+def _own_address_problem(service: Service, snapshot: Snapshot) -> tuple[str, str] | None:
+    """Judge a LoadBalancer whose address needs no pool."""
+    ip = own_address(service)
+    if older := older_hosts(levels.ANNOTATIONS[Service.KIND][OWN_ADDRESS], snapshot):
+        reason = f"the older edgek on {named('host', older)} cannot serve the address {ip}"
+        return reason, "upgrade edgek there"
+    remedy = f"choose an unused address of the hosts' LAN: {command('edit', service.key)}"
+    if COMPOSE_PROJECT in service.metadata.labels:
+        remedy = "set `x-edgek.address` in the Compose file to an unused address of the hosts' LAN"
+    if ip not in held_addresses(service):
+        why = obstacle(service, ip, snapshot) or "is not free"
+        return f"the address {ip} {why}", remedy
+    if found := _unannounced(service, snapshot):
+        return found[0], remedy
+    return _annotation_problem(service, snapshot)
+
+
 def _unannounced(service: Service, snapshot: Snapshot) -> tuple[str, str] | None:
     """Pass on a node's report that it cannot announce one of the Service's addresses.
 
@@ -87,7 +109,9 @@ def _unannounced(service: Service, snapshot: Snapshot) -> tuple[str, str] | None
         outside = facts.get("outsidePools", "").split()
         for address in addresses:
             said = facts.get(address)
-            if said and (address in outside or snapshot.list(IPAddressPool)):
+            if said and (
+                address in outside or own_address(service) or snapshot.list(IPAddressPool)
+            ):
                 remedy = "put the address into a pool on the hosts' LAN, or correct the pool and"
                 return f"on node {node.key.name}, {said}", f"{remedy} {_let_it_move(service)}"
     return None

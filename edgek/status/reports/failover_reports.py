@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Sequence
 
 from edgek.api.answers.failovers import Failover, ProjectFailover
+from edgek.api.answers.moves import AddressChange
 from edgek.api.cluster import Member
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.backupschedule import BackupSchedule
@@ -29,7 +30,7 @@ from edgek.controllers.claims import folders, replicas
 from edgek.controllers.storage import move, places, promotion, replica_points, rewinds
 from edgek.projects import wording
 from edgek.projects.project import AnyWorkload, Project
-from edgek.projects.recovery import failover, new_home
+from edgek.projects.recovery import addresses, displaced, failover, new_home
 from edgek.projects.updates.attempts import project_attempts
 from edgek.projects.updates.records import versions
 from edgek.status.reports import project_reports
@@ -80,7 +81,31 @@ def document(lost: str, items: Sequence[ProjectFailover], snapshot: Snapshot) ->
         "projects": sorted(
             (*items, *(item for item in staying if item["lines"])), key=lambda i: i["project"]
         ),
+        "addresses": list(_address_changes(lost, items, snapshot)),
+        "displaced": displaced.projects(lost, snapshot),
+        "hasReturned": not (replicas.is_lost(lost, snapshot) or snapshot.presence.behind),
     }
+
+
+def _address_changes(
+    lost: str, items: Sequence[ProjectFailover], snapshot: Snapshot
+) -> Iterator[AddressChange]:
+    """Yield the changes for the services that follow their data, and for those without any."""
+    going = {item["project"]: item for item in items if item["state"] != "Stays"}
+    for name in project_reports.names(snapshot):
+        project, item = Project(name, snapshot), going.get(name)
+        taken = {claim["name"] for claim in item["claims"]} if item else set()
+        waiting = {workload.key for workload, _ in _waiting(project, lost, taken)}
+        for workload in (each for each in project.workloads() if each.key not in waiting):
+            spec = new_home.template_of(workload).spec
+            home = new_home.pinned_node(spec) or new_home.preferred_node(spec)
+            used = displaced.claims_in(spec)
+            if item and (used & taken or (home == lost and not used)):
+                yield from addresses.changes(workload, lost, item["node"], snapshot)
+            elif home == lost and not used:
+                pods = filter(podstate.is_active, project.pods(workload))
+                nodes = {pod.spec.node_name or "" for pod in pods} - {lost}
+                yield from addresses.changes(workload, lost, max(nodes, default=""), snapshot)
 
 
 def claim_nodes(snapshot: Snapshot) -> dict[str, str]:

@@ -55,7 +55,8 @@ _DROPPED_MARKS = (
     pv.GRANT_AT,
     pv.PLACED,
 )
-_DROPPED_PREFIXES = (pvc.EPOCH_PREFIX, pvc.LOSS_PREFIX)  # They are about the old cluster's volumes.
+# They are about the old cluster's volumes.
+_DROPPED_PREFIXES = (pvc.EPOCH_PREFIX, pvc.LOSS_PREFIX, pvc.FAILED_OVER_FROM)
 _KEPT_META = ("name", "namespace", "generateName", "labels", "finalizers", "ownerReferences")
 # The cluster-wide objects that a namespace's objects may need, by the field that names them.
 NAMED_BY = {

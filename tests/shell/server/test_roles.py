@@ -699,6 +699,8 @@ async def test_some_kinds_and_fields_are_reserved_whatever_a_role_says():
             doc("ControllerRevision", revision=1, data={}),
             doc("Notifier", spec={"slack": {"url": {"name": "key", "key": "k"}}}),
             doc("Service", spec={"ports": ports, "externalIPs": ["192.0.2.1"]}),
+            doc("Service", spec={"ports": ports})
+            | {"metadata": {"name": "web", "annotations": {"edgek.dev/own-address": "true"}}},
             doc("Node"),
         ):
             await it.refuses("op", document, "only a cluster administrator")

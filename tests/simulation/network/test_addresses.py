@@ -19,12 +19,16 @@ from edgek.cluster.cache.node_liveness import START_GRACE_S
 from edgek.cluster.gossip.extension import level_field
 from edgek.cluster.gossip.messages import Alive
 from edgek.cluster.store.api import Apply, Replace
+from edgek.controllers.networking.endpoints import owned_slices
 from edgek.controllers.runtime.sharding import CATCH_UP_S
 from edgek.network.links.route_reconciler import RouteReconciler
+from edgek.network.nftables.render import follows_pods, ready_nodes
+from edgek.network.pools import Pool
 from tests.simulation.cluster import agent as cluster_agent
 from tests.simulation.cluster.trials import _apply, _fair
 from tests.simulation.cluster.world import small_limits
 from tests.simulation.seeds import seeds
+from tests.support.objects import compose
 
 STEP_S = 0.25
 POOL = "192.0.2.200/29"
@@ -36,8 +40,8 @@ class Devices:
     def __init__(self):
         self.addresses = frozenset()
 
-    def apply(self, addresses, *_, **__):
-        self.addresses = frozenset(addresses)
+    def apply(self, addresses, _uplinks, pool, **_):
+        self.addresses = frozenset(address for address in addresses if address in Pool(pool))
         return ()
 
     def standing(self):
@@ -63,7 +67,9 @@ class Announcing:
         end = self.current + agent.config.settle_s if self.current else self.started + limit_s
         routes.behind &= agent.now < end
         for service in agent.snapshot.list(Service):
-            routes.note(service.key, held_addresses(service))
+            slices = owned_slices(service, agent.snapshot)
+            nodes = ready_nodes(slices, agent.view.is_live) if follows_pods(service) else None
+            routes.note(service.key, held_addresses(service), nodes)
         routes._keep_announcements(agent.view, self.first)
         self.first = False
         if agent.board.announced != routes.claims:
@@ -185,3 +191,23 @@ def test_addresses_given_on_both_sides_of_a_partition_end_without_a_conflict(lan
         if set(held_addresses(a)) & set(held_addresses(b)):
             assert a.spec.ports[0].port != b.spec.ports[0].port
             assert len({s.metadata.annotations[SHARING_KEYS[0]] for s in (a, b)} - {""}) < 2
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", seeds(3))
+def test_a_projects_own_address_needs_no_pool_and_is_on_the_host_of_its_pod(lan):
+    world, address = lan.world, "192.0.2.50"
+    project = compose.web(compose.PORTS, f"x-edgek: {{address: {address}}}")
+    _apply(world.agents[0], compose.service(compose.PORTS))
+    _apply(world.agents[0], json.dumps(project.docs["Service/web-address"]))
+    lan.run(20)
+    assert lan.carriers() == {address: ["n1"]}
+    assert [port.node_port for service in lan.services() for port in service.spec.ports] == [None]
+    world.steady = False
+    lan.cut_power("n1")
+    lan.run(world.rng.uniform(40, 60))
+    (survivor,) = (machine.name for machine in world.machines.values() if machine.containers)
+    assert lan.carriers() == {address: [survivor]}
+    world.start(world.machines["n1"])
+    lan.run(60)
+    assert lan.carriers() == {address: ["n1"]}

@@ -13,6 +13,7 @@ from collections.abc import Callable
 from unittest import mock
 
 from edgek.api.cluster import Member
+from edgek.api.core import Node
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.cronjob import CronJob
 from edgek.api.kinds.persistentvolume import PersistentVolume
@@ -226,6 +227,35 @@ def there_and_back(world: FailoverWorld) -> None:
     moved = terminal.run(world.home.agent, f"edgek project move {PROJECT} {world.home.name} --yes")
     expect("Only it has the writes" in moved.output, f"the move hides a loss: {moved}")
     expect(not moved.failure and "goes to the trash" in moved.output, f"the move gives {moved}")
+
+
+def all_move_back(world: FailoverWorld) -> None:
+    """One command brings the project back. It does not undo a later move by a person."""
+    home, spare = world.home, world.spare
+    command = f"edgek project move --back {home.name}"
+
+    def is_advised() -> bool:
+        snapshot = home.agent.snapshot
+        verdict = behaviours.settled(snapshot.get(Node, "", home.name), snapshot, home.agent.wall())
+        return any(command in warning.remedy for warning in verdict.warnings)
+
+    world.kill(home)
+    with mock.patch.object(homes, "prepare", return_value={PROJECT: (None, [])}):
+        world.fail_over(home, spare)
+    early = terminal.run(spare.agent, f"{command} --yes")
+    expect("has not returned" in early.failure, f"an absent host gives {early}")
+    world.apply(spare.agent, FIRST)
+    world.write()
+    world.start(home)
+    world.net.run(world.rng.uniform(SEEN_S, 2 * PASS_S))
+    expect(is_advised(), "status does not name the command")
+    moved = terminal.run(world.rng.choice(world.agents), f"{command} --yes")
+    expect(not moved.failure and "project dismiss" in moved.output, f"the move gives {moved}")
+    world.await_running(FIRST, home)
+    world.net.run(SEEN_S)
+    expect(not is_advised(), "the advice outlasts the move")
+    away = terminal.run(home.agent, f"edgek project move {PROJECT} {spare.name} --yes")
+    expect(not away.failure and not is_advised(), f"a move passes for a failover: {away}")
 
 
 def host_returns(world: FailoverWorld, _: Machine) -> None:

@@ -21,6 +21,7 @@ pytestmark = pytest.mark.slow
         (FENCED, failovers.by_itself),
         long(TWO, failovers.into_its_folders),
         long(TWO, failovers.there_and_back),
+        long(TWO, failovers.all_move_back),
         long(TWO, failovers.alone_after_a_boot),
         long(TWO, failovers.only_cut_off),
         long(THREE, failovers.one_cause),

@@ -22,6 +22,12 @@ def balancer(pool_name=""):
     return applied(SITE[0], f"{service}  type: LoadBalancer\n")
 
 
+def own_address(ip):
+    notes = "annotations: {edgek.dev/own-address: 'true'}"
+    service = SITE[1].replace("name: web", f"name: web, {notes}", 1)
+    return applied(SITE[0], f"{service}  type: LoadBalancer\n  loadBalancerIP: {ip}\n")
+
+
 def host_inside(cluster):
     report(cluster, "n2", addresses=[{"type": "InternalIP", "address": "192.0.2.201"}])
 
@@ -77,5 +83,11 @@ CASES = (
         broken=network_says(f"192.0.2.20 {ELSEWHERE}; 192.0.2.200 {ELSEWHERE}"),
         words=f"on node n2, 192.0.2.200 {ELSEWHERE}", remedy="move-address",
         mended=network_says(""),
+    ),
+    Case(
+        kind="Service", field="annotations", when="Its own address is not on the hosts' LAN.",
+        healthy=own_address("198.51.100.50"), broken=network_says(f"198.51.100.50 {ELSEWHERE}"),
+        words=f"198.51.100.50 {ELSEWHERE}", remedy="unused address",
+        mended=own_address("192.0.2.50"),
     ),
 )  # fmt: skip

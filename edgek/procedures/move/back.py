@@ -1,0 +1,103 @@
+"""Moves all projects back to the host that they left while it was down, one after the other."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from typing import NamedTuple
+
+from edgek.client import failovers
+from edgek.client.console import Console, say_lines
+from edgek.client.failure import INTERRUPTED, Failure, one_line
+from edgek.client.http import Client
+from edgek.client.losses import lost_spans
+from edgek.client.watching import Deadline
+from edgek.procedures.homes import home
+from edgek.procedures.kit import site
+from edgek.procedures.move import planning, report, running
+
+
+class Plan(NamedTuple):
+    node: str
+    moves: list[planning.Plan]
+    problems: dict[str, str]  # by project, why it cannot move
+
+    @property
+    def is_new(self) -> bool:
+        return any(move.is_new for move in self.moves)
+
+    def lines(self) -> Iterator[str]:
+        for move in self.moves:
+            yield from move.lines()
+        yield from (f"{name} stays where it is: {why}" for name, why in self.problems.items())
+        if not (self.moves or self.problems):
+            yield f"No project has to move back to {self.node}."
+
+    def document(self) -> dict[str, object]:
+        items = [move.document() for move in self.moves]
+        return {"node": self.node, "items": items, "problems": self.problems}
+
+
+class Result(NamedTuple):
+    node: str
+    items: list[report.Result]
+    problems: dict[str, str]  # by project
+
+    def require_done(self) -> None:
+        if self.problems:
+            lines = (f"{name}: {why}" for name, why in self.problems.items())
+            raise Failure("\n".join(lines), "see: edgek status")
+
+
+def plan(
+    stack: ExitStack, client: Client, node: str, login: str, bandwidth: str, console: Console
+) -> Plan:
+    """Plan each move, with one login that lasts until `stack` ends. Raises Failure."""
+    state = failovers.progress(client, node)
+    if "displaced" not in state:
+        raise Failure("this agent cannot move all projects back", "upgrade edgek on its host")
+    if not state["hasReturned"]:
+        hint = "run this again when `edgek status` names it"
+        raise Failure(f"nothing was changed: {node} has not returned", hint)
+    planned, target = Plan(node, [], {}), None
+    for name in state["displaced"]:
+        options = planning.MoveOptions(name, node, bandwidth=bandwidth)
+        needs_folder = False
+        with _noting_failure(name, planned.problems):
+            needs_folder = bool(planning.plan_on(client, options, None).answer["path"])
+        if needs_folder and target is None:
+            target = home.reach(stack, client, console, node, login)
+        if name not in planned.problems:
+            with _noting_failure(name, planned.problems):
+                planned.moves.append(planning.plan_on(client, options, target))
+    return planned
+
+
+def run(client: Client, plan: Plan, console: Console, deadline: Deadline) -> Result:
+    """Move the projects, and say what became of each. Raises Failure if it stops waiting."""
+    result = Result(plan.node, [], dict(plan.problems))
+    for move in plan.moves:
+        with _noting_failure(move.answer["project"], result.problems):
+            moved = running.run(client, move, console, deadline)
+            result.items.append(moved)
+            say_lines(console, report.result_lines(moved))
+            running.require_ready(moved)
+    if names := " ".join(i["project"] for i in result.items if _lacks_writes(client, i["project"])):
+        command = f"edgek project dismiss {names}"
+        console.say(f"To accept the losses that `edgek status` reports, run: {command}")
+    return result
+
+
+def _lacks_writes(client: Client, project: str) -> bool:
+    return any(map(lost_spans, site.every(client, "PersistentVolumeClaim", project)))
+
+
+@contextmanager
+def _noting_failure(project: str, problems: dict[str, str]) -> Iterator[None]:
+    """Keep one project's failure from holding up the others."""
+    try:
+        yield
+    except Failure as failure:
+        if failure.code == INTERRUPTED or failure.reason == "Timeout":
+            raise
+        problems[project] = one_line("; ".join(filter(None, (failure.message, failure.hint))))
