@@ -76,8 +76,10 @@ def result_lines(result: Failover) -> Iterator[str]:
             yield f"  To give it a folder there, run: {item['command']}"
     yield from addresses.change_lines(result.get("addresses", ()), is_done=True)
     node = result["node"]
+    if others := " or ".join(result.get("routesAt", ())):
+        yield f"If your routes' host names or port forwards lead to {node}, point them at {others}."
     yield f"The cluster goes on without {node}."
-    if result.get("displaced"):
+    if result.get("displaced") or result.get("addresses"):
         yield f"When {node} has returned, run there: edgek project move --back {node}"
 
 

@@ -6,14 +6,13 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from typing import NamedTuple
 
-from edgek.client import failovers
+from edgek.client import failovers, kinds
 from edgek.client.console import Console, say_lines
 from edgek.client.failure import INTERRUPTED, Failure, one_line
 from edgek.client.http import Client
 from edgek.client.losses import lost_spans
 from edgek.client.watching import Deadline
 from edgek.procedures.homes import home
-from edgek.procedures.kit import site
 from edgek.procedures.move import planning, report, running
 
 
@@ -89,7 +88,8 @@ def run(client: Client, plan: Plan, console: Console, deadline: Deadline) -> Res
 
 
 def _lacks_writes(client: Client, project: str) -> bool:
-    return any(map(lost_spans, site.every(client, "PersistentVolumeClaim", project)))
+    claims = client.get(kinds.find("PersistentVolumeClaim").path(project))["items"]
+    return any(map(lost_spans, claims))
 
 
 @contextmanager

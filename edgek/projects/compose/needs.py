@@ -93,6 +93,12 @@ def settings(pods: Iterable[Doc]) -> set[Need]:
     return {Need(SETTING, setting) for pod in pods for setting in _of_pod(pod)}
 
 
+def addresses(docs: Iterable[Doc]) -> set[Need]:
+    """Return the addresses of the LAN that `x-edgek.address` asks for."""
+    asked = (doc["spec"].get("loadBalancerIP") for doc in docs if doc["kind"] == "Service")
+    return {Need(SETTING, f"the address {address}") for address in asked if address}
+
+
 def _containers(pod: Doc) -> list[Doc]:
     return [*pod.get("initContainers", ()), *pod.get("containers", ())]
 

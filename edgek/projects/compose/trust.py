@@ -106,7 +106,7 @@ class Guard:
 
     def check_access(self, project: Project, docs: Sequence[Doc], claims: dict[str, str]) -> None:
         """Ask for what the project's objects get of the host. `claims` are the cluster's."""
-        wanted = needs.settings(map(needs.pod_of, docs))
+        wanted = needs.settings(map(needs.pod_of, docs)) | needs.addresses(docs)
         for mount in needs.mounts(docs, needs.claim_paths(docs) | claims):
             real = _real(mount.path)
             if not (is_within(real, [self.folder]) and is_within(real, self.writable)):

@@ -41,12 +41,12 @@ def changes(
             "project": workload.key.namespace,
             "service": workload.key.name,
             "ports": ports,
-            "old": _address_of(old, snapshot),
-            "new": _address_of(new, snapshot),
+            "old": address_of(old, snapshot),
+            "new": address_of(new, snapshot),
         }
 
 
-def _address_of(name: str, snapshot: Snapshot) -> str:
+def address_of(name: str, snapshot: Snapshot) -> str:
     node = snapshot.get(Node, "", name)
     addresses = node.status.addresses if node else ()
     return next((each.address for each in addresses if each.type == "InternalIP"), name)

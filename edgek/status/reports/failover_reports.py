@@ -82,9 +82,19 @@ def document(lost: str, items: Sequence[ProjectFailover], snapshot: Snapshot) ->
             (*items, *(item for item in staying if item["lines"])), key=lambda i: i["project"]
         ),
         "addresses": list(_address_changes(lost, items, snapshot)),
+        "routesAt": _route_addresses(lost, snapshot),
         "displaced": displaced.projects(lost, snapshot),
         "hasReturned": not (replicas.is_lost(lost, snapshot) or snapshot.presence.behind),
     }
+
+
+def _route_addresses(lost: str, snapshot: Snapshot) -> list[str]:
+    """Return the addresses of the hosts that still serve the routes, if there are any routes."""
+    if not any(snapshot.list(cls) for cls in project_reports.ROUTES):
+        return []
+    hosts = {member.key.name for member in snapshot.list(Member) if not member.spec.witness}
+    live = hosts - {lost, *snapshot.presence.away}
+    return [addresses.address_of(name, snapshot) for name in sorted(live)]
 
 
 def _address_changes(

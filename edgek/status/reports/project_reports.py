@@ -50,7 +50,7 @@ from edgek.status.behaviours.registry import behaviour_of, settled
 
 DOWN = "Down"  # the state of a project that has data or a history, and no workload
 UNREACHABLE = "Unreachable"  # the state of one that is meant to run, while all its hosts are away
-_ROUTES: tuple[type[host_names.Named], ...] = (Ingress, HTTPRoute, IngressRoute)
+ROUTES: tuple[type[host_names.Named], ...] = (Ingress, HTTPRoute, IngressRoute)
 
 
 def names(snapshot: Snapshot) -> list[str]:
@@ -98,7 +98,7 @@ def _state(project: Project, hosts: list[str]) -> str:
 
 def _addresses(project: Project, pods: Iterable[Pod]) -> Iterator[str]:
     """Yield the project's host names, load balancers' addresses and published ports."""
-    for cls in _ROUTES:
+    for cls in ROUTES:
         for route in project.snapshot.list(cls, project.name):
             yield from (name for _, name in host_names.names_of(route, project.snapshot) if name)
     for service in project.snapshot.list(Service, project.name):

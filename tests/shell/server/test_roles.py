@@ -688,6 +688,8 @@ async def test_some_kinds_and_fields_are_reserved_whatever_a_role_says():
             doc("ClusterRole", rules=[rule(verbs, "*", "*")]), binding("op", "x", ""), pod()
         )
         ports = [{"port": 80}]
+        own_address = doc("Service", spec={"ports": ports})
+        own_address["metadata"]["annotations"] = {"edgek.dev/own-address": "true"}
         for document in (
             static_volume("disk"),
             doc("StorageClass", provisioner="edgek.dev/local"),
@@ -699,8 +701,7 @@ async def test_some_kinds_and_fields_are_reserved_whatever_a_role_says():
             doc("ControllerRevision", revision=1, data={}),
             doc("Notifier", spec={"slack": {"url": {"name": "key", "key": "k"}}}),
             doc("Service", spec={"ports": ports, "externalIPs": ["192.0.2.1"]}),
-            doc("Service", spec={"ports": ports})
-            | {"metadata": {"name": "web", "annotations": {"edgek.dev/own-address": "true"}}},
+            own_address,
             doc("Node"),
         ):
             await it.refuses("op", document, "only a cluster administrator")

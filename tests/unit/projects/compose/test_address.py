@@ -1,9 +1,12 @@
 """`x-edgek.address` becomes a LoadBalancer for the ports that are published on all addresses."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from edgek.api import levels
 from edgek.errors import Invalid
+from edgek.projects.compose.trust import Guard
 from tests.support.objects.compose import PORTS, web
 
 ADDRESS = "x-edgek: {address: 192.0.2.50}"
@@ -34,3 +37,14 @@ def test_anything_but_an_ipv4_address_is_refused(value):
         web(PORTS, f"x-edgek: {{address: {value}}}")
     (error,) = raised.value.errors
     assert (error.path, error.message) == ("x-edgek.address", "expected an IPv4 address")
+
+
+def test_a_new_address_in_a_file_that_a_service_can_write_needs_an_agreement():
+    asked = []
+    guard, project = (
+        Guard("/srv/app", ["/srv/app"], asked.append),
+        SimpleNamespace(doc={"services": {}}),
+    )
+    for extension in ("", ADDRESS):
+        guard.check_access(project, list(web(PORTS, extension).docs.values()), {})
+    assert list(map(str, asked[-1])) == ["run a service with the address 192.0.2.50"]
