@@ -22,6 +22,21 @@ def start(client: Client, to: Destination, *, bandwidth: str = "") -> None:
     call(client, "POST", to["project"], "move", **query)
 
 
+def outline(client: Client, to: Destination) -> MovePlan:
+    """Say what would move, without checking that it can. An older agent checks that too."""
+    query = {"node": to["node"], "path": to["path"], "dryRun": "All"}
+    return cast("MovePlan", call(client, "POST", to["project"], "move", outline=True, **query))
+
+
+def in_place(
+    client: Client, to: Destination, *, is_found: bool = False, dry_run: bool = False
+) -> MovePlan:
+    """Tell the agent that the folder has a new path. Its `outline` must have `inPlace`."""
+    query = {"node": to["node"], "path": to["path"], "dryRun": "All" if dry_run else ""}
+    query["inPlace"] = "found" if is_found else "renamed"
+    return cast("MovePlan", call(client, "POST", to["project"], "move", **query))
+
+
 def progress(client: Client, to: Destination) -> MoveProgress:
     answer = call(client, "GET", to["project"], "move", node=to["node"], path=to["path"])
     return cast("MoveProgress", answer)

@@ -68,7 +68,7 @@ def plan_start(
         elif is_stopped(workload):
             yield Step(workload)
         elif workload["kind"] == "Deployment":
-            exited = [pod["metadata"]["name"] for pod in pods_of(workload) if _has_exited(pod)]
+            exited = [pod["metadata"]["name"] for pod in pods_of(workload) if has_exited(pod)]
             if exited:
                 yield Step(workload, pods_to_delete=exited)
 
@@ -97,7 +97,7 @@ def has_ended(doc: Document | None) -> bool:
     return bool({status.get("phase"), *conditions} & {"Succeeded", "Complete", "Failed"})
 
 
-def _has_exited(pod: Document) -> bool:
+def has_exited(pod: Document) -> bool:
     """Return whether all the pod's containers have exited while it still counts as a replica."""
     statuses = (pod.get("status") or {}).get("containerStatuses")
     if not statuses or has_ended(pod):

@@ -86,8 +86,9 @@ def test_apply_then_grant(boot):
     assert sql("select * from t") == "42\n"
 
     as_pi("sudo cp -a ../blog/. .; sudo edgek host folder ~/moved --keep-owners", "moved")
-    drops = re.findall(r"`(edgek delete -n .*?)`", as_pi("edgek apply -f .", "moved"))
-    as_pi("\n".join(drops), "moved")
+    move = re.search(r"`(edgek project move .*?)`", as_pi("edgek apply -f .", "moved"))[1]
+    assert "holds other files" in as_pi(f"! {move} --yes", "moved")
+    as_pi(f"sudo find . -mindepth 1 ! -name linked -delete; {move} --yes", "moved")
     assert "not used" not in as_pi("edgek apply -f . --wait", "moved")
     assert sql("select * from t") == "42\n"
     assert "/home/pi/moved/data (claim folder-data)" in host.run("edgek data -n blog")

@@ -43,7 +43,16 @@ class AddressChange(TypedDict):
     new: str  # It is "" until the service has a host.
 
 
+class InPlace(TypedDict):
+    """What decides whether the project's folder is renamed and not copied."""
+
+    folders: list[str]  # the data in it, at the old path
+    otherUser: str  # something else that has files in it, or ""
+    savedAt: float | None  # the time of the newest restore point or replica
+
+
 class MovePlan(Destination):
+    inPlace: NotRequired[InPlace]  # only if nothing but the folder's path would change
     formerNodes: list[str]
     formerPath: str
     claims: list[MovedClaim]

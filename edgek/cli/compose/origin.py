@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import os
+import shlex
 from binascii import a2b_base64
 from collections.abc import Sequence
 from pathlib import Path
@@ -22,6 +23,7 @@ from edgek.projects.compose.names import dns_name, project_name
 from edgek.projects.membership import compose_project
 
 _RECORDS = "/api/v1/namespaces/kube-system/secrets/edgek-project-files-"
+_STATUS = "/apis/edgek.dev/v1/status"
 _SOURCE = "edgek.dev/compose-source"  # as in `compose/host.py`
 
 
@@ -47,7 +49,7 @@ class Implied(NamedTuple):
 
 def recorded(client: Client, namespace: str) -> Origin:
     """Fetch a project's origin. It is unknown if there is no record that the client may read."""
-    data = _get_if_allowed(client, _RECORDS + namespace).get("data", {})
+    data = get_if_allowed(client, _RECORDS + namespace).get("data", {})
     try:
         index = json.loads(a2b_base64(data["record"]))
         folder = index["folder"]
@@ -66,7 +68,7 @@ def applied_from(client: Client, start: str, below: str = "") -> list[str]:
     """Return the projects of the nearest folder from `start` upwards that any was applied from.
 
     The search stops before the folder `below`. Only an administrator gets a result."""
-    projects = _get_if_allowed(client, "/apis/edgek.dev/v1/projects").get("items", ())
+    projects = get_if_allowed(client, "/apis/edgek.dev/v1/projects").get("items", ())
     path = Path(start).resolve()
     for folder in map(str, (path, *path.parents)):
         if folder == below:
@@ -88,7 +90,21 @@ def check(implied: Implied) -> None:
     if not origin.folder:
         _check_by_objects(implied, here)
     elif os.path.realpath(origin.folder) != here and not _has_moved(origin, implied):
-        raise _mismatch(implied, f"was applied from {origin.folder}, not from {here}")
+        failure = _mismatch(implied, f"was applied from {origin.folder}, not from {here}")
+        if node := local_node(client):
+            failure.hint = f"{how_to_move(dns_name(implied.name), node, here)}; {failure.hint}"
+        raise failure
+
+
+def local_node(client: Client) -> str:
+    """Return the node whose folders this command sees, or ""."""
+    return "" if client.remote else str(get_if_allowed(client, _STATUS).get("node", ""))
+
+
+def how_to_move(namespace: str, node: str, folder: str) -> str:
+    """Return the advice for a project whose files are in another folder than its data."""
+    place = shlex.quote(f"{node}:{folder}")
+    return f"to make this its folder, run `edgek project move {namespace} {place}`"
 
 
 def _has_moved(origin: Origin, implied: Implied) -> bool:
@@ -151,10 +167,10 @@ def _mismatch(implied: Implied, fact: str) -> Failure:
 
 def _items(implied: Implied, api: str, plural: str) -> list[Doc]:
     path = f"/{api}/namespaces/{dns_name(implied.name)}/{plural}"
-    return list(_get_if_allowed(implied.client, path).get("items", ()))
+    return list(get_if_allowed(implied.client, path).get("items", ()))
 
 
-def _get_if_allowed(client: Client, path: str) -> Doc:
+def get_if_allowed(client: Client, path: str) -> Doc:
     """Fetch a document, or return {} if it is missing or forbidden."""
     with tolerating("NotFound", "Forbidden"):
         return client.get(path)

@@ -20,6 +20,7 @@ from edgek.host.install.grants import bindfs, ledger
 from edgek.host.install.grants import folder as grants
 from edgek.host.install.system import InstallError, exclusive
 from edgek.host.mounts.folders import Folder, Folders, command
+from edgek.procedures.homes import missing_data
 
 
 @click.command(
@@ -83,6 +84,7 @@ def _grant(
         real = Path(os.path.realpath(path))
         # A hostPath need not say that it names a file, so edgek may have printed the file's path.
         path = real.parent if real.is_file() else path
+        missing_data.refuse_to_create(real)
         if keep_owners:
             wanted = grants.describe_keeping(path, granted)
         else:

@@ -20,7 +20,7 @@ from edgek.procedures.move import planning, report, running
     epilog=options.examples("""
 edgek project move blog attic                   to the same path on attic
 edgek project move blog pi@attic:/mnt/ssd/blog  with your login there, to another path
-edgek project move blog cellar:/mnt/ssd/blog    to another disk of the host that has it
+edgek project move blog :/mnt/ssd/journal       to another name or disk on the same host
 edgek project move blog --cancel
 edgek project move --back cellar                all projects, after a failover
 """)
@@ -63,6 +63,7 @@ def move(
 
     The data is copied while the services run, and they stop only for the rest. The old folder is
     kept. The agents go on if this command is interrupted; run it again to follow them.
+    Within one disk, the folder is renamed. One that you have renamed is taken where it is.
     """
     if back is not None:
         if words or cancel or namespace:
@@ -102,10 +103,10 @@ def carry_out(
 
 
 def _place(word: str) -> tuple[str, str, str]:
-    """Split [USER@]NODE[:PATH]. Raises Failure."""
+    """Split [USER@]NODE[:PATH] or :PATH. Raises Failure."""
     host, colon, path = word.partition(":")
     user, _, node = host.rpartition("@")
-    if not node or "/" in host or (colon and not path.startswith("/")):
+    if (not node and (host or not colon)) or "/" in host or (colon and not path.startswith("/")):
         hint = "write the node and an absolute path, as in attic:/mnt/ssd/blog"
         raise Failure(f"{word!r} is not [USER@]NODE[:PATH]", hint)
     return user, node, path

@@ -47,6 +47,7 @@ class Request(NamedTuple):
     used: Sequence[str] = ()  # the other host paths that it mounts, likewise
     former_disk: str = ""  # the mount point that held `path` on the project's former host
     is_trusted: bool = True  # An administrator has made the files.
+    former_path: str = ""  # the folder that `project_rename.py` renames
 
 
 class FolderGrant(TypedDict):
@@ -113,14 +114,8 @@ def write(request: Request) -> dict[str, str]:
         raise InstallError(f"{request.path} now leads to {path}. Run the command again.")
     owner = _owner(_nearest(path))
     usual_mode = 0o755 if gives_grants() else 0o775
-    # A new directory above the folder is closed, which keeps edgek from the folder's setuid files.
-    closed_mode = 0o750 if gives_grants() else usual_mode
     kept = {}
-    with (
-        opened("/", _DIRECTORY) as root,
-        _entered(root, path.parts[1:-1], owner, closed_mode) as above,
-        _entered(above, [path.name], owner, usual_mode) as top,
-    ):
+    with parent_of(path) as above, _entered(above, [path.name], owner, usual_mode) as top:
         for name, content in sorted(request.files.items()):
             file = PurePosixPath(name)
             if _state(path, name, content) != "same":
@@ -129,6 +124,15 @@ def write(request: Request) -> dict[str, str]:
                 if aside:
                     kept[name] = str(file.with_name(aside))
     return kept
+
+
+@contextmanager
+def parent_of(path: Path) -> Iterator[int]:
+    """Yield the directory above a folder. A missing one is made and closed, which keeps edgek from
+    the folder's setuid files."""
+    owner, mode = _owner(_nearest(path)), 0o750 if gives_grants() else 0o775
+    with opened("/", _DIRECTORY) as root, _entered(root, path.parts[1:-1], owner, mode) as above:
+        yield above
 
 
 def examine(paths: Sequence[str]) -> dict[str, Examined]:
@@ -184,7 +188,7 @@ def _checked_path(request: Request) -> Path:
     for name in request.files:
         if {"", ".", ".."} & {*name.split("/")}:
             raise InstallError(f"{name!r} is not inside the project's folder.")
-    _refuse_missing_disk(path, request.former_disk)
+    refuse_missing_disk(path, request.former_disk)
     if not request.is_trusted:
         _refuse_other_files(path, request)
     return path
@@ -211,7 +215,7 @@ def _refuse_other_files(path: Path, request: Request) -> None:
         raise InstallError(f"A link or a folder is in the way in {path}. Name a new folder.")
 
 
-def _refuse_missing_disk(path: Path, former_disk: str) -> None:
+def refuse_missing_disk(path: Path, former_disk: str) -> None:
     """Refuse a path that is meant to be on a disk which is not mounted.
 
     A fresh system has no line in /etc/fstab for its data disk. So the former host's mount point,
@@ -380,7 +384,7 @@ def _folder_grant(top: Path, home: Path, granted: list[Grant]) -> FolderGrant:
             f"{top} is in {folder.path}, whose containers act as a login. Name another path, or "
             f"keep the owners there: {folder.command()}"
         )
-    _refuse_missing_disk(folder.path, "")
+    refuse_missing_disk(folder.path, "")
     found: FolderGrant = {"path": str(folder.path), "close": "", "risk": ""}
     try:
         folder_grant.TYPE.check(folder.grant(), granted)

@@ -6,9 +6,12 @@ import json
 from base64 import b64decode, b64encode
 from collections.abc import Mapping
 
-from edgek.host.install import project_home
+from edgek.host.install import project_home, project_rename
 from edgek.host.install.project_home import Request
 from edgek.procedures.hosts.install_errors import as_failure
+
+STEPS = ("survey", "write", "examine", "set-aside", "look", "rename", "release")
+REVOKING = ("rename", "release")
 
 
 def encode(request: Request) -> bytes:
@@ -31,4 +34,11 @@ def carry_out(step: str, request: Request) -> Mapping[str, object]:
             return project_home.examine(request.data)
         if step == "set-aside":
             return project_home.set_aside(request.data)
+        if step == "look":
+            return project_rename.look(request)
+        if step == "rename":
+            project_rename.rename(request)
+            return {"notes": []}
+        if step == "release":
+            return {"notes": project_rename.release(request)}
         return {"keptAside": project_home.write(request)}

@@ -167,7 +167,7 @@ def plan(
     given = home_files.at(record, path, name)
     data, used = _host_paths(docs, record.folder)
     request = Request(path, given.files, data, used, former_disk, record.by_administrator)
-    found: Survey = _ask(target, "survey", request)
+    found: Survey = ask(target, "survey", request)
     if found["path"] != path:  # The name of the folder that a link leads to may be another.
         again = partial(plan, needs_bytes=needs_bytes, former_disk=former_disk, writes=writes)
         return again(target, record, found["path"], docs)
@@ -180,7 +180,7 @@ def plan(
             "make room there, or name a path on another disk",
         )
     commands = list(_root_commands(found, docs, used)) if found["givesGrants"] else []
-    lines = [*_folder_lines(target.node, found), *given.notes, *_grant_lines(found, commands)]
+    lines = [*_folder_lines(target.node, found), *given.notes, *grant_lines(found, commands)]
     if not record.by_administrator and {*found["files"].values()} - {"same"}:
         author = f"{record.author or 'somebody'}, who is no administrator"
         lines += [f"These files were applied by {author}. Check them:"]
@@ -215,14 +215,14 @@ def examine(target: Target, paths: Sequence[str]) -> dict[str, Examined]:
     """Return what the target has at these paths. Raises Failure."""
     from edgek.host.install.project_home import Request
 
-    return _ask(target, "examine", Request("", {}, paths)) if paths else {}
+    return ask(target, "examine", Request("", {}, paths)) if paths else {}
 
 
 def set_aside(target: Target, paths: Sequence[str]) -> list[str]:
     """Rename data folders on the target, and return a line for each. Raises Failure."""
     from edgek.host.install.project_home import Request
 
-    renamed = _ask(target, "set-aside", Request("", {}, paths)) if paths else {}
+    renamed = ask(target, "set-aside", Request("", {}, paths)) if paths else {}
     return [f"The former {path} on {target.node} is kept as {to}." for path, to in renamed.items()]
 
 
@@ -238,7 +238,7 @@ def _host_paths(docs: Sequence[Doc], home: str) -> tuple[list[str], list[str]]:
     return sorted(_relative(p, home) for p in data), sorted(_relative(p, home) for p in used)
 
 
-def _ask(target: Target, step: str, request: Request) -> Any:
+def ask(target: Target, step: str, request: Request) -> Any:
     """Have root take one step. Raises Failure."""
     from edgek.procedures.homes import as_root
 
@@ -294,7 +294,7 @@ def _folder_lines(node: str, found: Survey) -> Iterator[str]:
         yield f"{_joined(path, name)}, which the project mounts, is not on {node}."
 
 
-def _grant_lines(found: Survey, commands: Sequence[list[str]]) -> Iterator[str]:
+def grant_lines(found: Survey, commands: Sequence[list[str]]) -> Iterator[str]:
     if commands:
         yield "These commands give it its grants there:"
     yield from (f"  sudo {shlex.join(words)}" for words in commands)
@@ -311,7 +311,7 @@ def prepare(target: Target, plan: Plan, client: Client | None = None) -> list[st
     With a `client`, wait until the node has taken up the grants. It can be repeated."""
     from edgek.procedures.hosts.ssh import EDGEK
 
-    kept = _ask(target, "write", plan.request)["keptAside"]
+    kept = ask(target, "write", plan.request)["keptAside"]
     for words in plan.root_commands:
         assert target.host is not None  # A host without grants needs no commands.
         program = EDGEK if words[0] == "edgek" else words[0]
@@ -319,7 +319,7 @@ def prepare(target: Target, plan: Plan, client: Client | None = None) -> list[st
             message = f"`sudo {shlex.join(words)}` failed on {plan.node}"
             raise Failure(message, "correct what it says above, and run the command again")
     if client is not None and plan.found["givesGrants"]:
-        _wait_for_grants(client, plan.node, set(_ask(target, "survey", plan.request)["granted"]))
+        _wait_for_grants(client, plan.node, set(ask(target, "survey", plan.request)["granted"]))
     return [
         f"The former {_joined(plan.path, name)} on {plan.node} is kept as {aside}."
         for name, aside in kept.items()

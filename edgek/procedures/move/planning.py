@@ -16,13 +16,13 @@ from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.procedures.homes import home
-from edgek.procedures.move import report
+from edgek.procedures.move import renaming, report
 from edgek.util.classes import evolve
 
 
 class MoveOptions(NamedTuple):
     project: str
-    node: str
+    node: str  # With a path, "" is the host that has the project.
     path: str = ""  # Without one, the project keeps its path.
     login: str = ""  # [USER@]HOST for SSH, if the node's name and address do not serve
     bandwidth: str = ""
@@ -36,13 +36,19 @@ class Plan(NamedTuple):
     target: home.Target | None = None
     root: home.Plan | None = None  # what root prepares on the target
     notes: tuple[str, ...] = ()  # those of the lines that the result repeats
+    rename: renaming.Rename | None = None  # if nothing is copied
+    why_copied: str = ""  # although the project stays on its host
 
     @property
     def is_new(self) -> bool:
         return self.answer["state"] == "New"
 
     def lines(self) -> list[str]:
-        root_lines = self.root.lines if self.root else ()
+        if self.rename:
+            return self.rename.lines
+        root_lines = [*self.root.lines] if self.root else []
+        if self.why_copied:
+            root_lines.insert(0, f"It is copied and not renamed, because {self.why_copied}.")
         return [*report.plan_lines(self.answer), *root_lines, *self.notes]
 
     def document(self) -> report.PlanDocument:
@@ -54,7 +60,16 @@ def plan(stack: ExitStack, client: Client, options: MoveOptions, console: Consol
 
     Raises Failure, and changes nothing."""
     if options.path:
-        options = options._replace(path=posixpath.normpath(f"/{options.path.lstrip('/')}"))
+        path = posixpath.normpath(f"/{options.path.lstrip('/')}")
+        to = Destination(project=options.project, node=options.node, path=path)
+        outline = moves.outline(client, to)
+        options = options._replace(node=outline["node"], path=path)
+        if "inPlace" in outline:
+            target = home.reach(stack, client, console, options.node, options.login)
+            rename = renaming.plan(client, outline, target)
+            if isinstance(rename, str):
+                return plan_on(client, options, target)._replace(why_copied=rename)
+            return Plan(rename.answer, "", target, rename.root, rename=rename)
     planned = plan_on(client, options, None)
     if not (planned.answer["path"] and planned.is_new):
         return planned
@@ -143,5 +158,5 @@ def _refuse_other_files(answer: MovePlan, root: home.Plan) -> None:
         if claim["folder"] in root.changed_at() and not claim["returns"]:
             raise Failure(
                 f"nothing was changed: {claim['folder']} on {answer['node']} holds other files",
-                "move them away, or name another path",
+                "edgek copies the present data itself, so move them away, or name another path",
             )

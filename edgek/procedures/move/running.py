@@ -15,7 +15,7 @@ from edgek.client.http import Client
 from edgek.client.watching import Deadline
 from edgek.procedures import readiness
 from edgek.procedures.homes import home
-from edgek.procedures.move import report
+from edgek.procedures.move import renaming, report
 from edgek.procedures.move.planning import Plan
 from edgek.procedures.move.report import Result
 
@@ -31,6 +31,8 @@ def run(client: Client, plan: Plan, console: Console, deadline: Deadline | None 
 
 def start(client: Client, plan: Plan) -> list[str]:
     """Prepare the home and ask for the move. Return the notes for `finish`."""
+    if plan.rename:
+        return renaming.run(client, plan.rename)
     notes = list(plan.notes)
     if plan.root and plan.target:
         notes += home.prepare(plan.target, plan.root, client)
@@ -44,11 +46,11 @@ def finish(
 ) -> Result:
     """Follow a move that has started, and wait for the services that can run."""
     state = _follow(client, plan.answer, console, deadline)
-    had_moved = plan.answer["state"] == "Done"
+    copied_nothing = plan.answer["state"] == "Done" or plan.rename is not None
     result: Result = {
         **plan.document(),
-        "notes": notes if had_moved else [*notes, *state["notes"]],
-        "oldFolders": [] if had_moved else state["oldFolders"],
+        "notes": notes if copied_nothing else [*notes, *state["notes"]],
+        "oldFolders": [] if copied_nothing else state["oldFolders"],
         "unready": [],
     }
 

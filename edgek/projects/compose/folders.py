@@ -210,21 +210,23 @@ def _add(draft: Draft, bind: _Bind, claim: Held, *, is_top: bool) -> None:
     doc = draft.claims[claim.name]
     doc["metadata"]["annotations"] = {ANY_SIZE: "true", **claim.marks}
     doc["spec"]["storageClassName"] = FOLDER_CLASS
+    to_here = shlex.join([draft.namespace, f"{draft.site.node}:{draft.site.host_dir}"])
     if draft.site.host_dir and (draft.site.node, bind.path) in claim.left:
         home = claim.marks[FOLDER_NODE]
         message = f"the project has moved, and this folder is now {claim.folder} on node {home}"
-        back = shlex.join([draft.namespace, f"{draft.site.node}:{draft.site.host_dir}"])
-        draft.refuse(bind.at, message, f"run the command there, or `edgek project move {back}`")
+        draft.refuse(bind.at, message, f"run the command there, or `edgek project move {to_here}`")
     elif claim.node != _node(draft, bind.unit) or (is_top and claim.path != bind.path):
         message = f"the files here are not used: the data is {claim.where()}"
         hint = "see Data in `edgek help compose`"
         if not draft.site.host_dir and claim.path == claim.folder:  # It may be that very folder.
             message = f"the data is {claim.where()}, and files anywhere else are not used"
-        elif claim.volume and claim.path == claim.folder:  # So a deletion keeps its files.
+        elif claim.volume and claim.path == claim.folder and bind.is_linked:  # No move follows it.
             delete = f"edgek delete -n {draft.namespace}"
             stop = f"{delete} deploy,job -l {PROJECT}={draft.namespace}"
             drop = f"{delete} pvc/{claim.name} pv/{claim.volume}"
             hint = f"to use these instead, run `{stop} && {drop}`, and apply again"
+        elif claim.volume and claim.path == claim.folder:
+            hint = f"to make this the project's folder, run `edgek project move {to_here}`"
         draft.warn(bind.at, message, hint)
 
 

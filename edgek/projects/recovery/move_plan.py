@@ -106,6 +106,13 @@ def of(project: str, node: str, path: str, snapshot: Snapshot) -> Plan:
     return Plan(project, evolve(change, former_nodes=frozenset(former_nodes)), parts)
 
 
+def host_of(project: str, snapshot: Snapshot) -> str:
+    """Return the node of the project's data, or else of its services. It is "" unless it is one."""
+    plan = of(project, "", "", snapshot)
+    nodes = {part.volume.node() for part in plan.parts} or set(plan.change.former_nodes)
+    return nodes.pop() if len(nodes) == 1 else ""
+
+
 def _parts(project: str, change: Change, snapshot: Snapshot) -> Iterator[Part]:
     known = {p.name: p for p in Project(project, snapshot).places() if p.claim is not None}
     for claim in snapshot.list(PersistentVolumeClaim, project):

@@ -7,6 +7,7 @@ from typing import Any
 
 from edgek.api.kinds.cronjob import CronJob
 from edgek.api.kinds.pod import RESTORED_WITHOUT
+from edgek.api.kinds.restorepoint import RestorePoint
 from edgek.api.podspec.options import COMPOSE_UNGRANTED
 from edgek.api.podspec.spec import PodTemplateSpec
 from edgek.api.stored import update_record
@@ -48,6 +49,14 @@ def follow(
             for it in past.spec.workloads
         )
         yield from edit(past, evolve(past, spec=evolve(past.spec, workloads=entries)))
+
+
+def move_point(point: RestorePoint, change: Change) -> tuple[Write, ...]:
+    """Return the write after which a restore mounts the host paths in the new folder."""
+    versions = tuple(
+        evolve(it, template=_moved(it.template, change)) for it in point.spec.workloads
+    )
+    return edit(point, evolve(point, spec=evolve(point.spec, workloads=versions)))
 
 
 def _moved(template: PodTemplateSpec, change: Change) -> PodTemplateSpec:

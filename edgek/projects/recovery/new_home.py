@@ -37,6 +37,7 @@ class Change:
     former_nodes: frozenset[str]  # never has `node`
     path: str = ""  # the project's folder; "" if it has none
     former_path: str = ""
+    takes_all_files: bool = False  # The folder is renamed, so the host paths in it follow.
 
     def relocated(self, path: str) -> str:
         """Return where a host path is afterwards. One outside the project's folder stays."""
@@ -121,6 +122,8 @@ def _moved_volume(volume: Volume, change: Change) -> Volume:
 def stranded_paths(workload: AnyWorkload, change: Change, leaving: Collection[str]) -> list[str]:
     """Return the workload's host paths whose files or devices do not follow it. `leaving` names
     the claims that go to another node."""
+    if change.takes_all_files:
+        return []
     spec = template_of(workload).spec
     sources = filter(None, (volume.persistent_volume_claim for volume in spec.volumes))
     follows_claim = any(source.claim_name in leaving for source in sources)

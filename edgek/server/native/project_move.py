@@ -5,6 +5,8 @@ GET  ?node=[&path=]                              how far the move to that place 
 DELETE [?dryRun=]                                cancels the move
 
 `granted` makes a dry run assume that the target has all the grants that it will get.
+`outline` only describes the move, and refuses nothing. With `inPlace=renamed` or `inPlace=found`,
+the folder is at the path already, and nothing is copied. A path alone means the project's own node.
 """
 
 from __future__ import annotations
@@ -18,6 +20,7 @@ from edgek.api.core import Node
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.restorepoint import RestorePoint
+from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.podspec.devices import is_device
 from edgek.cluster.cache import claims
 from edgek.cluster.cache.snapshot import Snapshot
@@ -28,7 +31,7 @@ from edgek.errors import BadRequest, Conflict, NotFound, Unavailable
 from edgek.host.mounts.folders import Folders
 from edgek.network.bandwidth import bandwidth
 from edgek.projects.project import Project, every_project
-from edgek.projects.recovery import move_plan, moved_pods, new_home
+from edgek.projects.recovery import move_plan, moved_pods, new_home, renaming
 from edgek.projects.recovery.move_plan import Part, Plan
 from edgek.server.context import Context, caught_up, commit, dry_run
 from edgek.server.http.messages import Answer, Reply, Request
@@ -47,12 +50,17 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
     if request.method == "DELETE":
         return Reply.json(await _cancel(context, project, request))
     node, path = request.query.get("node"), request.query.get("path")
+    if path and not node and not (node := move_plan.host_of(project, snapshot)):
+        raise BadRequest(f"{project} is not on one host", hint=f"name one, as in NODE:{path}")
     if not node or (path and not path.startswith("/")) or path.startswith("//") or "\0" in path:
         raise BadRequest("expected a node, and perhaps an absolute path")
     plan = move_plan.of(project, node, path, snapshot)
     if request.method == "GET":
         return Reply.json(_state(plan, snapshot, context.now()))
-    await await_sizes(context, [part.volume for part in plan.moving()])
+    if request.query.flag("outline"):
+        return Reply.json(_described(plan, snapshot))
+    if not request.query.get("inPlace"):
+        await await_sizes(context, [part.volume for part in plan.moving()])
 
     async def plan_and_start() -> answers.MovePlan:
         return await _start(context, move_plan.of(project, node, path, snapshot), request)
@@ -70,6 +78,12 @@ async def _start(context: Context, plan: Plan, request: Request) -> answers.Move
     except ValueError as error:
         raise BadRequest(f"bandwidth: {error}") from None
     answer = _described(plan, snapshot)
+    if how := request.query.get("inPlace"):
+        renaming.check(plan, snapshot)
+        if not dry_run(request):
+            await commit(context, [*renaming.writes(plan, snapshot, is_found=how != "renamed")])
+        has_replicas = any(_replicas_inside(plan, snapshot))
+        return {**answer, "claims": [], "staying": [], "hasReplicas": has_replicas}
     if busy := move_plan.moving_volumes(plan.project, snapshot):
         _require_same_place(plan, busy[0])
         return {**answer, "state": "UnderWay"}
@@ -117,7 +131,7 @@ def _described(plan: Plan, snapshot: Snapshot) -> answers.MovePlan:
     points = snapshot.list(RestorePoint, plan.project)
     elsewhere = [p for p in points if any(claim.node != change.node for claim in p.spec.claims)]
     keys = (part.claim.key for part in plan.moving() if part.claim.key.name in leaving)
-    return {
+    answer: answers.MovePlan = {
         "project": plan.project,
         "node": change.node,
         "path": change.path,
@@ -135,6 +149,20 @@ def _described(plan: Plan, snapshot: Snapshot) -> answers.MovePlan:
         "addresses": list(moved_pods.address_changes(plan, snapshot)),
         "state": "New",
     }
+    if renaming.is_possible(plan, snapshot):
+        times = [point.spec.taken_at for point in points]
+        times += (it.status.copy.time for it in _replicas_inside(plan, snapshot) if it.status.copy)
+        answer["inPlace"] = {
+            "folders": [part.claim.folder() for part in renaming.parts_inside(plan)],
+            "otherUser": renaming.other_user(plan, snapshot),
+            "savedAt": max((time.timestamp() for time in times if time), default=None),
+        }
+    return answer
+
+
+def _replicas_inside(plan: Plan, snapshot: Snapshot) -> Iterator[VolumeReplica]:
+    for part in renaming.parts_inside(plan):
+        yield from replicas.replicas_of(part.claim.key, snapshot)
 
 
 def _claim_item(part: Part, plan: Plan, snapshot: Snapshot) -> answers.MovedClaim:

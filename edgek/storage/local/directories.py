@@ -386,9 +386,13 @@ class Directories:
             _raise_if_problem(why_unfinished(volume, self._context.snapshot))
         inspection = await self.inspect_static(volume, path)
         uid = volume.metadata.uid or ""
-        if uid in self.state.static:
-            return inspection
         point = self.folders().disk(inspection.mount.point)
+        if known := self.state.static.get(uid):
+            is_on = Path(path).is_relative_to
+            if volume.is_folder() and is_on(point) and not is_on(known.get("mount", "/")):
+                known["mount"] = point  # Its project was taken where it was found, on another disk.
+                await self.state.save()
+            return inspection
         await self._check_restored_data(volume, path, inspection)
         if inspection.mode is None:
             source = volume.spec.host_path

@@ -46,7 +46,7 @@ class NewHost:
             (node_add, "check_ports", lambda _: None),
             (node_add, "join", self._join),
             (node_add, "wait_until_ready", self._await_node),
-            (home, "_ask", self._as_root),
+            (home, "ask", self._as_root),
             (cluster, "get", lambda client, path: self._get(path) or get(client, path)),
             (cluster, "post", lambda c, path, body: self._post(path) or post(c, path, body)),
         ]

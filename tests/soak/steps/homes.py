@@ -23,6 +23,27 @@ def settle_in(owner: Owner) -> None:
     _make_home(owner, owner.data_node())
 
 
+def _can_rename(owner: Owner) -> bool:
+    return owner.can_be_rehomed() and owner.data_node() == owner.home and not owner.on_release
+
+
+@step(8, _can_rename, ("by-edgek", "by-hand"), can_be_struck=False)
+def rename_folder(owner: Owner, way: str) -> None:
+    """Rename the project's folder, and then give it the name that the other steps know."""
+    usual = owner.hosts.project_dir(owner.home)
+    other = f"{usual}-renamed"
+    owner.terminal.node = owner.home
+    done = owner.should(f"project move ledger :{other} --yes --timeout 4m")
+    if not done.ok:
+        return
+    if "This renames" not in done.out:
+        owner.judge([Violation(5, "not-renamed", f"a move within one disk: {done.out}")])
+    if way == "by-hand":
+        owner.hosts.path(owner.home, other).rename(owner.hosts.path(owner.home, usual))
+    owner.must(f"project move ledger :{usual} --yes --timeout 4m")
+    owner.hosts.sync(owner.home)
+
+
 def _make_home(owner: Owner, node: str) -> None:
     """The owner works on the new host, because light hosts have no SSH."""
     owner.terminal.node = node

@@ -13,7 +13,7 @@ from edgek.api.document import Doc
 from edgek.cli.compose import progress, services, waiting
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.images import build, pull
-from edgek.cli.compose.starting import grants, questions, selection
+from edgek.cli.compose.starting import grants, own_folder, questions, selection
 from edgek.cli.compose.starting.selection import containers_of, key_of
 from edgek.cli.objects import renames
 from edgek.cli.objects.rollout import RESTARTED
@@ -89,6 +89,7 @@ class ServiceApply:
     def apply(self) -> list[str]:
         """Apply the services, and return those that were running and stay as they are."""
         context = self._context
+        own_folder.require(context, self.project)
         stated = self._prepare_host()
         reports = waiting.current(context)
         self._before = {name: report for report in reports for name in report.containers}

@@ -186,11 +186,11 @@ def test_claims_that_exist_are_used_from_any_machine(root, node):
 
 
 @pytest.mark.parametrize("moved", [{}, {"path": "/volumes/x"}])
-def test_a_copy_is_told_to_delete_only_a_claim_whose_files_would_stay(root, moved):
+def test_a_copy_is_told_to_move_a_project_whose_data_is_in_its_folder(root, moved):
     host = Applied(root, granted(root), db=["./data:/db"]).held(volume="v", **moved)
     (copy := root.parent / "copy").mkdir()
     (warning,) = Applied(copy, host, db=["./data:/db"]).warnings
-    assert (" && edgek delete -n blog pvc/folder-data pv/v`" in warning.hint) == (not moved)
+    assert (f"`edgek project move blog pi:{copy}`" in warning.hint) == (not moved)
 
 
 def test_a_waived_path_inside_a_claim_is_told_that_it_is_restored(root):

@@ -17,7 +17,7 @@ from edgek.controllers.storage import folder_restore, move
 from edgek.errors import Conflict
 from edgek.projects.compose.host import SOURCE
 from edgek.projects.project import Project
-from edgek.projects.recovery import move_plan, new_home, replacement
+from edgek.projects.recovery import move_plan, new_home, renaming, replacement
 from edgek.projects.updates import probation
 from edgek.util.classes import evolve
 from tests.support.objects.storagekit import (
@@ -57,6 +57,32 @@ def switch(bench, plan):
 
 def bound(bench, name="data"):
     return claims.volume_of(claim(bench, name), bench.snapshot)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("is_found", "epoch"), [(False, 1), (True, 2)])
+def test_a_rename_keeps_the_volume_and_a_found_folder_begins_an_epoch(is_found, epoch):
+    bench = site()
+    uid = bound(bench).metadata.uid
+    plan = planned(bench, move_plan.host_of("default", bench.snapshot), "/srv/journal")
+    renaming.check(plan, bench.snapshot)
+    bench.commit(*renaming.writes(plan, bench.snapshot, is_found=is_found))
+    bench.run_all()
+
+    volume = bound(bench)
+    assert (volume.metadata.uid, volume.path(), volume.epoch()) == (uid, "/srv/journal/data", epoch)
+    assert state(bench, claim(bench)).startswith("Settled")
+    assert planned(bench, "n1", "/srv/journal").is_done(bench.snapshot)
+
+
+@pytest.mark.slow
+def test_a_folder_is_not_renamed_to_another_host_into_itself_or_under_another_project():
+    marks = {FOLDER: "/srv/blog/shop/data", FOLDER_NODE: "n1"}
+    bench = site(claim_yaml("theirs", meta={"annotations": marks, "namespace": "kube-system"}))
+    for node, path in (("n2", "/srv/journal"), ("n1", "/srv/blog/new"), ("n1", "/srv")):
+        with pytest.raises(Conflict, match="would have to be copied"):
+            renaming.check(move_plan.of("default", node, path, bench.snapshot), bench.snapshot)
+    assert "theirs" in renaming.other_user(planned(bench, "n1", "/srv/journal"), bench.snapshot)
 
 
 @pytest.mark.slow

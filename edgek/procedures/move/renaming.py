@@ -1,0 +1,161 @@
+"""Moves a project on its host without a copy: by a rename, or by taking a renamed folder.
+
+Root renames the folder first, and then the agent learns its path. So if the command is interrupted,
+the services stay stopped, and the same command takes the folder where it is.
+"""
+
+from __future__ import annotations
+
+import posixpath
+import re
+from base64 import b64decode
+from collections.abc import Iterator, Mapping
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING, NamedTuple
+
+from edgek.api.answers.moves import MovePlan
+from edgek.client import moves, projects
+from edgek.client.failure import Failure
+from edgek.client.http import Client
+from edgek.procedures import local_time
+from edgek.procedures.homes import home
+from edgek.procedures.move import pausing
+from edgek.util.classes import evolve
+
+if TYPE_CHECKING:
+    from edgek.api.stored.project_record import ProjectRecord
+    from edgek.host.install.project_home import Request
+    from edgek.host.install.project_rename import Look
+
+
+class Rename(NamedTuple):
+    answer: MovePlan
+    target: home.Target
+    root: home.Plan
+    request: Request
+    is_found: bool  # The folder is already at its new path.
+    lines: list[str]
+
+
+def plan(client: Client, answer: MovePlan, target: home.Target) -> Rename | str:
+    """Plan a move that the agent could make in place, or return why the folder is not renamed.
+
+    Raises Failure, and changes nothing."""
+    from edgek.host.install.project_home import Request
+    from edgek.projects.compose.home_files import DOTENV
+
+    old = answer["formerPath"]
+    record = projects.recorded_files(client, answer["project"])
+    request = Request(
+        answer["path"],
+        dict.fromkeys((*record.files, DOTENV), b""),
+        [posixpath.relpath(folder, old) for folder in answer["inPlace"]["folders"]],
+        former_disk=home.disk_of(client, target.node, old),
+        former_path=old,
+    )
+    look: Look = home.ask(target, "look", request)
+    is_found = look["way"] == "take"
+    if look["way"] == "copy":
+        return look["whyCopied"]
+    if not is_found and (user := answer["inPlace"]["otherUser"]):
+        return f"{user} also uses it"
+    if not is_found and record.trusted_folder() != old:
+        return "the last apply was not an administrator's in that folder"
+    files = {name: b64decode(text) for name, text in look["files"].items() if text is not None}
+    _refuse_old_path(files, old)
+    request = request._replace(path=look["path"])
+    answer = moves.in_place(client, {**answer, "path": look["path"]}, dry_run=True)
+    root = _plan_home(client, target, evolve(record, folder=old), look, files)
+    if is_found:
+        _require_data(answer, root, request)
+    lines = list(_lines(answer, root, request, look))
+    return Rename(answer, target, root, request, is_found, lines)
+
+
+def _refuse_old_path(files: Mapping[str, bytes], old: str) -> None:
+    """Raise Failure if a file mounts the folder by its path, which `up` would create empty."""
+    in_home = re.sub(r"^/(root|home/[^/]+)", "", old)
+    path = rf"({re.escape(old)}|(~|\$HOME|\$\{{HOME\}}){re.escape(in_home)})"
+    for name, content in sorted(files.items()):
+        for number, line in enumerate(content.decode(errors="replace").splitlines(), 1):
+            if re.match(rf"[^#]*(?<![\w./:]){path}(?![\w.-])", line):
+                raise Failure(
+                    f"nothing was changed: line {number} of {name} names the old path {old}",
+                    "write that path relative to the folder, as in ./data, and run this again",
+                )
+
+
+def _plan_home(
+    client: Client,
+    target: home.Target,
+    record: ProjectRecord,
+    look: Look,
+    files: Mapping[str, bytes],
+) -> home.Plan:
+    """Plan the grants. The only file to write is an env file that must keep the project's name."""
+    record = evolve(record, files={**record.files, **files}, left_out={}, variables={})
+    root = home.plan(target, record, look["path"], home.objects(client, record.project))
+    changed = {n: text for n, text in root.request.files.items() if text != record.files.get(n)}
+    for name in changed.keys() & look["files"].keys() - files.keys():
+        raise Failure(
+            f"nothing was changed: {name} needs a setting, but is not an ordinary file",
+            "put a copy in place of that link, and run this again",
+        )
+    root.found["files"] = {name: "differs" if name in files else "new" for name in changed}
+    return root._replace(request=root.request._replace(files=changed))
+
+
+def _require_data(answer: MovePlan, root: home.Plan, request: Request) -> None:
+    """Raise Failure unless the folder that was found can be the one that had the data."""
+    for name in request.data:
+        path = posixpath.normpath(posixpath.join(root.path, name))
+        if root.found["leadsTo"][path] != path:
+            hint = "put the folder itself in place of that link"
+            raise Failure(f"nothing was changed: {path} leads through a symbolic link", hint)
+    if request.data and all(root.found["changedAt"][name] is None for name in request.data):
+        raise Failure(
+            f"nothing was changed: {root.path} has no files in {', '.join(request.data)}",
+            f"name the folder that has the data, or put that back at {answer['formerPath']}",
+        )
+
+
+def _lines(answer: MovePlan, root: home.Plan, request: Request, look: Look) -> Iterator[str]:
+    project, node, old = answer["project"], answer["node"], answer["formerPath"]
+    if look["way"] == "take":
+        yield f"{project} is no longer in {old} on {node}. This takes {root.path} as it is:"
+        for name in request.data:
+            at = root.found["changedAt"][name]
+            yield f"  {name} {'has no files' if at is None else f'was last written {_time(at)}'}"
+        if saved_at := answer["inPlace"]["savedAt"]:
+            yield f"The last restore point or replica of the old folder is of {_time(saved_at)}."
+        if answer["hasReplicas"]:
+            yield "In case this is an older copy, the trash keeps the present replica for a day."
+    else:
+        yield f"This renames {old} on {node} to {root.path}, with all its files."
+    yield "Nothing is copied, and the restore points are kept. Running services are restarted."
+    for name in root.request.files:
+        yield f"{name} gains the settings with which the folder still means the project {project}."
+    for folder in look["oldGrants"]:
+        disarms = ", which removes the setuid bits of its files" if look["way"] == "rename" else ""
+        yield f"The grant of {folder} is revoked{disarms}."
+    yield from home.grant_lines(root.found, root.root_commands)
+
+
+def _time(seconds: float) -> str:
+    return local_time.show(datetime.fromtimestamp(seconds, UTC))
+
+
+def run(client: Client, rename: Rename) -> list[str]:
+    """Carry out the plan, and return the notes for the result. Raises Failure."""
+    with pausing.stopped(client, rename.answer["project"]):
+        moves.in_place(client, rename.answer, dry_run=True)  # The question may have waited long.
+        step = "release" if rename.is_found else "rename"
+        notes: list[str] = home.ask(rename.target, step, rename.request)["notes"]
+        try:
+            notes += home.prepare(rename.target, rename.root, client)
+            moves.in_place(client, rename.answer, is_found=rename.is_found)
+        except Failure as failure:
+            state = f"the folder is now {rename.root.path}, and the services are stopped"
+            hint = "correct that, run this again, and then run `edgek compose up -d` there"
+            raise pausing.LeftStopped(f"{failure}; {state}", hint) from failure
+    return notes

@@ -1,0 +1,110 @@
+"""Points a project at the new path of its folder on the same node, without a copy. It is pure.
+
+The volumes stay the same objects, so they keep their snapshots, replicas and backups. Root renames
+the folder beforehand (`host/install/project_rename.py`), unless its owner already has.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import PurePosixPath
+
+from edgek.api import levels
+from edgek.api.cluster import Member
+from edgek.api.kinds import persistentvolume as pv
+from edgek.api.kinds import persistentvolumeclaim as pvc
+from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.kinds.restorepoint import RestorePoint
+from edgek.cluster.cache import claims
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.store.api import Write
+from edgek.controllers.runtime.writes import edit, with_annotations
+from edgek.controllers.storage import switch
+from edgek.errors import Conflict
+from edgek.projects.project import every_project
+from edgek.projects.recovery import move_plan, moved_workloads, new_home
+from edgek.projects.recovery.move_plan import Part, Plan
+from edgek.util.classes import evolve
+
+LEVEL = 6  # from which root on a node can rename a folder
+
+
+def is_possible(plan: Plan, snapshot: Snapshot) -> bool:
+    """Return whether the move changes nothing but the path of the project's folder."""
+    change = plan.change
+    outer, inner = sorted(map(PurePosixPath, (change.path, change.former_path)))
+    is_known = change.node not in levels.lacking(LEVEL, snapshot.list(Member))
+    if change.former_nodes or not change.former_path or inner.is_relative_to(outer):
+        return False
+    if not is_known or move_plan.moving_volumes(plan.project, snapshot):
+        return False
+    here = snapshot.indexed(PersistentVolume, "node", change.node)
+    if any(_is_in(volume.path(), change.path) for volume in here):
+        return False  # Those are another project's files, or stale ones of this project.
+    return all(p.volume.data_path() == p.claim.folder() for p in plan.parts if p.directory)
+
+
+def parts_inside(plan: Plan) -> list[Part]:
+    """Return the claims whose data is in the project's folder."""
+    former_path = plan.change.former_path
+    return [p for p in plan.parts if p.directory and _is_in(p.volume.path(), former_path)]
+
+
+def other_user(plan: Plan, snapshot: Snapshot) -> str:
+    """Name something that would lose its files if the folder were renamed, or return ""."""
+    node, folder = plan.change.node, plan.change.former_path
+    own = {part.volume.key for part in parts_inside(plan)}
+    for volume in snapshot.indexed(PersistentVolume, "node", node):
+        is_inside = volume.key not in own and _is_in(volume.path(), folder)
+        if is_inside and (claim := claims.claim_of(volume, snapshot)):
+            return f"the volume {claim.key.name} of {claim.key.namespace}"
+    for project in (each for each in every_project(snapshot) if each.name != plan.project):
+        specs = (new_home.template_of(workload).spec for workload in project.workloads())
+        paths = [v.host_path.path for spec in specs for v in spec.volumes if v.host_path]
+        paths.append(new_home.folder_of(project.name, snapshot))
+        if any(_is_in(path, folder) for path in paths):
+            return f"the project {project.name}"
+    return ""
+
+
+def check(plan: Plan, snapshot: Snapshot) -> None:
+    """Raise Conflict unless the path can change now."""
+    if not is_possible(plan, snapshot):
+        message = f"cannot move {plan.project}: its data would have to be copied"
+        raise Conflict(message, hint="run the command again")
+    move_plan.check(plan, snapshot)
+    for part in parts_inside(plan):
+        if part.volume.metadata.annotations.keys() & {pv.MOVE, pv.HOLD, pv.FROM_COPY, pv.PLACING}:
+            message = f"cannot move {plan.project}: {part.claim.folder()} is being copied"
+            raise Conflict(message, hint="try again when that has ended; see `edgek status`")
+
+
+def writes(plan: Plan, snapshot: Snapshot, *, is_found: bool) -> Iterator[Write]:
+    """Yield the one commit. A folder that `is_found` at the new path may be an older copy. So it
+    begins an epoch, and each replica puts its previous copy into the trash."""
+    change = evolve(plan.change, takes_all_files=True)
+    yield from new_home.move_record(plan.project, change, snapshot)
+    for part in parts_inside(plan):
+        claim, volume = part.claim, part.volume
+        marks: dict[str, str | None] = {pvc.FOLDER: part.directory}
+        moved = with_annotations(_at(volume, part.directory), {pv.GRANT_AT: None})
+        if is_found:
+            epoch = switch.next_epoch(volume, snapshot)
+            moved = with_annotations(moved, {pv.EPOCH: str(epoch)})
+            marks |= switch.epoch_marks(claim, epoch, snapshot)
+        yield from edit(volume, moved, expected=True)
+        yield from edit(claim, with_annotations(claim, marks))
+    yield from moved_workloads.follow(plan.project, change, (), snapshot)
+    for point in snapshot.list(RestorePoint, plan.project):
+        yield from moved_workloads.move_point(point, change)
+
+
+def _at(volume: PersistentVolume, path: str) -> PersistentVolume:
+    spec = volume.spec
+    host_path = spec.host_path and evolve(spec.host_path, path=path)
+    local = spec.local and evolve(spec.local, path=path)
+    return evolve(volume, spec=evolve(spec, host_path=host_path, local=local))
+
+
+def _is_in(path: str, top: str) -> bool:
+    return PurePosixPath(path).is_relative_to(top)
