@@ -67,7 +67,7 @@ def follow_advice(host, folder):
 
 def test_a_renamed_folder_is_taken_and_its_old_path_is_not_created(host):
     as_pi(host, "cd stacks/photos; edgek compose down; sudo edgek host revoke folder $PWD")
-    as_pi(host, "mv stacks/photos stacks/pictures; mkdir -p empty/data")
+    as_pi(host, "mv stacks/photos stacks/pictures; mkdir -p empty/data; touch empty/site.conf")
     grant = "sudo edgek host folder ~/stacks/photos/data --keep-owners"
     assert "edgek project move photos :" in as_pi(host, grant, 1)
     assert not host.exists("/home/pi/stacks/photos")
@@ -121,5 +121,12 @@ def test_a_copy_is_refused_and_edgek_copies_to_another_disk(host, tmp_path):
         assert "holds other files" in as_pi(host, f"{move} --yes", 1)
         assert "on another disk" in as_pi(host, f"sudo rm -r /mnt/ssd/album; {move} --yes")
         assert_is_home(host, "/mnt/ssd/album")
+
+        restore = re.search("edgek project restore.*", as_pi(host, "edgek project snapshot photos"))
+        as_pi(host, "edgek compose -p photos down; sudo edgek host revoke folder /mnt/ssd/album")
+        host.run("mv /mnt/ssd/album /home/pi/back")
+        follow_advice(host, "/home/pi/back")
+        assert_is_home(host, "/home/pi/back")
+        as_pi(host, f"echo dog > back/data/photo; {restore[0]} --yes; grep cat back/data/photo")
     finally:
         disk.remove()

@@ -47,6 +47,7 @@ class InPlace(TypedDict):
     """What decides whether the project's folder is renamed and not copied."""
 
     folders: list[str]  # the data in it, at the old path
+    withFiles: list[str]  # those that had files at the newest restore point or replica
     otherUser: str  # something else that has files in it, or ""
     savedAt: float | None  # the time of the newest restore point or replica
 

@@ -361,9 +361,8 @@ def _folder_grants(path: Path, request: Request, granted: list[Grant]) -> list[F
     data = [path / name for name in request.data]
     used = [path / name for name in request.used]
     inside = [each for each in (*data, *used) if each.is_relative_to(path)]
-    is_one = is_personal(path) and all(
-        folder_grant.disk_of(each) == folder_grant.disk_of(path) for each in inside
-    )
+    own = (folder_grant.disk_of(path), str(path))  # A grant's mount follows a renamed parent.
+    is_one = is_personal(path) and all(folder_grant.disk_of(each) in own for each in inside)
     wanted = {path} if inside and is_one else set()
     wanted.update(each for each in data if not (is_one and each in inside))
     held = [Path(grant.name) for grant in granted if grant.type == FOLDER]

@@ -112,9 +112,11 @@ def _require_data(answer: MovePlan, root: home.Plan, request: Request) -> None:
         if root.found["leadsTo"][path] != path:
             hint = "put the folder itself in place of that link"
             raise Failure(f"nothing was changed: {path} leads through a symbolic link", hint)
-    if request.data and all(root.found["changedAt"][name] is None for name in request.data):
+    empty = {name for name in request.data if root.found["changedAt"][name] is None}
+    filled = {posixpath.relpath(it, request.former_path) for it in answer["inPlace"]["withFiles"]}
+    if lacking := sorted(empty if empty == set(request.data) else empty & filled):
         raise Failure(
-            f"nothing was changed: {root.path} has no files in {', '.join(request.data)}",
+            f"nothing was changed: {root.path} has no files in {', '.join(lacking)}",
             f"name the folder that has the data, or put that back at {answer['formerPath']}",
         )
 
@@ -157,5 +159,5 @@ def run(client: Client, rename: Rename) -> list[str]:
         except Failure as failure:
             state = f"the folder is now {rename.root.path}, and the services are stopped"
             hint = "correct that, run this again, and then run `edgek compose up -d` there"
-            raise pausing.LeftStopped(f"{failure}; {state}", hint) from failure
+            raise pausing.LeftStopped(f"{failure.message}; {state}", hint) from failure
     return notes

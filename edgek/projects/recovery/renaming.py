@@ -18,8 +18,9 @@ from edgek.api.kinds.restorepoint import RestorePoint
 from edgek.cluster.cache import claims
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Write
+from edgek.controllers.claims import replicas
 from edgek.controllers.runtime.writes import edit, with_annotations
-from edgek.controllers.storage import switch
+from edgek.controllers.storage import emptied, switch
 from edgek.errors import Conflict
 from edgek.projects.project import every_project
 from edgek.projects.recovery import move_plan, moved_workloads, new_home
@@ -48,6 +49,20 @@ def parts_inside(plan: Plan) -> list[Part]:
     """Return the claims whose data is in the project's folder."""
     former_path = plan.change.former_path
     return [p for p in plan.parts if p.directory and _is_in(p.volume.path(), former_path)]
+
+
+def folders_with_files(plan: Plan, snapshot: Snapshot) -> Iterator[str]:
+    """Yield the data folders that had files when they were last saved, except for inboxes."""
+    points = [point.spec for point in snapshot.list(RestorePoint, plan.project)]
+    for claim in (part.claim for part in parts_inside(plan)):
+        copies = (each.status.copy for each in replicas.replicas_of(claim.key, snapshot))
+        sizes = {copy.time: copy.size_bytes for copy in copies if copy}
+        for point in points:
+            own = (each for each in point.claims if each.uid == claim.metadata.uid)
+            if point.taken_at:
+                sizes[point.taken_at] = sum(each.size_bytes or 0 for each in own)
+        if sizes and sizes[max(sizes)] and not emptied.is_inbox(claim):
+            yield claim.folder()
 
 
 def other_user(plan: Plan, snapshot: Snapshot) -> str:

@@ -154,6 +154,7 @@ def _described(plan: Plan, snapshot: Snapshot) -> answers.MovePlan:
         times += (it.status.copy.time for it in _replicas_inside(plan, snapshot) if it.status.copy)
         answer["inPlace"] = {
             "folders": [part.claim.folder() for part in renaming.parts_inside(plan)],
+            "withFiles": list(renaming.folders_with_files(plan, snapshot)),
             "otherUser": renaming.other_user(plan, snapshot),
             "savedAt": max((time.timestamp() for time in times if time), default=None),
         }
