@@ -102,7 +102,8 @@ def test_the_first_restore_point_still_works(host):
 
 
 def test_the_kit_restores_the_new_folder(host):
-    assert "arning" not in as_pi(host, "edgek protect --to /srv/backups --kit kit.txt --yes")
+    said = as_pi(host, "edgek protect --to /srv/backups --kit kit.txt --yes")
+    assert re.findall(r"Warning: (\S+)", said) == ["/srv/backups"], "it shares the disk"
     host.run("edgek uninstall --purge --yes; rm -r /home/pi/apps")
     environments.install(host, "--sample")
     assert "stacks" not in as_pi(host, "sudo edgek restore --kit kit.txt --yes")
