@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import os
 import signal
 import subprocess
 import sys
@@ -122,8 +123,14 @@ sudo edgek uninstall --purge    ask, then delete the data too
 """)
 )
 @click.option("--purge", is_flag=True, help=f"Also delete {STATE} and the user {USER}.")
-@click.option("-y", "--yes", is_flag=True, help="Purge without asking.")
-def uninstall(purge: bool, yes: bool) -> None:
+@click.option("-y", "--yes", is_flag=True, help="Do not ask.")
+@click.option(
+    "--volumes-to",
+    type=click.Path(path_type=Path),
+    metavar="FOLDER",
+    help="First copy the named volumes into this new folder, with their owners.",
+)
+def uninstall(purge: bool, yes: bool, volumes_to: Path | None) -> None:
     """Stop edgek and its pods, and remove the program from this host.
 
     Only files that the installation made are removed, and all grants are revoked. Objects, images
@@ -141,9 +148,19 @@ def uninstall(purge: bool, yes: bool) -> None:
         if not _confirm(f"{warning} Go on?"):
             raise Failure("Nothing was removed.")
     linked = STATE.resolve() if STATE.is_symlink() else None
+    terminal = Terminal(asks_on_stdout=True)
+    export = None
+    if os.geteuid() == 0 and (volumes_to or (terminal.can_ask and not yes)):
+        from edgek.procedures.hosts import volume_export
+
+        export = volume_export.choose(volumes_to, terminal)
     with as_failure():
-        host.uninstall(_step, purge=purge)
+        host.uninstall(_step, purge=purge, export=export)
     click.echo("edgek is uninstalled.")
+    if export:
+        terminal.say(
+            f"The volumes are plain folders in {export.target}, which only root can enter."
+        )
     if manager.package_differs():
         click.echo("Its Debian package is still there. To remove it, run: sudo apt remove edgek")
     if not purge and STATE.exists():

@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from edgek.cli import options
-from edgek.cli.projects import listing, move, points, restore
+from edgek.cli.projects import listing, move, points, remove, restore
 
 
 @click.group(
@@ -15,6 +15,7 @@ from edgek.cli.projects import listing, move, points, restore
         points.snapshot,
         restore.restore,
         move.move,
+        remove.remove,
         points.dismiss,
         points.delete_point,
     ],
@@ -24,6 +25,7 @@ edgek project history blog                   its restore points
 edgek project snapshot blog                  take one now, before something risky
 edgek project restore blog --before-update   undo the last update, with its data
 edgek project move blog attic:/mnt/ssd/blog  to another host, disk or path
+edgek project remove blog                    end it; its folder stays
 edgek project dismiss blog                   accept what a restore has rewound
 """),
 )

@@ -12,8 +12,9 @@ from enum import Enum
 from edgek.api.core import Node
 from edgek.api.kinds.persistentvolume import FROM_COPY, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.kinds.restorepoint import HISTORY, ProjectHistory
 from edgek.api.kinds.volumereplica import ReplicaCopy, VolumeReplica
-from edgek.api.meta import DISMISSED
+from edgek.api.meta import DISMISSED, ObjectKey
 from edgek.cluster.cache import claims
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.claims import replicas
@@ -71,7 +72,18 @@ def why_kept(
     if uid and not snapshot.tombstoned(uid):
         return "its claim is missing, but was not deleted"
     retained = replica and volume.spec.persistent_volume_reclaim_policy == "Retain"
-    return "its volume was to be retained" if retained and not intact_of(uid, snapshot) else ""
+    if not retained or intact_of(uid, snapshot) or _is_of_removed_project(volume, snapshot):
+        return ""
+    return "its volume was to be retained"
+
+
+def _is_of_removed_project(volume: PersistentVolume, snapshot: Snapshot) -> bool:
+    """Return whether the volume and its project's history were deleted, and its node is there."""
+    key = volume.claim_key()
+    if key is None or not snapshot.is_deleted(volume.key):
+        return False
+    history = ObjectKey(ProjectHistory.KIND, key.namespace, HISTORY)
+    return snapshot.is_deleted(history) and not replicas.is_lost(volume.node(), snapshot)
 
 
 def until(claim_uid: str, since: float | None, snapshot: Snapshot) -> str:

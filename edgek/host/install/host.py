@@ -16,6 +16,7 @@ from edgek.host.install import (
     independence,
     limits,
     packages,
+    plain_volumes,
     storage_driver,
     supervised,
     units,
@@ -153,12 +154,14 @@ def _attempt(
     return ""
 
 
-def uninstall(report: Report, *, purge: bool) -> None:
+def uninstall(report: Report, *, purge: bool, export: plain_volumes.Export | None = None) -> None:
     """Stop edgek and its pods and remove the program. With `purge`, delete its data and user."""
     with exclusive():
         record = Record()
         if purge and not STATE.is_symlink():
             refuse_mounts_below(STATE)
+        if export:
+            plain_volumes.check(export)
         if environment.is_ours(record):
             record.own(VENV)
             units.claim(record)
@@ -168,6 +171,8 @@ def uninstall(report: Report, *, purge: bool) -> None:
         elif _user_exists():
             supervised.stop_agent(_SUPERVISED)
             supervised.kill_host(_SUPERVISED)
+        if export:
+            plain_volumes.write(export, report)
         ledger.take_back_all(report)
         _remove_network(report)
         remove(RUN)

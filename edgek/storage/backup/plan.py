@@ -289,11 +289,14 @@ def _is_wanted_volume(
 ) -> bool:
     """Return whether the PersistentVolume is restored.
 
-    A volume comes with the claim that uses it, or without one if it is to be retained."""
+    A volume comes with the claim that uses it, or without one if it is to be retained. That of
+    a project's folder is made for its claim, and so never comes alone."""
     uid = (doc["spec"].get("claimRef") or {}).get("uid")
     claim = keys.get(uid or "")
     if claim and claim in created:
         return bool(created[claim]["spec"].get("volumeName") == doc["metadata"]["name"])
+    if doc["spec"].get("storageClassName") == pvc.FOLDER_CLASS:
+        return False
     retained = doc["spec"].get("persistentVolumeReclaimPolicy") != "Delete"
     static = pv.EPOCH not in doc["metadata"].get("annotations", {})
     return uid not in keys and (retained or static) and not doc["metadata"].get("deletionTimestamp")

@@ -15,7 +15,7 @@ from edgek.api.codec import structure_lenient
 from edgek.api.core import Node
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
-from edgek.api.kinds.persistentvolumeclaim import BACK_UP, PersistentVolumeClaim
+from edgek.api.kinds.persistentvolumeclaim import BACK_UP, FOLDER_CLASS, PersistentVolumeClaim
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.machinery import times
 from edgek.cluster.cache import claims
@@ -63,7 +63,8 @@ def listing(docs: Sequence[Document], snapshot: Snapshot) -> tuple[list[Document
             key = volume.claim_key()
             if claim and key and places.is_copyable(volume, snapshot.list(Member)):
                 note += f"; to include them: {places.back_up_command(key)}"
-            if claim_name:
+            is_left_over = claim is None and volume.spec.storage_class_name == FOLDER_CLASS
+            if claim_name and not is_left_over:
                 notes[name] = note
         elif pv.CREATED in volume.metadata.annotations and (
             claim is not None or not volume.is_deleted_with_claim()

@@ -114,8 +114,15 @@ def test_what_the_backup_lacks_is_marked_and_named():
     assert "has no data for claim default/data" in plan.warnings[0]
 
 
-def test_the_volume_of_a_deleted_claim_is_not_named_as_missing_data():
+def test_the_folder_of_an_ended_project_is_neither_named_nor_restored():
     released, _, _ = static_claim(project=True)
+    assert listing([released]) == ([], [])
+    plan, made = restore(released, with_data=())
+    assert (made, plan.warnings) == ({}, [])
+
+
+def test_the_volume_of_a_deleted_claim_is_not_named_as_missing_data():
+    released, _, _ = static_claim(project=False)
     plan, made = restore(released, with_data=())
     assert made["disk"].metadata.annotations[pv.RESTORED_WITHOUT_DATA] == "true"
     assert plan.warnings == []

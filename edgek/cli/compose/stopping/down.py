@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlencode
 
 import click
 
 from edgek.api.document import Doc
-from edgek.cli.compose import flags, progress, services
+from edgek.cli.compose import flags, origin, progress, services
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.services import Service
 from edgek.cli.compose.stopping import lifecycle, volumes
@@ -21,7 +22,7 @@ from edgek.cli.output.formats import warn
 from edgek.client import kinds, pods
 from edgek.client.failure import Failure
 from edgek.client.watching import Deadline
-from edgek.procedures.manifests import one_project, projects
+from edgek.procedures.manifests import one_project, projects, trust
 from edgek.projects.compose.names import dns_name
 from edgek.projects.membership import ONE_OFF, SERVICE, USED_BY_PODS, service_of
 from edgek.projects.stopping import depends_on_any
@@ -84,13 +85,36 @@ def take_down(
     _remove(context, going, staying, timeout, with_one_offs=True)
     volumes.trash(context, claims)
     if rmi:
-        _remove_images(context, going, only_local=rmi == "local")
+        images = {service.name: _image_of(service) for service in going}
+        if project and not _is_only_named(context):
+            images |= _images_of_absent(context, project, names, present)
+        _remove_images(context, images, only_local=rmi == "local")
     if not (present or claims or project):
         warn(f'the project "{context.name}" has no services to remove')
     if staying and not names:
         warn(
             f"{context.name} still has {', '.join(service.name for service in staying)}; to remove "
             "everything, run `edgek compose --profile '*' down --remove-orphans`"
+        )
+    if not (staying or context.dry_run or context.is_quiet) and Terminal().is_live:
+        _mention_grant(context)
+
+
+def remove_services(context: Context) -> None:
+    """Remove all of a project's services, whatever its files say. Raises Failure."""
+    _remove(context, services.listed(context), (), None, with_one_offs=True)
+
+
+def _mention_grant(context: Context) -> None:
+    """Name the commands that take the place of `mv` and `rm -r`, which a grant's mount hinders."""
+    name = context.namespace
+    granted = [] if context.client.remote else trust.granted_folders()
+    folder = origin.recorded(context.client, name).folder if granted else ""
+    if folder and any(Path(path).is_relative_to(folder) for path in granted):
+        Terminal().note(
+            f"{folder} keeps its grant, so `mv` and `rm -r` may find it busy.\n"
+            f"  To rename the folder: edgek project move {name} :PATH\n"
+            f"  To end the project:   edgek project remove {name}"
         )
 
 
@@ -232,17 +256,33 @@ def _remove(
         progress.report(context, service.name, "Removed")
 
 
-def _remove_images(context: Context, removed: Sequence[Service], *, only_local: bool) -> None:
-    """Remove the services' images. One that is in use stays, with a warning."""
+def _image_of(service: Service) -> str:
+    specs = service.workload["spec"]["template"]["spec"]["containers"]
+    return str(next(spec["image"] for spec in specs if spec["name"] == service.container))
+
+
+def _images_of_absent(
+    context: Context, project: Project, names: Sequence[str], present: Sequence[Service]
+) -> dict[str, str]:
+    """Return the file's image for each chosen service that is down already."""
+    created = {service.container for service in present}
+    return {
+        name: service.get("image") or f"{context.name}-{name}"
+        for name, service in project.doc["services"].items()
+        if dns_name(name) not in created and (not names or name in names)
+    }
+
+
+def _remove_images(context: Context, images: Mapping[str, str], *, only_local: bool) -> None:
+    """Remove the images, which are given by service. One that is in use stays, with a warning."""
     from edgek.cli.host.image import PATH
 
-    images = set()
-    for service in removed:
-        specs = service.workload["spec"]["template"]["spec"]["containers"]
-        image = next(spec["image"] for spec in specs if spec["name"] == service.container)
-        if not only_local or dns_name(image) == dns_name(f"{context.name}-{service.name}"):
-            images.add(image)
-    for image in sorted(images):
+    chosen = {
+        image
+        for service, image in images.items()
+        if not only_local or dns_name(image) == dns_name(f"{context.name}-{service}")
+    }
+    for image in sorted(chosen):
         try:
             if not context.dry_run:
                 context.client.request("DELETE", f"{PATH}?{urlencode({'name': image})}").body()

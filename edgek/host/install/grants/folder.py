@@ -161,7 +161,7 @@ def _login(user: str, path: Path, uids: Sequence[int] = ()) -> int:
 
 
 def _is_login(uid: int) -> bool:
-    theirs = any(first <= uid < first + count for first, count in _subordinate("uid"))
+    theirs = any(first <= uid < first + count for first, count in subordinate_ids("uid"))
     return 0 < uid < HIDDEN_IDS and uid != _agent().pw_uid and not theirs
 
 
@@ -322,8 +322,8 @@ def _refuse_setuid(folder: Folder, point: Path) -> None:
     if all("nosuid" in mount.options for mount in mounts):
         return
     agent = _agent()
-    uids = [(agent.pw_uid, 1), *_subordinate("uid")]
-    gids = [*((gid, 1) for gid in os.getgrouplist(USER, agent.pw_gid)), *_subordinate("gid")]
+    uids = [(agent.pw_uid, 1), *subordinate_ids("uid")]
+    gids = [*((gid, 1) for gid in os.getgrouplist(USER, agent.pw_gid)), *subordinate_ids("gid")]
     on_disk = disk.root / max(folder.path, point).relative_to(point)
     ways = [m.point / on_disk.relative_to(m.root) for m in mounts if m.root in on_disk.parents]
     ways += [m.point for m in mounts if m.root.is_relative_to(on_disk)]
@@ -391,8 +391,8 @@ def prepare_snapshots(folder: Folder) -> str:
                 f"the user edgek cannot enter {above}. To change that, mount the disk below /mnt "
                 f"with the mode 755, and grant the folder there"
             )
-    uids = snapshot_directory.Ids(agent.pw_uid, *_subordinate("uid")[0])
-    gids = snapshot_directory.Ids(agent.pw_gid, *_subordinate("gid")[0])
+    uids = snapshot_directory.Ids(agent.pw_uid, *subordinate_ids("uid")[0])
+    gids = snapshot_directory.Ids(agent.pw_gid, *subordinate_ids("gid")[0])
     try:
         snapshot_directory.prepare(disk, uids, gids)
     except OSError as error:
@@ -566,7 +566,7 @@ def maps(folder: Folder, uid: int) -> tuple[list[Extent], list[Extent]]:
     if folder.keeps_owners:
         return _whole("uid"), _whole("gid")
     agent = _agent()
-    hidden = [*_subordinate("uid"), *([(agent.pw_uid, 1)] if uid == 0 else [])]
+    hidden = [*subordinate_ids("uid"), *([(agent.pw_uid, 1)] if uid == 0 else [])]
     uids = [(first, HIDDEN_IDS + first, count) for first, count in hidden]
     uids.append((folder.owner, _on_host("uid", uid, agent.pw_uid), 1))
     inside = {group: group for group in folder.groups}
@@ -580,7 +580,10 @@ def maps(folder: Folder, uid: int) -> tuple[list[Extent], list[Extent]]:
 def _whole(kind: str) -> list[Extent]:
     """Map each id of the disk to the id on the host that it has in containers."""
     extents, inside, agent = [], 0, _agent()
-    for first, count in ((agent.pw_uid if kind == "uid" else agent.pw_gid, 1), *_subordinate(kind)):
+    for first, count in (
+        (agent.pw_uid if kind == "uid" else agent.pw_gid, 1),
+        *subordinate_ids(kind),
+    ):
         extents.append((inside, first, min(count, UID_MAX + 1 - inside)))
         inside += count
     return [extent for extent in extents if extent[2] > 0]
@@ -588,14 +591,14 @@ def _whole(kind: str) -> list[Extent]:
 
 def _on_host(kind: str, id: int, own: int) -> int:
     left = id
-    for first, count in ((own, 1), *_subordinate(kind)):
+    for first, count in ((own, 1), *subordinate_ids(kind)):
         if left < count:
             return first + left
         left -= count
     raise InstallError(f"Containers have no {kind} {id} here: see edgek's line in /etc/sub{kind}.")
 
 
-def _subordinate(kind: str) -> list[tuple[int, int]]:
+def subordinate_ids(kind: str) -> list[tuple[int, int]]:
     rows = (line.split(":") for line in Path(f"/etc/sub{kind}").read_text().splitlines())
     names = (USER, str(_agent().pw_uid))
     return sorted({(int(row[1]), int(row[2])) for row in rows if row[0] in names})

@@ -37,7 +37,7 @@ def top(tmp_path, monkeypatch):
     kind = evolve(folder.TYPE, apply=lambda *_: None, revoke=lambda _: None)
     for module, values in {
         folder: {
-            "_agent": lambda: agent, "_subordinate": lambda _: [(100000, 65536)], "TYPE": kind,
+            "_agent": lambda: agent, "subordinate_ids": lambda _: [(100000, 65536)], "TYPE": kind,
             "entries": lambda: [disk], "has_systemd": lambda: True, "FSTAB": tmp_path / "fstab",
             "share_files": lambda *_, **__: None,
         },

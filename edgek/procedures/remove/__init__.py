@@ -1,0 +1,1 @@
+"""`edgek project remove`: what goes and what stays, and the deletions in a safe order."""
