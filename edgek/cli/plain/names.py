@@ -32,7 +32,7 @@ def projects(client: Client, namespace: str, word: str = "") -> list[Context]:
 
 
 def _namespaces(client: Client, word: str) -> set[str]:
-    with tolerating("Forbidden"):
+    with tolerating("Forbidden", "NotFound"):
         found = set()
         for doc in client.get(f"/api/v1/services?labelSelector={SERVICE}")["items"]:
             meta = doc["metadata"]
@@ -50,7 +50,7 @@ def find(client: Client, namespace: str, word: str) -> Named | None:
     """Fetch the container that `word` means, or None. Raises Failure if there are several."""
     candidates: list[Named] = []
     for context in projects(client, namespace, word):
-        with tolerating("Forbidden"):
+        with tolerating("Forbidden", "NotFound"):
             for service in services.listed(context):
                 candidates += [Named(word, context, service, it) for it in service.shown]
             candidates += [Named(word, context, None, it) for it in services.one_offs(context)]

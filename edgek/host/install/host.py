@@ -193,13 +193,13 @@ def _install_program(record: Record, report: Report) -> None:
         report("It is up to date.")
     record.link(SHARE, VENV / "share")
     packaged = record.at(PACKAGED_COMMAND)
-    is_linked = packaged.is_symlink() and packaged.readlink() == VENV / "bin" / "edgek"
-    if is_linked and PACKAGED_COMMAND not in record.owned:
+    if packaged.is_symlink() and packaged.readlink() == VENV / "bin" / "edgek":
+        record.disown(PACKAGED_COMMAND)  # The package may have replaced the link for cron.
         return  # A link that an earlier version made stays, since scripts may name it.
     if not record.link(COMMAND, VENV / "bin" / "edgek"):
         report(f"{COMMAND} exists and was left alone. The installed command is {VENV}/bin/edgek.")
     elif os.access(packaged.parent, os.W_OK):  # Cron's PATH has only /usr/bin and /bin.
-        record.link(PACKAGED_COMMAND, VENV / "bin" / "edgek")
+        record.link(PACKAGED_COMMAND, COMMAND)
 
 
 def _remove_network(report: Report) -> None:

@@ -60,6 +60,12 @@ class Record:
             self.owned.append(path)
             self.save()
 
+    def disown(self, path: Path) -> None:
+        """Leave a path to another owner."""
+        if path in self.owned:
+            self.owned.remove(path)
+            self.save()
+
     def make_directory(self, path: Path) -> None:
         if self.at(path).is_dir():
             return

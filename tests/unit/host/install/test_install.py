@@ -219,9 +219,10 @@ def test_the_package_adds_no_link_in_usr_local_and_keeps_an_earlier_one(
 ):
     monkeypatch.setattr(environment, "ensure", lambda _record: True)
     root = tmp_path / "root"
-    root.mkdir()
+    (root / "usr/bin").mkdir(parents=True)
     if is_upgrade:
         host._install_program(Record(root), print)
+        assert (root / "usr/bin/edgek").readlink() == host.COMMAND
     (tmp_path / "file").write_text("version=1\narch=amd64\n")
     builder = {"PATH": os.defpath, "DEBFULLNAME": "Ann", "DEBEMAIL": "ann@example.org"}
     argv = [ROOT / "scripts/lib/deb.sh", tmp_path / "file"]
