@@ -19,6 +19,11 @@ _DENIED = re.compile(
 _UNKNOWN = re.compile(r"manifest unknown|name unknown|(?:artifact|repository) \S* ?not found")
 NO_PLATFORM = re.compile("no image found in (image index|manifest list) for architecture")
 LIMITED = re.compile(r"toomanyrequests|too many requests|HTTP 429", re.IGNORECASE)
+LACKS_IDS = re.compile("insufficient UIDs or GIDs|lchown .*: invalid argument")
+HIGH_IDS = (
+    "a file in the image has an owner above 65535, which containers here cannot have; "
+    "to give such files to root, see High ids in `edgek help images`"
+)
 _RESTART = "to /etc/edgek/agent.toml and restart the agent"
 
 
@@ -42,6 +47,8 @@ def advice(reference: str, error: str, stored: Iterable[str]) -> str:
     name = image_names.full(reference)
     registry, stored = name.partition("/")[0], tuple(stored)
     error = _without_name(reference, error)
+    if LACKS_IDS.search(error):
+        return HIGH_IDS
     bring = f"run `edgek image push {reference}` or `edgek image import FILE` on this host"
     ending = image_names.full(image_names.LOCAL + reference).removeprefix("localhost")
     similar = next((n for n in stored if n != name and n.endswith(ending)), None)

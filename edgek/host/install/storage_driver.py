@@ -72,11 +72,13 @@ def overlay_settings(home: Path, runtime: Path | None = None, images: str = "") 
         lines += [f'graphroot = "{home}/storage"', f'runroot = "{runtime}/storage"']
     if images:
         lines += ["[storage.options]", f"additionalimagestores = {json.dumps([images])}"]
+    # An image's file whose owner is above the subordinate ids then belongs to the container's root.
+    lines += ["[storage.options.overlay]", 'ignore_chown_errors = "true"']
     if not _kernel_mounts_overlay(home):
         program = shutil.which("fuse-overlayfs")
         if not program or not _succeeds("test", "-w", "/dev/fuse"):
             return ""
-        lines += ["[storage.options.overlay]", f"mount_program = {json.dumps(program)}"]
+        lines += [f"mount_program = {json.dumps(program)}"]
     return "\n".join(lines) + "\n"
 
 
