@@ -28,6 +28,7 @@ BACK_UP = "edgek.dev/back-up"  # "true" or "false": whether backups copy its sta
 EPOCH_PREFIX = "edgek.dev/epoch-"
 # The volume that a failover has left on another node. It ends when the claim changes nodes again.
 FAILED_OVER_FROM = "edgek.dev/failed-over-from"
+IMAGE_VOLUME = "edgek.dev/compose-image-volume"  # on the claim for a VOLUME: "SERVICE:PATH"
 INBOX = "edgek.dev/inbox"  # "true": its files come and go, so it may become empty
 LOSS_PREFIX = "edgek.dev/loss-"  # writes that it lacks, as JSON; see controllers/storage/losses.py
 

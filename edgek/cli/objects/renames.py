@@ -1,4 +1,4 @@
-"""Tells after an apply which of its new claims have taken the place of one with data."""
+"""Tells after an apply which of its claims have taken the place of one with data."""
 
 from __future__ import annotations
 
@@ -12,9 +12,12 @@ from edgek.client.http import Client
 
 
 def after(client: Client, outcomes: Sequence[Doc]) -> list[str]:
-    """Return the warnings about the claims that an apply with these outcomes has created."""
-    created = (it for it in outcomes if it["outcome"] == "created")
-    claims = [it for it in created if it["kind"] == "PersistentVolumeClaim"]
+    """Return the warnings about the claims that an apply with these outcomes has created, or may
+    have mounted at another path."""
+    workloads = (it for it in outcomes if it["kind"] == "Deployment")
+    changed = {it["namespace"] for it in workloads if it["outcome"] != "unchanged"}
+    claims = [it for it in outcomes if it["kind"] == "PersistentVolumeClaim"]
+    claims = [it for it in claims if it["outcome"] == "created" or it["namespace"] in changed]
     return lines(client, claims) if claims else []
 
 

@@ -15,7 +15,6 @@ from edgek.errors import FieldError
 from edgek.host.mounts.folders import is_personal
 
 SOURCE = "edgek.dev/compose-source"  # on a folder's claim: the path as the Compose file means it
-IMAGE_VOLUME = "edgek.dev/compose-image-volume"  # on the claim for a VOLUME: "SERVICE:PATH"
 DIRECTORY, FILE, SPECIAL, UNSEEN = "directory", "file", "special", "unseen"
 
 

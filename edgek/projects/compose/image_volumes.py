@@ -5,10 +5,10 @@ from __future__ import annotations
 import posixpath
 from pathlib import PurePosixPath
 
+from edgek.api.kinds.persistentvolumeclaim import IMAGE_VOLUME
 from edgek.api.podspec import options
 from edgek.projects.compose import extension, storage
 from edgek.projects.compose.draft import Draft, Node, Unit, dns_name
-from edgek.projects.compose.host import IMAGE_VOLUME
 
 
 def mount(draft: Draft, unit: Unit) -> None:

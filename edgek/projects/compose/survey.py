@@ -9,11 +9,11 @@ from edgek.api import levels
 from edgek.api.document import Document, annotations_of
 from edgek.api.grant import KEEPS
 from edgek.api.kinds.persistentvolume import NODE, ONLY, PROVISIONED_BY
-from edgek.api.kinds.persistentvolumeclaim import FOLDER, FOLDER_NODE
+from edgek.api.kinds.persistentvolumeclaim import FOLDER, FOLDER_NODE, IMAGE_VOLUME
 from edgek.api.kinds.pod import unkept_paths
 from edgek.api.podspec.options import COMPOSE_SERVICE
 from edgek.host.mounts import folders
-from edgek.projects.compose.host import IMAGE_VOLUME, SOURCE, Held, Host, Mounted, Unkept
+from edgek.projects.compose.host import SOURCE, Held, Host, Mounted, Unkept
 
 FOLDER_LEVEL = levels.ANNOTATIONS["PersistentVolumeClaim"][FOLDER]
 Lister = Callable[[str, str], Sequence[Document]]  # by kind and namespace, where "" means all

@@ -21,6 +21,7 @@ from edgek.api.codec import unstructure_part
 from edgek.api.core import Secret
 from edgek.api.kinds import gitsource as kind
 from edgek.api.kinds.gitsource import GitSource, GitSourceStatus
+from edgek.api.kinds.persistentvolumeclaim import IMAGE_VOLUME
 from edgek.api.machinery import times
 from edgek.api.meta import Condition, Object, ObjectKey, get_condition, set_condition
 from edgek.api.podspec.spec import LocalObjectReference
@@ -33,7 +34,7 @@ from edgek.controllers.partition.home import may_act
 from edgek.controllers.runtime.events import Recorder
 from edgek.controllers.runtime.types import Notice
 from edgek.errors import EdgekError, Invalid
-from edgek.projects.compose.host import IMAGE_VOLUME, SOURCE
+from edgek.projects.compose.host import SOURCE
 from edgek.sources.filedrop.core import may_release
 from edgek.sources.filedrop.reading import ERRORS_SHOWN_MAX, shown
 from edgek.sources.gitsource import marks

@@ -1,5 +1,5 @@
 """Warns of a claim that nothing uses any more while a newer one has its role, as after a Compose
-project or a volume was renamed. The functions are pure.
+project or a volume was renamed, or a mount was corrected. The functions are pure.
 
 The old claim has the warning, so a claim in use costs no search, and a role that covers only the
 new namespace learns nothing of the old one.
@@ -14,7 +14,7 @@ from pathlib import PurePosixPath
 from edgek.api.advice import command
 from edgek.api.apps import Deployment, ReplicaSet
 from edgek.api.kinds.cronjob import CronJob
-from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.kinds.persistentvolumeclaim import IMAGE_VOLUME, PersistentVolumeClaim
 from edgek.api.kinds.pod_state import created_at
 from edgek.api.machinery import times
 from edgek.api.meta import DISMISSED
@@ -30,15 +30,14 @@ def cautions(old: PersistentVolumeClaim, snapshot: Snapshot) -> Iterator[Caution
     """Call it for a claim whose volume is usable."""
     if _is_used(old, snapshot):
         return
-    at_its_mounts = list(_at_its_mounts(old, snapshot))
+    corrected = list(_at_its_image_volume(old, snapshot))
+    at_its_mounts = [*corrected, *_at_its_mounts(old, snapshot)]
     found = (*at_its_mounts, *_namesakes(old, snapshot))
     for new in {each.key: each for each in found}.values():
         if _is_same_place(old, new):
             continue
-        if (
-            created_at(new) > created_at(old)
-            and _dismissed_at(old) < created_at(new) - times.SKEW_S
-        ):
+        came_later = new in corrected or created_at(new) > created_at(old)
+        if came_later and _dismissed_at(old) < created_at(new) - times.SKEW_S:
             source, target = ("/".join(each.key[1:]) for each in (old, new))
             done = command("dismiss", old.key)
             copy = f"edgek volume export {source} - | edgek volume import {target} - --replace"
@@ -88,6 +87,17 @@ def _at_its_mounts(
             yield from filter(None, found)
 
 
+def _at_its_image_volume(
+    old: PersistentVolumeClaim, snapshot: Snapshot
+) -> Iterator[PersistentVolumeClaim]:
+    """Yield the claim that is now mounted at the image's VOLUME for which this one was made."""
+    service, _, path = old.metadata.annotations.get(IMAGE_VOLUME, "").partition(":")
+    for deployment in snapshot.list(Deployment, old.key.namespace) if path else ():
+        name = _mounts(deployment.template().spec).get((service, path), "")
+        if new := snapshot.get(PersistentVolumeClaim, old.key.namespace, name):
+            yield new
+
+
 def _namesakes(old: PersistentVolumeClaim, snapshot: Snapshot) -> Iterator[PersistentVolumeClaim]:
     """Yield the claims of its name in other Compose projects, if its own has no service left and
     they have all its volumes. A folder's files move with its project, and need no warning."""
@@ -111,7 +121,7 @@ def _mounts(spec: PodSpec) -> dict[tuple[str, str], str]:
     """Return the names of the mounted claims, by container and path."""
     sources = {volume.name: volume.persistent_volume_claim for volume in spec.volumes}
     return {
-        (container.name, mount.mount_path): source.claim_name
+        (container.name, mount.mount_path.rstrip("/")): source.claim_name
         for container in spec.every_container
         for mount in container.volume_mounts
         if (source := sources.get(mount.name))

@@ -6,12 +6,12 @@ import pytest
 from attrs import evolve
 
 from edgek.api.kinds.persistentvolume import ONLY
-from edgek.api.kinds.persistentvolumeclaim import FOLDER, FOLDER_NODE
+from edgek.api.kinds.persistentvolumeclaim import FOLDER, FOLDER_NODE, IMAGE_VOLUME
 from edgek.api.podspec.options import COMPOSE_UNGRANTED
 from edgek.errors import Invalid
 from edgek.host.mounts.folders import command
 from edgek.procedures.manifests import survey
-from edgek.projects.compose.host import IMAGE_VOLUME, Host, Mounted
+from edgek.projects.compose.host import Host, Mounted
 from edgek.sources import objects
 from edgek.sources.tree import Tree
 from tests.support.objects.compose import Applied, claim, granted
