@@ -15,11 +15,11 @@ from edgek.host.install.grants import ledger
 from edgek.procedures.hosts import grants_lock
 from edgek.procedures.hosts.install_errors import as_failure as as_failure
 
-Confirm = Callable[[str], bool]
+Confirm = Callable[[str, bool | None], bool]  # It takes a question and its default, if any.
 
 
 class _Unanswered(Exception):
-    """Its argument is a question that the person has not been asked yet."""
+    """Its arguments are a question that the person has not been asked yet, and its default."""
 
 
 @contextmanager
@@ -40,9 +40,9 @@ def locked_between_questions(change: Callable[[Confirm], None]) -> None:
     answers: dict[str, bool] = {}
     used: list[str] = []
 
-    def confirm(question: str) -> bool:
+    def confirm(question: str, default: bool | None) -> bool:
         if question not in answers:
-            raise _Unanswered(question)
+            raise _Unanswered(question, default)
         used.append(question)
         return answers[question]
 
@@ -52,9 +52,23 @@ def locked_between_questions(change: Callable[[Confirm], None]) -> None:
             with locked():
                 return change(confirm)
         except _Unanswered as unanswered:
-            question = str(unanswered)
+            question, default = unanswered.args
         answers = {each: answers[each] for each in used}
-        answers[question] = Terminal().confirm(question)
+        answers[question] = _ask(question, default)
+
+
+def _ask(text: str, default: bool | None) -> bool:
+    """Without a default, repeat the last line of the text until it is answered."""
+    terminal = Terminal()
+    if default is not None:
+        return terminal.confirm(text, default=default)
+    facts, _, question = text.rpartition("\n")
+    if facts:
+        terminal.note(facts)
+    answer = ""
+    while answer not in ("y", "yes", "n", "no"):
+        answer = terminal.prompt(f"{question} Type y or n").strip().lower()
+    return answer.startswith("y")
 
 
 def give(grant: Grant, secrets: Mapping[Path, str] = {}) -> None:

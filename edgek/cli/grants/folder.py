@@ -137,10 +137,11 @@ def _guarded(wanted: Folder, granted: list[Grant], confirm: common.Confirm) -> F
                 f"{risk}\nTo prevent that, {above} can be closed to all but its owner and group. "
                 f"Pods then need a grant for anything in it.\nClose it (chmod o=)?"
             )
-            if sys.stdin.isatty() and confirm(offer):
+            if sys.stdin.isatty() and confirm(offer, True):
                 grants.close(wanted, above)
                 return wanted
-        _ask(confirm, "" if above and sys.stdin.isatty() else risk, "Accept the risk?", remedy)
+        fact = "" if above and sys.stdin.isatty() else risk
+        _ask(confirm, fact, "Accept the risk?", remedy, default=None)
         return _trusting(wanted)
     return wanted
 
@@ -158,8 +159,10 @@ def _install_bindfs(wanted: Folder) -> None:
         manager.install([bindfs.PACKAGE], click.echo)
 
 
-def _ask(confirm: common.Confirm, fact: str, question: str, remedy: str) -> None:
+def _ask(
+    confirm: common.Confirm, fact: str, question: str, remedy: str, *, default: bool | None = False
+) -> None:
     if not sys.stdin.isatty():
         raise Failure(f"{fact} Nothing was changed.", remedy)
-    if not confirm(f"{fact}\n{question}".lstrip()):
+    if not confirm(f"{fact}\n{question}".lstrip(), default):
         raise Failure("Nothing was changed.")

@@ -85,9 +85,9 @@ def test_the_view_has_root_as_edgek_and_the_other_ids_as_containers_have_them(to
 @pytest.mark.parametrize("flags", [(KEEP,), ("--uid", "33")])
 def test_a_folder_that_cannot_be_closed_is_granted_after_one_question(top, give, flags):
     assert f"add {TRUST}" in give(top / "app", *flags)
-    assert "Nothing was changed" in give(top / "app", *flags, typed="\n")
+    assert "Nothing was changed" in give(top / "app", *flags, typed="\nn\n")
     assert granted() == []
-    said = give(top / "app", *flags, typed="y\n")
+    said = give(top / "app", *flags, typed="\ny\n")
     assert (said.count("escapes"), "become root" in said) == (1, KEEP in flags)
     assert [each.trusts_edgek for each in granted()] == [True]
     assert give(top / "app", *flags).startswith("Granted")
@@ -98,7 +98,7 @@ def test_the_nearest_folder_of_a_login_is_closed_only_with_consent(top, give):
     assert f"`sudo chmod o= {stacks}`" in give(stacks / "app", KEEP)
     assert give(stacks / "app", KEEP, typed="n\nn\n").count("escapes") == 1
     assert (stacks.stat().st_mode & 0o777, granted()) == (0o755, [])
-    give(stacks / "app", KEEP, typed="y\n")
+    give(stacks / "app", KEEP, typed="\n")
     assert stacks.stat().st_mode & 0o777 == 0o750
     assert [(each.keeps_owners, each.trusts_edgek) for each in granted()] == [(True, False)]
 
