@@ -25,6 +25,7 @@ from edgek.projects.compose import (
     lifetime,
     networks,
     placement,
+    rootless,
     storage,
 )
 from edgek.projects.compose.draft import SERVICE, Draft, Node, Site, Unit, dns_name
@@ -60,6 +61,7 @@ def translate(
             storage.mount,
             image_volumes.mount,
             networks.connect,
+            rootless.warn,
             _gate,
             lifetime.annotate,
         ):

@@ -21,7 +21,7 @@ from edgek.cli.output.formats import warn
 from edgek.client import kinds
 from edgek.client.failure import Failure
 from edgek.procedures import point_question
-from edgek.procedures.manifests import apply_request, one_project, projects, pruning
+from edgek.procedures.manifests import apply_request, lacking_grants, one_project, projects, pruning
 from edgek.procedures.manifests.loaded import Loaded
 from edgek.procedures.manifests.prerequisites import lack_lines
 from edgek.projects import stopping
@@ -129,6 +129,7 @@ class ServiceApply:
             sys.stderr.writelines(f"{it}\n" for it in renames.after(context.client, outcomes))
         lacks = request.with_grants(preview.get("lacks", []))
         lacks = [lack for lack in lacks if lack["command"] not in context.shown_grants]
+        lacks = [lack for lack in lacks if not lacking_grants.is_for_file(lack)]
         sys.stderr.writelines(f"{line}\n" for line in lack_lines(lacks))
         return self._report(changed)
 

@@ -24,6 +24,7 @@ from edgek.client.watching import Deadline
 if TYPE_CHECKING:
     from edgek.api.document import Doc
     from edgek.cli.compose.context import Context
+    from edgek.procedures.manifests.closed_mounts import Closed
     from edgek.projects.compose.host import Held
 
 GRANT_S = 30.0  # for the agent to publish a grant
@@ -47,7 +48,10 @@ def offer(context: Context, docs: Sequence[Doc], *, agreed: bool, required: bool
         return False
     claims = {doc["metadata"]["name"] for doc in docs if doc["kind"] == "PersistentVolumeClaim"}
     held = context.reader.hosts[context.namespace].folders.values()
+    partly_closed = lacking_grants.note_closed(context.reader, docs, context.namespace, node)
     grants = lacking_grants.find(context.client, context.reader, docs, context.namespace, node)
+    optional = _warn_of(partly_closed, grants)
+    context.shown_grants.update(optional)
     if grants:
         _say(f"The project {context.name} needs these grants on this host:")
         for command in grants:
@@ -55,10 +59,10 @@ def offer(context: Context, docs: Sequence[Doc], *, agreed: bool, required: bool
         context.shown_grants.update(grants)
     if context.dry_run:
         return False
+    has_run = bool(docs) and context.reader.hosts[context.namespace].runs
     gives = bool(grants) and (agreed or _confirm("Give them now?"))
     if gives:
         _give(context, grants, node)
-        context.reader.forget_host()
     elif grants and required:
         hint = "run these commands or add --yes"
         raise Failure("the command was not run, because the grants were not given", hint)
@@ -67,10 +71,45 @@ def offer(context: Context, docs: Sequence[Doc], *, agreed: bool, required: bool
         raise Failure("nothing was changed, because the grants were not given", hint)
     elif grants:
         _say("Going on without them. To give them, add --yes.")
+    for command in optional:
+        gives |= _offer_optional(context, command, node, agreed=agreed)
+    if gives and has_run:
+        _say("A service that keeps running gets the grants with `edgek compose restart`.")
     mounted = [claim for claim in held if claim.name in claims]
     for path in _removed_folders(context, mounted, node):
         _make_folder(path, agreed=agreed)
     return gives
+
+
+def _warn_of(mounts: Sequence[Closed], grants: Sequence[str]) -> list[str]:
+    """Warn of the closed mounts that `grants` will not open, and return the grants that would."""
+    from edgek.host.mounts.folders import command
+
+    optional = []
+    for mount in mounts:
+        places = (mount.path, *mount.path.parents)
+        if any(command(place, keep_owners=True) in grants for place in places):
+            continue
+        if mount.folder:
+            optional.append(command(mount.folder, keep_owners=True))
+            _say(f"Warning: {mount.problem}. If it needs to, run `{optional[-1]}`.")
+        else:
+            _say(f"Warning: {mount.without_grant()}")
+    return list(dict.fromkeys(optional))
+
+
+def _offer_optional(context: Context, command: str, node: str, *, agreed: bool) -> bool:
+    """Offer a grant that the project may do without, and return whether it was given.
+
+    edgek can reach such a folder, so its grant has a question that only a person may answer."""
+    if not Terminal().can_ask or not (agreed or _confirm(f"Run `{command}` now?")):
+        return False
+    try:
+        _give(context, [command], node)
+    except Failure:
+        _say("Going on without that grant.")
+        return False
+    return True
 
 
 def _say(line: str) -> None:
@@ -113,6 +152,7 @@ def _give(context: Context, commands: Iterable[str], node: str) -> None:
             raise Failure("the project was not applied, because a grant failed", hint) from None
     if not any(poll(lambda: _are_published(context, node), Deadline(GRANT_S), every_s=POLL_S)):
         raise Failure("the agent has not taken up the grants", "see `sudo edgek doctor`")
+    context.reader.forget_host()
 
 
 def _are_published(context: Context, node: str) -> bool:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import pwd
 import shlex
-import stat
 import subprocess
 import sys
 from collections.abc import Iterator, Sequence
@@ -25,6 +24,7 @@ from edgek.procedures.adopt.common import cluster, messages
 from edgek.procedures.adopt.needs import volumes
 from edgek.procedures.adopt.project.plan import ProjectPlan
 from edgek.procedures.docker.docker import Container
+from edgek.procedures.manifests import closed_mounts
 from edgek.procedures.manifests.survey import folder_arguments
 from edgek.projects.compose.draft import dns_name
 from edgek.projects.compose.host import FILE, SPECIAL, Host, Ungranted
@@ -84,8 +84,8 @@ def _check_bind(
     if host.kind(path) == SPECIAL or not os.path.exists(path):
         return
     top = os.path.dirname(path) if host.kind(path) == FILE else path
-    is_open = not writes and os.stat(path).st_mode & stat.S_IROTH and not host.is_private(path)
-    if not is_open and not host.keeps_owners(path):
+    closed = closed_mounts.check(Path(path), "A service", writes=False)
+    if (writes or closed) and not host.keeps_owners(path):
         ungranted.add_folder(top)
     is_grantable = folders.is_personal(Path(top))
     if is_grantable or (writes and top == path):
@@ -99,6 +99,8 @@ def _check_bind(
     if writes and is_data(path) and not _edgek_may("-w", path):
         hint = f"if no service writes there, add `:ro` to the mount; otherwise {hint}"
         raise Failure(f"{path} cannot be granted, and edgek may not write there", hint)
+    if closed:
+        plan.notes.append(closed.without_grant())
 
 
 def is_data(path: str) -> bool:

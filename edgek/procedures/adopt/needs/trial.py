@@ -2,7 +2,8 @@
 
 A service's own image may have no shell, and must not run on the data yet. So the pods have a small
 image of this host's programs. One resolves a name. The others have a service's mounts and the
-user that its processes have in Docker, and create and remove a file where Docker lets them.
+user that its processes have in Docker. They create and remove a file where Docker lets them, and
+check that they can read the other mounts.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ import subprocess
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, suppress
+from itertools import product
 from pathlib import Path
 from typing import Any, NamedTuple
 from urllib.parse import urlencode
@@ -54,23 +56,29 @@ for path do
   elif [ -w "$path" ]; then said=; else said="Permission denied"; fi
   echo "${{said:-{_PASSED}}}"
 done"""
+_READ = f"""
+for path do
+  if [ -d "$path" ]; then path=$path/.; fi
+  if [ -r "$path" ]; then echo {_PASSED}; else echo "Permission denied"; fi
+done"""
 
 
-class _Write(NamedTuple):
-    """The mounts that one user of one service writes to."""
+class _Use(NamedTuple):
+    """The mounts that one user of one service writes to, or those that it only reads."""
 
     project: str
     container: Container
     user: User
     paths: list[str]  # on the host
+    writes: bool
 
 
-def _may_write(user: User, path: str) -> bool:
-    """Return whether a user may write to a path, whatever the folders above it allow."""
+def _may_use(user: User, path: str, writes: bool) -> bool:
+    """Return whether a user may read or write a path, whatever the folders above it allow."""
     descriptor = os.open(path, os.O_PATH)
     try:
         done = subprocess.run(
-            ["test", "-w", f"/proc/self/fd/{descriptor}"],
+            ["test", "-w" if writes else "-r", f"/proc/self/fd/{descriptor}"],
             pass_fds=[descriptor],
             user=user.uid,
             group=user.gid,
@@ -87,15 +95,15 @@ def _mounts_below(path: str) -> list[str]:
     return [str(m.point) for m in below if m.may_have_data and os.path.isdir(m.point)]
 
 
-def _writes(plan: ProjectPlan) -> Iterator[_Write]:
-    """Yield the writes to try for a project: each mount, as the first user who may write there."""
-    for container in plan.source.containers:
+def _uses(plan: ProjectPlan) -> Iterator[_Use]:
+    """Yield what to try for a project: each mount, as the first user who may use it."""
+    for container, writes in product(plan.source.containers, (True, False)):
         binds = plan.binds(container.service)
-        left = sorted(path for path, writes in binds.items() if writes and grants.is_data(path))
+        left = sorted(path for path in binds if binds[path] == writes and grants.is_data(path))
         left += sorted({point for path in left for point in _mounts_below(path)} - binds.keys())
         for user in processes.users(container) if left else ():
-            if paths := [path for path in left if _may_write(user, path)]:
-                yield _Write(plan.record.project, container, user, paths)
+            if paths := [path for path in left if _may_use(user, path, writes)]:
+                yield _Use(plan.record.project, container, user, paths, writes)
             left = [path for path in left if path not in paths]
 
 
@@ -108,26 +116,27 @@ def _uses_names(plan: ProjectPlan) -> bool:
 def not_made(plans: Sequence[ProjectPlan]) -> str:
     """Describe the trials that a dry run cannot make."""
     lines = ["A pod resolves a name."] if any(map(_uses_names, plans)) else []
-    for write in (write for plan in plans for write in _writes(plan)):
-        who = f"{write.project}'s {write.container.service}"
-        lines.append(f"{who} writes to {', '.join(write.paths)} as uid {write.user.uid}.")
+    for use in (use for plan in plans for use in _uses(plan)):
+        who = f"{use.project}'s {use.container.service}"
+        verb = "writes to" if use.writes else "reads"
+        lines.append(f"{who} {verb} {', '.join(use.paths)} as uid {use.user.uid}.")
     head = "These trials need the grants and a pod. Without --dry-run, they precede the first stop:"
     return "\n  ".join([head, *lines]) if lines else "There is nothing to try in a pod."
 
 
 def run(plans: Sequence[ProjectPlan], console: Console) -> dict[str, list[Failure]]:
     """Make the trials of all plans at once, and return what failed, by project."""
-    writes = {f"write-{n}": w for n, w in enumerate(w for plan in plans for w in _writes(plan))}
-    pods = [_writing_pod(name, write) for name, write in writes.items()]
+    uses = {f"mounts-{n}": w for n, w in enumerate(w for plan in plans for w in _uses(plan))}
+    pods = [_mounting_pod(name, use) for name, use in uses.items()]
     resolving = [plan.record.project for plan in plans if _uses_names(plan)]
     pods += [_pod("names", [_RESOLVE])] if resolving else []
     if not pods:
         return {}
-    console.say("Trying names and writes in pods")
+    console.say("Trying names and mounts in pods")
     outputs = _outputs(pods)
     problems: dict[str, list[Failure]] = {}
-    for name, write in writes.items():
-        problems.setdefault(write.project, []).extend(_write_problems(write, outputs[name]))
+    for name, use in uses.items():
+        problems.setdefault(use.project, []).extend(_problems(use, outputs[name]))
     if resolving and outputs["names"] != [_PASSED]:
         reason = "".join(f": {line}" for line in outputs["names"][:1])
         failure = Failure(f"a pod cannot resolve names{reason}", "see `sudo edgek doctor`")
@@ -136,16 +145,19 @@ def run(plans: Sequence[ProjectPlan], console: Console) -> dict[str, list[Failur
     return problems
 
 
-def _write_problems(write: _Write, lines: Sequence[str]) -> Iterator[Failure]:
-    """Yield a failure for each path that a pod could not write, given what the pod said."""
-    who = f"{write.container.service} (uid {write.user.uid})"
-    hint = "if it never writes there, add `:ro` to the mount; otherwise see `edgek help folders`"
-    if len(lines) != len(write.paths):
+def _problems(use: _Use, lines: Sequence[str]) -> Iterator[Failure]:
+    """Yield a failure for each path that a pod could not use, given what the pod said."""
+    who = f"{use.container.service} (uid {use.user.uid})"
+    verb = "write to" if use.writes else "read"
+    hint = "see `edgek help folders`"
+    if use.writes:
+        hint = f"if it never writes there, add `:ro` to the mount; otherwise {hint}"
+    if len(lines) != len(use.paths):
         yield Failure(f"a pod with the mounts of {who} does not run: {' '.join(lines)}")
         return
-    for path, line in zip(write.paths, lines, strict=True):
+    for path, line in zip(use.paths, lines, strict=True):
         if line != _PASSED:
-            yield Failure(f"{who} could not write to {path}: {line.rpartition(': ')[2]}", hint)
+            yield Failure(f"{who} could not {verb} {path}: {line.rpartition(': ')[2]}", hint)
 
 
 def _pod(name: str, arguments: Sequence[str]) -> Doc:
@@ -167,22 +179,26 @@ def _pod(name: str, arguments: Sequence[str]) -> Doc:
     return cluster.manifest("Pod", NAMESPACE, name, spec=spec)
 
 
-def _writing_pod(name: str, write: _Write) -> Doc:
-    """Return the pod that tries the writes of one user of a service."""
-    mounts = [{"name": f"m{n}", "mountPath": f"/mnt/{n}"} for n in range(len(write.paths))]
-    pod = _pod(name, [_WRITE, "trial", *(mount["mountPath"] for mount in mounts)])
+def _mounting_pod(name: str, use: _Use) -> Doc:
+    """Return the pod that tries the mounts of one user of a service."""
+    mounts: list[Doc] = [
+        {"name": f"m{n}", "mountPath": f"/mnt/{n}", "readOnly": not use.writes}
+        for n in range(len(use.paths))
+    ]
+    script = _WRITE if use.writes else _READ
+    pod = _pod(name, [script, "trial", *(mount["mountPath"] for mount in mounts)])
     spec = pod["spec"]
     spec["volumes"] = [
         {"name": mount["name"], "hostPath": {"path": path}}
-        for mount, path in zip(mounts, write.paths, strict=True)
+        for mount, path in zip(mounts, use.paths, strict=True)
     ]
-    user = write.user
+    user = use.user
     spec["securityContext"] = {
         "runAsUser": user.uid,
         "runAsGroup": user.gid,
         "supplementalGroups": [*user.groups],
     }
-    variables = write.container.variables
+    variables = use.container.variables
     env: dict[str, str] = {key: variables[key] for key in ("PUID", "PGID") if key in variables}
     env["NAME"] = f".edgek-trial-{os.urandom(4).hex()}"
     spec["containers"][0]["env"] = [{"name": key, "value": env[key]} for key in env]

@@ -92,12 +92,12 @@ def test_the_trial_writes_to_each_mount_below_a_folder(monkeypatch, tmp_path):
         rows.append(f"{id} 1 9:{id} {root} {tmp_path / name} rw - {kind} a rw")
     monkeypatch.setattr(trial, "entries", lambda: table.parse("\n".join([*rows, ""])))
     monkeypatch.setattr(trial, "is_personal", bool)
-    monkeypatch.setattr(trial, "_may_write", lambda *_: True)
+    monkeypatch.setattr(trial, "_may_use", lambda *_: True)
     monkeypatch.setattr(trial.processes, "users", lambda _: ["root"])
     plan = SimpleNamespace(
         record=SimpleNamespace(project="shop"),
         source=SimpleNamespace(containers=[SimpleNamespace(service="web")]),
         binds=lambda _: {str(tmp_path): True},
     )
-    (write,) = trial._writes(plan)
+    (write,) = trial._uses(plan)
     assert write.paths == [str(tmp_path / name) for name in ("", "bind", "disk", "mods")]
