@@ -19,7 +19,7 @@ _DENIED = re.compile(
 _UNKNOWN = re.compile(r"manifest unknown|name unknown|(?:artifact|repository) \S* ?not found")
 NO_PLATFORM = re.compile("no image found in (image index|manifest list) for architecture")
 LIMITED = re.compile(r"toomanyrequests|too many requests|HTTP 429", re.IGNORECASE)
-LACKS_IDS = re.compile("insufficient UIDs or GIDs|lchown .*: invalid argument")
+_LACKS_IDS = re.compile("insufficient UIDs or GIDs|lchown .*: invalid argument")
 HIGH_IDS = (
     "a file in the image has an owner above 65535, which containers here cannot have; "
     "to give such files to root, see High ids in `edgek help images`"
@@ -32,6 +32,11 @@ def is_refusal(reference: str, error: str) -> bool:
     as unknown to clients that may not see it."""
     error = _without_name(reference, error)
     return bool(_DENIED.search(error) or _UNKNOWN.search(error))
+
+
+def lacks_ids(error: str) -> bool:
+    """Return whether Podman could not give one of an image's files its owner."""
+    return bool(_LACKS_IDS.search(error))
 
 
 def facts_of(reference: str, error: str) -> dict[str, str]:
@@ -47,7 +52,7 @@ def advice(reference: str, error: str, stored: Iterable[str]) -> str:
     name = image_names.full(reference)
     registry, stored = name.partition("/")[0], tuple(stored)
     error = _without_name(reference, error)
-    if LACKS_IDS.search(error):
+    if lacks_ids(error):
         return HIGH_IDS
     bring = f"run `edgek image push {reference}` or `edgek image import FILE` on this host"
     ending = image_names.full(image_names.LOCAL + reference).removeprefix("localhost")

@@ -275,6 +275,6 @@ def _refuse_if_used(reference: str, pods: Sequence[str]) -> None:
 def _advice(refusal: str) -> str:
     if "no space left" in refusal:
         return "Podman needs space for the archive in /var/tmp, and for the image in its storage"
-    if advice.LACKS_IDS.search(refusal):
+    if advice.lacks_ids(refusal):
         return advice.HIGH_IDS
     return "save the image again; the archive may be damaged"
