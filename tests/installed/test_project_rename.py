@@ -105,7 +105,7 @@ def test_the_kit_restores_the_new_folder(host):
     said = as_pi(host, "edgek protect --to /srv/backups --kit kit.txt --yes")
     assert re.findall(r"Warning: (\S+)", said) == ["/srv/backups"], "it shares the disk"
     host.run("edgek uninstall --purge --yes; rm -r /home/pi/apps")
-    environments.install(host, "--sample")
+    environments.install(host)
     assert "stacks" not in as_pi(host, "sudo edgek restore --kit kit.txt --yes")
     assert_is_home(host, "apps/album")
 
