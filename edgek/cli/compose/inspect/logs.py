@@ -1,7 +1,8 @@
 """`edgek compose logs`, and the output of services for an attached `up`.
 
 A host keeps the logs of a container's last two runs. Each line is requested with its time, so that
-a reader can go on after a restart or a lost connection without repeating a line.
+a reader can go on after a restart or a lost connection without repeating a line. A burst of lines
+shares one time, so the reader also counts the lines that it has read of the last time.
 """
 
 from __future__ import annotations
@@ -15,6 +16,8 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import closing, suppress
 from datetime import UTC, datetime
+from itertools import groupby
+from operator import attrgetter
 from typing import NamedTuple
 from urllib.parse import urlencode
 
@@ -220,6 +223,7 @@ class _Log:
         self.container = container
         self._span = span
         self._read_up_to = span.since
+        self._read_count = 0  # of the lines with exactly that time
 
     def history(self, client: Client) -> Iterable[Line]:
         """Return the lines so far."""
@@ -227,17 +231,24 @@ class _Log:
         if tail is None:
             return self.unread(client)
         # Even for a tail of 0, the last line tells where to go on.
-        return deque(self.unread(client, tailLines=str(max(tail, 1))), maxlen=tail)
+        count = max(tail, 1)
+        last = deque(self.unread(client, tailLines=str(count)), maxlen=count)
+        if last and last[0].at == last[-1].at:  # A burst has to be counted from its first line.
+            self._read_count = 0
+            last = deque(self.unread(client), maxlen=count)
+        return last if tail else ()
 
     def unread(self, client: Client, **query: str) -> Iterator[Line]:
         """Yield the new lines of the previous run and then of the current run."""
         for previous in ("true", "false"):
-            start = self._read_up_to
-            for text in self._request(client, {**query, "previous": previous}):
-                line = self._parse(text)
-                if start < line.at <= self._span.until:
-                    self._read_up_to = line.at
-                    yield line
+            start = (self._read_up_to, self._read_count)
+            lines = self._parse(self._request(client, {**query, "previous": previous}))
+            for at, burst in groupby(lines, key=attrgetter("at")):
+                for count, line in enumerate(burst, 1):
+                    if (at, count) > start and at <= self._span.until:
+                        self._read_up_to = at
+                        self._read_count = count
+                        yield line
 
     def _request(self, client: Client, query: dict[str, str]) -> Iterator[bytes]:
         """Yield the raw lines of one run, if it has a log."""
@@ -250,14 +261,18 @@ class _Log:
         with tolerating(*_NO_LOG):
             yield from client.stream(f"{path}?{urlencode(query)}", "text/plain").lines()
 
-    def _parse(self, raw: bytes) -> Line:
-        stamp, _, text = raw.partition(b" ")
-        if stamp[10:11] == b"T":
-            with suppress(ValueError):
-                at = datetime.fromisoformat(stamp.decode()).timestamp()
-                return Line(self.container, at, text)
-        # This is the rest of a line that the container's other stream has interrupted.
-        return Line(self.container, self._read_up_to, raw)
+    def _parse(self, raw_lines: Iterable[bytes]) -> Iterator[Line]:
+        """The rest of a line that the container's other stream has interrupted has no time of its
+        own, and gets that of the line before it."""
+        at = 0.0
+        for raw in raw_lines:
+            stamp, _, rest = raw.partition(b" ")
+            text = raw
+            if stamp[10:11] == b"T":
+                with suppress(ValueError):
+                    at = datetime.fromisoformat(stamp.decode()).timestamp()
+                    text = rest
+            yield Line(self.container, at, text)
 
 
 class _Reader:
