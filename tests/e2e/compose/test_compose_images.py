@@ -244,7 +244,7 @@ def test_only_a_changed_build_is_an_update(nodes: tuple[Node, ...], tmp_path: Pa
     owner.compose("up", "-d", "--build", "my_app")
     assert (owner.starts(), owner.points()) == ("1", 0)
 
-    assert owner.compose("build", "-q", "--no-cache", "--build-arg", "V=2").stdout == ""
+    assert owner.compose("build", "-q", "--build-arg", "V=2").stdout == ""
     owner.compose("restart")
     owner.update("1 1 2")
     inline = json.dumps("FROM scratch\nADD root.tar /\nENV MARK=3\n")

@@ -8,12 +8,14 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Mapping, Sequence
+from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 import click
 
 from edgek.cli.compose import flags, progress, services
 from edgek.cli.compose.context import Context
+from edgek.cli.compose.images import cache_labels
 from edgek.cli.compose.images import pull as pulling
 from edgek.client.failure import Failure, tolerating
 
@@ -42,6 +44,13 @@ class Settings(NamedTuple):
     quiet: bool = False
     arguments: Sequence[str] = ()  # NAME=VALUE, or NAME for a variable of the environment
     is_aside: bool = False  # The output goes to standard error, as that of `run` may be piped.
+
+
+class _Sources(NamedTuple):
+    context: str
+    dockerfile: str  # "-" stands for `text`.
+    text: str
+    ignore_file: str = ""
 
 
 @click.command()
@@ -163,8 +172,8 @@ def build_services(
     context.reader.forget_host()
 
 
-def _sources(context: Context, project: Project, name: str) -> list[str]:
-    """Return the builder's arguments that name a service's Dockerfile and context.
+def _sources(context: Context, project: Project, name: str) -> _Sources:
+    """Return a service's Dockerfile and context.
 
     Where pods can write the project's files, the person must agree to what lies outside."""
     from edgek.projects.compose.needs import READ, Need
@@ -186,7 +195,21 @@ def _sources(context: Context, project: Project, name: str) -> list[str]:
         if "dockerfile_inline" not in keys:
             dockerfile = consent.guard.check_read(os.path.join(source, dockerfile))
     consent.settle()
-    return [f"--file={dockerfile}", source]
+    return _Sources(source, dockerfile, str(keys.get("dockerfile_inline", "")))
+
+
+def _for_podman(sources: _Sources, arguments: Mapping[str, str]) -> _Sources:
+    """Return the sources with the labels that Podman's cache needs, if the Dockerfile is here."""
+    if sources.dockerfile == "-":
+        return sources._replace(text=cache_labels.add(sources.text, arguments))
+    if _REMOTE.match(sources.context) or not os.path.isfile(sources.dockerfile):
+        return sources
+    text = Path(sources.dockerfile).read_text("utf-8-sig", "surrogateescape")
+    labelled = cache_labels.add(text, arguments)
+    if labelled == text:
+        return sources
+    beside = (f"{sources.dockerfile}.{ending}" for ending in ("dockerignore", "containerignore"))
+    return _Sources(sources.context, "-", labelled, next(filter(os.path.isfile, beside), ""))
 
 
 def _builder() -> str:
@@ -202,13 +225,17 @@ def _builder() -> str:
 
 
 def _run_builder(
-    tool: str, project: Project, name: str, sources: Sequence[str], settings: Settings
+    tool: str, project: Project, name: str, sources: _Sources, settings: Settings
 ) -> None:
     """Build one service's image. The values of its arguments go through the environment."""
     keys = project.builds[name]
     argv = [tool, "build", f"--tag={_image_of(project, name)}"]
+    arguments = _arguments(keys.get("args", {}), settings.arguments)
     if tool == "podman":
+        sources = _for_podman(sources, arguments)
         argv.append("--format=docker")  # The OCI format drops HEALTHCHECK and SHELL.
+    if sources.ignore_file:
+        argv.append(f"--ignorefile={sources.ignore_file}")
     if settings.no_cache or keys.get("no_cache") in (True, "true"):
         argv.append("--no-cache")
     if settings.pull or keys.get("pull") in (True, "true"):
@@ -217,7 +244,7 @@ def _run_builder(
         argv.append(f"--target={keys['target']}")
     argv += (f"--label={key}={value or ''}" for key, value in keys.get("labels", {}).items())
     environment = dict(os.environ)
-    for key, value in _arguments(keys.get("args", {}), settings.arguments).items():
+    for key, value in arguments.items():
         if _STEERS_BUILDER.fullmatch(key) and not key.endswith(_SECRET_ENDINGS):
             argv.append(f"--build-arg={key}={value}")
         else:
@@ -225,8 +252,8 @@ def _run_builder(
             environment[key] = value
     shown = sys.stderr if settings.is_aside else None
     done = subprocess.run(
-        [*argv, *sources],
-        input=str(keys.get("dockerfile_inline", "")).encode(),
+        [*argv, f"--file={sources.dockerfile}", sources.context],
+        input=sources.text.encode(errors="surrogateescape"),
         env=environment,
         stdout=subprocess.PIPE if settings.quiet else shown,
         stderr=subprocess.STDOUT if settings.quiet else None,
