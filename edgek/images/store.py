@@ -61,8 +61,12 @@ class ImageStore:
 
     async def ports(self, reference: str) -> Sequence[int] | None:
         """The TCP ports that an image exposes, or None if this host does not have it."""
-        image = await self.present(reference, ()) if self._images is not None else None
+        image = await self.inspect(reference)
         return None if image is None else image.ports
+
+    async def inspect(self, reference: str) -> Image | None:
+        """Return an image, or None if this host does not have it."""
+        return await self.present(reference, ()) if self._images is not None else None
 
     async def present(self, reference: str, logins: Sequence[Credentials]) -> Image | None:
         """Return the image if a pod with these credentials would get it without a registry."""

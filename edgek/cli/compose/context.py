@@ -31,6 +31,7 @@ class Context:
         self.env_files: tuple[str, ...] = tuple(flags.get("env_files") or _env_files_by_variable())
         self.dry_run = bool(flags.get("dry_run"))
         self.trust_files = bool(flags.get("trust_files"))
+        self.compatibility = bool(flags.get("compatibility"))
         self.ansi: str = flags.get("ansi") or "auto"
         self.is_quiet = flags.get("progress") == "quiet"
         self.began = time.monotonic()
@@ -129,6 +130,16 @@ class Context:
     def substituted(self, name: str) -> str:
         """Return a name from the files with its variables replaced. Raises Failure."""
         return locating.substituted(name, self._env_files_in_use)
+
+    def with_values(self, entries: Sequence[str]) -> tuple[str, ...]:
+        """Give each bare name in --env options its value from the env files, unless the environment
+        has one. Raises Failure."""
+        bare = {entry for entry in entries if "=" not in entry and entry not in os.environ}
+        known = locating.variables(self._env_files_in_use) if bare and self.files else {}
+        filled = {name: f"{name}={known[name]}" for name in bare if name in known}
+        if filled:
+            self.load()  # Where pods can write the env files, it asks about what those reach.
+        return tuple(filled.get(entry, entry) for entry in entries)
 
     def setting(self, variable: str) -> str:
         """Return a COMPOSE_ variable of the environment or the env files, or ""."""

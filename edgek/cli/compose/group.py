@@ -163,7 +163,7 @@ edgek compose -p blog ps            from any folder, and on any host
 )
 @options.trust_option()
 @flags.harmless("--parallel", takes_value=True)
-@flags.harmless("--compatibility")
+@click.option("--compatibility", is_flag=True, hidden=True)
 @flags.harmless("--all-resources")
 @flags.harmless("--verbose")
 @flags.refused("-n", "--namespace", takes_value=True, hint="name the project with -p")

@@ -22,6 +22,7 @@ from edgek.api.podspec.options import (
     entries,
     user_named,
 )
+from edgek.config import Config
 from edgek.errors import Unavailable
 from edgek.host.mounts import fill
 from edgek.host.mounts.cleanup import pause_pid
@@ -44,9 +45,7 @@ def settings(
     ):
         out["init"] = True
     for limit, *asked in (rest for of, *rest in entries(marks, ULIMITS) if of == name):
-        # Only root can raise a hard limit, and Podman's may differ from the agent's.
-        number = getattr(resource, f"RLIMIT_{limit.upper()}")
-        most = resource.prlimit(pause_pid(deps.config) or 0, number)[1] & _UNLIMITED
+        most = _hard_limit(limit, deps.config)
         soft, hard = (int(amount) & _UNLIMITED for amount in asked)
         if hard > most:
             message = f"container {name} gets the ulimit {limit}={most}, the most that Podman has"
@@ -54,6 +53,22 @@ def settings(
         entry = {"type": limit, "soft": min(soft, hard, most), "hard": min(hard, most)}
         out.setdefault("r_limits", []).append(entry)
     return out
+
+
+def _hard_limit(name: str, config: Config) -> int:
+    """Return Podman's hard ulimit, which only root can raise. It may differ from the agent's."""
+    number = getattr(resource, f"RLIMIT_{name.upper()}")
+    return resource.prlimit(pause_pid(config) or 0, number)[1] & _UNLIMITED
+
+
+def highest_limits(config: Config) -> dict[str, int]:
+    """Return the most that a container gets of `pids`, and of each ulimit with a known bound."""
+    limits = {"pids": config.container_pids_max}
+    names = (it.removeprefix("RLIMIT_").lower() for it in dir(resource) if it.startswith("RLIMIT_"))
+    if pause_pid(config):
+        with suppress(OSError):  # Podman has just ended.
+            limits |= {name: _hard_limit(name, config) for name in names}
+    return {name: most for name, most in limits.items() if most != _UNLIMITED}
 
 
 def image_volumes(spec: Container, image: Image) -> tuple[dict[str, Any], list[str]]:

@@ -49,6 +49,14 @@ async def with_check(image: Image, runtime: Runtime, warn: Callable[[str], None]
     return image
 
 
+async def has_check(image: Image, runtime: Runtime) -> bool:
+    """Return whether an image has a check that its containers would be probed with."""
+    if image.health is None:
+        image = await with_check(image, runtime, lambda _: None)
+    command, _ = _parsed(image.health or "")
+    return bool(command)
+
+
 def probed(annotations: StrMap, spec: Container, declared: str) -> tuple[Container, float]:
     """Return the container with its probes, and the age from which a failure makes it unhealthy.
     `declared` is the image's check as JSON. A readiness probe of the spec takes its place."""

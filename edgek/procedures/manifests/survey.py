@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Collection, Mapping
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
+from typing import Any, cast
 from urllib.parse import urlencode
 
 from attrs import evolve
@@ -39,7 +40,7 @@ def host(
 
     def ports_of(image: str, may_pull: bool) -> list[int] | None:
         volumes_of(image, may_pull)  # It pulls the image.
-        return _ports(client, image)
+        return cast("list[int] | None", _image_fact(client, "ports", image))
 
     def readable_docs(kind: str, namespace: str) -> list[Doc]:
         if kinds.named(kind) is None:  # The agent is older than the kind.
@@ -48,13 +49,16 @@ def host(
             return list(client.get(kinds.find(kind).path(namespace))["items"])
         return []
 
+    status = client.get("/apis/edgek.dev/v1/status?limits=true")
     return evolve(
         survey.host(readable_docs, project, node),
         gives_grants=bool(node) and _gives_grants(),
         volumes_of=volumes_of,
         ports_of=cache(ports_of),
+        has_check=cache(partial(_image_fact, client, "hasCheck")),
+        limits=status.get("containerLimits", {}),
         # An editor cannot list the Members. An older agent does not answer this.
-        as_docker=client.get("/apis/edgek.dev/v1/status").get("featureLevel", 0) >= 4,
+        as_docker=status.get("featureLevel", 0) >= 4,
     )
 
 
@@ -80,10 +84,10 @@ def _volumes(client: Client, image: str, pulls: Console | None) -> list[str] | N
     return answer.get("volumes")
 
 
-def _ports(client: Client, image: str) -> list[int] | None:
-    """Return the TCP ports that an image exposes, or None if the agent cannot tell them."""
+def _image_fact(client: Client, fact: str, image: str) -> Any:
+    """Return one fact about an image, or None if the agent cannot tell it."""
     try:
-        return client.get(f"/apis/edgek.dev/v1/images?{urlencode({'ports': image})}").get("ports")
+        return client.get(f"/apis/edgek.dev/v1/images?{urlencode({fact: image})}").get(fact)
     except Failure:
         return None
 

@@ -76,8 +76,8 @@ def unknown_volumes_warning(image: str) -> FieldError:
     return FieldError("", message, "list each path that has data under the service's `volumes`")
 
 
-def _unknown(_image: str, _pull: bool) -> None:
-    """Stand in for `Host.volumes_of` and `Host.ports_of` where no image can be inspected."""
+def _unknown(_image: str, _pull: bool = False) -> None:
+    """Stand in for the functions of `Host` where no image can be inspected."""
 
 
 @frozen
@@ -99,6 +99,8 @@ class Host:
     volumes_of: Callable[[str, bool], Sequence[str] | None] = _unknown
     # Likewise for the TCP ports of its EXPOSE.
     ports_of: Callable[[str, bool], Sequence[int] | None] = _unknown
+    has_check: Callable[[str], bool | None] = _unknown  # whether an image has a HEALTHCHECK
+    limits: Mapping[str, int] = Factory(dict)  # the most that a container gets of pids and ulimits
     routed: Mapping[str, Sequence[int]] = Factory(dict)  # by service, where its routes lead now
     middlewares: Collection[str] = ()  # the names of those in the project's namespace
     tls_secrets: Collection[str] = ()  # likewise

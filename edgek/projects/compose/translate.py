@@ -17,6 +17,7 @@ from edgek.api.stored.restarts import CONFIG_HASH
 from edgek.errors import FieldError
 from edgek.projects.compose import (
     containers,
+    differences,
     existing_data,
     extension,
     folders,
@@ -66,6 +67,7 @@ def translate(
             lifetime.annotate,
         ):
             step(draft, unit)
+    differences.warn(draft)
     extension.extend(draft)
     placement.place(draft)
     for unit in draft.units.values():
@@ -168,16 +170,7 @@ def _gate(draft: Draft, unit: Unit) -> None:
         condition = _CONDITIONS[at["condition"].value]
         if peer.workload["kind"] == "Job":  # Its pod may be gone before this one is created.
             condition = "completed"
-        elif condition == "healthy" and not _may_have_check(draft, peer.node):
-            message = f"{key} counts as healthy once it runs: an image's own check is not used"
-            draft.warn(at, message, f"give {key} a `healthcheck` with a `test`")
         unit.annotate(options.DEPENDS_ON, f"{unit.name}:{peer.name}={condition}")
-
-
-def _may_have_check(draft: Draft, service: Node) -> bool:
-    """Return whether a service has a health check, or may get its image's."""
-    of_image = draft.site.host.as_docker and not lifetime.is_unchecked(service)
-    return of_image or bool(containers.check_of(service))
 
 
 def _finish(draft: Draft, unit: Unit) -> None:

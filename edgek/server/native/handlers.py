@@ -302,6 +302,10 @@ def _status(context: Context, request: Request) -> Answer:
 
     def document() -> dict[str, Any]:
         whole = insight.status(context, every=every)
+        if request.query.flag("limits"):
+            from edgek.pods.options.container import highest_limits
+
+            whole["containerLimits"] = highest_limits(context.config)
         return {key: part for key, part in whole.items() if not (older and key == "causes")}
 
     if not request.query.flag("watch"):

@@ -4,6 +4,7 @@ GET                     list them
 POST   [?name=NAME]     import the docker or OCI archive in the body, which may be of any size
 GET    ?volumes=NAME    the VOLUMEs of an image, or null if it is not here; POST pulls it first
 GET    ?ports=NAME      the TCP ports of its EXPOSE, or null if it is not here
+GET    ?hasCheck=NAME   whether it has a HEALTHCHECK, or null if it is not here
 GET    ?has=ID          whether this node's Podman has that image now
 DELETE ?name=NAME       remove one
 """
@@ -27,6 +28,11 @@ async def serve(context: Context, _route: Route, request: Request) -> Answer:
         return Reply.json({"volumes": await store.volumes(image, pull=request.method == "POST")})
     if request.method == "GET" and request.query.get("ports"):
         return Reply.json({"ports": await store.ports(request.query.get("ports"))})
+    if request.method == "GET" and request.query.get("hasCheck"):
+        from edgek.pods.probes import health
+
+        found = await store.inspect(request.query.get("hasCheck"))
+        return Reply.json({"hasCheck": found and await health.has_check(found, store.runtime)})
     if request.method == "GET" and request.query.get("has"):
         return Reply.json({"has": await store.runtime.image(request.query.get("has")) is not None})
     if request.upload is not None:

@@ -85,7 +85,7 @@ edgek compose exec -u www-data app php occ upgrade
 def exec_(context: Context, /, service: str, index: int, **given: Any) -> None:
     """Run a program in a running service, and exit with its exit code."""
     target = services.running(context, service, index)
-    program = program_of(given)
+    program = program_of(given | {"env": context.with_values(given["env"])})
     code = run_program(
         context.client, context.namespace, target.pod_name, target.container, program
     )

@@ -83,7 +83,7 @@ def run(context: Context, /, service: str, **given: Any) -> None:
     context.is_quiet |= given["quiet"]
     choice = context.choice([service])
     project = one_project.load(choice)
-    program = program_of(given)
+    program = program_of(given | {"env": context.with_values(given["env"])})
     request = _request(context, project, service, program, given)
     _prepare_project(context, project, service, given)
     try:

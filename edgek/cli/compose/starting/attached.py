@@ -44,14 +44,19 @@ class Attachment:
         self._wait = wait
         self._ending = ending
         self._shown: Sequence[str] = ()
+        self._awaited: Sequence[str] = ()
         self._has_started = False
         self._last_seen: object = None
         self._codes: dict[str, int] = {}  # by service, in the order of their exits
         self._unprinted: list[str] = []
 
-    def run(self, shown: Sequence[str], style: logs.Style, since: float) -> int:
-        """Print the output of the `shown` services until they end, and return the exit code."""
+    def run(
+        self, shown: Sequence[str], awaited: Sequence[str], style: logs.Style, since: float
+    ) -> int:
+        """Print the output of the `shown` services until the `awaited` ones have ended, and return
+        the exit code."""
         self._shown = shown
+        self._awaited = awaited
         signal.signal(signal.SIGTERM, signal.default_int_handler)
         try:
             logs.follow(self._context, shown, style, since=since, until=self._is_over)
@@ -67,7 +72,7 @@ class Attachment:
         return self._codes.get(self._ending.exit_code_from or "", abort_code or 0)
 
     def _is_over(self, shown: Sequence[services.Service]) -> bool:
-        """Note the exits, and return whether one ends the command or no shown service is left."""
+        """Note the exits, and return whether one ends the command or all awaited ones are over."""
         self._print_exits()
         reports = waiting.current(self._context)
         if self._has_started and self._last_seen == [reports, shown]:
@@ -88,7 +93,7 @@ class Attachment:
             if runs or not (start.is_final or start.stage in (Stage.EXITED, Stage.STOPPED)):
                 active.add(name)
         return self._has_started and (
-            self._abort_code() is not None or active.isdisjoint(self._shown)
+            self._abort_code() is not None or active.isdisjoint(self._awaited)
         )
 
     def _note_exits(self, name: str, service: services.Service, start: Start) -> None:

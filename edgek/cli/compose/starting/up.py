@@ -149,7 +149,7 @@ def up(context: Context, /, names: tuple[str, ...], **given: Any) -> None:
             timestamps=given["timestamps"],
         )
         attachment = Attachment(context, chosen.names, wait, ending)
-        raise click.exceptions.Exit(attachment.run(shown, style, began))
+        raise click.exceptions.Exit(attachment.run(shown, names or shown, style, began))
 
 
 @click.command(epilog=options.examples("edgek compose create && edgek compose start db"))
@@ -163,6 +163,7 @@ def create(context: Context, /, names: tuple[str, ...], **given: Any) -> None:
 def _read(context: Context, names: Sequence[str], given: dict[str, Any]) -> ServiceApply:
     """Check the flags, and read the project. Raises Failure."""
     from edgek.cli.compose.starting.applying import ApplyFlags, ServiceApply
+    from edgek.projects.compose.differences import underscore_warnings
 
     for one, other in _INCOMPATIBLE:
         if given.get(one) and given.get(other):
@@ -175,7 +176,10 @@ def _read(context: Context, names: Sequence[str], given: dict[str, Any]) -> Serv
         plan = plan._replace(build=True)
     if plan.pull in ("policy", "build"):
         plan = plan._replace(pull=None)
-    return ServiceApply(context, names, plan)
+    chosen = ServiceApply(context, names, plan)
+    if context.compatibility or context.is_on("COMPOSE_COMPATIBILITY"):
+        context.reader.warn(underscore_warnings(chosen.project, chosen.names))
+    return chosen
 
 
 def _attached_services(chosen: ServiceApply, given: dict[str, Any]) -> list[str]:

@@ -17,6 +17,7 @@ from edgek.procedures.adopt.traefik import replacement
 from edgek.procedures.docker.docker import Container
 from edgek.procedures.docker.record import IN_DOCKER, Record
 from edgek.procedures.manifests.compose import local_node
+from edgek.projects.compose.differences import underscore_warnings
 from edgek.projects.compose.draft import dns_name
 
 
@@ -65,6 +66,8 @@ def make(
         plan.images = images.choose(plan.source.project, kept, every, record.namespace, console)
         plan.host_notes += registries.notes(plan.images.values())
         docs = grants.find(plan)
+        underscored = (c.service for c in kept if c.name == f"{c.project}_{c.service}_1")
+        plan.notes += map(str, underscore_warnings(plan.source.project, underscored))
         volumes.find(plan, docs)
         plan.doubts += trust.doubts(plan.source.project, docs, found, every)
     if plan.problems:
