@@ -64,7 +64,8 @@ def plan(client: Client, answer: MovePlan, target: home.Target) -> Rename | str:
     files = {name: b64decode(text) for name, text in look["files"].items() if text is not None}
     _refuse_old_path(files, old)
     request = request._replace(path=look["path"])
-    answer = moves.in_place(client, {**answer, "path": look["path"]}, dry_run=True)
+    answer = {**answer, "path": look["path"]}
+    answer = moves.in_place(client, answer, dry_run=True)
     root = _plan_home(client, target, evolve(record, folder=old), look, files)
     if is_found:
         _require_data(answer, root, request)
