@@ -33,6 +33,9 @@ def act(verb: str, found: Sequence[Named], given: Given) -> None:
 
 def change_state(verb: str, found: Sequence[Named], timeout: int | None) -> None:
     """Stop, start or restart containers project by project, and print their names."""
+    from edgek.cli.compose.stopping.lifecycle import restart, start, stop
+
+    command = {"start": start, "stop": stop, "restart": restart}[verb]
     named = {it.container.name for it in found}
     by_project: dict[str, list[Named]] = {}
     for it in found:
@@ -46,7 +49,7 @@ def change_state(verb: str, found: Sequence[Named], timeout: int | None) -> None
         by_project.setdefault(it.context.namespace, []).append(it)
     flags = [] if timeout is None else [f"--timeout={timeout}"]
     for group in by_project.values():
-        _compose(group[0].context, verb, *flags, "--", *(it.container.service for it in group))
+        _compose(group[0].context, command, *flags, "--", *(it.container.service for it in group))
         for it in group:
             click.echo(it.word)
 
@@ -79,20 +82,24 @@ def _exec(it: Named, given: Given) -> None:
 
 
 def _logs(it: Named, given: Given) -> None:
+    from edgek.cli.compose.inspect.logs import logs
+
     service = _service(it, f"logs {it.container.pod_name}")
     flags = [f"--{name}" for name in ("follow", "timestamps") if given[name]]
     flags += [f"--{name}={given[name]}" for name in ("tail", "since", "until") if given[name]]
-    _compose(it.context, "logs", "--no-log-prefix", _index(it, service), *flags, "--", service.name)
+    _compose(it.context, logs, "--no-log-prefix", _index(it, service), *flags, "--", service.name)
 
 
 def _cp(it: Named, given: Given) -> None:
+    from edgek.cli.compose.programs.cp import cp
+
     service = _service(it, f"cp {it.container.pod_name}:PATH .")
     paths = [
         service.name + path.removeprefix(it.word) if path.startswith(f"{it.word}:") else path
         for path in given["paths"]
     ]
     flags = ["--follow-link"] if given["follow_link"] else []
-    _compose(it.context, "cp", _index(it, service), *flags, "--", *paths)
+    _compose(it.context, cp, _index(it, service), *flags, "--", *paths)
 
 
 def _service(it: Named, instead: str) -> Service:
@@ -108,15 +115,11 @@ def _index(it: Named, service: Service) -> str:
     return f"--index={service.containers.index(it.container) + 1 if has_replicas else 0}"
 
 
-def _compose(context: Context, verb: str, *args: str) -> None:
+def _compose(context: Context, command: click.Command, *args: str) -> None:
     """Run a verb of `compose`. Its hints get the project's name, to work from any folder."""
-    from edgek.cli.compose.group import compose
-
     root = click.get_current_context().find_root()
-    command = compose.get_command(root, verb)
-    assert command is not None, "compose has each of these verbs"
     try:
-        with command.make_context(verb, list(args), root, obj=context) as ctx:
+        with command.make_context(command.name, list(args), root, obj=context) as ctx:
             command.invoke(ctx)
     except Failure as failure:
         named = f"edgek compose -p {context.name} "
