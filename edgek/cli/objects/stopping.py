@@ -15,8 +15,7 @@ import click
 
 from edgek.api.document import Doc, Document
 from edgek.cli import options, reading
-from edgek.cli.containers import own_files
-from edgek.cli.objects import ending
+from edgek.cli.objects import ending, own_files
 from edgek.cli.output import formats as output
 from edgek.client import kinds, pods
 from edgek.client.failure import Failure, tolerating

@@ -12,8 +12,7 @@ from edgek.api.document import Doc
 from edgek.cli.compose import flags, progress, services
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.services import Container, Service
-from edgek.cli.containers import own_files
-from edgek.cli.objects import ending, stopping
+from edgek.cli.objects import ending, own_files, stopping
 from edgek.cli.output.formats import warn
 from edgek.client import kinds
 from edgek.client.failure import INTERRUPTED, Failure
