@@ -13,7 +13,7 @@ from edgek.api.grant import Grant
 from edgek.cli.console import Terminal
 from edgek.host.install.grants import ledger
 from edgek.procedures.hosts import grants_lock
-from edgek.procedures.hosts.install_errors import as_failure as as_failure
+from edgek.procedures.install_errors import as_failure as as_failure
 
 Confirm = Callable[[str, bool | None], bool]  # It takes a question and its default, if any.
 

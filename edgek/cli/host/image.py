@@ -78,7 +78,7 @@ def convert() -> None:
     import signal
 
     from edgek.host.install import storage_conversion
-    from edgek.procedures.hosts.install_errors import as_failure
+    from edgek.procedures.install_errors import as_failure
 
     def report(message: str) -> None:
         with suppress(OSError):

@@ -31,7 +31,7 @@ from edgek.host.install.system import (
     has_systemd,
     run,
 )
-from edgek.procedures.hosts.install_errors import as_failure
+from edgek.procedures.install_errors import as_failure
 
 _DOCKER_BLOCKS = (
     "Docker is on this host, and its firewall rules can block the traffic of edgek's pods"

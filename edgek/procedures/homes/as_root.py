@@ -8,7 +8,7 @@ from collections.abc import Mapping
 
 from edgek.host.install import project_home, project_rename
 from edgek.host.install.project_home import Request
-from edgek.procedures.hosts.install_errors import as_failure
+from edgek.procedures.install_errors import as_failure
 
 STEPS = ("survey", "write", "examine", "set-aside", "look", "rename", "release")
 REVOKING = ("rename", "release")

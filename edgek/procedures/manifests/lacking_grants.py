@@ -29,7 +29,7 @@ def note_closed(reader: Reader, docs: Sequence[Doc], project: str, node: str) ->
         return []
     from edgek.host.install.grants import ledger  # These load only on Linux.
     from edgek.host.mounts.folders import Folders
-    from edgek.procedures.hosts.install_errors import as_failure
+    from edgek.procedures.install_errors import as_failure
     from edgek.procedures.manifests import closed_mounts
 
     with as_failure():
