@@ -42,6 +42,14 @@ def volume(claim: PersistentVolumeClaim) -> PersistentVolume:
     )
 
 
+def is_made_for_folder(volume: PersistentVolume) -> bool:
+    """Return whether edgek has made the volume for a claim's folder, and not a person.
+
+    One from a move or a restore has the class of the volume that brought its data."""
+    is_placed = volume.key.name.startswith("folder-") and pv.EPOCH in volume.metadata.annotations
+    return volume.is_folder() and (is_placed or volume.spec.storage_class_name == pvc.FOLDER_CLASS)
+
+
 def may_be_stale(claim: PersistentVolumeClaim, snapshot: Snapshot) -> bool:
     """Return whether a new claim's obstacle is that its folder's newest data is elsewhere."""
     if not is_new(claim):

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.kinds.notifier import Notifier
 from edgek.api.kinds.persistentvolume import PersistentVolume
-from edgek.api.kinds.persistentvolumeclaim import FOLDER_CLASS, PersistentVolumeClaim
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.pod import Pod
 from edgek.api.kinds.restorepoint import ProjectHistory, RestorePoint
 from edgek.api.kinds.volumereplica import VolumeReplica
@@ -18,6 +18,7 @@ from edgek.client import kinds, project_objects, projects
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.controllers.admission.reserved import RECORDS_NAMESPACE, is_ensured
+from edgek.controllers.claims.folder_claims import is_made_for_folder
 from edgek.controllers.lifecycle.namespace import content_kinds
 from edgek.controllers.storage import losses
 from edgek.procedures.kit import site
@@ -124,7 +125,7 @@ def _volumes(project: Project, staying: Sequence[Object]) -> Iterator[Persistent
     kept = {obj.key for obj in staying}
     for volume in project.snapshot.list(PersistentVolume):
         claim = volume.claim_key()
-        is_made = volume.is_provisioned() or volume.spec.storage_class_name == FOLDER_CLASS
+        is_made = volume.is_provisioned() or is_made_for_folder(volume)
         if is_made and claim and claim.namespace == project.name and claim not in kept:
             yield volume
 

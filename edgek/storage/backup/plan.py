@@ -27,6 +27,7 @@ from edgek.api.stored.home import HOME, HOME_KEYS
 from edgek.cluster.store.api import Create, Document, Replace, key_in
 from edgek.controllers.admission.reserved import is_ensured, is_record
 from edgek.controllers.claims import problems
+from edgek.controllers.claims.folder_claims import is_made_for_folder
 from edgek.controllers.claims.planner import NAME_CHARS_MAX
 from edgek.controllers.storage import losses
 from edgek.errors import BadRequest, NotFound
@@ -295,7 +296,8 @@ def _is_wanted_volume(
     claim = keys.get(uid or "")
     if claim and claim in created:
         return bool(created[claim]["spec"].get("volumeName") == doc["metadata"]["name"])
-    if doc["spec"].get("storageClassName") == pvc.FOLDER_CLASS:
+    volume = structure_lenient(doc)
+    if isinstance(volume, pv.PersistentVolume) and is_made_for_folder(volume):
         return False
     retained = doc["spec"].get("persistentVolumeReclaimPolicy") != "Delete"
     static = pv.EPOCH not in doc["metadata"].get("annotations", {})

@@ -15,13 +15,14 @@ from edgek.api.codec import structure_lenient
 from edgek.api.core import Node
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
-from edgek.api.kinds.persistentvolumeclaim import BACK_UP, FOLDER_CLASS, PersistentVolumeClaim
+from edgek.api.kinds.persistentvolumeclaim import BACK_UP, PersistentVolumeClaim
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.machinery import times
 from edgek.cluster.cache import claims
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
 from edgek.controllers.claims import known_copies, replicas
+from edgek.controllers.claims.folder_claims import is_made_for_folder
 from edgek.controllers.storage import places
 from edgek.errors import Conflict, NotFound, Unavailable, first_of
 from edgek.storage import programs
@@ -63,7 +64,7 @@ def listing(docs: Sequence[Document], snapshot: Snapshot) -> tuple[list[Document
             key = volume.claim_key()
             if claim and key and places.is_copyable(volume, snapshot.list(Member)):
                 note += f"; to include them: {places.back_up_command(key)}"
-            is_left_over = claim is None and volume.spec.storage_class_name == FOLDER_CLASS
+            is_left_over = claim is None and is_made_for_folder(volume)
             if claim_name and not is_left_over:
                 notes[name] = note
         elif pv.CREATED in volume.metadata.annotations and (

@@ -1,8 +1,10 @@
 """The step that ends the project, and starts it anew on the folders that stay."""
 
 import json
+import shutil
 
 from tests.soak import sources
+from tests.soak.ledger import project
 from tests.soak.owner import Owner
 from tests.soak.rules import Violation
 from tests.soak.steps import compose
@@ -30,5 +32,16 @@ def remove_project(owner: Owner) -> None:
     owner.points = []
     owner.listed = {}
     owner.update = owner.snapshot = owner.backup = owner.before_restore = None
+    _delete_stale_folders(owner)
     sources.create_folder(owner)
     compose.up_unchanged(owner)
+
+
+def _delete_stale_folders(owner: Owner) -> None:
+    """Delete the data in a former home, which the new project knows nothing of."""
+    spare = owner.spare_node()
+    home = owner.hosts.path(spare, owner.hosts.project_dir(spare))
+    for name in project.folders(owner.shape):
+        if (home / name).exists():
+            shutil.rmtree(home / name)
+    owner.hosts.sync(spare)

@@ -114,8 +114,13 @@ def test_what_the_backup_lacks_is_marked_and_named():
     assert "has no data for claim default/data" in plan.warnings[0]
 
 
-def test_the_folder_of_an_ended_project_is_neither_named_nor_restored():
+@pytest.mark.parametrize("has_moved", [False, True])
+def test_the_folder_of_an_ended_project_is_neither_named_nor_restored(has_moved):
     released, _, _ = static_claim(project=True)
+    if has_moved:
+        released["metadata"]["name"] = "folder-uid-data-old-e2"
+        released["metadata"]["annotations"][pv.EPOCH] = "3"
+        released["spec"]["storageClassName"] = "local"
     assert listing([released]) == ([], [])
     plan, made = restore(released, with_data=())
     assert (made, plan.warnings) == ({}, [])
