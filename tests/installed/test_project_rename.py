@@ -87,6 +87,19 @@ def test_a_move_within_the_disk_is_a_rename(host):
     assert_is_home(host, "stacks/album")
 
 
+def test_a_mount_beside_the_folder_is_not_left_behind_unsaid(host):
+    compose = COMPOSE.replace("./site.conf:/site.conf:ro", "../shared:/shared")
+    files = "mkdir -p near/wiki/data near/shared; cd near/wiki; echo a >../shared/a; echo b >data/b"
+    as_pi(host, f"{files}; cat > compose.yaml; edgek compose up -d --yes", stdin=compose)
+    move = "edgek project move wiki :/home/pi/wiki --yes"
+    absolute = re.search(r"write it as (\S+),", as_pi(host, move, 1))[1]
+    edit = f"sed -i s,../shared:,{absolute}:, compose.yaml"
+    as_pi(host, f"cd near/wiki; {edit}; edgek compose up -d; edgek compose stop")
+    as_pi(host, re.search("To start them, run: (.*)", as_pi(host, move))[1])
+    assert as_pi(host, "edgek exec wiki-app-1 cat /shared/a /data/b") == "a\nb\n"
+    as_pi(host, "edgek project remove wiki --yes")
+
+
 def test_the_folder_above_is_renamed_under_the_running_service(host):
     as_pi(host, "mv stacks apps")
     follow_advice(host, "apps/album")
@@ -120,6 +133,10 @@ def test_a_copy_is_refused_and_edgek_copies_to_another_disk(host, tmp_path):
         move = "edgek project move photos :/mnt/ssd/album"
         assert move in as_pi(host, "cd /mnt/ssd/album; edgek compose -p photos up -d", 1)
         assert "holds other files" in as_pi(host, f"{move} --yes", 1)
+        edit = "cd apps/album; sed -i s,{}/data:,{}/data:, compose.yaml; edgek compose up -d"
+        as_pi(host, edit.format(".", "$PWD"))
+        assert "names the old path" in as_pi(host, f"{move} --yes", 1)
+        as_pi(host, edit.format("$PWD", "."))
         assert "on another disk" in as_pi(host, f"sudo rm -r /mnt/ssd/album; {move} --yes")
         assert_is_home(host, "/mnt/ssd/album")
 

@@ -61,6 +61,7 @@ UPDATES_PREFIX = "edgek.dev/updates-"  # and a workload's uid: see `cache/update
 RESTORED_WITHOUT_DATA = "edgek.dev/restored-without-data"  # "true" if its backup lacked its files
 ACCEPTED = "accepted"  # its value once a person has let a static volume start empty
 LOST = "lost"  # its value if the files died with a host whose name a new one has taken
+FOUND_AT = "edgek.dev/found-at"  # when a move took its folder where a person had put it
 RESTORED_AT = "edgek.dev/restored-at"  # when a restore created it with its former creation time
 GRANT_AT = "edgek.dev/grant-at"  # the folder, at or above its own, whose grant a restore asks for
 

@@ -92,7 +92,8 @@ def check(implied: Implied) -> None:
     elif os.path.realpath(origin.folder) != here and not _has_moved(origin, implied):
         failure = _mismatch(implied, f"was applied from {origin.folder}, not from {here}")
         if node := local_node(client):
-            failure.hint = f"{how_to_move(dns_name(implied.name), node, here)}; {failure.hint}"
+            move = how_to_move(dns_name(implied.name), node, here, origin.folder)
+            failure.hint = f"{move}; {failure.hint}"
         raise failure
 
 
@@ -101,10 +102,11 @@ def local_node(client: Client) -> str:
     return "" if client.remote else str(get_if_allowed(client, _STATUS).get("node", ""))
 
 
-def how_to_move(namespace: str, node: str, folder: str) -> str:
+def how_to_move(namespace: str, node: str, folder: str, home: str) -> str:
     """Return the advice for a project whose files are in another folder than its data."""
     place = shlex.quote(f"{node}:{folder}")
-    return f"to make this its folder, run `edgek project move {namespace} {place}`"
+    there = f"run the command in {home}; or, " if os.path.isdir(home) else ""
+    return f"{there}to make this its folder, run `edgek project move {namespace} {place}`"
 
 
 def _has_moved(origin: Origin, implied: Implied) -> bool:

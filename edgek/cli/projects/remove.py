@@ -34,7 +34,7 @@ def remove(name: str | None, namespace: str | None, yes: bool, dry_run: bool, fo
     console = common.console_for(form)
     project = naming.project(client, name, namespace)
     plan = planning.make(client, project)
-    common.say(report.before(plan), form)
+    common.say(report.before(plan, planning.last_backup(client, plan, console)), form)
     if dry_run:
         common.show_result(["Nothing was changed (dry run)."], report.document(plan), form)
         return

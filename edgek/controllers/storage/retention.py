@@ -10,7 +10,7 @@ from datetime import datetime
 from enum import Enum
 
 from edgek.api.core import Node
-from edgek.api.kinds.persistentvolume import FROM_COPY, PersistentVolume
+from edgek.api.kinds.persistentvolume import FOUND_AT, FROM_COPY, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import HISTORY, ProjectHistory
 from edgek.api.kinds.volumereplica import ReplicaCopy, VolumeReplica
@@ -96,6 +96,15 @@ def until(claim_uid: str, since: float | None, snapshot: Snapshot) -> str:
         if at.timestamp() >= (since or 0):
             return ""
     return f"until `edgek dismiss pvc/{claim.key.name} -n {claim.key.namespace}`"
+
+
+def until_after_move(claim_uid: str, taken_at: float, snapshot: Snapshot) -> str:
+    """Say how long a former replica stays if its folder has since been moved by hand, or return "".
+
+    That folder may be an older copy."""
+    own = (volume for volume in snapshot.list(PersistentVolume) if volume.claim_uid() == claim_uid)
+    found_at = max((volume.time(FOUND_AT) or 0 for volume in own), default=0)
+    return until(claim_uid, found_at, snapshot) if 0 < int(taken_at) <= found_at else ""
 
 
 def claim_of(volume: PersistentVolume, snapshot: Snapshot) -> PersistentVolumeClaim | None:

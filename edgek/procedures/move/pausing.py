@@ -8,7 +8,7 @@ from contextlib import contextmanager
 
 from edgek.api.document import Doc, Document
 from edgek.client import following, kinds, pods
-from edgek.client.failure import Failure
+from edgek.client.failure import INTERRUPTED, Failure
 from edgek.client.http import Client
 from edgek.client.targets import Target
 from edgek.client.watching import Deadline
@@ -22,8 +22,10 @@ class LeftStopped(Failure):
 
 
 @contextmanager
-def stopped(client: Client, project: str) -> Iterator[None]:
-    """Stop the services, and start the same ones afterwards, also after an ordinary Failure."""
+def stopped(client: Client, project: str) -> Iterator[list[str]]:
+    """Stop the services, and start the same ones afterwards, also after an ordinary Failure.
+
+    Yield the names of those that were stopped already."""
     from edgek.api.codec import unstructure
     from edgek.client import project_objects
 
@@ -35,10 +37,14 @@ def stopped(client: Client, project: str) -> Iterator[None]:
         for step in steps:
             _patch(client, step.workload, step.patch or {})
         _wait_for_pods(client, project, workloads)
-        yield
-    except (LeftStopped, KeyboardInterrupt):
+        yield [it["metadata"]["name"] for it in workloads if it["spec"].get("replicas") == 0]
+    except LeftStopped:
         steps.clear()
         raise
+    except KeyboardInterrupt:
+        steps.clear()
+        message = f"the move was interrupted, and the services of {project} are stopped"
+        raise Failure(message, "run this again", code=INTERRUPTED) from None
     finally:
         for step in reversed(steps):
             replicas = step.workload["spec"].get("replicas", 1)

@@ -16,7 +16,7 @@ from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.procedures.homes import home
-from edgek.procedures.move import renaming, report
+from edgek.procedures.move import paths, renaming, report
 from edgek.util.classes import evolve
 
 
@@ -64,16 +64,33 @@ def plan(stack: ExitStack, client: Client, options: MoveOptions, console: Consol
         to = Destination(project=options.project, node=options.node, path=path)
         outline = moves.outline(client, to)
         options = options._replace(node=outline["node"], path=path)
+        why_copied = ""
+        target = None
         if "inPlace" in outline:
             target = home.reach(stack, client, console, options.node, options.login)
             rename = renaming.plan(client, outline, target)
-            if isinstance(rename, str):
-                return plan_on(client, options, target)._replace(why_copied=rename)
-            return Plan(rename.answer, "", target, rename.root, rename=rename)
+            if not isinstance(rename, str):
+                return Plan(rename.answer, "", target, rename.root, rename=rename)
+            why_copied = rename
+        _require_portable(client, outline)
+        if target:
+            return plan_on(client, options, target)._replace(why_copied=why_copied)
     planned = plan_on(client, options, None)
     if not (planned.answer["path"] and planned.is_new):
         return planned
     return plan_on(client, options, home.reach(stack, client, console, options.node, options.login))
+
+
+def _require_portable(client: Client, outline: MovePlan) -> None:
+    """Raise Failure unless the files that a copied project gets mean its data at the new path."""
+    from edgek.projects.compose import home_files
+
+    old, new = outline["formerPath"], outline["path"]
+    if outline["state"] == "New" and old not in ("", new):
+        record = projects.recorded_files(client, outline["project"])
+        paths.require_portable(record.files, old, new)
+        # The variables of the last apply's shell go into the env file.
+        paths.require_portable(home_files.at(record, new, "").files, old, new)
 
 
 def plan_on(client: Client, options: MoveOptions, target: home.Target | None) -> Plan:

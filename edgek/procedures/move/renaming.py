@@ -7,10 +7,10 @@ the services stay stopped, and the same command takes the folder where it is.
 from __future__ import annotations
 
 import posixpath
-import re
 from base64 import b64decode
 from collections.abc import Iterator, Mapping
 from datetime import UTC, datetime
+from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
 from edgek.api.answers.moves import MovePlan
@@ -19,7 +19,7 @@ from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.procedures import local_time
 from edgek.procedures.homes import home
-from edgek.procedures.move import pausing
+from edgek.procedures.move import paths, pausing
 from edgek.util.classes import evolve
 
 if TYPE_CHECKING:
@@ -62,7 +62,9 @@ def plan(client: Client, answer: MovePlan, target: home.Target) -> Rename | str:
     if not is_found and record.trusted_folder() != old:
         return "the last apply was not an administrator's in that folder"
     files = {name: b64decode(text) for name, text in look["files"].items() if text is not None}
-    _refuse_old_path(files, old)
+    paths.require_portable(
+        files, old, look["path"], partial(_has_files, target) if is_found else None
+    )
     request = request._replace(path=look["path"])
     answer = {**answer, "path": look["path"]}
     answer = moves.in_place(client, answer, dry_run=True)
@@ -73,17 +75,8 @@ def plan(client: Client, answer: MovePlan, target: home.Target) -> Rename | str:
     return Rename(answer, target, root, request, is_found, lines)
 
 
-def _refuse_old_path(files: Mapping[str, bytes], old: str) -> None:
-    """Raise Failure if a file mounts the folder by its path, which `up` would create empty."""
-    in_home = re.sub(r"^/(root|home/[^/]+)", "", old)
-    path = rf"({re.escape(old)}|(~|\$HOME|\$\{{HOME\}}){re.escape(in_home)})"
-    for name, content in sorted(files.items()):
-        for number, line in enumerate(content.decode(errors="replace").splitlines(), 1):
-            if re.match(rf"[^#]*(?<![\w./:]){path}(?![\w.-])", line):
-                raise Failure(
-                    f"nothing was changed: line {number} of {name} names the old path {old}",
-                    "write that path relative to the folder, as in ./data, and run this again",
-                )
+def _has_files(target: home.Target, path: str) -> bool:
+    return bool(home.examine(target, [path])[path]["changedAt"])
 
 
 def _plan_home(
@@ -132,7 +125,8 @@ def _lines(answer: MovePlan, root: home.Plan, request: Request, look: Look) -> I
         if saved_at := answer["inPlace"]["savedAt"]:
             yield f"The last restore point or replica of the old folder is of {_time(saved_at)}."
         if answer["hasReplicas"]:
-            yield "In case this is an older copy, the trash keeps the present replica for a day."
+            yield "In case this is an older copy, the trash keeps the present replica."
+            yield "`edgek volume trash` names the command that lets it go."
     else:
         yield f"This renames {old} on {node} to {root.path}, with all its files."
     yield "Nothing is copied, and the restore points are kept. Running services are restarted."
@@ -150,7 +144,7 @@ def _time(seconds: float) -> str:
 
 def run(client: Client, rename: Rename) -> list[str]:
     """Carry out the plan, and return the notes for the result. Raises Failure."""
-    with pausing.stopped(client, rename.answer["project"]):
+    with pausing.stopped(client, rename.answer["project"]) as stay_stopped:
         moves.in_place(client, rename.answer, dry_run=True)  # The question may have waited long.
         step = "release" if rename.is_found else "rename"
         notes: list[str] = home.ask(rename.target, step, rename.request)["notes"]
@@ -161,4 +155,9 @@ def run(client: Client, rename: Rename) -> list[str]:
             state = f"the folder is now {rename.root.path}, and the services are stopped"
             hint = "correct that, run this again, and then run `edgek compose up -d` there"
             raise pausing.LeftStopped(f"{failure.message}; {state}", hint) from failure
+    if stay_stopped:  # An interrupted move leaves all of them so.
+        names = ", ".join(stay_stopped)
+        notes.append(
+            f"These services are stopped: {names}. To start them, run: {rename.root.command}"
+        )
     return notes

@@ -14,13 +14,16 @@ from edgek.api.kinds.restorepoint import ProjectHistory, RestorePoint
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.stored import point_requests, project_record, saved_config
+from edgek.api.stored.project_record import ProjectRecord
 from edgek.client import kinds, project_objects, projects
-from edgek.client.failure import Failure
+from edgek.client.console import Console
+from edgek.client.failure import Failure, tolerating
 from edgek.client.http import Client
 from edgek.controllers.admission.reserved import RECORDS_NAMESPACE, is_ensured
 from edgek.controllers.claims.folder_claims import is_made_for_folder
 from edgek.controllers.lifecycle.namespace import content_kinds
 from edgek.controllers.storage import losses
+from edgek.procedures import points
 from edgek.procedures.kit import site
 from edgek.procedures.remove import external, grants
 from edgek.projects.membership import ONE_OFF
@@ -64,7 +67,7 @@ def make(client: Client, name: str) -> Plan:
     snapshot = project.snapshot
     key = ObjectKey("Namespace", "", name)
     namespace = snapshot.find(key)
-    record = projects.recorded_files(client, name)
+    record = _recorded_files(client, name)
     external_names, knows_external = external.claims_of(record)
     going, staying = _divide(project, external_names)
     volumes = list(_volumes(project, staying))
@@ -91,6 +94,22 @@ def make(client: Client, name: str) -> Plan:
     if namespace is not None:
         _require_rest(client, namespace, plan)
     return plan
+
+
+def last_backup(client: Client, plan: Plan, console: Console) -> str:
+    """Return the time of the project's newest whole backup, or "" if none is found."""
+    with tolerating("NotFound"):
+        others = points.whole_history(client, plan.project, console)["otherItems"]
+        own = (it for it in others if it["store"] == "backup" and not it["foreign"])
+        return max((it["takenAt"] for it in own if not it["partial"]), default="")
+    return ""
+
+
+def _recorded_files(client: Client, name: str) -> ProjectRecord:
+    with tolerating("Forbidden"):
+        return projects.recorded_files(client, name)
+    hint = "`edgek compose down -v` removes its services and volumes"
+    raise _refusal("only a cluster administrator removes a project", hint)
 
 
 def _divide(project: Project, external_names: set[str]) -> tuple[list[Object], list[Object]]:
@@ -139,6 +158,8 @@ def _require_compose(project: Project, plan: Plan, *, has_files: bool) -> None:
     name = project.name
     if plan.staying and not (has_files or any(map(compose_name, plan.going))):
         hint = f"to delete all that it has, run: edgek delete namespace {name}"
+        if is_ensured(ObjectKey("Namespace", "", name)):
+            hint = "`edgek compose ls` lists the Compose projects"
         raise _refusal(f"nothing in the namespace {name} is from a Compose file", hint)
     workloads = {workload.key for workload in project.workloads()}
     for obj in plan.staying:

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.procedures import local_time
 from edgek.procedures.remove.planning import Plan
 from edgek.util.humanize import counted
 
@@ -22,7 +23,7 @@ def document(plan: Plan) -> dict[str, object]:
     }
 
 
-def before(plan: Plan) -> Iterator[str]:
+def before(plan: Plan, last_backup: str) -> Iterator[str]:
     yield f"This removes the project {plan.project} and its history."
     if services := plan.names("Deployment", "Job"):
         yield f"  Services: {', '.join(services)}"
@@ -35,7 +36,11 @@ def before(plan: Plan) -> Iterator[str]:
     yield from (f"  Stays: {each}" for each in _kept(plan))
     if _trashed(plan) and not plan.knows_external:
         yield "The project made these volumes. edgek cannot tell if it now calls any external."
-    yield from map(_expiry, plan.schedules)
+    if last_backup:
+        yield f"Its newest backup is of {local_time.show(last_backup)}."
+        yield from map(_expiry, plan.schedules)
+    elif plan.volumes:
+        yield "edgek has found no backup of its data."
     for grant in plan.grants:
         yield f"The grant of {grant.path} on {grant.node} can then be revoked."
         if grant.snapshots:

@@ -171,6 +171,7 @@ def _plan_lines(plan: BringBackPlan) -> Iterator[str]:
     point = plan["point"]
     if plan["isDeleted"]:
         yield f"{project} has been deleted."
+        yield "For a day after that, `edgek volume trash` may list newer data of its volumes."
     else:
         what = "Some data" if plan["intactClaims"] else "The data"
         yield f"{what} of {project} on {' and '.join(plan['lostNodes'])} is out of reach."

@@ -15,7 +15,7 @@ def publish(draft: Draft, addresses: Mapping[Unit, Node]) -> None:
         units = [unit for unit, own in addresses.items() if own.path == at.path and _ports(unit)]
         if not isinstance(at.value, str) or ":" in at.value or not is_outside(at.value):
             hint = "choose an unused one of your LAN, such as 192.168.1.50"
-            draft.refuse(at, "expected an IPv4 address", hint)
+            draft.refuse(at, "expected an IPv4 address of a LAN", hint)
         elif not units:
             message = "it has no effect, because no port is published on all addresses"
             draft.warn(at, message, 'list one under `ports`, as in "8080:80"')

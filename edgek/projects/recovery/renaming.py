@@ -94,9 +94,9 @@ def check(plan: Plan, snapshot: Snapshot) -> None:
             raise Conflict(message, hint="try again when that has ended; see `edgek status`")
 
 
-def writes(plan: Plan, snapshot: Snapshot, *, is_found: bool) -> Iterator[Write]:
+def writes(plan: Plan, snapshot: Snapshot, now: float, *, is_found: bool) -> Iterator[Write]:
     """Yield the one commit. A folder that `is_found` at the new path may be an older copy. So it
-    begins an epoch, and each replica puts its previous copy into the trash."""
+    begins an epoch, and each replica puts its previous copy into the trash until a dismissal."""
     change = evolve(plan.change, takes_all_files=True)
     yield from new_home.move_record(plan.project, change, snapshot)
     for part in parts_inside(plan):
@@ -105,7 +105,7 @@ def writes(plan: Plan, snapshot: Snapshot, *, is_found: bool) -> Iterator[Write]
         moved = with_annotations(_at(volume, part.directory), {pv.GRANT_AT: None})
         if is_found:
             epoch = switch.next_epoch(volume, snapshot)
-            moved = with_annotations(moved, {pv.EPOCH: str(epoch)})
+            moved = with_annotations(moved, {pv.EPOCH: str(epoch), pv.FOUND_AT: str(int(now))})
             marks |= switch.epoch_marks(claim, epoch, snapshot)
         yield from edit(volume, moved, expected=True)
         yield from edit(claim, with_annotations(claim, marks))

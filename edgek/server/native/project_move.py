@@ -81,7 +81,8 @@ async def _start(context: Context, plan: Plan, request: Request) -> answers.Move
     if how := request.query.get("inPlace"):
         renaming.check(plan, snapshot)
         if not dry_run(request):
-            await commit(context, [*renaming.writes(plan, snapshot, is_found=how != "renamed")])
+            renamed = renaming.writes(plan, snapshot, context.now(), is_found=how != "renamed")
+            await commit(context, [*renamed])
         has_replicas = any(_replicas_inside(plan, snapshot))
         return {**answer, "claims": [], "staying": [], "hasReplicas": has_replicas}
     if busy := move_plan.moving_volumes(plan.project, snapshot):

@@ -53,6 +53,7 @@ _DROPPED_MARKS = (
     pv.REWOUND,
     RESTORED_WITHOUT,
     pv.RESTORED_AT,
+    pv.FOUND_AT,
     pv.GRANT_AT,
     pv.PLACED,
 )

@@ -82,6 +82,10 @@ class Trash:
             return reason
         if is_unreported:
             return "its loss is not reported yet"
+        if entry.kind == records.REPLICA:
+            until = retention.until_after_move(entry.claim_uid, entry.time or 0, snapshot)
+            if until:
+                return f"it is from before its folder was moved by hand, {until}"
         if entry.folder:
             until = retention.until(entry.claim_uid, entry.time, snapshot)
             if until:

@@ -26,7 +26,7 @@ def require(context: Context, project: Project) -> None:
         for home in _other_homes(context, name, here, sources):
             if name == context.namespace or _is_missing(home):
                 message = f"nothing was changed: the folder of {name} is {home}, not {here}"
-                raise Failure(message, origin.how_to_move(name, "", here))
+                raise Failure(message, origin.how_to_move(name, "", here, home))
 
 
 def _with_same_files(context: Context) -> Iterator[str]:

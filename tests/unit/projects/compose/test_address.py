@@ -36,7 +36,7 @@ def test_anything_but_an_ipv4_address_is_refused(value):
     with pytest.raises(Invalid) as raised:
         web(PORTS, f"x-edgek: {{address: {value}}}")
     (error,) = raised.value.errors
-    assert (error.path, error.message) == ("x-edgek.address", "expected an IPv4 address")
+    assert (error.path, error.message) == ("x-edgek.address", "expected an IPv4 address of a LAN")
 
 
 def test_a_new_address_in_a_file_that_a_service_can_write_needs_an_agreement():

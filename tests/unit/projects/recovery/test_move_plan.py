@@ -13,7 +13,7 @@ from edgek.cluster.cache import claims
 from edgek.cluster.store.api import Apply
 from edgek.controllers.runtime.naming import template_hash
 from edgek.controllers.runtime.writes import edit, with_annotations
-from edgek.controllers.storage import folder_restore, move
+from edgek.controllers.storage import folder_restore, move, retention
 from edgek.errors import Conflict
 from edgek.projects.compose.host import SOURCE
 from edgek.projects.project import Project
@@ -66,7 +66,10 @@ def test_a_rename_keeps_the_volume_and_a_found_folder_begins_an_epoch(is_found, 
     uid = bound(bench).metadata.uid
     plan = planned(bench, move_plan.host_of("default", bench.snapshot), "/srv/journal")
     renaming.check(plan, bench.snapshot)
-    bench.commit(*renaming.writes(plan, bench.snapshot, is_found=is_found))
+    bench.commit(*renaming.writes(plan, bench.snapshot, bench.now, is_found=is_found))
+    owner = claim(bench).metadata.uid
+    assert bool(retention.until_after_move(owner, bench.now - 5, bench.snapshot)) == is_found
+    assert not retention.until_after_move(owner, bench.now + 5, bench.snapshot)
     bench.run_all()
 
     volume = bound(bench)
