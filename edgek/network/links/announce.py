@@ -77,6 +77,9 @@ class Announcer:
             if on is None:
                 problems.append(Unannounced(address, "it is not in any of this host's networks"))
                 continue
+            if _is_broadcast(address, uplinks):
+                problems.append(Unannounced(address, "it is its network's broadcast address"))
+                continue
             try:
                 self._carry(name, address, on, standing.get(name), name in due, lifetime_s)
                 due.discard(name)
@@ -140,6 +143,12 @@ def device_of(address: str) -> str:
 
 def is_ours(name: str) -> bool:
     return name.startswith(PREFIX) and len(name) == len(PREFIX) + 8
+
+
+def _is_broadcast(address: str, uplinks: tuple[Interface, ...]) -> bool:
+    networks = (ip_interface(each.network).network for each in uplinks)
+    with_broadcast = (net for net in networks if net.version == 4 and net.num_addresses > 2)
+    return any(address == str(net.broadcast_address) for net in with_broadcast)
 
 
 def uplink(address: str, uplinks: tuple[Interface, ...]) -> int | None:

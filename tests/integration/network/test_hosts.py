@@ -500,6 +500,19 @@ def test_an_address_outside_of_the_pool_or_of_every_network_is_not_carried(balan
         assert [words in s for s in said] == [True]
 
 
+def test_the_broadcast_address_is_reported_and_not_announced(balancers):
+    hosts, _ = balancers
+    address = "192.0.2.255"
+    service, slice_ = balanced(address)
+    service["metadata"]["annotations"] = {"edgek.dev/own-address": "true"}
+    service["spec"]["loadBalancerIP"] = address
+    said = [
+        s for host in hosts.values() for s in host.tell(put=[service, slice_])["health"]["peers"]
+    ]
+    assert said == [f"{address} is not announced: it is its network's broadcast address"]
+    assert carriers(hosts, address) == []
+
+
 def test_a_pool_object_is_announced_by_the_hosts_that_its_advertisement_selects(balancers):
     hosts, _ = balancers
     address = "192.0.2.230"
