@@ -99,6 +99,7 @@ def _filled(hint: str, args: Sequence[str]) -> str:
 
     with suppress(Failure), closing(Client()) as client:
         for word in args:
-            if word[:1].isalnum() and (it := names.find(client, "", word)) and it.service:
+            it = names.find(client, "", word) if word[:1].isalnum() else None
+            if it and it.service:
                 return hint.replace("PROJECT", it.context.name).replace("SERVICE", it.service.name)
     return ""

@@ -23,6 +23,7 @@ import trio.testing
 from edgek.api.codec import structure_lenient, unstructure_part
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import Pod
+from edgek.api.registry import KINDS
 from edgek.cluster.membership import Peer, State, View
 from edgek.cluster.security import nodekey, wirekey
 from edgek.config import Config, Encryption
@@ -57,6 +58,9 @@ class ToldCache:
             and namespace in (None, k.namespace)
             and want.items() <= dict(o.metadata.labels).items()
         )
+
+    def indexed(self, cls, index, value):
+        return tuple(o for o in self.list(cls) if value in KINDS.of(cls).indexes[index](o))
 
     def on_node(self, name):
         return tuple(
