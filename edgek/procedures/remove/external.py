@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-import yaml
+from typing import Any
 
 from edgek.api.stored.project_record import ProjectRecord
 from edgek.projects.compose.names import dns_name
+from edgek.util import bounded_yaml
 
 
 def claims_of(record: ProjectRecord) -> tuple[set[str], bool]:
@@ -20,16 +21,16 @@ def claims_of(record: ProjectRecord) -> tuple[set[str], bool]:
         if path not in main and not path.endswith((".yaml", ".yml")):
             continue
         try:
-            root = yaml.compose(content, yaml.SafeLoader)
-        except yaml.YAMLError:
+            root = bounded_yaml.load(content, as_text=True)
+        except bounded_yaml.Unreadable:
             is_complete = False
             continue
         for key, volume in _fields(_fields(root).get("volumes")).items():
             fields = _fields(volume)
             mark = fields.get("external")
             name = _fields(mark).get("name") or fields.get("name")
-            names.setdefault(key, set()).update([str(name.value)] if name else ())
-            if mark and str(mark.value).lower() not in ("false", "no", "off"):
+            names.setdefault(key, set()).update([str(name)] if name else ())
+            if mark and str(mark).lower() not in ("false", "no", "off"):
                 external.add(key)
     written = {name for key in external for name in (key, *names[key])}
     found = set(map(dns_name, written))
@@ -37,9 +38,15 @@ def claims_of(record: ProjectRecord) -> tuple[set[str], bool]:
     return found, is_complete and not any("$" in name for name in written)
 
 
-def _fields(node: yaml.Node | None) -> dict[str, yaml.Node]:
-    """Return the entries of a mapping, with those that it merges. Any other node has none."""
-    if not isinstance(node, yaml.MappingNode):
-        return {}
-    yaml.SafeLoader("").flatten_mapping(node)
-    return {str(key.value): value for key, value in node.value}
+def _fields(value: Any) -> dict[str, Any]:
+    """Return the entries of a mapping, with those that it merges. A scalar has none."""
+    fields = dict[str, Any]()
+    left = [value]
+    while left:
+        merged = left.pop()
+        if isinstance(merged, dict):
+            fields = merged | fields
+            left.append(fields.pop("<<", None))
+        elif isinstance(merged, list):
+            left += reversed(merged)
+    return fields

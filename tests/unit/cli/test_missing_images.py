@@ -18,6 +18,7 @@ POINT = {
     "reason": "Manual",
     "store": "local",
     "foreign": False,
+    "versions": [],
 }
 OLD, NEW = ({"image": f"app:{number}", "version": "", "digest": ""} for number in (1, 2))
 UNREADY = {"workload": "deployment/web", "reason": "its pods are starting", "failing": False}
