@@ -18,6 +18,7 @@ from edgek.api.decoding.decode import admit
 from edgek.api.machinery.dualstack import ipv6_of
 from edgek.api.meta import Object, ObjectKey, ObjectMeta
 from edgek.api.pod import Pod, PodSpec, PodStatus
+from edgek.api.registry import KINDS
 from edgek.cluster.membership import Peer, View
 from edgek.config import Config
 from edgek.host.runtime.exec.nsexec import open_zygote
@@ -55,6 +56,9 @@ class PlainCache:
             and namespace in (None, k.namespace)
             and want.items() <= dict(o.metadata.labels).items()
         )
+
+    def indexed(self, cls, index, value):
+        return tuple(o for o in self.list(cls) if value in KINDS.of(cls).indexes[index](o))
 
     def on_node(self, name):
         return tuple(
