@@ -32,6 +32,7 @@ WARNING = "Warning"  # the state of a Cause only
 
 # An object that is not ready after this time is Unsettled (Kubernetes' progress deadline).
 PATIENCE_S = 600.0
+QUEUE = "queue"  # the topic of all Jobs that wait their turn, in whichever namespace
 NAMED_MAX = 3  # a reason names at most this many objects, and otherwise gives their number
 
 

@@ -22,7 +22,7 @@ from edgek.api.machinery.rules import (
     qualified_problem,
     subdomain_problem,
 )
-from edgek.api.meta import Condition, LabelSelector
+from edgek.api.meta import Condition, LabelSelector, StrMap
 from edgek.api.podspec import defaults
 from edgek.api.podspec.replicated import REPLICAS_MAX, template_selector
 from edgek.api.podspec.spec import PodTemplateSpec
@@ -30,6 +30,7 @@ from edgek.api.podspec.validation import pod_template
 from edgek.api.workload import OnNodeLost, Workload
 from edgek.util.classes import evolve, field, frozen
 
+ORDER = "edgek.dev/order"  # annotation: orders the Jobs that were created in the same second
 NAME_LABELS = ("batch.kubernetes.io/job-name", "job-name")
 UID_LABELS = ("batch.kubernetes.io/controller-uid", "controller-uid")
 COMPLETION_INDEX = "batch.kubernetes.io/job-completion-index"  # a pod's label and annotation
@@ -43,6 +44,11 @@ _IMMUTABLE = (
     "completions",
     "template",
 )
+
+
+def order_in(annotations: StrMap | None) -> int:
+    text = (annotations or {}).get(ORDER, "")
+    return int(text[:18]) if text.isdecimal() else 0
 
 
 @frozen(kw_only=True)

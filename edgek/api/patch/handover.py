@@ -9,6 +9,7 @@ import orjson
 from edgek.api import codec
 from edgek.api.decoding.decode import examine, tidy
 from edgek.api.document import Document
+from edgek.api.kinds.job import ORDER
 from edgek.api.patch import fieldsets, managers
 from edgek.api.patch.fieldsets import Path
 from edgek.api.patch.managers import Manager, Owned, Owners
@@ -30,7 +31,7 @@ def first_owners(live: Document, config: Document, applier: str) -> Owners:
     """
     values = fieldsets.values(live)
     rest = managers.unassigned(values, live["kind"])
-    rest -= {(*_ANNOTATIONS, f"f:{key}") for key in HOME_KEYS}
+    rest -= {(*_ANNOTATIONS, f"f:{key}") for key in (*HOME_KEYS, ORDER)}
     client_side = rest & _last_applied_fields(live)
     tool = (live["metadata"].get("labels") or {}).get("app.kubernetes.io/managed-by", "")
     if applier.lower() == tool.lower() or (applier == KUBECTL and not client_side):

@@ -27,6 +27,7 @@ from edgek.cluster.cache.node_liveness import EVERYBODY, NodeLiveness
 from edgek.cluster.replication.copies import Copies
 
 T = TypeVar("T", bound=Object)
+V = TypeVar("V")
 Name = tuple[str, str]  # namespace, name
 Values = Callable[[Any], Iterable[str]]
 
@@ -129,14 +130,17 @@ class Index:
         self.copies: Callable[[Object], Copies] = lambda obj: Copies()
         self.presence: NodeLiveness = EVERYBODY
         self.history = History()
+        self._derived: dict[object, tuple[NodeLiveness, Any]] = {}
 
     # --- writing: the cache only -------------------------------------------------------------
 
     def put(self, obj: Object) -> Object | None:
         """Store the object and return its previous state."""
+        self._derived.clear()
         return self._tables[obj.KIND].put(_name(obj), obj)
 
     def pop(self, key: ObjectKey) -> Object | None:
+        self._derived.clear()
         return self._tables[key.kind].pop((key.namespace, key.name))
 
     # --- reading -----------------------------------------------------------------------------
@@ -188,6 +192,12 @@ class Index:
             for obj in self._objects(cls, sorted(names))
             if matches(cast("Any", obj).spec.selector, labels)
         )
+
+    def derived(self, build: Callable[[Any], V]) -> V:
+        known = self._derived.get(build)
+        if known is None or known[0] is not self.presence:
+            known = self._derived[build] = self.presence, build(self)
+        return cast("V", known[1])
 
     def all(self) -> Iterator[Object]:
         for table in self._tables.values():

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Protocol, TypeVar
 
 from edgek.api.meta import LabelSelector, Object, ObjectKey, StrMap
@@ -12,6 +13,7 @@ from edgek.cluster.cache.node_liveness import NodeLiveness
 from edgek.cluster.replication.copies import Copies
 
 T = TypeVar("T", bound=Object)
+V = TypeVar("V")
 
 
 class Snapshot(Protocol):
@@ -48,6 +50,10 @@ class Snapshot(Protocol):
     def tombstoned(self, uid: str) -> bool: ...
     def is_deleted(self, key: ObjectKey) -> bool:
         """Return whether an object of that name was deleted and none exists now."""
+        ...
+
+    def derived(self, build: Callable[[Snapshot], V]) -> V:
+        """Return `build(snapshot)`, which is computed again only after a change."""
         ...
 
     def owns(self, obj: Object) -> bool:

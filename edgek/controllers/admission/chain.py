@@ -189,6 +189,15 @@ def record_decision(request: Request) -> Request:
     return decisions.record(request)
 
 
+def number_job(request: Request) -> Request:
+    """Records the order in which users create Jobs."""
+    if request.key.kind != "Job" or request.by_controller or request.delete:
+        return request
+    from edgek.controllers.admission import job_order
+
+    return job_order.record(request)
+
+
 def limit_range(request: Request) -> Request:
     """Applies the namespace's LimitRanges to a pod or a claim."""
     key = request.key
@@ -237,6 +246,7 @@ STEPS: tuple[Step, ...] = (
     storage.await_retention,
     backups.include_folders,  # It must see whether the writer stated a home node.
     home.record,
+    number_job,
     undo_with_data,
     undo_images,
     record_decision,

@@ -4,10 +4,11 @@ It filters and scores the nodes (`edgek/controllers/scheduling`) and writes the 
 node can still reject the pod. A pod that fits nowhere gets each node's reason in its PodScheduled
 condition. It is retried when a node changes or a pod ends or is deleted, without polling.
 
-Pending pods of higher priority are accounted for first, so that no other pod takes the room being
-freed for them. A pod may preempt pods of lower priority (`placement.py`). A pod that another live
-member has just created is left to that member (`runtime/creator_grace.py`). A pod that became
-surplus because a lost node returned waits for its ReplicaSet to remove it.
+Pending pods are accounted for in their order (`priority.py`), so that no later pod takes the room
+being freed for them. Those of Jobs also wait their turn (`queue.py`). A pod may preempt pods of
+lower priority (`placement.py`). A pod that another live member has just created is left to that
+member (`runtime/creator_grace.py`). A pod that became surplus because a lost node returned waits
+for its ReplicaSet to remove it.
 
 There is one worker, so each placement sees the earlier ones. Pods that arrive together are bound in
 one transaction. It also holds the volumes for their claims (`claims/planner.py`), which
@@ -16,9 +17,10 @@ only the claims' home node may choose.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from functools import partial
 from itertools import islice
+from typing import TYPE_CHECKING
 
 import attrs
 
@@ -26,6 +28,7 @@ from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.image import Image
+from edgek.api.kinds.job import Job
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.runtimeclass import RuntimeClass
@@ -39,7 +42,7 @@ from edgek.cluster.cache import claims
 from edgek.cluster.cache.node_liveness import BACK_S
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.ownership import claim_shard
-from edgek.cluster.store.api import Bind, Write
+from edgek.cluster.store.api import Bind
 from edgek.controllers.partition import home
 from edgek.controllers.policies import is_spare
 from edgek.controllers.runtime.creator_grace import MADE_BY, creator_grace_s
@@ -48,8 +51,21 @@ from edgek.controllers.runtime.types import DONE, Controller, Notice, Result
 from edgek.controllers.runtime.writes import put_status
 from edgek.controllers.scheduler import architectures
 from edgek.controllers.scheduler.placement import Placement, Placer
+from edgek.controllers.scheduler.priority import (
+    QUEUED,
+    SCHEDULED,
+    can_be_bound,
+    is_of_job,
+    is_queued,
+    rank,
+    refusal_of,
+)
 
-SCHEDULED = "PodScheduled"
+if TYPE_CHECKING:
+    from edgek.controllers.scheduler.queue import Queue
+
+BEHIND = "It waits its turn behind earlier pods."
+EXPECTED_S = 1.0  # between looks at a pod that leaves room to one that does not exist yet
 BINDS_MAX = 64  # pods bound in one transaction; a conflict on one delays all of them
 
 
@@ -72,6 +88,9 @@ def reconcile_pod(snapshot: Snapshot, key: ObjectKey, now: float, node_name: str
     pod = snapshot.get(Pod, key.namespace, key.name)
     if pod is None or pod.spec.node_name or not podstate.is_active(pod):
         return DONE
+    turn = _queue(snapshot).turns.get(key) if is_of_job(pod) else None
+    if turn is not None and turn.is_behind and is_queued(pod):
+        return DONE
     gate = _gate(pod, snapshot, node_name, now)
     if not gate.open:
         return gate.result
@@ -79,16 +98,19 @@ def reconcile_pod(snapshot: Snapshot, key: ObjectKey, now: float, node_name: str
     if left_s > 0:
         return Result(requeue_after_s=left_s)
     placer = Placer(snapshot, now)
-    writes: list[Write] = []
-    notices: list[Notice] = []
-    for each, ours in _by_priority(pod, snapshot, node_name, now, placer.priority):
-        if not ours:
-            placer.reserve(each)
-            continue
-        result = result_of(each, placer.place(each), snapshot, now)
-        writes += result.writes
-        notices += result.notices
-    return Result((*writes, *placer.spent()), tuple(notices))
+    in_order = _by_priority if turn is None else _by_turn
+    results = list(in_order(pod, placer, snapshot, node_name, now))
+    return Result(
+        (*(write for result in results for write in result.writes), *placer.spent()),
+        tuple(notice for result in results for notice in result.notices),
+        min((r.requeue_after_s for r in results if r.requeue_after_s), default=None),
+    )
+
+
+def _queue(snapshot: Snapshot) -> Queue:
+    from edgek.controllers.scheduler.queue import Queue  # Only a cluster with Jobs loads it.
+
+    return snapshot.derived(Queue)
 
 
 def _gate(pod: Pod, snapshot: Snapshot, node_name: str, now: float) -> home.Gate:
@@ -110,22 +132,64 @@ def _gate(pod: Pod, snapshot: Snapshot, node_name: str, now: float) -> home.Gate
 
 
 def _by_priority(
-    pod: Pod, snapshot: Snapshot, node_name: str, now: float, priority: Callable[[Pod], int]
-) -> list[tuple[Pod, bool]]:
-    """Return (pod, whether it is in this batch) pairs, highest priority first.
-
-    Other pending pods that outrank a pod of the batch are included, so that room is reserved for
-    them.
-    """
-    batch = (pod, *_fresh(pod, snapshot, node_name, now))
-    uids, least = {p.metadata.uid for p in batch}, min(map(priority, batch))
-    others = (
+    pod: Pod, placer: Placer, snapshot: Snapshot, node_name: str, now: float
+) -> Iterator[Result]:
+    """Place the pod and the fresh ones, after reserving room for those that go before them."""
+    batch = {p.key: p for p in (pod, *_fresh(pod, snapshot, node_name, now))}
+    least = min(map(placer.priority, batch.values()))
+    waiting = filter(podstate.is_active, snapshot.on_node(""))
+    rivals = (
         p
-        for p in snapshot.on_node("")
-        if podstate.is_active(p) and priority(p) > least and p.metadata.uid not in uids
+        for p in waiting
+        if p.key in batch or placer.priority(p) > least or (refusal_of(p) and not is_of_job(p))
     )
-    both = [*((p, True) for p in batch), *((p, False) for p in others)]
-    return sorted(both, key=lambda each: -priority(each[0]))
+    full: set[object] = set()  # Where a replica has no room, its siblings have none either.
+    for each in sorted(rivals, key=lambda p: rank(p, placer.priority(p), snapshot)):
+        owner = each.metadata.controller_ref()
+        siblings = owner.uid if owner and owner.kind == "ReplicaSet" else each.key
+        if batch.pop(each.key, None):
+            yield result_of(each, placer.place(each), snapshot, now)
+        elif not batch:
+            return
+        elif siblings not in full and can_be_bound(each, snapshot) and not placer.reserve(each):
+            full.add(siblings)
+
+
+def _by_turn(
+    pod: Pod, placer: Placer, snapshot: Snapshot, node_name: str, now: float
+) -> Iterator[Result]:
+    """Go through the queue, and place this Job's pod and the others whose turn has come."""
+    queue, left = _queue(snapshot), BINDS_MAX - 1
+    if queue.follows_new_job(queue.turns[pod.key], now):
+        yield Result(requeue_after_s=EXPECTED_S)
+        return
+    if sum(map(placer.reserve, queue.successors)):
+        yield Result(requeue_after_s=EXPECTED_S)
+    kept: set[str] = set()  # the hosts that earlier pods wait for
+    full: set[int] = set()  # the shapes that have found no room
+    for turn in queue.turns.values():
+        each, closed = turn.pod, kept if turn.takes_room else set()
+        is_behind = bool(turn.hosts) and (turn.hosts <= closed or turn.shape in full)
+        is_due = not refusal_of(each) or (turn.hosts and not is_behind)
+        if each is pod or (
+            left > 0
+            and is_due
+            and is_of_job(each)
+            and _may_place(each, snapshot, node_name, now)
+            and not queue.follows_new_job(turn, now)
+        ):
+            left -= each is not pod
+            if is_behind:
+                yield _unschedulable(each, BEHIND, [QUEUED], now)
+            else:
+                placement = placer.place(each, closed)
+                yield result_of(each, placement, snapshot, now)
+                if placement.node:
+                    continue
+                full.add(turn.shape)
+        elif not is_behind and turn.shape not in full and not placer.reserve(each):
+            full.add(turn.shape)
+        kept |= turn.hosts
 
 
 def _delay_s(pod: Pod, snapshot: Snapshot, node_name: str, now: float) -> float:
@@ -154,11 +218,15 @@ def _fresh(pod: Pod, snapshot: Snapshot, node_name: str, now: float) -> list[Pod
         for p in waiting
         if podstate.is_active(p)
         and get_condition(p.status.conditions, SCHEDULED) is None
-        and snapshot.owns(p)
-        and _gate(p, snapshot, node_name, now).open
-        and not _delay_s(p, snapshot, node_name, now)
+        and not is_of_job(p)
+        and _may_place(p, snapshot, node_name, now)
     )
     return list(islice(fresh, BINDS_MAX - 1))
+
+
+def _may_place(pod: Pod, snapshot: Snapshot, node_name: str, now: float) -> bool:
+    is_ours = snapshot.owns(pod) and _gate(pod, snapshot, node_name, now).open
+    return is_ours and not _delay_s(pod, snapshot, node_name, now)
 
 
 def result_of(pod: Pod, placement: Placement, snapshot: Snapshot, now: float) -> Result:
@@ -195,15 +263,26 @@ def keys_of_pod(pod: Pod, snapshot: Snapshot) -> Iterator[ObjectKey]:
     """Map a pod to the pending pods that its change affects.
 
     An unbound pod affects itself. A deleted or terminated pod frees room, even if that was only
-    reserved, and affects all of them.
+    reserved, and affects all of them. One that is bound, or refused for a new reason, may let the
+    pods behind it go on.
     """
     found = snapshot.find(pod.key)
     if found is None or (isinstance(found, Pod) and podstate.is_terminal(found)):
         yield from _waiting(pod, snapshot)
-    elif not pod.spec.node_name:
-        yield pod.key
-    else:
+        return
+    if pod.spec.node_name:
         yield from _attracted(snapshot)
+    else:
+        yield pod.key
+    refusal = refusal_of(pod)
+    is_bound = isinstance(found, Pod) and bool(found.spec.node_name)
+    if is_bound and refusal:
+        yield from _waiting(pod, snapshot)
+    elif (is_bound and not pod.status.conditions) or (
+        refusal and refusal.facts.get("obstacles") != QUEUED
+    ):
+        waiting = snapshot.on_node("") if snapshot.has(Job) else ()
+        yield from (p.key for p in waiting if p.status.conditions and is_of_job(p))
 
 
 def _keys_with_claims(_: Object, snapshot: Snapshot) -> Iterator[ObjectKey]:
@@ -229,7 +308,10 @@ def _unschedulable(pod: Pod, message: str, obstacles: list[str], now: float) -> 
     )
     before = get_condition(pod.status.conditions, SCHEDULED)
     reported = before is not None and before.message == message
-    notices = () if reported else (Notice(pod, "Warning", "FailedScheduling", message),)
+    type_, reason = (
+        ("Normal", "Queued") if obstacles == [QUEUED] else ("Warning", "FailedScheduling")
+    )
+    notices = () if reported else (Notice(pod, type_, reason, message),)
     return Result(writes=put_status(pod, _with(pod, condition, now)), notices=notices)
 
 
@@ -241,8 +323,7 @@ def _with(pod: Pod, condition: Condition, now: float) -> object:
 
 
 def _is_surplus(pod: Pod, snapshot: Snapshot, now: float) -> bool:
-    owner = pod.metadata.controller_ref()
-    if owner is None or owner.kind != "Job":
+    if not is_of_job(pod):
         return False
     from edgek.controllers.jobs.job import is_surplus  # Only a cluster with Jobs loads it.
 

@@ -18,8 +18,9 @@ from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.ownership import claim_shard
 from edgek.controllers.partition import home
 from edgek.controllers.runtime.types import DONE, Controller, Result
-from edgek.controllers.scheduler.controller import SCHEDULED, result_of
+from edgek.controllers.scheduler.controller import result_of
 from edgek.controllers.scheduler.placement import place
+from edgek.controllers.scheduler.priority import SCHEDULED, is_queued
 from edgek.controllers.scheduling.filters import pressure
 
 LEVEL = 5
@@ -29,7 +30,7 @@ def make(node_name: str) -> Controller:
 
     def is_refused(pod: Pod, snapshot: Snapshot) -> bool:
         scheduled = get_condition(pod.status.conditions, SCHEDULED)
-        if pod.spec.node_name or scheduled is None or scheduled.status != "False":
+        if pod.spec.node_name or scheduled is None or scheduled.status != "False" or is_queued(pod):
             return False
         node = snapshot.get(Node, "", node_name)
         is_short = node is not None and bool(pressure(pod, node))

@@ -11,7 +11,7 @@ that is replaced must not stay Pending because its only host is nearly full.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from functools import partial
 
 import attrs
@@ -30,18 +30,19 @@ from edgek.controllers.disruption import may_evict
 from edgek.controllers.runtime.writes import revision
 from edgek.controllers.scheduler.architectures import built_for
 from edgek.controllers.scheduler.needs import needs, refusal
-from edgek.controllers.scheduler.priority import may_preempt, priorities
+from edgek.controllers.scheduler.priority import QUEUED, may_preempt, priorities
 from edgek.controllers.scheduling.demand import NodeUsage, room
 from edgek.controllers.scheduling.filters import despite_pressure, pressure, refusals, summary
 from edgek.controllers.scheduling.images import wrong_architecture
 from edgek.controllers.scheduling.need import Need
 from edgek.controllers.scheduling.preemption import EvictionFilter, Preemption, preempt
-from edgek.controllers.scheduling.refusal import codes_of
+from edgek.controllers.scheduling.refusal import coded, codes_of
 from edgek.controllers.scheduling.scores import Score, scores
 from edgek.controllers.scheduling.topology import Namespaces, Topology
 from edgek.util.classes import frozen
 
 Budgets = Mapping[ObjectKey, PodDisruptionBudget]
+KEPT = coded(QUEUED, "node(s) were kept for earlier pods")
 
 
 @frozen
@@ -154,9 +155,10 @@ class Placer:
         self._budgets: Budgets = {}  # their state after the victims are evicted
         self.priority = priorities(snapshot)
 
-    def place(self, pod: Pod) -> Placement:
-        """Place the pod, with preemption if needed, and count it on its node."""
-        placement = self._placed(pod, self._allowed if may_preempt(pod, self._snapshot) else _none)
+    def place(self, pod: Pod, kept: Collection[str] = ()) -> Placement:
+        """Place the pod on a node that is not `kept`, with preemption if needed, and count it."""
+        evictable = self._allowed if may_preempt(pod, self._snapshot) else _none
+        placement = self._placed(pod, evictable, kept)
         self._volumes.take(placement.volumes)
         if placement.preemption is not None:
             for victim in placement.preemption.victims:
@@ -164,9 +166,10 @@ class Placer:
                 self._budgets = self._spend(victim, self._budgets) or self._budgets
         return placement
 
-    def reserve(self, pod: Pod) -> None:
-        """Reserve room, without preemption, for a pod that is not bound in this batch."""
-        self._placed(pod, _none)
+    def reserve(self, pod: Pod) -> bool:
+        """Reserve room, without preemption, for a pod outside this batch. False if it has none."""
+        placement = self._placed(pod, _none)
+        return bool(placement.node or placement.preemption)
 
     def clear(self, gone: set[str | None]) -> None:
         """Free the resources of the pods with these uids."""
@@ -181,9 +184,13 @@ class Placer:
             for key, pdb in self._budgets.items()
         )
 
-    def _placed(self, pod: Pod, evictable: EvictionFilter) -> Placement:
+    def _placed(self, pod: Pod, evictable: EvictionFilter, kept: Collection[str] = ()) -> Placement:
         rooms = tuple(self._rooms.values())
         volumes = _with_images(self._volumes.fit(pod, rooms), pod, rooms, self._snapshot)
+        if kept:
+            volumes = attrs.evolve(
+                volumes, refused={**dict.fromkeys(kept, KEPT), **volumes.refused}
+            )
         wanted = tuple(needs(pod, self._snapshot))
         placement = decide(pod, rooms, self._namespaces, volumes, wanted)
         if placement.blocked:

@@ -1,17 +1,26 @@
-"""Looks up a pod's priority from the current value of its PriorityClass.
+"""The order of waiting pods: by priority, then other pods before those of Jobs, then by age.
 
-Kubernetes copies the value into the pod at creation. Here it is looked up on demand, so that a node
-can accept a pod before it has received the class.
+Kubernetes copies the value of a PriorityClass into the pod at creation. Here it is looked up on
+demand, so that a node can accept a pod before it has received the class.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
 
+from edgek.api.kinds import pod_state as podstate
+from edgek.api.kinds.job import Job, order_in
+from edgek.api.meta import Condition, Object, ObjectKey, get_condition
 from edgek.api.pod import Pod
 from edgek.api.priority import PriorityClass
-from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.cache import claims
+from edgek.cluster.cache.snapshot import Snapshot, workload_of
+from edgek.controllers.partition import home
 
+Rank = tuple[int, bool, float, int, tuple[ObjectKey, ...]]  # The lowest goes first.
+
+SCHEDULED = "PodScheduled"
+QUEUED = "Queue"  # the obstacle of a pod that leaves a host to earlier ones
 NEVER = "Never"
 # Kubernetes' built-in classes, which need no PriorityClass object.
 BUILT_IN = {"system-cluster-critical": 2_000_000_000, "system-node-critical": 2_000_001_000}
@@ -45,3 +54,40 @@ def is_missing(pod: Pod, snapshot: Snapshot) -> bool:
     return (
         bool(name) and name not in BUILT_IN and snapshot.get(PriorityClass, "", name or "") is None
     )
+
+
+def rank(pod: Pod, priority: int, snapshot: Snapshot) -> Rank:
+    """A Job's pod has the age of its Job, so a retry keeps its place."""
+    if is_of_job(pod):
+        return rank_of_job(workload_of(pod, snapshot) or pod, priority, pod.key)
+    return -priority, False, podstate.created_at(pod), 0, (pod.key,)
+
+
+def rank_of_job(job: Object, priority: int, *pod: ObjectKey) -> Rank:
+    number = order_in(job.metadata.annotations)
+    return -priority, True, podstate.created_at(job), number, (job.key, *pod)
+
+
+def is_of_job(pod: Pod) -> bool:
+    owner = pod.metadata.controller_ref()
+    return owner is not None and owner.kind == Job.KIND
+
+
+def refusal_of(pod: Pod) -> Condition | None:
+    """Return the condition of a pod that the scheduler has tried in vain."""
+    found = get_condition(pod.status.conditions, SCHEDULED)
+    return found if found is not None and found.status == "False" else None
+
+
+def is_queued(pod: Pod) -> bool:
+    refusal = refusal_of(pod)
+    return refusal is not None and QUEUED in refusal.facts.get("obstacles", "").split()
+
+
+def can_be_bound(pod: Pod, snapshot: Snapshot) -> bool:
+    """Return whether some node may decide about an unbound pod. If not, no pod waits for it."""
+    holder = home.holder_of(pod, snapshot)
+    if not podstate.is_active(pod) or (holder is pod and is_of_job(pod)):
+        return False
+    undecided = [c for c in claims.claims_of(pod, snapshot).values() if c and not c.is_decided()]
+    return not any(home.waiting(obj, snapshot) for obj in (holder, *undecided) if obj is not pod)

@@ -11,6 +11,7 @@ from functools import partial
 from typing import Any
 
 from edgek.api.decoding.decode import invalid, oversized, tidy
+from edgek.api.kinds.job import ORDER
 from edgek.api.machinery import times
 from edgek.api.patch import fieldsets, handover, managers
 from edgek.api.patch.fieldsets import Path
@@ -186,7 +187,7 @@ def _config(doc: Document) -> dict[str, Any]:
     config: dict[str, Any] = tidy(doc)
     meta = config["metadata"]
     if isinstance(annotations := meta.get("annotations"), dict) and annotations:
-        ignored = (*HOME_KEYS, *records_in(annotations))
+        ignored = (*HOME_KEYS, ORDER, *records_in(annotations))
         meta["annotations"] = {k: v for k, v in annotations.items() if k not in ignored} or None
     texts, data = config.get("stringData"), config.get("data") or {}
     is_valid = isinstance(texts, dict) and all(isinstance(text, str) for text in texts.values())

@@ -44,16 +44,16 @@ API_SERVICE_KINDS = ("Service", "Endpoints", "EndpointSlice")
 
 
 async def get(context: Context, route: Route, request: Request) -> Reply:
-    kind, now = kind_of(route), context.now()
+    kind = kind_of(route)
     doc = shown(context, await _find(context, route, request))
     (doc,) = await _with_readings(context, route, request, [doc])
     want = wanted(request)
     if want.has_objects:
         doc = present(doc)
     if want.shape == "Text":
-        return as_text(kind, [doc], request.query, now)
+        return as_text(context, kind, [doc], request.query)
     if want.shape == "Table":
-        return Reply.json(as_row(kind, doc, want, now))
+        return Reply.json(as_row(context, kind, doc, want))
     if want.shape == "PartialObjectMetadata":
         return Reply.json(as_metadata(doc))
     return Reply.json(doc)
@@ -120,15 +120,23 @@ async def _with_readings(
     return await with_current_metrics(context, request, key_of(route), docs)
 
 
-def as_text(kind: Kind, docs: list[Document], query: Query, now: float) -> Reply:
-    table = TextTable(kind, behaviour_of(kind).columns, Style.of(query))
-    return Reply(200, table.render(docs, now).encode(), TEXT)
+def columns_of(context: Context, kind: Kind) -> tuple[tables.Column, ...]:
+    behaviour = behaviour_of(kind)
+    live = behaviour.live_columns
+    return live(context.cache.snapshot) if live else behaviour.columns
 
 
-def as_row(kind: Kind, doc: Document, want: Wanted, now: float, headers: bool = True) -> Document:
+def as_text(context: Context, kind: Kind, docs: list[Document], query: Query) -> Reply:
+    table = TextTable(kind, columns_of(context, kind), Style.of(query))
+    return Reply(200, table.render(docs, context.now()).encode(), TEXT)
+
+
+def as_row(
+    context: Context, kind: Kind, doc: Document, want: Wanted, headers: bool = True
+) -> Document:
     """A Table of one object."""
     meta = {"resourceVersion": doc["metadata"].get("resourceVersion", "")}
-    columns = behaviour_of(kind).columns
+    columns, now = columns_of(context, kind), context.now()
     return tables.table(columns, [doc], now, metadata=meta, include=want.include, headers=headers)
 
 
@@ -161,10 +169,10 @@ async def list_(context: Context, route: Route, request: Request) -> Answer:
     if path := query.get("sortBy"):
         docs = sort_by(path, docs)
     if want.shape == "Text":
-        return evolve(as_text(kind, docs, query, context.now()), headers=headers)
+        return evolve(as_text(context, kind, docs, query), headers=headers)
     if want.shape == "Table":
         body = tables.table(
-            behaviour_of(kind).columns, docs, context.now(), metadata=meta, include=want.include
+            columns_of(context, kind), docs, context.now(), metadata=meta, include=want.include
         )
         return Reply.json(body, headers=headers)
     if want.shape.startswith("PartialObjectMetadata"):

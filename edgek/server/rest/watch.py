@@ -29,7 +29,7 @@ from edgek.server.http.messages import TEXT, Query, Request, Send, Stream
 from edgek.server.http.negotiate import Wanted, wanted
 from edgek.server.rest.events import cluster_events
 from edgek.server.rest.events.merge_events import EVENTS_MAX, SeenEvents, newest
-from edgek.server.rest.read import as_metadata, as_row, select_all
+from edgek.server.rest.read import as_metadata, as_row, columns_of, select_all
 from edgek.server.rest.selection import Selection
 from edgek.server.routes import Route
 from edgek.status.behaviours.registry import behaviour_of
@@ -57,7 +57,7 @@ async def watch(context: Context, route: Route, request: Request) -> Stream:
         selection = selection.without_history()
     kind = kind_of(route)
     is_text = want.shape == "Text"
-    text = TextTable(kind, behaviour_of(kind).columns, Style.of(query)) if is_text else None
+    text = TextTable(kind, columns_of(context, kind), Style.of(query)) if is_text else None
     encoder = _Encoder(context, kind, want, text)
     bookmarks = query.flag("allowWatchBookmarks")
     everywhere = selection.kind == "Event" and initial and query.flag("hosts")
@@ -260,7 +260,7 @@ class _Encoder:
         if self._want.has_objects:
             doc = present(doc)
         if self._want.shape == "Table":
-            table = as_row(self._kind, doc, self._want, self.context.now(), self._headers)
+            table = as_row(self.context, self._kind, doc, self._want, self._headers)
             self._headers = False
             return table
         return as_metadata(doc) if self._want.shape.startswith("PartialObjectMetadata") else doc

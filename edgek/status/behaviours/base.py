@@ -57,6 +57,8 @@ class Host:
 class Behaviour:
     kind: type[Object]
     columns: tuple[Column, ...]  # for `get`
+    # The same columns for a server, if some of their cells depend on other objects.
+    live_columns: Callable[[Snapshot], tuple[Column, ...]] | None = None
     controllers: Callable[[Host], Iterable[Controller]] = lambda host: ()
     settled: Judge | None = None  # for `status` and `wait`; None if it is always settled
     why: Explain | None = None  # for `why`

@@ -170,6 +170,16 @@ def _state(doc: Document, _: float) -> str:
     return next((state for state in order if state in states), "Running")
 
 
+def _live_columns(snapshot: Snapshot) -> tuple[Column, ...]:
+    from edgek.status.explain import queued
+
+    def state(doc: Document, now: float) -> str:
+        own, uid = _state(doc, now), doc["metadata"].get("uid", "")
+        return (queued.state_of(uid, snapshot) or own) if own == "Running" else own
+
+    return tuple(evolve(c, cell=state) if c.cell is _state else c for c in JOB.columns)
+
+
 def _completions(doc: Document, _: float) -> str:
     spec, succeeded = doc.get("spec") or {}, (doc.get("status") or {}).get("succeeded", 0)
     if "completions" in spec:
@@ -193,7 +203,7 @@ def _dry_run(job: Job, snapshot: Snapshot) -> PodSet:
     return pod_set(job, job.template(), owner, active[:count], active[count:], count)
 
 
-JOB = Behaviour(
+JOB: Behaviour = Behaviour(
     kind=Job,
     controllers=lambda host: [controller.make(host.config.node_name)],
     settled=_settled,
@@ -201,6 +211,7 @@ JOB = Behaviour(
     loop=_loop,
     describe=_describe,
     dry_run=_dry_run,
+    live_columns=_live_columns,
     columns=(
         NAME,
         Column("Status", _state),

@@ -58,10 +58,9 @@ from edgek.controllers.partition import failover
 from edgek.controllers.policies import away_message, cut_off_message, lan_policy, policies_of
 from edgek.controllers.runtime.types import DONE, Controller, Result
 from edgek.controllers.scheduler import controller as scheduler
-from edgek.controllers.scheduler.controller import SCHEDULED
 from edgek.controllers.scheduler.needs import lacking, lowest_port
 from edgek.controllers.scheduler.placement import place
-from edgek.controllers.scheduler.priority import is_missing
+from edgek.controllers.scheduler.priority import SCHEDULED, is_missing, is_of_job, is_queued
 from edgek.controllers.scheduling.scores import Score
 from edgek.controllers.settled import (
     PATIENCE_S,
@@ -390,6 +389,11 @@ def _unbound(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
     group = group_of(top_workload(pod, snapshot))
     if group and group.phase in (SWITCHING, REVERTING):  # Its predecessor may still have its ports.
         return Settled(SETTLING, "its group is being updated")
+    if is_of_job(pod) or (condition is not None and snapshot.has(Job)):
+        from edgek.status.explain import queued
+
+        if waits := queued.verdict(pod, snapshot, now):
+            return waits
     if condition is not None and condition.status == "False":
         return evolve(
             remedies.unschedulable(pod, condition, snapshot),
@@ -721,6 +725,8 @@ def _placement(pod: Pod, snapshot: Snapshot) -> Iterator[str]:
     decision, here = place(pod, snapshot), pod.spec.node_name
     if here:
         yield f"runs on {here}{_scores_text(here, decision.scores)}"
+    elif is_queued(pod):
+        yield "earlier pods go first; `edgek get jobs -A` shows the places in the queue"
     elif decision.node is None:
         yield f"cannot be scheduled: {decision.message}"
     else:

@@ -29,7 +29,7 @@ from edgek.controllers.claims.replicas import is_lost
 from edgek.controllers.claims.space import storage_on
 from edgek.controllers.findings import top_workload
 from edgek.controllers.partition import home
-from edgek.controllers.scheduler.controller import SCHEDULED
+from edgek.controllers.scheduler.priority import SCHEDULED
 from edgek.controllers.settled import (
     SETTLED,
     SETTLING,

@@ -19,6 +19,7 @@ from edgek.api.pod import Pod
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.lifecycle.gc import owner_key
 from edgek.controllers.settled import (
+    QUEUE,
     SETTLED,
     SETTLING,
     UNSETTLED,
@@ -122,6 +123,8 @@ class _Graph:
     def _topic(self, root: ObjectKey) -> str:
         """What tells this problem from all others. The parts of one object have one problem."""
         verdict, key = self._verdicts[root], self._written[root]
+        if verdict.topic == QUEUE:
+            return f"{verdict.state} {QUEUE}"
         if verdict.state == SETTLING:
             return f"{SETTLING} {key}"
         if verdict.about:

@@ -6,13 +6,15 @@ No kind has to declare what its verdict depends on.
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterator
+from collections.abc import Callable, Hashable, Iterator
 from typing import Any
 
 from edgek.api.meta import LabelSelector, Object, ObjectKey, StrMap
 from edgek.api.pod import Pod
 from edgek.api.registry import KINDS
 from edgek.cluster.cache.snapshot import Snapshot
+
+ANYTHING = "*"  # Every change has this mark.
 
 
 class Reads:
@@ -64,6 +66,10 @@ class Reads:
         self.marks.add(key)
         return self._snapshot.is_deleted(key)
 
+    def derived(self, build: Callable[[Snapshot], object]) -> object:
+        self.marks.add(ANYTHING)
+        return self._snapshot.derived(build)
+
     def __getattr__(self, name: str) -> Any:
         return getattr(self._snapshot, name)
 
@@ -71,7 +77,7 @@ class Reads:
 def marks_of(obj: Object, prev: Object | None) -> Iterator[Hashable]:
     """Yield the marks of a change as `Cache.observe` reports it."""
     kind, namespace, _ = obj.key
-    yield from (obj.key, kind, (kind, namespace))
+    yield from (ANYTHING, obj.key, kind, (kind, namespace))
     for each in filter(None, (obj, prev)):
         yield from ((kind, namespace, *label) for label in each.metadata.labels.items())
         yield from (ref.uid for ref in each.metadata.owner_references)

@@ -1,0 +1,183 @@
+"""Jobs wait their turn: the order, the verdicts and the places."""
+
+import pytest
+from attrs import evolve
+
+from edgek.api.kinds.job import ORDER, Job
+from edgek.api.meta import ObjectKey
+from edgek.api.quantity import Quantity
+from edgek.api.stored.home import HOME
+from edgek.cluster.store.api import Apply
+from edgek.controllers.admission import chain
+from edgek.controllers.admission.request import Request, Tally
+from edgek.controllers.scheduler import placement
+from edgek.status.behaviours import registry
+from edgek.status.behaviours.job import JOB
+from edgek.status.explain.queued import STILL_S
+from tests.support.benches.controllerkit import Bench, deployment_yaml, facts
+
+pytestmark = pytest.mark.slow
+GPU = "nvidia.com/gpu"
+
+
+@pytest.fixture
+def bench():
+    host = facts(cpu="2")
+    amounts = {**host.capacity, GPU: Quantity.parse("1")}
+    return Bench(host=evolve(host, capacity=amounts, allocatable=amounts))
+
+
+def job(name, amount="2", resource="cpu", **pod):
+    limits = {resource: amount} if amount else {}
+    container = {"name": "c", "image": "a", "args": [name], "resources": {"limits": limits}}
+    spec = {"template": {"spec": {"restartPolicy": "Never", "containers": [container], **pod}}}
+    meta = {"name": name, "namespace": "default"}
+    return {"apiVersion": "batch/v1", "kind": "Job", "metadata": meta, "spec": spec}
+
+
+def submit(bench, *docs):
+    """Apply one file. Its last Job gets a pod first."""
+    tally, writes = Tally(), []
+    for doc in docs:
+        key = ObjectKey("Job", "default", doc["metadata"]["name"])
+        how = {"apply": True, "home": lambda: {HOME: "n1"}, "tally": tally}
+        request = Request(doc, bench.store.get(key), bench.snapshot, **how)
+        writes.append(Apply(key, chain.run(request, chain.STEPS).doc))
+    bench.commit(*reversed(writes))
+    bench.run_all()
+
+
+def running(bench):
+    return {p.key.name.split("-")[0]: p for p in bench.live() if p.status.phase == "Running"}
+
+
+def finish(bench, name):
+    bench._status(running(bench)[name], phase="Succeeded", ready=False)
+    bench.run_all()
+
+
+def causes(bench):
+    return registry.summary(bench.snapshot, bench.now).causes
+
+
+def states(bench):
+    cell = JOB.live_columns(bench.snapshot)[1].cell
+    return {d["metadata"]["name"]: cell(d, bench.now) for d in bench.store.list("Job").docs}
+
+
+def web(**how):
+    text = deployment_yaml(replicas=1, **how)
+    return text.replace("name: c,", "name: c, resources: {requests: {cpu: '1'}},")
+
+
+@pytest.mark.parametrize("wants", [("2", "cpu"), ("1", GPU)])
+@pytest.mark.parametrize("files", [["zbya"], "zbya"])
+def test_jobs_of_one_second_start_in_order_and_take_one_line(bench, wants, files):
+    for names in files:
+        submit(bench, *(job(name, *wants) for name in names))
+    assert states(bench) == {"z": "Running", "b": "Queued:1", "y": "Queued:2", "a": "Queued:3"}
+    (cause,) = causes(bench)
+    assert cause.state == "Settling"
+    assert cause.reason.endswith("waits its turn in a queue of 3 Jobs")
+    for name in "zbya":
+        assert set(running(bench)) == {name}
+        finish(bench, name)
+    assert not causes(bench)
+
+
+def test_a_writer_cannot_choose_or_change_a_place(bench):
+    pushy = job("a")
+    pushy["metadata"]["annotations"] = {ORDER: "0"}
+    submit(bench, job("c"), job("b"), pushy)
+    submit(bench, pushy, job("b"))
+    assert states(bench) == {"c": "Running", "b": "Queued:1", "a": "Queued:2"}
+
+
+def test_priority_goes_before_age(bench):
+    kind = "apiVersion: scheduling.k8s.io/v1\nkind: PriorityClass\nmetadata: {name: high}\n"
+    bench.apply(kind + "value: 1000\npreemptionPolicy: Never\n")
+    submit(bench, job("a"), job("b"))
+    submit(bench, job("c", priorityClassName="high"))
+    finish(bench, "a")
+    assert set(running(bench)) == {"c"}
+
+
+def test_only_a_job_without_requests_passes_a_large_one(bench):
+    submit(bench, job("a", "1"), job("large"), job("b", "1"), job("free", ""))
+    assert set(running(bench)) == {"a", "free"}
+    finish(bench, "a")
+    assert set(running(bench)) == {"large", "free"}
+
+
+def test_a_job_that_no_longer_fits_is_a_problem_and_holds_nothing_up(bench):
+    submit(bench, job("a", "500m"), job("large"), job("b", "500m"))
+    bench.apply(web())
+    bench.run_all()
+    assert states(bench) == {"a": "Running", "large": "Pending", "b": "Running"}
+    (cause,) = causes(bench)
+    assert (cause.state, cause.key.name) == ("Unsettled", "large")
+    assert "Insufficient cpu" in cause.reason
+
+
+def test_a_service_gets_the_next_room(bench):
+    submit(bench, *(job(name, "1") for name in "abcd"))
+    bench.advance(5)
+    bench.apply(web())
+    bench.run_all()
+    assert {cause.state for cause in causes(bench)} == {"Settling"}
+    bench.advance(601)
+    assert "waits for running Jobs to end" in causes(bench)[0].reason
+    assert causes(bench)[0].state == "Unsettled"
+    finish(bench, "a")
+    assert set(running(bench)) == {"b", "web"}
+
+
+def test_a_service_keeps_its_room_between_two_versions(bench):
+    recreate = "  strategy: {type: Recreate}\n"
+    bench.apply(web(extra=recreate))
+    bench.settle()
+    submit(bench, job("a", "1"), job("b", "1"))
+    bench._status(running(bench)["web"], ready=False)  # So it need not fetch the next image.
+    bench.apply(web(extra=recreate, image="img:2"))
+    bench.settle()
+    bench.finish_deletions()
+    bench.settle(["scheduler"])
+    bench.run_all()
+    assert running(bench)["web"].spec.containers[0].image == "img:2"
+
+
+@pytest.mark.parametrize("remedy", ["suspend", "delete"])
+def test_a_queue_that_stands_still_is_one_problem(bench, remedy):
+    submit(bench, *map(job, "abcd"))
+    bench.advance(STILL_S - 1)
+    finish(bench, "a")
+    bench.advance(STILL_S - 1)
+    assert [cause.state for cause in causes(bench)] == ["Settling"]
+    bench.advance(2)
+    (cause,) = causes(bench)
+    assert cause.state == "Unsettled"
+    assert remedy in cause.remedy
+    if remedy == "delete":
+        bench.delete(Job, "b")
+    else:
+        bench.edit(Job, "b", lambda doc: doc["spec"].update(suspend=True))
+    bench.run_all()
+    assert [cause.state for cause in causes(bench)] == ["Settling"]
+
+
+def test_a_long_job_with_a_deadline_is_no_problem(bench):
+    submit(bench, job("a", activeDeadlineSeconds=86400), job("b"))
+    bench.advance(2 * STILL_S)
+    assert [cause.state for cause in causes(bench)] == ["Settling"]
+
+
+def test_the_end_of_a_job_does_not_try_or_rewrite_the_whole_queue(bench, monkeypatch):
+    submit(bench, *(job(f"j{n}") for n in range(60)))
+    tried, decide = [], placement.decide
+    monkeypatch.setattr(placement, "decide", lambda *args: tried.append(1) or decide(*args))
+    bench.log.clear()
+    finish(bench, "j0")
+    causes(bench)
+    assert set(running(bench)) == {"j1"}
+    assert len(tried) < 15
+    assert len(bench.log) < 15
