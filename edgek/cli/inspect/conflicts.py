@@ -1,21 +1,24 @@
-"""`edgek conflicts`: lists concurrent writes that lost, and restores them."""
+"""`edgek conflicts`: lists concurrent writes that lost, and restores or dismisses them."""
 
 from __future__ import annotations
 
 import json
 import shlex
+from collections.abc import Iterator
 from typing import Any
 
 import click
 
 from edgek.cli import options
+from edgek.cli.output import difference
 from edgek.cli.output import formats as output
 from edgek.client import kinds, targets
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 
 PATH = "/apis/edgek.dev/v1/conflicts"
-VALUE_CHARS = 100  # of one value in the list; `-o json` shows it whole
+CREATE_AGAIN = "apply its manifest again with that edit"
+LINES_MAX = 40  # of one difference
 
 
 @click.command(
@@ -23,11 +26,13 @@ VALUE_CHARS = 100  # of one value in the list; `-o json` shows it whole
 edgek conflicts
 edgek conflicts --restore deploy/web --register scale
 edgek conflicts --restore deploy/web --register spec --number 2
+edgek conflicts --dismiss deploy/web
 """)
 )
 @click.option(
     "--restore", "about", metavar="KIND/NAME", default="", help="Restore a value that lost."
 )
+@click.option("--dismiss", metavar="KIND/NAME", default="", help="Give up the edits that lost.")
 @click.option("--register", metavar="NAME", default="", help="The part of the object, as listed.")
 @click.option(
     "--number",
@@ -43,17 +48,29 @@ edgek conflicts --restore deploy/web --register spec --number 2
 @click.option("-w", "--watch", is_flag=True, help="Print the list again when it changes.")
 @options.namespace_option
 def conflicts(
-    about: str, register: str, number: int, form: str | None, watch: bool, namespace: str
+    about: str,
+    dismiss: str,
+    register: str,
+    number: int,
+    form: str | None,
+    watch: bool,
+    namespace: str,
 ) -> None:
     """List or restore conflicting writes.
 
     If two hosts change the same part of an object without seeing each other's change, for example
-    during a network partition, one value wins. This command shows the values that lost.
+    during a network partition, one value wins. This command shows how the values that lost differ:
+    "-" marks what is in effect, and "+" what was lost.
     """
+    if about and dismiss:
+        raise Failure("--restore and --dismiss exclude each other", "give one of them")
     client = Client()
     response = client.get(PATH)
+    if dismiss:
+        _dismiss(client, _rows(response), dismiss, register, namespace)
+        return
     if about:
-        _restore(client, response["items"], about, register, number, namespace)
+        _restore(client, _rows(response), about, register, number, namespace)
         return
     _show(response, form)
     if watch:
@@ -75,12 +92,8 @@ def _show(response: dict[str, Any], form: str | None) -> None:
     if form:
         output.write(json.dumps(response, indent=2, ensure_ascii=False) + "\n")
         return
-    for row in response["items"]:
-        where = f" -n {row['namespace']}" if row["namespace"] else ""
-        output.write(f"{row['kind'].lower()}/{row['name']}{where}  {row['register']}\n")
-        output.write(f"  kept    {_version(row['kept'])}\n")
-        for number, lost in enumerate(row["lost"], 1):
-            output.write(f"  lost {number}  {_version(lost)}\n")
+    for row in _rows(response):
+        output.write("".join(f"{line}\n" for line in _lines(row)))
     for row in response["aside"]:
         where = f" -n {row['namespace']}" if row["namespace"] else ""
         output.write(
@@ -96,7 +109,9 @@ def _show(response: dict[str, Any], form: str | None) -> None:
         output.write("... and more\n")
     if response["items"]:
         output.write(f"to restore a lost value: {restoring(response['items'][0])}\n")
-    if not response["items"] and not response["aside"] and not homeless:
+    if response.get("deleted"):
+        output.write(f"to get back the edit of a deleted object, {CREATE_AGAIN}\n")
+    if not _rows(response) and not response["aside"] and not homeless:
         output.write("no conflicts\n")
 
 
@@ -109,17 +124,29 @@ def restoring(row: dict[str, Any]) -> str:
     return f"edgek conflicts --restore {about} --register {register}{number}{where}"
 
 
-def _version(version: dict[str, Any]) -> str:
-    value = "(removed)" if version["value"] is None else json.dumps(version["value"])
-    if len(value) > VALUE_CHARS:
-        value = value[: VALUE_CHARS - 3] + "..."
-    return f"{value}  by {version['node']} at {version['time']}"
+def _rows(response: dict[str, Any]) -> list[Any]:
+    """Only the rows of deleted objects have a `uid`. An older agent lists none of those."""
+    return [*response["items"], *response.get("deleted", ())]
 
 
-def _restore(
-    client: Client, rows: list[Any], about: str, register: str, number: int, namespace: str
-) -> None:
-    target = targets.one([about])
+def _lines(row: dict[str, Any]) -> Iterator[str]:
+    where = f" -n {row['namespace']}" if row["namespace"] else ""
+    kept, is_secret, is_deleted = row["kept"], row["kind"] == "Secret", "uid" in row
+    yield f"{row['kind'].lower()}/{row['name']}{where}  {row['register']}"
+    yield f"  {'deleted' if is_deleted else 'kept':7} by {kept['node']} at {kept['time']}"
+    for number, lost in enumerate(row["lost"], 1):
+        yield f"  lost {number}  by {lost['node']} at {lost['time']}"
+        found = list(difference.lines(kept["value"], lost["value"], hide_values=is_secret))
+        yield from (f"    {line}" for line in found[:LINES_MAX])
+        if is_secret and is_deleted:
+            yield "    the values of a deleted Secret are not kept"
+        elif lost["value"] is None:
+            yield "    + (removed)"
+        elif is_secret or len(found) > LINES_MAX:
+            yield "    to see the values in full: edgek conflicts -o json"
+
+
+def _rows_of(target: targets.Target, rows: list[Any], register: str, namespace: str) -> list[Any]:
     where = namespace if target.kind.namespaced else ""
     mine = [
         row
@@ -129,13 +156,37 @@ def _restore(
     ]
     if not mine:
         raise Failure(f"{target} has no such conflict", "edgek conflicts lists them")
+    return mine
+
+
+def _post(client: Client, row: dict[str, Any], version: dict[str, Any]) -> None:
+    body = {k: row[k] for k in ("kind", "namespace", "name", "register", "uid") if k in row}
+    client.post(PATH, body | {"id": version["id"]})
+
+
+def _dismiss(client: Client, rows: list[Any], about: str, register: str, namespace: str) -> None:
+    target = targets.one([about])
+    mine = _rows_of(target, rows, register, namespace)
+    edits = [row for row in mine if any(lost.get("byPerson") for lost in row["lost"])]
+    if not edits:
+        raise Failure(f"{target} has no lost edit to dismiss", "edgek status warns of those")
+    for row in edits:
+        _post(client, row, row["lost"][0] if "uid" in row else row["kept"])
+        output.write(f"{target} {row['register']}: the lost edit is dismissed\n")
+
+
+def _restore(
+    client: Client, rows: list[Any], about: str, register: str, number: int, namespace: str
+) -> None:
+    target = targets.one([about])
+    mine = [row for row in _rows_of(target, rows, register, namespace) if "uid" not in row]
+    if not mine:
+        raise Failure(f"{target} was deleted, so its edit cannot be restored", CREATE_AGAIN)
     if len(mine) > 1:
         named = ", ".join(row["register"] for row in mine)
         raise Failure(f"{target} has several conflicts: {named}", "choose one with --register NAME")
     lost = mine[0]["lost"]
     if number > len(lost):
         raise Failure(f"{target} {mine[0]['register']} has {len(lost)} lost values, not {number}")
-    body = {**{k: mine[0][k] for k in ("kind", "namespace", "name", "register")}}
-    body["id"] = lost[number - 1]["id"]
-    client.post(PATH, body)
+    _post(client, mine[0], lost[number - 1])
     output.write(f"{target} {mine[0]['register']} restored\n")

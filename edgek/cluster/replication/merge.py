@@ -84,8 +84,11 @@ def prune(record: Record, adopted: Callable[[WriteStamp], bool]) -> Record:
 
 def _merge_tombstones(a: Tombstone, b: Tombstone) -> Tombstone:
     """The newer tombstone, with everything that either has seen."""
-    seen_by_both = join(a.seen, b.seen)
-    return evolve(max(a, b, key=_age), seen=dict(sorted(seen_by_both.items())))
+    return evolve(
+        max(a, b, key=_age),
+        seen=dict(sorted(join(a.seen, b.seen).items())),
+        dismissed=dict(sorted(join(a.dismissed, b.dismissed).items())),
+    )
 
 
 def _age(tombstone: Tombstone) -> tuple[WriteStamp, int]:

@@ -106,13 +106,15 @@ class Record:
 @frozen
 class Tombstone:
     """Records that an incarnation is permanently deleted. `seen` holds the writes that the deletion
-    had seen (`creations.py`), sorted by origin. It is empty for controllers' objects."""
+    had seen (`creations.py`), sorted by origin. It is empty for controllers' objects.
+    `dismissed` holds the lost edits that a person has given up. Older versions ignore it."""
 
     uid: str
     n: int
     stamp: WriteStamp
     at_ms: int
     seen: Vector = NOTHING
+    dismissed: Vector = NOTHING
 
 
 State = Record | Tombstone
@@ -204,6 +206,8 @@ def encode(state: State) -> bytes:
     """A record, a delta or a tombstone as JSON."""
     if isinstance(state, Tombstone):
         dead = {"uid": state.uid, "n": state.n, "dead": tuple(state.stamp), "at": state.at_ms}
+        if state.dismissed:
+            dead["dismissed"] = state.dismissed
         return _fitted({**dead, "seen": state.seen} if state.seen else dead)
     index: dict[WriteStamp, int] = {}
     regs: dict[str, list[Any]] = {}
@@ -256,7 +260,8 @@ def decode(data: bytes | memoryview) -> State:
     doc = orjson.loads(data)
     if "dead" in doc:
         dead = WriteStamp(*doc["dead"])
-        return Tombstone(doc["uid"], doc["n"], dead, doc["at"], doc.get("seen", NOTHING))
+        vectors = doc.get("seen", NOTHING), doc.get("dismissed", NOTHING)
+        return Tombstone(doc["uid"], doc["n"], dead, doc["at"], *vectors)
     stamps = [WriteStamp._make(m) for m in doc["marks"]]
     regs: dict[str, Register] = {}
     for name, row in doc["regs"].items():

@@ -171,7 +171,7 @@ class PutEvent:
 
 @frozen
 class Restore:
-    """Writes again a value that lost a conflict (`replica.conflicts`), identified by its register
+    """Writes again either value of a conflict (`replica.conflicts`), identified by its register
     and stamp. Raises NotFound if the register no longer has that value."""
 
     key: ObjectKey
@@ -179,10 +179,19 @@ class Restore:
     stamp: WriteStamp
 
 
+@frozen
+class DismissEdit:
+    """Gives up an edit that lost to the deletion of that incarnation (`replica.deleted_edits`)."""
+
+    key: ObjectKey
+    uid: str
+    stamp: WriteStamp
+
+
 Write = Create | Replace | Apply | PutStatus | Scale | Bind | Allocate | Delete | PutEvent | Restore
 
 
-AnyWrite = Write | ForeignWrite  # what others wrote: replication/foreign.py
+AnyWrite = Write | DismissEdit | ForeignWrite  # what others wrote: replication/foreign.py
 
 
 @frozen

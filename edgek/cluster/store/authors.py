@@ -3,6 +3,9 @@
 An edit also stamps the register `by/<writer>`, which has no value. It is replicated with the edit
 and shares its stamp. No version of edgek shows a register without a value, so it appears in no
 document, diff or conflict. A write that changes nothing stamps nothing.
+
+A writer's next edit stamps that register again, whatever it changes. So a person's edit also stamps
+`edited/<register>`, and a person's creation `edited/`. These tell whose value lost in a merge.
 """
 
 from __future__ import annotations
@@ -10,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from contextvars import ContextVar
 
-from edgek.cluster.replication.registers import USER_REGISTERS, Record
+from edgek.cluster.replication.registers import USER_REGISTERS, Record, WriteStamp
 from edgek.cluster.store.api import Author
 from edgek.cluster.store.documents import is_user_object
 
@@ -21,6 +24,34 @@ WRITER: ContextVar[str] = ContextVar("writer", default="")
 NAMES_MAX = 32  # for one object. Registers are never removed, so further writers have no name.
 NAME_CHARS_MAX = 100
 _BY = "by/"
+EDITED = "edited/"
+_PROGRAMS = (f"{CLIENT}system:", f"{FILE}in ")  # service accounts and GitSources
+
+
+def is_person(writer: str) -> bool:
+    return writer.startswith((CLIENT, FILE)) and not writer.startswith(_PROGRAMS)
+
+
+def edit_marks(writer: str, changed: Iterable[str]) -> dict[str, None]:
+    """Return the registers that mark the `changed` ones as edited, if the writer is a person."""
+    return {EDITED + name: None for name in changed if is_person(writer) and _is_stated(name)}
+
+
+def is_by_person(record: Record, register: str, stamp: WriteStamp) -> bool:
+    """Return whether a person wrote that version. Older members stamp only `by/`."""
+    return _is_stated(register) and any(
+        version.stamp == stamp
+        for name, mark in record.registers.items()
+        if name.startswith(EDITED) or (name.startswith(_BY) and is_person(name[len(_BY) :]))
+        for version in mark.versions()
+    )
+
+
+def _is_stated(register: str) -> bool:
+    """Return whether people state its value. edgek and kubectl add annotations to their writes."""
+    head, _, name = register.partition("/")
+    is_added = name.partition("/")[0].endswith(("edgek.dev", "kubectl.kubernetes.io"))
+    return register.startswith(USER_REGISTERS) and not (head == "annotations" and is_added)
 
 
 def register_for(writer: str, kind: str, record: Record, changed: Iterable[str]) -> str | None:

@@ -32,7 +32,7 @@ from edgek.cluster.replication.registers import (
     write,
 )
 from edgek.cluster.store.api import Document, Event, EventType, Revision, Written
-from edgek.cluster.store.authors import author_of, register_for
+from edgek.cluster.store.authors import EDITED, author_of, edit_marks, is_person, register_for
 from edgek.cluster.store.documents import Shape, is_user_object, materialise, shape_of, timestamp
 from edgek.cluster.store.layout import encode_key
 from edgek.errors import BadRequest, Conflict, NotFound
@@ -176,6 +176,7 @@ class Batch:
     merged: bool = False  # a record has changed by a merge: only statuses may wait in memory
     tombstones: list[NewTombstone] = field(factory=list)
     parked: dict[bytes, Record | None] = field(factory=dict)  # None: remove it
+    deleted_edits: list[tuple[ObjectKey, Record]] = field(factory=list)
     positions: dict[str, Position] = field(factory=dict)  # of foreign logs
     rows: list[tuple[bytes, bytes]] = field(factory=list)  # of the replication log, foreign
     dropped: list[tuple[str, int, int]] = field(factory=list)  # to drop: origin, after, until
@@ -261,6 +262,8 @@ class Batch:
             dead = self.tombstone(self.uid(key, n - 1)) if n else None
             if not n or (dead is not None and dead.seen):
                 registers[CREATED] = created(stamp, dead.seen if dead else {})
+            if is_person(self.writer):
+                registers[EDITED] = Register(None, stamp)
         record = Record(self.uid(key, n), n, born or self.born, {stamp.origin: 1}, registers)
         parked = self.get_parked(key_bytes) if durable else None
         if parked is None:
@@ -284,7 +287,7 @@ class Batch:
         if not values:
             return Written(Revision(self.origin.prefix | old.revision), old.doc, changed=False)
         if durable and (by := register_for(self.writer, key.kind, old.record, values)):
-            values = {**values, by: None}
+            values = {**values, by: None, **edit_marks(self.writer, values)}
         stamp = self.next_stamp(durable, max(above, replaced_stamp(old.record, values)))
         record, delta = write(old.record, values, stamp, raise_generation=raise_generation)
         if durable and _completes_deletion(record, values, self.now):

@@ -62,6 +62,7 @@ class Group:
     origin: Origin | None = None  # a new one, when this group opened an epoch
     tombstones: list[NewTombstone] = field(factory=list)
     parked: dict[bytes, Record | None] = field(factory=dict)
+    deleted_edits: list[tuple[ObjectKey, Record]] = field(factory=list)
     positions: dict[str, Position] = field(factory=dict)  # of the foreign logs that changed
     rows: list[tuple[bytes, bytes]] = field(factory=list)
     dropped: list[tuple[str, int, int]] = field(factory=list)
@@ -79,6 +80,7 @@ class Group:
         self.ring = self.ring if batch.ring is None else batch.ring
         self.tombstones.extend(batch.tombstones)
         self.parked.update(batch.parked)
+        self.deleted_edits.extend(batch.deleted_edits)
         self.positions.update(batch.positions)
         self.rows.extend(batch.rows)
         self.dropped.extend(batch.dropped)

@@ -281,6 +281,8 @@ def _collect_tombstones(
                 break  # a member may still show the deleted object
             collected[stamp.origin] = max(collected.get(stamp.origin, 0), stamp.seq)
         txn.delete(layout.TOMBSTONES, uid)
+        if txn.get(layout.META, layout.DELETED_EDIT_ROWS + uid):
+            txn.delete(layout.META, layout.DELETED_EDIT_ROWS + uid)
         newest = txn.get(layout.INCARNATIONS, key)
         if newest is not None and layout.decode_deletion(newest)[1] == revision:
             txn.delete(layout.INCARNATIONS, key)

@@ -10,6 +10,7 @@
     aside         as records                     -> FORMAT, record JSON: parked (adopt.py)
     meta          "identity", "state"            -> FORMAT, JSON
                   "origin/", origin (12)         -> FORMAT, JSON: the position in a foreign log
+                  "edit/", uid                   -> FORMAT, JSON: see deleted_edits.py
 
 The version of the "state" row is the store's feature level (`api/levels.py`), which is the highest
 level that any of its objects ever needed. An agent of a lower level does not open the store.
@@ -43,6 +44,7 @@ PARKED = "aside"  # added after FORMAT 1; a store without it has no parked recor
 DATABASES = (RECORDS, LOG, REPLICATION, TOMBSTONES, INCARNATIONS, TOMBSTONE_INDEX, PARKED, META)
 COUNTED = frozenset({RECORDS, LOG, TOMBSTONE_INDEX})  # databases that are counted often
 ORIGIN_ROWS = b"origin/"
+DELETED_EDIT_ROWS = b"edit/"
 
 REVISION_BITS = 39  # 17 years at 1,000 changes a second
 REVISION_MAX = (1 << REVISION_BITS) - 1

@@ -2,7 +2,7 @@
 
 `adopt.py` verifies logs, and `replication/merge.py` decides which value wins. The cases are:
 
-    dead        The incarnation is not newer than a deleted one. It is ignored.
+    dead        The incarnation is not newer than a deleted one. Only `deleted_edits.py` sees it.
     tombstone   It deletes its incarnation and older ones. A newer one survives.
     newer       The newer incarnation wins entirely: DELETED, then ADDED.
                 In these two cases, a creation that the winner has not seen survives as the next
@@ -39,6 +39,7 @@ from edgek.cluster.replication.registers import (
     encode_whole,
     seen,
 )
+from edgek.cluster.store import deleted_edits
 from edgek.cluster.store.api import Event, EventType, Revision
 from edgek.cluster.store.authors import author_of
 from edgek.cluster.store.batch import Batch, Change, Live, held, is_due
@@ -64,10 +65,13 @@ def merge_in(batch: Batch, key: ObjectKey, key_bytes: bytes, state: State, *, wh
     if isinstance(state, Tombstone):
         return _merge_tombstone(batch, key, key_bytes, state)
     if state.n <= batch.last_deleted(key_bytes):
+        if (dead := batch.tombstone(state.uid)) is not None:
+            deleted_edits.note(batch, key, state, dead.seen)
         _repeat_tombstone(batch, key_bytes, state)
         return False
     live = batch.live(key, key_bytes)
     if live is not None and state.n < live.record.n:
+        deleted_edits.note(batch, key, state, known_dead(live.record))
         outlived(batch, key_bytes, state)
         return False
     if live is not None and state.n == live.record.n:
@@ -86,6 +90,7 @@ def merge_in(batch: Batch, key: ObjectKey, key_bytes: bytes, state: State, *, wh
     left = None
     if live is not None:
         left = unseen(live.dotted, known_dead(merged))
+        deleted_edits.note(batch, key, live.dotted, known_dead(merged))
         end(batch, key, key_bytes, live)
         outlived(batch, key_bytes, live.record)
     _appear(batch, key, key_bytes, merged)
@@ -217,6 +222,7 @@ def _merge_tombstone(batch: Batch, key: ObjectKey, key_bytes: bytes, dead: Tombs
     live, left = batch.live(key, key_bytes), None
     if live is not None and live.record.n <= dead.n:
         left = unseen(live.dotted, dead.seen)
+        deleted_edits.note(batch, key, live.dotted, dead.seen)
         end(batch, key, key_bytes, live)
         if live.record.n < dead.n:
             outlived(batch, key_bytes, live.record)

@@ -23,6 +23,7 @@ from edgek.cluster.replication.foreign import (
     ShowStatus,
 )
 from edgek.cluster.replication.registers import Record
+from edgek.cluster.store import deleted_edits
 from edgek.cluster.store.adopt import (
     absorb,
     adopt,
@@ -41,6 +42,7 @@ from edgek.cluster.store.api import (
     Bind,
     Create,
     Delete,
+    DismissEdit,
     Document,
     PutEvent,
     PutStatus,
@@ -320,6 +322,8 @@ def _put_event(batch: Batch, w: PutEvent) -> Written:
 def _restore(batch: Batch, w: Restore) -> Written:
     old = batch.existing("restore", w.key, None, None)
     register = old.record.registers.get(w.register)
+    if register is not None and register.losers and register.stamp == w.stamp:
+        return batch.update(w.key, old, {w.register: register.value})
     lost = [v for v in register.losers if v.stamp == w.stamp] if register is not None else []
     if not lost:
         raise NotFound(
@@ -343,6 +347,7 @@ _PLANNERS: dict[type, Callable[[Batch, Any], Written]] = {
     Delete: _delete,
     PutEvent: _put_event,
     Restore: _restore,
+    DismissEdit: deleted_edits.dismiss,
     Adopt: adopt,
     Absorb: absorb,
     Purge: purge,

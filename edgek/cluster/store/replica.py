@@ -28,6 +28,7 @@ from edgek.cluster.store import adopt, layout
 from edgek.cluster.store.api import Document
 from edgek.cluster.store.batch import Live
 from edgek.cluster.store.core import Core
+from edgek.cluster.store.deleted_edits import DeletedEdit, outstanding
 from edgek.cluster.store.documents import is_user_object, shape_of
 from edgek.cluster.store.group import Group
 from edgek.cluster.store.history import Meta
@@ -193,6 +194,10 @@ class ReplicaSide:
             found = conflicts(record)
             if found and is_user_object(name.kind, record.value("spec")):
                 yield name, found
+
+    def deleted_edits(self) -> list[DeletedEdit]:
+        """People's edits that lost to a deletion, in key order."""
+        return sorted(outstanding(self._present()[0]), key=lambda edit: edit.key)
 
     def record(self, key: ObjectKey) -> Record | None:
         """The stored record, without in-memory changes."""

@@ -3,20 +3,27 @@
 The list also has parked changes, whose object is missing or was deleted long ago (`aside`), and
 objects whose namespace was deleted on another side of a partition (`homeless`). With
 `hideSecrets=true`, the versions of a Secret have no `value`.
+
+People's edits that lost, also to a deletion (`deleted`), are warnings in `status`. A POST ends one:
+it writes the version with that `id` again, or with `uid` gives up that edit of a deleted object.
 """
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import TYPE_CHECKING, Any, cast
 
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
-from edgek.cluster.replication.registers import Conflict, Version, WriteStamp
-from edgek.cluster.store.api import Restore
+from edgek.api.registry import KINDS
+from edgek.cluster.replication.registers import Conflict, Record, Version, WriteStamp
+from edgek.cluster.store.api import DismissEdit, Restore
+from edgek.cluster.store.authors import is_by_person
 from edgek.controllers.lifecycle.orphans import orphaned
 from edgek.controllers.runtime.conflict_events import has_controller
+from edgek.controllers.settled import WARNING, Cause
 from edgek.errors import BadRequest
 from edgek.server.context import Context, admission, find_kind
 from edgek.server.http.messages import Reply, Request
@@ -38,25 +45,64 @@ async def serve(context: Context, request: Request) -> Reply:
     return Reply.json(listed)
 
 
+def warnings(context: Context) -> Iterator[Cause]:
+    """One for each object that the client may get, and of which a person's edit has lost."""
+    reasons: dict[ObjectKey, str] = {}
+    for row in (*_deleted(context), *_conflicts(context)):
+        key = ObjectKey(row["kind"], row["namespace"], row["name"])
+        if lost := next((it for it in row["lost"] if it["byPerson"]), None):
+            winner = "its deletion" if "uid" in row else "another change"
+            reasons[key] = (
+                f"an edit made on {lost['node']} at {lost['time']} is not in effect, "
+                f"because it lost to {winner} on {row['kept']['node']}"
+            )
+    for key, reason in sorted(reasons.items()):
+        about = shlex.quote(f"{key.kind.lower()}/{key.name}")
+        where = f" -n {key.namespace}" if key.namespace else ""
+        remedy = (
+            "`edgek conflicts` shows the edit and how to get it back; "
+            f"to do without it, run `edgek conflicts --dismiss {about}{where}`"
+        )
+        yield Cause(key, key, WARNING, reason, remedy, topic=f"lost edit {key}")
+
+
 def _listed(context: Context) -> dict[str, Any]:
-    replica = cast("LmdbStore", context.store).replica
-    names = _node_names(context)
-    items: list[dict[str, Any]] = []
-    more = False
-    for key, found in replica.all_conflicts():
-        doc = context.store.get(key)
-        if doc is None or has_controller(doc) or not context.may("get", key):
-            continue
-        if len(items) >= LISTED_MAX:
-            more = True
-            break
-        items += _registers(key, found, names)
+    items = list(islice(_conflicts(context), LISTED_MAX + 1))
+    deleted = list(islice(_deleted(context), LISTED_MAX + 1))
     return {
-        "items": items,
-        "aside": _visible(context, replica.parked()),
+        "items": items[:LISTED_MAX],
+        "deleted": deleted[:LISTED_MAX],
+        "aside": _visible(context, cast("LmdbStore", context.store).replica.parked()),
         "homeless": _visible(context, orphaned(context.cache.snapshot)),
-        "more": more,
+        "more": max(len(items), len(deleted)) > LISTED_MAX,
     }
+
+
+def _conflicts(context: Context) -> Iterator[dict[str, Any]]:
+    replica, names = cast("LmdbStore", context.store).replica, _node_names(context)
+    for key, found in replica.all_conflicts():
+        doc, record = context.store.get(key), replica.record(key)
+        if doc and record and not has_controller(doc) and _may_get(context, key):
+            yield from _registers(key, record, found, names)
+
+
+def _deleted(context: Context) -> Iterator[dict[str, Any]]:
+    """Rows like those of conflicts, in which the deletion is what was kept."""
+    names = _node_names(context)
+    for edit in cast("LmdbStore", context.store).replica.deleted_edits():
+        for register, lost in edit.lost.items() if _may_get(context, edit.key) else ():
+            yield {
+                **edit.key._asdict(),
+                "uid": edit.deletion.uid,
+                "register": register,
+                "kept": _version(Version(None, edit.deletion.stamp), names),
+                "lost": [_version(lost, names) | {"byPerson": True}],
+            }
+
+
+def _may_get(context: Context, key: ObjectKey) -> bool:
+    """The store also holds the kinds of newer members, which nobody can get here."""
+    return key.kind in KINDS.by_name and context.may("get", key)
 
 
 def _visible(context: Context, keys: Iterable[ObjectKey]) -> list[dict[str, str]]:
@@ -65,7 +111,7 @@ def _visible(context: Context, keys: Iterable[ObjectKey]) -> list[dict[str, str]
 
 
 def _registers(
-    key: ObjectKey, found: tuple[Conflict, ...], names: dict[str, str]
+    key: ObjectKey, record: Record, found: tuple[Conflict, ...], names: dict[str, str]
 ) -> Iterator[dict[str, Any]]:
     """One row for each register, with the value that was kept and those that lost."""
     by_register: dict[str, list[Conflict]] = {}
@@ -77,7 +123,11 @@ def _registers(
             **key._asdict(),
             "register": register,
             "kept": _version(rows[0].kept, names),
-            "lost": [_version(row.lost, names) for row in rows],
+            "lost": [
+                _version(row.lost, names)
+                | {"byPerson": is_by_person(record, register, row.lost.stamp)}
+                for row in rows
+            ],
         }
 
 
@@ -109,6 +159,14 @@ async def _restore(context: Context, request: Request) -> Reply:
     kind = find_kind(fields["kind"])
     namespace = fields["namespace"] if kind.namespaced else ""
     key = ObjectKey(kind.name, namespace, fields["name"])
+    if uid := body.get("uid"):
+        wanted = fields["id"], uid, key.kind
+        if all(
+            (row["lost"][0]["id"], row["uid"], row["kind"]) != wanted for row in _deleted(context)
+        ):
+            return Reply.json({})  # Dismissing a later edit from the same host has ended it.
+        await context.store.commit([DismissEdit(key, uid, _mark(fields["id"]))])
+        return Reply.json({})
     if (old := context.store.get(key)) is not None:  # Otherwise the store raises NotFound.
         await admission(context).admit(old, old, subresource="restore")
     (written,) = await context.store.commit([Restore(key, fields["register"], _mark(fields["id"]))])

@@ -23,9 +23,18 @@ from edgek.api.workload import WORKLOADS
 from edgek.cluster.cache.history import Finding
 from edgek.cluster.store.api import Document
 from edgek.controllers.findings import evidence
-from edgek.controllers.settled import UNSETTLED, WARNING, Cause, Settled, Summary, summarise
+from edgek.controllers.settled import (
+    SETTLING,
+    UNSETTLED,
+    WARNING,
+    Cause,
+    Settled,
+    Summary,
+    summarise,
+)
 from edgek.server.context import Context, not_found
 from edgek.server.http.messages import Query, Request
+from edgek.server.native import conflicts
 from edgek.server.rest.events import cluster_events
 from edgek.server.rest.selection import Selection
 from edgek.status.behaviours.registry import explain, settled, summary, summary_around
@@ -55,6 +64,9 @@ def status(context: Context, *, every: bool = False) -> dict[str, Any]:
     for entry, (key, verdict) in zip(entries, listed, strict=True):
         if verdict.state == UNSETTLED and _has_failed_for_good(context, key):
             entry["failedForGood"] = True
+    causes = sorted(
+        (*whole.causes, *conflicts.warnings(context)), key=lambda c: c.state == SETTLING
+    )
     node = context.config.node_name
     return {
         "node": node,
@@ -62,7 +74,7 @@ def status(context: Context, *, every: bool = False) -> dict[str, Any]:
         "settled": {"state": whole.state, "reason": whole.reason},
         "unsettled": entries,
         "unsettledCount": len(whole.objects),
-        "causes": [_cause(cause) for cause in whole.causes],
+        "causes": [_cause(cause) for cause in causes],
         **_probation(context),
         **_data(context),
         **_host_status(context),

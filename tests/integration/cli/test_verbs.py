@@ -10,6 +10,7 @@ import struct
 import subprocess
 import sys
 import termios
+import time
 from pathlib import Path
 
 import pytest
@@ -21,6 +22,7 @@ from edgek.cluster.replication.foreign import Adopt
 from edgek.cluster.store.api import Apply, Create, Delete, PutEvent, PutStatus
 from edgek.sources.filedrop import task as filedrop
 from tests.fakes.store import MemoryStore
+from tests.support.cluster.replicas import hand_over
 from tests.support.objects.memberkit import node
 from tests.support.server.command import COMMAND, MANIFEST, POD, WEB, Edgek, edgek
 from tests.support.server.serverkit import serving
@@ -825,8 +827,8 @@ async def test_conflicts_shows_both_values_and_restores_one(edgek):
     store = edgek.world.store
     await write_on_another_side(store)
     shown = await edgek("conflicts")
-    assert re.search(r"deployment/web -n default  scale\n  kept    7  by \S+ at \S+\n", shown)
-    assert re.search(r"  lost 1  2  by ", shown)
+    assert re.search(r"deployment/web -n default  scale\n  kept    by \S+ at \S+\n", shown)
+    assert re.search(r"  lost 1  by .*\n    - 7\n    \+ 2\n", shown)
     told = re.search(r"^to restore a lost value: edgek (.*)$", shown, re.MULTILINE)
     assert told, "a person must not have to guess the flags"
     assert told[1].startswith("conflicts --restore deployment/web --register ")
@@ -851,3 +853,20 @@ async def test_get_shows_managed_fields_only_on_request(edgek):
     await client.ask("PATCH", path, {"data": {"a": "1"}}, headers=headers)
     assert "somebody" not in await edgek("get", "cm", "-o", "yaml")
     assert "manager: somebody" in await edgek("get", "cm", "-o", "yaml", "--show-managed-fields")
+
+
+@pytest.mark.parametrize("is_deleted", [False, True])
+async def test_a_lost_edit_is_a_warning_until_its_remedy_is_run(edgek, is_deleted):
+    await edgek("create", "configmap", "c", "--from-literal=k=old")
+    store, key = edgek.world.store, ObjectKey("ConfigMap", "default", "c")
+    other = MemoryStore(cluster_id="c", node_key="other", clock=lambda: time.time() + 1)
+    hand_over(store, other)
+    await edgek("patch", "configmap", "c", "-p", '{"data": {"k": "mine"}}')
+    await other.commit([Delete(key) if is_deleted else Apply(key, {"data": {"k": "theirs"}})])
+    hand_over(other, store)
+    assert '    + data.k: "mine"\n' in await edgek("conflicts")
+    status = await edgek("status")
+    assert "Warning    configmap/c: an edit made on" in status
+    await edgek(*re.search(r"run `edgek (conflicts .*)`", status)[1].split())
+    assert "Warning" not in await edgek("status")
+    assert (store.get(key) or {}).get("data") == (None if is_deleted else {"k": "theirs"})

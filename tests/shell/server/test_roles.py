@@ -15,13 +15,14 @@ from edgek.api.meta import ObjectKey
 from edgek.api.registry import KINDS
 from edgek.api.stored.update_record import PREFIX, PROBATION, ROLLED_BACK, Update
 from edgek.cluster.replication.foreign import Adopt
-from edgek.cluster.store.api import Apply, PutStatus
+from edgek.cluster.store.api import Apply, Delete, PutStatus
 from edgek.controllers.access.principal import PRINCIPAL_HEADER, Principal
 from edgek.errors import Unauthorized
 from edgek.server import app, audit, guard, permissions, routes
 from edgek.server.http.messages import Peer, Query, Request
 from edgek.server.rest.selection import continue_token
 from tests.fakes.store import MemoryStore
+from tests.support.cluster.replicas import hand_over
 from tests.support.server.rolekit import (
     HOST_PATH,
     NATIVE,
@@ -303,6 +304,22 @@ async def test_conflicts_show_only_the_values_that_the_user_may_get():
         for user, seen in (("", {"shop", "bank"}), ("ed", {"shop"}), ("vera", set())):
             items = (await it.ask(user, "GET", f"{NATIVE}/conflicts")).json()["items"]
             assert {item["namespace"] for item in items} == seen
+
+
+async def test_an_edit_of_a_deleted_secret_is_told_only_to_who_may_get_it():
+    async with cluster() as it:
+        store, key = it.world.store, ObjectKey("Secret", "shop", "s")
+        other = MemoryStore(cluster_id="c", node_key="other", clock=lambda: 1_790_000_005.0)
+        await other.commit([Apply(key, doc("Secret", "s", "shop"))])
+        hand_over(other, store)
+        await it.ask("ed", "PATCH", "/api/v1/namespaces/shop/secrets/s", {"data": {"k": "dHdv"}})
+        await other.commit([Delete(key)])
+        hand_over(other, store)
+        for user, count in (("ed", 1), ("vera", 0)):
+            rows = (await it.ask(user, "GET", f"{NATIVE}/conflicts")).json()["deleted"]
+            assert [row["lost"][0]["value"] for row in rows] == [None] * count
+            causes = (await it.ask(user, "GET", f"{NATIVE}/status")).json()["causes"]
+            assert sum("its deletion" in cause["reason"] for cause in causes) == count
 
 
 @pytest.mark.parametrize(

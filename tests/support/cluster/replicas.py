@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from edgek.api.meta import ObjectKey
+from edgek.cluster.replication.foreign import Adopt
 from edgek.cluster.replication.registers import Tombstone, decode
 from edgek.cluster.store.layout import decode_key
 from edgek.cluster.store.reading import ReadSide
@@ -33,3 +34,10 @@ def false_alarms(store: ReadSide, peer: ReadSide, reported: Iterable[bytes]) -> 
     """The objects that are reported to differ between two stores and do not."""
     keys = map(decode_key, reported)
     return [key for key in keys if store.replica.record(key) == peer.replica.record(key)]
+
+
+def hand_over(source, target):
+    """Have one store in memory adopt the other's own log."""
+    origin = source.replica.origin
+    rows = source.replica.entries(origin, 0, count_max=1000, bytes_max=1 << 30)
+    target.commit_now([Adopt(origin, tuple(rows))])

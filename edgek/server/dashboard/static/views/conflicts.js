@@ -63,7 +63,7 @@ export default function Conflicts() {
   const events = useList(collection("/api/v1", "events", namespace) + CONFLICT_EVENTS);
   const { data, error } = useLive("/apis/edgek.dev/v1/conflicts?hideSecrets=true", [events.items, changes]);
   const chosen = (rows) => (rows ?? []).filter((row) => !namespace || !row.namespace || row.namespace === namespace);
-  const [items, aside, homeless] = [data?.items, data?.aside, data?.homeless].map(chosen);
+  const [items, aside, homeless, deleted] = [data?.items, data?.aside, data?.homeless, data?.deleted].map(chosen);
   const note = (text) => (key) => html`<p class="notice warn">${key.kind} <${ObjectLink} ...${key} />: ${text}</p>`;
   return html`
     <div class="toolbar">
@@ -74,9 +74,11 @@ export default function Conflicts() {
       ${" "}every host. The other is listed here until that part is written again.</p>
     <${ErrorNote} error=${error} />
     ${!data && !error && html`<${Loading} />`}
-    ${data && !(items.length + aside.length + homeless.length) && html`<${Empty}>${events.forbidden
+    ${data && !(items.length + aside.length + homeless.length + deleted.length) && html`<${Empty}>${events.forbidden
       ? `Your role does not allow following conflicts in the namespace ${namespace}.`
       : `There are no conflicts${namespace && ` in the namespace ${namespace}`}${mayReadAll ? "" : " among the objects that your role may read"}.`}<//>`}
+    ${deleted.map(({ kind, namespace, name, register }) =>
+      note(`an edit of its ${register} lost to its deletion. The command below shows it.`)({ kind, namespace, name }))}
     ${aside.map(note("a change is not merged, because the object is missing."))}
     ${homeless.map(note("its namespace was deleted on another host. It stays until you delete it or create the namespace again."))}
     ${items.map((conflict) => html`<${Conflict} key=${[conflict.kind, conflict.namespace, conflict.name, conflict.register].join("/")}
