@@ -22,8 +22,9 @@ from typing import NamedTuple
 import trio
 
 from edgek.api.core import Node
+from edgek.api.kinds.addresspool import L2Advertisement
 from edgek.api.kinds.autoscaler import Autoscaler
-from edgek.api.kinds.node import is_storage_news
+from edgek.api.kinds.node import is_placement_news
 from edgek.api.kinds.user import User
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import Pod
@@ -96,7 +97,14 @@ async def run_dataplane(
     Endpoints on hosts that `membership` reports as down are left out. The task counts as started
     after the first attempt, even a failed one. Without `wake`, no Service sleeps. Until `catch_up`
     returns, the host announces only the addresses that it already carries."""
-    with ExitStack() as stack, cache.changes((*KINDS, *SCALING_KINDS, User)) as changes:
+
+    def ignores(new: Object, old: Object | None) -> bool:
+        if old is None or not is_placement_news(new, old):
+            return False
+        # An advertisement can select its hosts by any label.
+        return new.metadata.labels == old.metadata.labels or not cache.snapshot.has(L2Advertisement)
+
+    with ExitStack() as stack, cache.changes((*KINDS, *SCALING_KINDS, User), ignores) as changes:
         reconciler = _Reconciler(config, cache, registry, membership, wg, wake, stack)
         if host_ports is not None:
             reconciler.follow_host_ports(host_ports)
@@ -186,12 +194,8 @@ class _Reconciler:
     # --- noticing --------------------------------------------------------------------------------
 
     async def follow_objects(self, changes: Changes) -> None:
-        nodes: dict[ObjectKey, Object] = {}  # as last seen
         while True:
             keys = await changes.wait()
-            if changed := [key for key in keys if key.kind == Node.KIND]:
-                old, nodes = nodes, {node.key: node for node in self._cache.snapshot.list(Node)}
-                keys -= {key for key in changed if is_storage_news(nodes.get(key), old.get(key))}
             if users := {key for key in keys if key.kind == User.KIND}:
                 keys -= users
                 self._uses = None

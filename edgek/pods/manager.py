@@ -29,6 +29,7 @@ from edgek.api.kinds.httproute import HTTPRoute
 from edgek.api.kinds.image import Image
 from edgek.api.kinds.ingressroute import IngressRoute
 from edgek.api.kinds.job import Job
+from edgek.api.kinds.node import is_placement_news
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.pod_state import is_terminal
@@ -252,6 +253,7 @@ class _PodManager:
             imported=imported,
         )
         self._image_peers = peers
+        self._node: Node | None = None  # this host's, as of its last change
         self._has_skipped = False  # A pod got no worker because the store was catching up.
         self._kept_images: Callable[[], Iterable[str]] = tuple  # the ids that rollbacks need
         pods.images = ImageStore(
@@ -448,10 +450,7 @@ class _PodManager:
                     worker.wake()
         elif key.kind == Node.KIND:
             if key.name == self._deps.config.node_name:
-                self._collector.changed()
-                for worker in self._pods.workers.values():
-                    worker.retry_blocked(volumes=False)
-                    worker.retry_claims()
+                self._node_changed()
         elif key.kind in (PersistentVolume.KIND, PersistentVolumeClaim.KIND):
             for worker in self._pods.workers.values():
                 if worker.state.pod.claim_names():
@@ -472,6 +471,17 @@ class _PodManager:
                     worker.wake()  # It keeps the old values, and says so.
                 elif _uses(worker.state.pod, key):
                     worker.retry_blocked(volumes=True)
+
+    def _node_changed(self) -> None:
+        old, self._node = self._node, self._deps.snapshot.get(Node, "", self._deps.config.node_name)
+        concerns_all = not is_placement_news(self._node, old)
+        has_reported = not (old and self._node and old.status == self._node.status)
+        self._collector.changed()
+        for worker in self._pods.workers.values():
+            state = worker.state
+            if concerns_all or state.blocked or (has_reported and state.pod.claim_names()):
+                worker.retry_blocked(volumes=False)
+            worker.retry_claims()
 
     def _presence_changed(self, _: frozenset[str]) -> None:
         if self._has_skipped:

@@ -8,7 +8,7 @@ import attrs
 import pytest
 
 from edgek.api.core import Node, Service
-from edgek.api.kinds.node import NodeAddress, NodeVolume, is_storage_news
+from edgek.api.kinds.node import NodeAddress, NodeVolume, is_placement_news
 from edgek.controllers.runtime.writes import put_status
 from edgek.status.behaviours.registry import summary
 from edgek.status.settledness.reads import Reads, marks_of
@@ -81,10 +81,20 @@ def test_a_change_of_a_service_or_a_volume_does_not_reconcile_every_route():
     assert caused_by(lambda: report(volumes=(), addresses=(moved,))) >= 6
 
 
-def test_a_node_that_is_announced_again_is_not_storage_news():
+def test_a_node_that_is_announced_again_is_not_placement_news():
     node = Bench().snapshot.list(Node)[0]
-    assert not is_storage_news(node, node)
-    assert not is_storage_news(node, None)
+    assert not is_placement_news(node, node)
+    assert not is_placement_news(node, None)
+
+
+@pytest.mark.parametrize(
+    ("label", "expected"),
+    [("rack", True), ("edgek.dev/part-time", False), ("topology.kubernetes.io/zone", False)],
+)
+def test_only_peoples_own_labels_are_placement_news(label, expected):
+    node = Bench().snapshot.list(Node)[0]
+    meta = attrs.evolve(node.metadata, labels={**node.metadata.labels, label: "true"})
+    assert is_placement_news(attrs.evolve(node, metadata=meta), node) == expected
 
 
 def test_the_pause_after_a_pass_grows_with_its_cost_within_bounds(monkeypatch):

@@ -208,13 +208,31 @@ class Node(Object):
         return next((grant for grant in self.grants(type) if grant.name == name), None)
 
 
-def is_storage_news(new: Object | None, old: Object | None) -> bool:
-    """Return whether only a Node's reports on its storage differ, as they do for each volume."""
-    if not (isinstance(new, Node) and isinstance(old, Node)) or new.status == old.status:
+def is_placement_news(new: Object | None, old: Object | None) -> bool:
+    """Return whether a Node has changed only in what decides where pods and their data can go.
+
+    That is its reports on storage and images, its cordon and taints, and people's own labels and
+    annotations. Routes and certificates depend on none of them."""
+    if not (isinstance(new, Node) and isinstance(old, Node)) or new == old:
         return False
-    meta = evolve(old.metadata, resource_version=new.metadata.resource_version)
-    status = evolve(old.status, storage=new.status.storage, volumes=new.status.volumes)
-    return new == evolve(old, metadata=meta, status=status)
+    return _without_placement(new) == _without_placement(old)
+
+
+def _without_placement(node: Node) -> Node:
+    meta = evolve(
+        node.metadata,
+        resource_version=None,
+        generation=None,
+        labels=_reserved(node.metadata.labels),
+        annotations=_reserved(node.metadata.annotations),
+    )
+    spec = evolve(node.spec, unschedulable=None, taints=())
+    status = evolve(node.status, storage=(), volumes=(), images=(), image_store=None)
+    return evolve(node, metadata=meta, spec=spec, status=status)
+
+
+def _reserved(entries: Mapping[str, str]) -> dict[str, str]:
+    return {k: v for k, v in entries.items() if "edgek.dev/" in k or "kubernetes.io/" in k}
 
 
 def _validate(found: Findings, node: Node) -> None:

@@ -49,6 +49,7 @@ POISON_KEYS_MAX = 64
 WHOLE_EVENTS_MAX = 64  # A longer batch would hold up the event loop if it were applied at once.
 
 Observer = Callable[[Object, Object | None], None]
+Ignores = Callable[[Object, Object | None], bool]
 LivenessListener = Callable[[frozenset[str]], None]
 
 
@@ -64,8 +65,9 @@ class CacheStatistics:
 class Changes:
     """Keys that changed, for one reader. See `Cache.changes`."""
 
-    def __init__(self, kinds: frozenset[str]) -> None:
+    def __init__(self, kinds: frozenset[str], ignores: Ignores | None = None) -> None:
         self._kinds = kinds
+        self.ignores = ignores
         self._keys: set[ObjectKey] = set()
         self._ready = trio.Event()
 
@@ -231,9 +233,12 @@ class Cache:
             self._liveness_listeners.remove(listener)
 
     @contextmanager
-    def changes(self, kinds: Iterable[type[Object]]) -> Iterator[Changes]:
-        """Follow these kinds. Only later changes are reported, so read the snapshot first."""
-        changes = Changes(frozenset(cls.KIND for cls in kinds))
+    def changes(
+        self, kinds: Iterable[type[Object]], ignores: Ignores | None = None
+    ) -> Iterator[Changes]:
+        """Follow these kinds. Only later changes are reported, so read the snapshot first.
+        A change is left out if `ignores(obj, prev)` is true."""
+        changes = Changes(frozenset(cls.KIND for cls in kinds), ignores)
         self._changes.append(changes)
         try:
             yield changes
@@ -360,7 +365,8 @@ class Cache:
             observer(obj, prev)
         key = obj.key
         for changes in self._changes:
-            changes.note(key)
+            if not (changes.ignores and changes.ignores(obj, prev)):
+                changes.note(key)
 
     def _advance(self, revision: int, *, anew: bool = False) -> None:
         if anew or revision > self._revision:

@@ -16,7 +16,7 @@ from edgek.api.kinds.certificate import (
     CertificateStatus,
 )
 from edgek.api.kinds.issuer import ClusterIssuer, Issuer
-from edgek.api.kinds.node import is_storage_news
+from edgek.api.kinds.node import is_placement_news
 from edgek.api.machinery.times import from_epoch
 from edgek.api.meta import Condition, Object, ObjectKey, ObjectMeta, set_condition
 from edgek.cluster.cache.snapshot import Snapshot
@@ -206,5 +206,5 @@ def controller(mine: Attempts) -> Controller:
             **home.watches(Certificate),
         },
         wakes=mine.wakes,
-        ignores=is_storage_news,
+        ignores=is_placement_news,
     )

@@ -22,7 +22,7 @@ from edgek.api.ingress import (
 from edgek.api.kinds.gateway import ReferenceGrant
 from edgek.api.kinds.ingress_annotations import ignored_message
 from edgek.api.kinds.middleware import Middleware
-from edgek.api.kinds.node import is_storage_news
+from edgek.api.kinds.node import is_placement_news
 from edgek.api.meta import Object, ObjectKey
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.runtime.types import DONE, Controller, Notice, Result, every
@@ -105,5 +105,5 @@ CONTROLLER = Controller(
         Middleware: every(Ingress),
         Node: every(Ingress),
     },
-    ignores=is_storage_news,
+    ignores=is_placement_news,
 )

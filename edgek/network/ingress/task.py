@@ -26,7 +26,7 @@ from edgek.api.kinds.httproute import BackendTLSPolicy, HTTPRoute
 from edgek.api.kinds.ingressroute import IngressRoute
 from edgek.api.kinds.issuer import ClusterIssuer, Issuer
 from edgek.api.kinds.middleware import Middleware
-from edgek.api.kinds.node import PORT_IN_USE, ROUTE_REFUSED
+from edgek.api.kinds.node import PORT_IN_USE, ROUTE_REFUSED, is_placement_news
 from edgek.api.machinery.dualstack import ipv6_of
 from edgek.api.meta import ObjectKey
 from edgek.cluster.cache.cache import Cache, Changes
@@ -93,7 +93,7 @@ async def run(
 ) -> None:
     """Until cancelled; leaves the proxy running. Started at once. `ipv6_prefix`: as the
     dataplane has it."""
-    with cache.changes(FOLLOWED) as changes:
+    with cache.changes(FOLLOWED, is_placement_news) as changes:
         async with trio.open_nursery() as nursery:
             reconciler = _Reconciler(config, cache, health, host_ports, ipv6_prefix, nursery)
             nursery.start_soon(reconciler.follow_objects, changes)

@@ -15,6 +15,7 @@ from typing import Any
 import trio
 
 from edgek.api.core import Event, Node
+from edgek.api.kinds.node import is_placement_news
 from edgek.api.meta import Object, ObjectKey
 from edgek.cluster.cache.cache import Cache
 from edgek.cluster.store.api import Store
@@ -35,6 +36,7 @@ COLLECT_S = 1.0  # Changes are collected for this long, so a burst is judged onc
 REST_MAX_S = 5.0  # the longest pause after a costly pass
 WAIT_MAX_S = 3600.0  # A longer wait is cut short, because the wall clock may be set meanwhile.
 EVENTS_MAX = 20  # for one pass, so that a lost host does not displace all other Events
+_ROUTING = frozenset({"Ingress", "IngressRoute", "HTTPRoute", "Certificate"})
 _RANK = {kind: rank for rank, kind in enumerate(behaviours.BEHAVIOURS)}
 
 Listener = Callable[[Summary], None]
@@ -54,6 +56,7 @@ class Monitor:
         self._all_wanted = True
         self._changed: set[ObjectKey] = set()
         self._marks: set[Hashable] = set()  # of those changes
+        self._placement_marks: set[Hashable] = set()  # of those that cannot unsettle a route
         self._reads: dict[ObjectKey, tuple[Hashable, ...]] = {}  # the marks of each verdict
         self._open: dict[ObjectKey, Settled] = {}  # not Settled, or with a warning
         self._bad: dict[ObjectKey, Object] = {}  # the Unsettled objects
@@ -100,7 +103,8 @@ class Monitor:
             log.exception("settledness.bug key=%s", obj.key)
         if obj.KIND != Event.KIND:
             self._changed.add(obj.key)
-            self._marks.update(marks_of(obj, prev))
+            marks = self._placement_marks if is_placement_news(obj, prev) else self._marks
+            marks.update(marks_of(obj, prev))
             self._wake.set()
 
     async def _judge(self) -> None:
@@ -132,6 +136,10 @@ class Monitor:
             keys.update(obj.key for obj in behaviours.candidates(self._snapshot))
         elif marks:
             keys.update(key for key, read in self._reads.items() if not marks.isdisjoint(read))
+        if self._placement_marks:
+            marks, self._placement_marks = self._placement_marks, set()
+            readers = (key for key, read in self._reads.items() if not marks.isdisjoint(read))
+            keys.update(key for key in readers if key.kind not in _ROUTING or key in self._open)
         return keys
 
     def _judge_one(self, key: ObjectKey) -> None:

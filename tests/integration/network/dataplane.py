@@ -80,7 +80,7 @@ class PlainCache:
         self._event.set()
 
     @contextmanager
-    def changes(self, kinds: Iterable[type[Object]]):
+    def changes(self, kinds: Iterable[type[Object]], ignores=None):
         yield self
 
     async def wait(self) -> set[ObjectKey]:
