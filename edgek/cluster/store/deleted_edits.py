@@ -15,7 +15,6 @@ from edgek.cluster.replication.registers import (
     Record,
     Register,
     Tombstone,
-    Vector,
     Version,
     decode,
     decode_record,
@@ -23,12 +22,8 @@ from edgek.cluster.replication.registers import (
     seen,
 )
 from edgek.cluster.store import layout
-from edgek.cluster.store.api import DismissEdit, Revision, Written
-from edgek.cluster.store.authors import is_by_person
-from edgek.cluster.store.batch import Batch
 from edgek.cluster.store.layout import Reader, Txn
-from edgek.errors import NotFound
-from edgek.util.classes import evolve, frozen
+from edgek.util.classes import frozen
 
 
 @frozen
@@ -36,31 +31,6 @@ class DeletedEdit:
     key: ObjectKey
     deletion: Tombstone
     lost: dict[str, Version]  # by register
-
-
-def note(batch: Batch, key: ObjectKey, record: Record, known: Vector) -> None:
-    """Stage the edits in a record or delta whose deletion had seen only the writes `known`."""
-    if not known:  # It was a controller's object.
-        return
-    lost = {
-        name: Register(None if key.kind == "Secret" else r.value, r.stamp, r.replaced)
-        for name, r in record.registers.items()
-        if not covers(known, r.stamp) and is_by_person(record, name, r.stamp)
-    }
-    if lost:
-        batch.deleted_edits.append((key, evolve(record, registers=lost)))
-        batch.merged = True
-
-
-def dismiss(batch: Batch, w: DismissEdit) -> Written:
-    key_bytes, dead = layout.encode_key(w.key), batch.tombstone(w.uid)
-    if dead is None or batch.uid(w.key, dead.n) != w.uid:
-        raise NotFound(f"dismiss the edit of {w.key}: no such deletion is known")
-    dead = evolve(dead, dismissed=join(dead.dismissed, {w.stamp.origin: w.stamp.seq}))
-    batch.note(key_bytes, dead)
-    batch.revision += 1
-    batch.put_tombstone(key_bytes, dead.uid, dead.n, encode(dead))
-    return Written(Revision(batch.origin.prefix | batch.revision), {})
 
 
 def put(txn: Txn, key: ObjectKey, edit: Record) -> None:

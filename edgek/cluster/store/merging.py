@@ -2,7 +2,7 @@
 
 `adopt.py` verifies logs, and `replication/merge.py` decides which value wins. The cases are:
 
-    dead        The incarnation is not newer than a deleted one. Only `deleted_edits.py` sees it.
+    dead        The incarnation is not newer than a deleted one. Only its edits are noted.
     tombstone   It deletes its incarnation and older ones. A newer one survives.
     newer       The newer incarnation wins entirely: DELETED, then ADDED.
                 In these two cases, a creation that the winner has not seen survives as the next
@@ -26,7 +26,7 @@ from attrs import evolve
 from edgek.api.meta import ObjectKey
 from edgek.cluster.replication.creations import CREATED, is_seen, known_dead, unseen
 from edgek.cluster.replication.hlc import ZERO
-from edgek.cluster.replication.merge import merge
+from edgek.cluster.replication.merge import covers, merge
 from edgek.cluster.replication.orphaned_writes import overtaken
 from edgek.cluster.replication.registers import (
     NO_STAMP,
@@ -34,14 +34,14 @@ from edgek.cluster.replication.registers import (
     Register,
     State,
     Tombstone,
+    Vector,
     conflicts,
     encode,
     encode_whole,
     seen,
 )
-from edgek.cluster.store import deleted_edits
 from edgek.cluster.store.api import Event, EventType, Revision
-from edgek.cluster.store.authors import author_of
+from edgek.cluster.store.authors import author_of, is_by_person
 from edgek.cluster.store.batch import Batch, Change, Live, held, is_due
 from edgek.cluster.store.documents import materialise
 from edgek.cluster.store.layout import decode_key
@@ -66,12 +66,12 @@ def merge_in(batch: Batch, key: ObjectKey, key_bytes: bytes, state: State, *, wh
         return _merge_tombstone(batch, key, key_bytes, state)
     if state.n <= batch.last_deleted(key_bytes):
         if (dead := batch.tombstone(state.uid)) is not None:
-            deleted_edits.note(batch, key, state, dead.seen)
+            _note_lost_edits(batch, key, state, dead.seen)
         _repeat_tombstone(batch, key_bytes, state)
         return False
     live = batch.live(key, key_bytes)
     if live is not None and state.n < live.record.n:
-        deleted_edits.note(batch, key, state, known_dead(live.record))
+        _note_lost_edits(batch, key, state, known_dead(live.record))
         outlived(batch, key_bytes, state)
         return False
     if live is not None and state.n == live.record.n:
@@ -90,11 +90,25 @@ def merge_in(batch: Batch, key: ObjectKey, key_bytes: bytes, state: State, *, wh
     left = None
     if live is not None:
         left = unseen(live.dotted, known_dead(merged))
-        deleted_edits.note(batch, key, live.dotted, known_dead(merged))
+        _note_lost_edits(batch, key, live.dotted, known_dead(merged))
         end(batch, key, key_bytes, live)
         outlived(batch, key_bytes, live.record)
     _appear(batch, key, key_bytes, merged)
     return _keep_unseen(batch, key, key_bytes, left) or bool(conflicts(merged))
+
+
+def _note_lost_edits(batch: Batch, key: ObjectKey, record: Record, known: Vector) -> None:
+    """Stage the edits in a record or delta whose deletion had seen only the writes `known`."""
+    if not known:  # It was a controller's object.
+        return
+    lost = {
+        name: Register(None if key.kind == "Secret" else r.value, r.stamp, r.replaced)
+        for name, r in record.registers.items()
+        if not covers(known, r.stamp) and is_by_person(record, name, r.stamp)
+    }
+    if lost:
+        batch.deleted_edits.append((key, evolve(record, registers=lost)))
+        batch.merged = True
 
 
 def _repeat_tombstone(batch: Batch, key_bytes: bytes, state: Record) -> None:
@@ -222,7 +236,7 @@ def _merge_tombstone(batch: Batch, key: ObjectKey, key_bytes: bytes, dead: Tombs
     live, left = batch.live(key, key_bytes), None
     if live is not None and live.record.n <= dead.n:
         left = unseen(live.dotted, dead.seen)
-        deleted_edits.note(batch, key, live.dotted, dead.seen)
+        _note_lost_edits(batch, key, live.dotted, dead.seen)
         end(batch, key, key_bytes, live)
         if live.record.n < dead.n:
             outlived(batch, key_bytes, live.record)

@@ -22,8 +22,8 @@ from edgek.cluster.replication.foreign import (
     Repeat,
     ShowStatus,
 )
-from edgek.cluster.replication.registers import Record
-from edgek.cluster.store import deleted_edits
+from edgek.cluster.replication.merge import join
+from edgek.cluster.replication.registers import Record, encode
 from edgek.cluster.store.adopt import (
     absorb,
     adopt,
@@ -48,6 +48,7 @@ from edgek.cluster.store.api import (
     PutStatus,
     Replace,
     Restore,
+    Revision,
     Scale,
     Written,
 )
@@ -67,6 +68,7 @@ from edgek.cluster.store.documents import (
 from edgek.cluster.store.layout import encode_key
 from edgek.cluster.store.reopen import reopen
 from edgek.errors import AlreadyExists, BadRequest, Conflict, EdgekError, NotFound
+from edgek.util.classes import evolve
 
 _ABSENT = object()  # the value of a key that a mapping does not have
 
@@ -336,6 +338,17 @@ def _restore(batch: Batch, w: Restore) -> Written:
     return batch.update(w.key, old, values, raise_generation=raises)
 
 
+def _dismiss_edit(batch: Batch, w: DismissEdit) -> Written:
+    key_bytes, dead = encode_key(w.key), batch.tombstone(w.uid)
+    if dead is None or batch.uid(w.key, dead.n) != w.uid:
+        raise NotFound(f"dismiss the edit of {w.key}: no such deletion is known")
+    dead = evolve(dead, dismissed=join(dead.dismissed, {w.stamp.origin: w.stamp.seq}))
+    batch.note(key_bytes, dead)
+    batch.revision += 1
+    batch.put_tombstone(key_bytes, dead.uid, dead.n, encode(dead))
+    return Written(Revision(batch.origin.prefix | batch.revision), {})
+
+
 _PLANNERS: dict[type, Callable[[Batch, Any], Written]] = {
     Create: _create,
     Replace: _replace,
@@ -347,7 +360,7 @@ _PLANNERS: dict[type, Callable[[Batch, Any], Written]] = {
     Delete: _delete,
     PutEvent: _put_event,
     Restore: _restore,
-    DismissEdit: deleted_edits.dismiss,
+    DismissEdit: _dismiss_edit,
     Adopt: adopt,
     Absorb: absorb,
     Purge: purge,

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 from itertools import islice
+from typing import TYPE_CHECKING
 
 from edgek.api.meta import Object, ObjectKey
 from edgek.cluster.replication import log
@@ -28,11 +29,13 @@ from edgek.cluster.store import adopt, layout
 from edgek.cluster.store.api import Document
 from edgek.cluster.store.batch import Live
 from edgek.cluster.store.core import Core
-from edgek.cluster.store.deleted_edits import DeletedEdit, outstanding
 from edgek.cluster.store.documents import is_user_object, shape_of
 from edgek.cluster.store.group import Group
 from edgek.cluster.store.history import Meta
 from edgek.cluster.store.layout import Reader
+
+if TYPE_CHECKING:
+    from edgek.cluster.store.deleted_edits import DeletedEdit
 
 PENDING_STATUSES_MAX = 65_536  # objects whose status lives in memory; about 1 kB each, shared
 # In the order in which a state moves, so that one that moves during a snapshot is not missed.
@@ -197,6 +200,8 @@ class ReplicaSide:
 
     def deleted_edits(self) -> list[DeletedEdit]:
         """People's edits that lost to a deletion, in key order."""
+        from edgek.cluster.store.deleted_edits import outstanding
+
         return sorted(outstanding(self._present()[0]), key=lambda edit: edit.key)
 
     def record(self, key: ObjectKey) -> Record | None:

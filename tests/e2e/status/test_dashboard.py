@@ -687,6 +687,7 @@ def test_a_conflict_appears_side_by_side(page: Page, three: Trio) -> None:
     expect(kept).to_contain_text(winner)
     expect(lost).not_to_contain_text(winner)
     assert kept.bounding_box()["y"] == lost.bounding_box()["y"]
+    first.edgek("conflicts", "--dismiss", "configmap/both")
 
 
 def test_no_view_is_wider_than_a_phone(page: Page) -> None:
