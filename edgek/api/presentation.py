@@ -12,6 +12,7 @@ from functools import cache, lru_cache
 from typing import Any, cast, get_args, get_origin
 
 import attrs
+import orjson
 
 from edgek.api.container import ResourceRequirements
 from edgek.api.duration import Duration
@@ -103,7 +104,11 @@ def present(doc: Part) -> Part:
     if kind.name == "Pod" and "spec" in doc and "qosClass" not in doc.get("status", ()):
         doc = {**doc, "status": {**doc.get("status", {}), "qosClass": qos_class(doc)}}
     presenter = _presenter(cast("Any", kind.cls), "")
-    return doc if presenter is None else cast("Part", presenter(doc))
+    doc = doc if presenter is None else cast("Part", presenter(doc))
+    if kind.name == "ControllerRevision" and "data" in doc:
+        # kubectl recognises the current revision by comparing these bytes with its own encoding.
+        return {**doc, "data": orjson.loads(orjson.dumps(doc["data"], option=orjson.OPT_SORT_KEYS))}
+    return doc
 
 
 def qos_class(pod: Part) -> str:

@@ -68,6 +68,8 @@ def status(pod: Pod, observed: ObservedPod, inputs: StatusInputs) -> PodStatus:
     """Return the pod's complete status. Conditions keep their transition times from `pod`."""
     init = tuple(_init_container(c, observed, inputs) for c in pod.spec.init_containers)
     apps = tuple(_container(c, ContainerKind.APP, observed, inputs) for c in pod.spec.containers)
+    if _incomplete(pod, init):
+        apps = tuple(c if c.container_id else _initializing(c) for c in apps)
     debuggers = tuple(
         _container(c, ContainerKind.EPHEMERAL, observed, inputs)
         for c in pod.spec.ephemeral_containers
@@ -144,7 +146,10 @@ def _init_container(
     spec: Container, observed: ObservedPod, inputs: StatusInputs
 ) -> ContainerStatus:
     kind = ContainerKind.SIDECAR if spec.is_sidecar else ContainerKind.INIT
-    found = _container(spec, kind, observed, inputs)
+    return _initializing(_container(spec, kind, observed, inputs))
+
+
+def _initializing(found: ContainerStatus) -> ContainerStatus:
     waiting = found.state.waiting
     if waiting is None or waiting.reason != "ContainerCreating":
         return found
@@ -163,6 +168,8 @@ def _container(
     running = newest.phase is Phase.RUNNING and newest.post_start is Hook.DONE
     done = newest.phase is Phase.EXITED and newest.exit_code == 0
     waits = spec.name in inputs.waiting and not running
+    if newest.phase is Phase.CREATED and previous is not None and previous.phase is Phase.EXITED:
+        newest, waits = previous, True  # A restart counts once the new container has started.
     last = ContainerState()
     if waits and newest.phase is Phase.EXITED:
         state = ContainerState(waiting=_waiting(spec.name, inputs))

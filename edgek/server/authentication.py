@@ -34,7 +34,7 @@ def authenticate(context: Context, request: Request) -> Principal:
         refuse_other_origins(request)
         return sessions_of(context).user_of(token_of(request.headers))
     if request.peer.certificate:
-        if request.header("origin") or request.header("sec-fetch-site"):
+        if _may_be_browser(request):
             from edgek.server.dashboard.login import refuse_other_sites
 
             refuse_other_sites(context, request)
@@ -45,6 +45,14 @@ def authenticate(context: Context, request: Request) -> Principal:
     if request.method in ("GET", "HEAD") and request.path.removesuffix("/") in PUBLIC_PATHS:
         return ANONYMOUS
     raise Unauthorized("the request has no client certificate and no token", hint=_HINT)
+
+
+def _may_be_browser(request: Request) -> bool:
+    """WebSocket libraries send an Origin too. Every browser calls itself Mozilla, and a page can
+    neither change that for a WebSocket nor add an Upgrade header to another request."""
+    is_websocket = request.header("upgrade").lower() == "websocket"
+    is_library = is_websocket and "Mozilla" not in request.header("user-agent")
+    return bool(request.header("sec-fetch-site") or (request.header("origin") and not is_library))
 
 
 def _is_before_login(request: Request) -> bool:

@@ -28,7 +28,8 @@ INTENDED = {
     "Job selector": r"^Job .*(controller-uid: .* -> None|selector.*job-name: None ->)",
     "Unreported fields": r"(daemonEndpoints|lastPhaseTransitionTime|template.generation).* -> None",
     "Claim updates": r"^PersistentVolumeClaim \| replace unchanged \| written: True -> False",
-    "Deleting Namespaces": r"^Namespace \| (delete.*(collection|finalizers|Grace)|list at the)",
+    "Deleting Namespaces": r"^Namespace \| (delete.*(collection|finalizers|Grace)|list at the"
+    r"|.* metadata.finalizers.0: None -> 'kubernetes'$)",
     "Deleting a collection": r"delete collection, item 0 \| metadata.deletion\w+: None ->",
     "events.k8s.io": r"^Event-.*(deprecated\w+Timestamp: None|details.group|events.events.k8s.io)",
     "autoscaling/v1": r"-v1 \| \w+ status \| head: '200 OK' -> '405 ",

@@ -15,6 +15,7 @@ from collections.abc import Iterator
 import attrs
 
 from edgek.api.core import Event, Namespace, NamespaceStatus
+from edgek.api.document import Document
 from edgek.api.machinery import times
 from edgek.api.meta import Condition, Object, ObjectKey, ObjectMeta, set_condition
 from edgek.api.pod import Pod
@@ -64,6 +65,15 @@ def reconcile(snapshot: Snapshot, key: ObjectKey, now: float) -> Result:
     marked = attrs.evolve(namespace, metadata=attrs.evolve(meta, labels=labels))
     status = attrs.evolve(namespace.status, phase="Active")
     return Result((*edit(namespace, marked), *put_status(namespace, status)))
+
+
+def completed(doc: Document) -> Document:
+    """Add to a new Namespace what `reconcile` would, so that no write follows its creation."""
+    if doc["kind"] != Namespace.KIND:
+        return doc
+    finalizers = list(dict.fromkeys((*doc["metadata"].get("finalizers", ()), FINALIZER)))
+    meta = {**doc["metadata"], "finalizers": finalizers}
+    return {**doc, "metadata": meta, "status": {"phase": "Active"}}
 
 
 def _ensure(name: str) -> Result:

@@ -22,6 +22,8 @@ POD_GRACE_S = 30  # Kubernetes' default
 
 BURST_REPLICAS = 500  # pods created or deleted in one transaction, as in Kubernetes
 
+DIGITS_MAX = 19  # of Kubernetes' 64-bit numbers
+
 
 def create(obj: Object) -> Create:
     return Create(obj.key, unstructure(obj))
@@ -97,7 +99,7 @@ def with_annotations(obj: T, changes: Mapping[str, str | None]) -> T:
 def number_in(obj: Object, annotation: str) -> int | None:
     """Return the number in an annotation, or None if it is missing or invalid."""
     text = obj.metadata.annotations.get(annotation, "")
-    return int(text) if text.isascii() and text.isdigit() and len(text) < 12 else None
+    return int(text) if text.isascii() and text.isdigit() and len(text) <= DIGITS_MAX else None
 
 
 def with_finalizer(obj: T, name: str, *, present: bool = True) -> T:

@@ -154,14 +154,19 @@ def render_hosts(pod: Pod, pod_ips: tuple[str, ...], domain: str, node: str) -> 
     the node's hosts file, `node`, and the aliases."""
     if pod.spec.host_network:
         return "\n".join(
-            ["# The node's own file, by edgek.", node.rstrip("\n"), *_aliases(pod), ""]
+            [
+                "# Kubernetes-managed hosts file (host network).",
+                node.rstrip("\n"),
+                *_aliases(pod),
+                "",
+            ]
         )
     own: tuple[str, ...] = (full_name(pod, domain), hostname(pod))
     for name, suffix in entries(pod.metadata.annotations, HOSTNAME)[:1]:
         own = (f"{name}.{suffix}" if suffix else "", name, *own)
     names = "\t".join(dict.fromkeys(_valid(own)))
     lines = [
-        "# Written by edgek.",
+        "# Kubernetes-managed hosts file.",
         "127.0.0.1\tlocalhost",
         "::1\tlocalhost ip6-localhost ip6-loopback",
         "fe00::0\tip6-localnet",

@@ -22,6 +22,7 @@ from edgek.api.stored.home import HOME_KEYS
 from edgek.cluster.store.api import Create, Document, Replace, Scale
 from edgek.controllers.admission import gate
 from edgek.controllers.admission.autoscaled import why_ignored
+from edgek.controllers.lifecycle.namespace import completed
 from edgek.errors import AlreadyExists, BadRequest, Conflict, Invalid, NotFound
 from edgek.server import statuses
 from edgek.server.context import (
@@ -147,7 +148,7 @@ async def _create(context: Context, route: Route, doc: Document, options: _Optio
     if options.dry:
         return Reply.json(_with_entries(new, entries), 201, headers)
     (written,) = await gate.commit(
-        context.store, context.cache, [Create(key_of(route), new, entries)]
+        context.store, context.cache, [Create(key_of(route), completed(new), entries)]
     )
     return Reply.json(await addressed(context, written.doc), 201, headers)
 

@@ -19,6 +19,7 @@ from edgek.controllers.admission import gate
 from edgek.controllers.admission.reserved import is_ensured
 from edgek.controllers.lifecycle.gc import FOREGROUND, ORPHAN
 from edgek.controllers.lifecycle.namespace import FINALIZER as NAMESPACE_FINALIZER
+from edgek.controllers.lifecycle.namespace import completed
 from edgek.errors import AlreadyExists, BadRequest, Conflict, Forbidden, NotFound
 from edgek.server import statuses
 from edgek.server.context import (
@@ -94,7 +95,9 @@ async def _create(context: Context, route: Route, request: Request, doc: Documen
         meta = {**admitted["metadata"], **made, "generation": 1}
         return Reply.json({**admitted, "metadata": meta}, 201, headers)
     try:
-        (written,) = await gate.commit(context.store, context.cache, [Create(key, admitted)])
+        (written,) = await gate.commit(
+            context.store, context.cache, [Create(key, completed(admitted))]
+        )
     except AlreadyExists as error:
         raise _NameTaken(kind, key.name) from error
     return Reply.json(await addressed(context, written.doc), 201, headers)

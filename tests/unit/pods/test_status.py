@@ -202,3 +202,19 @@ def test_a_pod_with_a_sidecar_waits_for_its_start_and_needs_it_ready():
 def test_the_image_id_names_repository_and_digest():
     made = said(container(), digests={"sha256:1": ("localhost/busybox@sha256:2",)}.get)
     assert made.container_statuses[0].image_id == "localhost/busybox@sha256:2"
+
+
+@pytest.mark.parametrize(("phase", "count"), [(Phase.CREATED, 0), (Phase.RUNNING, 1)])
+def test_a_restart_counts_once_the_new_container_has_started(phase, count):
+    ended, new = container(Phase.EXITED, exit_code=1), container(phase, id="c1", attempt=1)
+    (main,) = said(ended, new).container_statuses
+    assert (main.restart_count, main.container_id) == (count, f"podman://c{count}")
+    assert (main.state.terminated, main.last_state.terminated.exit_code) == (None, 1)
+
+
+def test_the_others_stay_initializing_when_an_init_container_has_failed_for_good():
+    pod = make_pod(restartPolicy="Never", initContainers=[{"name": "init", "image": IMAGE}])
+    failed = container(Phase.EXITED, name="init", kind=ContainerKind.INIT, exit_code=1)
+    made = said(failed, pod=pod, finished=True)
+    assert made.phase == "Failed"
+    assert made.container_statuses[0].state.waiting.reason == "PodInitializing"

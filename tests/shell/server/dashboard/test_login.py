@@ -52,6 +52,7 @@ async def test_a_link_needs_the_users_own_credential(site):
 @pytest.mark.slow
 async def test_only_the_nodes_own_page_can_use_a_browsers_certificate(site):
     pair = await site.user("ann")
+    browser = {"user-agent": "Mozilla/5.0 (X11; Linux x86_64)"}
     own = {"host": "192.0.2.1:6443", "origin": "https://192.0.2.1:6443"}
     for headers, status in (
         (own, 200),
@@ -66,8 +67,17 @@ async def test_only_the_nodes_own_page_can_use_a_browsers_certificate(site):
     ):
         client = await site.client(pair)
         assert (await client.ask("GET", PODS, headers=headers)).status == status, headers
-        opened = await client.begin("GET", WATCH, headers=upgrade() | headers)
+        opened = await client.begin("GET", WATCH, headers=upgrade() | headers | browser)
         assert opened.status == (101 if status == 200 else status), headers
+
+
+@pytest.mark.slow
+async def test_a_websocket_library_may_send_an_origin_with_its_certificate(site):
+    pair = await site.user("ann")
+    for origin, status in (("http://localhost", 101), ("https://other.example", 403)):
+        client = await site.client(pair)
+        opened = await client.begin("GET", WATCH, headers=upgrade() | {"origin": origin})
+        assert opened.status == status
 
 
 def test_codes_and_sessions_expire_and_are_bounded_for_each_user():

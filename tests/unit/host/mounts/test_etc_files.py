@@ -71,7 +71,7 @@ def test_an_empty_node_file_gives_an_empty_file_not_a_broken_one():
 
 def test_hosts_names_the_pod_at_each_address():
     text = render_hosts(make_pod("web-0"), ("10.42.0.5", "fd00::5"), "cluster.local", "")
-    assert "127.0.0.1\tlocalhost\n" in text
+    assert text.startswith("# Kubernetes-managed hosts file.\n127.0.0.1\tlocalhost\n")
     assert "10.42.0.5\tweb-0\n" in text
     assert text.endswith("fd00::5\tweb-0\n")
 
@@ -149,7 +149,7 @@ def test_a_pod_in_the_nodes_network_knows_what_the_node_knows():
     node = "127.0.0.1 localhost\n127.0.1.1 attic\n192.0.2.7 printer\n"
     pod = make_pod(hostNetwork=True, hostAliases=aliases)
     text = render_hosts(pod, ("192.0.2.1",), "cluster.local", node)
-    assert node in text
+    assert text.startswith(f"# Kubernetes-managed hosts file (host network).\n{node}")
     assert "192.0.2.9\tnas" in text
     assert pod.metadata.name not in text
 
