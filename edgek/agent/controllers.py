@@ -5,13 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from functools import partial
 
+from edgek.api.core import Node
 from edgek.api.meta import Object
 from edgek.api.pod import Pod
 from edgek.api.registry import KINDS
 from edgek.cluster.cache.cache import Cache
 from edgek.controllers.runtime.task import Later
 from edgek.status.behaviours.base import Host
-from edgek.status.behaviours.registry import BEHAVIOURS, controllers_of
+from edgek.status.behaviours.registry import BEHAVIOURS, Entry, controllers_of
 from edgek.util.on_demand import OnDemand
 
 
@@ -20,13 +21,21 @@ def later(host: Host, cache: Cache) -> Iterator[Later]:
         if kind in cache.snapshot.kinds and not entry.at_start and not host.config.witness:
             part = OnDemand(partial(controllers_of, kind, host))
             own = (KINDS.by_name[kind].cls, *entry.also_for)
-            yield partial(part.wait, _needed, cache, own, entry.finalizer)
+            yield partial(part.wait, _needed, cache, own, entry)
 
 
-async def _needed(cache: Cache, own: tuple[type[Object], ...], finalizer: str) -> None:
-    """Wait for an object of one of the `own` kinds, or for a pod with the finalizer."""
-    kinds: tuple[type[Object], ...] = (*own, Pod) if finalizer else own
+async def _needed(cache: Cache, own: tuple[type[Object], ...], entry: Entry) -> None:
+    """Wait for an object of one of the `own` kinds, or for a pod or node that the entry names."""
+
+    def is_needed(obj: Object) -> bool:
+        if isinstance(obj, Node):
+            return obj.is_part_time()
+        return type(obj) in own or entry.finalizer in obj.metadata.finalizers
+
+    kinds: tuple[type[Object], ...] = (*own, Pod) if entry.finalizer else own
+    if entry.for_part_time:
+        kinds = (*kinds, Node)
     with cache.changes(kinds) as changes:
         seen: Iterable[Object] = (obj for kind in kinds for obj in cache.snapshot.list(kind))
-        while not any(type(obj) in own or finalizer in obj.metadata.finalizers for obj in seen):
+        while not any(map(is_needed, seen)):
             seen = filter(None, map(cache.snapshot.find, await changes.wait()))

@@ -40,6 +40,7 @@ from edgek.agent.peers.task import Peers
 from edgek.api.cluster import Member
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
+from edgek.cluster.cache import part_time
 from edgek.cluster.cache.cache import Cache
 from edgek.cluster.membership import Membership, View
 from edgek.cluster.security.pending import FENCING_FILE
@@ -326,7 +327,7 @@ class Leases:
         }
 
     def _advice(self) -> str:
-        return advice(self._members(), self.voters_known())
+        return advice(self._members(), self.voters_known(), part_time.hosts(self._cache.snapshot))
 
     async def _known(self) -> Fencing:
         """Start fencing, and return it once this node has a voter list."""

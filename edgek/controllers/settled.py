@@ -64,6 +64,8 @@ class Settled:
     # The object that is missing or unusable. All roots that lack the same one are one cause.
     about: ObjectKey | None = field(default=None, kw_only=True)
     is_rolled_back: bool = field(default=False, kw_only=True)  # So waiting for it is in vain.
+    # The absent part-time hosts without which this Settled object cannot go on.
+    awaited_hosts: tuple[str, ...] = field(default=(), kw_only=True)
 
 
 @frozen

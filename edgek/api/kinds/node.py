@@ -38,6 +38,7 @@ STORES_EQUAL = "StoresEqual"  # only while this store differs from another membe
 NAMES_RESOLVE = "NamesResolve"  # only while no name server answers the pods' outside queries
 MANIFESTS_APPLIED = "ManifestsApplied"
 MANIFEST_PENDING = "ManifestPending"  # its reason while the file is only waiting
+PART_TIME = "edgek.dev/part-time"  # a label: "true" if the host is switched off on purpose at times
 RESTORED_PREFIX = "restored.edgek.dev/"  # of the annotations of `controllers/nodes/restored.py`
 
 
@@ -200,6 +201,9 @@ class Node(Object):
     KIND = "Node"
     spec: NodeSpec = field(factory=NodeSpec)
     status: NodeStatus = field(factory=NodeStatus)
+
+    def is_part_time(self) -> bool:
+        return self.metadata.labels.get(PART_TIME) == "true"
 
     def grants(self, type: str) -> tuple[Grant, ...]:
         return tuple(grant for grant in self.status.grants if grant.type == type)

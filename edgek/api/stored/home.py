@@ -10,10 +10,11 @@ from collections.abc import Iterable
 from edgek.api.meta import Object
 
 HOME = "edgek.dev/home"  # the name of the node
-# The home node's name again, if a minority of the members chose it. No majority replaces it then.
+# The home node's name again, if it decides in a minority too. No majority replaces it then.
 HOME_PINNED = "edgek.dev/home-pinned"
+HOME_PINNING = "edgek.dev/home-pinning"  # that name once more, until a majority has the pin
 HOME_REPLACES = "edgek.dev/home-replaces"  # the old home node, until a majority has acknowledged
-HOME_KEYS = (HOME, HOME_PINNED, HOME_REPLACES)
+HOME_KEYS = (HOME, HOME_PINNED, HOME_PINNING, HOME_REPLACES)
 
 
 def oldest(objects: Iterable[Object]) -> str:

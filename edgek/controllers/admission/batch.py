@@ -11,11 +11,12 @@ from attrs import evolve
 
 from edgek.api.cluster import Member
 from edgek.api.codec import structure_lenient
-from edgek.api.core import Namespace, Service
+from edgek.api.core import Namespace, Node, Service
 from edgek.api.kinds.limitrange import LimitRange
 from edgek.api.kinds.resourcequota import ResourceQuota
 from edgek.api.kinds.workloadpolicy import WorkloadPolicy
 from edgek.api.meta import Object, ObjectKey, ObjectMeta
+from edgek.cluster.cache import part_time
 from edgek.cluster.cache.cache import Cache
 from edgek.cluster.cache.index import Index
 from edgek.cluster.cache.node_liveness import EVERYBODY, NodeLiveness
@@ -149,7 +150,9 @@ class Batch:
 
     def _home(self) -> Mapping[str, str]:
         me, elsewhere = self._config.node_name, self._from_file or self._config.witness
-        return home.choose(me, self.list(Member), self.presence, oldest_node=elsewhere)
+        nodes = self._cache.snapshot.list(Node) if self._cache else self.list(Node)
+        members, marked = self.list(Member), part_time.among(nodes)
+        return home.choose(me, members, self.presence, oldest_node=elsewhere, part_time=marked)
 
 
 def _namespace_labels(documents: Iterable[Any]) -> dict[str, Mapping[str, str]]:

@@ -2,33 +2,42 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Sequence, Set
 
 from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.meta import ObjectKey
 from edgek.api.registry import KINDS
-from edgek.api.stored.home import HOME, HOME_KEYS, HOME_PINNED, oldest
+from edgek.api.stored.home import HOME, HOME_KEYS, HOME_PINNED
 from edgek.cluster.cache.node_liveness import NodeLiveness
+from edgek.cluster.cache.part_time import pinning, preferred_home
 from edgek.controllers.admission.request import Denied, Request
 from edgek.errors import FieldError
 
 
 def choose(
-    me: str, members: Sequence[Member], presence: NodeLiveness, *, oldest_node: bool
+    me: str,
+    members: Sequence[Member],
+    presence: NodeLiveness,
+    *,
+    oldest_node: bool,
+    part_time: Set[str] = frozenset(),
 ) -> dict[str, str]:
     """Return the annotations for an object that the node `me` creates.
 
     With `oldest_node`, the home node is the oldest reachable node that runs pods. That is for a
-    witness, and for a manifest file, which many hosts may have.
+    witness, and for a manifest file, which many hosts may have. A host among `part_time` is the
+    home node only if no other can be.
     """
     names = {m.metadata.name for m in members if m.metadata.deletion_timestamp is None}
     names -= presence.off
     away = names.intersection(presence.away)
-    there = (m for m in members if not (m.spec.witness or m.metadata.name in presence.away))
-    home = (oldest(there) if oldest_node else "") or me
+    home = (preferred_home(members, frozenset(), presence) if oldest_node else "") or me
+    if home in part_time:
+        home = preferred_home(members, part_time, presence) or home
     minority = 2 * len(away) > len(names) or presence.cut_off is not None or presence.unheard
-    return {HOME: home, HOME_PINNED: home} if minority else {HOME: home}
+    is_pinned = minority or home in pinning(members, part_time, presence)
+    return {HOME: home, HOME_PINNED: home} if is_pinned else {HOME: home}
 
 
 def record(request: Request) -> Request:

@@ -182,7 +182,7 @@ def _best(
     used = filter(None, (claim_of(replica, snapshot) for replica, _ in project))
     selectors = [pod.spec.node_selector for claim in used for pod in consumers(claim, snapshot)]
 
-    def rank(node: Node) -> tuple[bool, bool, int, bool, int]:
+    def rank(node: Node) -> tuple[bool, bool, bool, int, bool, int]:
         name, labels = node.metadata.name, node.metadata.labels.items()
         takes_all = not any(
             _why_unfit(node, volume, snapshot, has_copy=replica.status.node == name)
@@ -191,7 +191,7 @@ def _best(
         is_named = any(replica.spec.node_name == name for replica, _ in project)
         present = sum(replica.status.node == name for replica, _ in project)
         runs_pods = all(selector.items() <= labels for selector in selectors)
-        return takes_all, is_named, present, runs_pods, weight(seed, name)
+        return takes_all, is_named, not node.is_part_time(), present, runs_pods, weight(seed, name)
 
     return max(nodes, key=rank)
 

@@ -12,13 +12,14 @@ voters list`.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Set
 
 from edgek.api.cluster import Member
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.policies import WorkloadPolicy
+from edgek.cluster.cache import part_time
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.ipam.delegation import is_leaving
 from edgek.controllers.partition.failover import Voters
@@ -44,7 +45,8 @@ def make(voters: Voters) -> Controller:
             voters.outlook()  # fetches the list; the pod's next change reconciles again
         if len(known) != 1:
             return DONE
-        names = candidates(_live(snapshot), known[0])
+        marked = part_time.hosts(snapshot)
+        names = candidates(_live(snapshot), known[0], marked)
         whole = len(names) == VOTERS_ADVISED and known[0] in names
         if whole and voters.is_first_list():
             wait_s = max(_stays_in_s(m, now) for m in _live(snapshot) if m.metadata.name in names)
@@ -54,7 +56,7 @@ def make(voters: Voters) -> Controller:
             message = f"{', '.join(names)} become the voters; change them with `edgek voters set`"
             reason, type_ = "VotersChosen", "Normal"
         else:
-            message = advice(snapshot.list(Member), known)
+            message = advice(snapshot.list(Member), known, marked)
             reason, type_ = "OneVoter", "Warning"
         if (mark := (pod.metadata.uid or "", reason)) in notified:
             return DONE
@@ -66,22 +68,28 @@ def make(voters: Voters) -> Controller:
     return Controller("advising", reconcile, dict.fromkeys((Pod, WorkloadPolicy, Member), _keys))
 
 
-def candidates(members: Iterable[Member], voter: str) -> list[str]:
-    """Return the recommended voters in order, at most VOTERS_ADVISED of them."""
+def candidates(members: Iterable[Member], voter: str, marked: Set[str]) -> list[str]:
+    """Return the recommended voters in order, at most VOTERS_ADVISED of them.
+
+    Of the part-time hosts, which are `marked`, it takes one at most: the others must be a majority.
+    """
     names = [m.metadata.name for m in sorted(members, key=_rank(voter)) if not is_leaving(m)]
-    return sorted(names[:VOTERS_ADVISED])
+    full_time = [name for name in names if name not in marked]
+    spare = [name for name in names if name in marked][:1]
+    return sorted((full_time + spare)[:VOTERS_ADVISED])
 
 
-def advice(members: Iterable[Member], voters: Iterable[str]) -> str:
+def advice(members: Iterable[Member], voters: Iterable[str], marked: Set[str] = frozenset()) -> str:
     """Return advice, including the command to run, if `voters` has one name, and "" otherwise."""
     voters = list(voters)
     if len(voters) != 1:
         return ""
     problem = f"{voters[0]} is the only voter, so fenced pods stop when its agent restarts"
-    names = candidates(members, voters[0])
+    names = candidates(members, voters[0], marked)
     if len(names) < VOTERS_ADVISED:
         missing = VOTERS_ADVISED - len(names)
-        more = "one more host" if missing == 1 else f"{missing} more hosts"
+        host = "full-time host" if marked else "host"
+        more = f"one more {host}" if missing == 1 else f"{missing} more {host}s"
         return f"{problem}. Add {more} (`edgek agent --witness` runs no pods), then set the voters"
     return f"{problem}. Run: edgek voters set {' '.join(names)}"
 

@@ -19,21 +19,30 @@ pod and leaves the object alone, or can be sure that the pod does not start. Lik
 node first waits for its peers to acknowledge it, which shows whether they chose another one. A
 takeover needs the acknowledgements of a majority: while a partition is being noticed, one half of
 the members may briefly seem to be more.
+
+A part-time home node hands its objects to a full-time one. Where the full-time members are no
+majority, each pins its objects. Only the pin gives a right to decide, and never the label. A pin
+keeps the others away at once, but its node relies on it only after a majority has acknowledged it.
+A concurrent takeover needs a majority too, so one of the two learns of the other, and gives way.
+An older member would not give way, so each of those must have acknowledged the pin.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 
+from edgek.api import levels
 from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.registry import KINDS
-from edgek.api.stored.home import HOME, HOME_PINNED, HOME_REPLACES, oldest
+from edgek.api.stored.home import HOME, HOME_PINNED, HOME_PINNING, HOME_REPLACES, oldest
+from edgek.cluster.cache import part_time
 from edgek.cluster.cache.claims import pinned_node
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.ownership import root
+from edgek.cluster.replication.topology import FULL_MESH_MAX
 from edgek.cluster.store.api import Write
 from edgek.controllers.runtime.sharding import unable
 from edgek.controllers.runtime.types import DONE, Controller, MapToKeys, Notice, Result, every
@@ -41,6 +50,7 @@ from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.util.classes import frozen
 
 ACKNOWLEDGE_S = 0.05  # A write reaches the other members within about 15 ms on a LAN.
+HAND_OVER_S = 5.0  # between a part-time host's attempts to hand an object over
 RETRY_S = 1.0  # for waits that end without a change of any object
 
 
@@ -71,9 +81,11 @@ def gate(obj: Object, snapshot: Snapshot, me: str, now: float, *, due: bool = Fa
             return _closed(snapshot)
         if HOME_REPLACES in holder.metadata.annotations:
             return _finish_takeover(obj, snapshot) if holder is obj else _closed(snapshot)
-        if holder is obj and HOME_PINNED in obj.metadata.annotations and _has_majority(snapshot):
-            return Gate(False, Result(edit(obj, with_annotations(obj, {HOME_PINNED: None}))))
-        return acknowledged(holder, snapshot)
+        found = acknowledged(holder, snapshot)
+        if holder is not obj or not _has_majority(snapshot):
+            return found
+        change = _follow_labels(obj, snapshot, me, may_leave=found.open and not due)
+        return Gate(False, change) if change.writes else Gate(found.open, found.plus(change))
     if holder is not obj:
         return Gate(False)
     removed = _is_removed(home, snapshot)
@@ -88,7 +100,7 @@ def gate(obj: Object, snapshot: Snapshot, me: str, now: float, *, due: bool = Fa
 def take_over(obj: Object, me: str) -> tuple[Write, ...]:
     """Return the write that makes `me` the home node. It decides once its peers have that."""
     former = obj.metadata.annotations.get(HOME)
-    marks = {HOME: me, HOME_PINNED: None, HOME_REPLACES: former or None}
+    marks = {HOME: me, HOME_PINNED: None, HOME_PINNING: None, HOME_REPLACES: former or None}
     return edit(obj, with_annotations(obj, marks), expected=True)
 
 
@@ -231,7 +243,50 @@ def _may_replace(home: str, snapshot: Snapshot) -> bool:
     return _has_majority(snapshot) or (_is_removed(home, snapshot) and _wins_tie(snapshot))
 
 
+def _follow_labels(obj: Object, snapshot: Snapshot, me: str, *, may_leave: bool) -> Result:
+    """Pin the object, unpin it or hand it over. `me` is its home node, and has a majority."""
+    marked, presence = part_time.hosts(snapshot), snapshot.presence
+    if marked and me in part_time.pinning(snapshot.list(Member), marked, presence):
+        return DONE if _is_pinned(obj) else _pin(obj, snapshot, me)
+    if not obj.metadata.annotations.keys().isdisjoint((HOME_PINNED, HOME_PINNING)):
+        return Result(edit(obj, with_annotations(obj, {HOME_PINNED: None, HOME_PINNING: None})))
+    if me not in marked or not may_leave:
+        return DONE
+    unfit = marked | unable(snapshot) | presence.restarting
+    if not (successor := part_time.preferred_home(snapshot.list(Member), unfit, presence)):
+        return DONE
+    if not _is_current(snapshot) or _must_stay(obj, snapshot):
+        return Result(requeue_after_s=HAND_OVER_S)
+    message = f"Node {successor} replaces the part-time host {me} as the home node"
+    return Result(take_over(obj, successor), (Notice(obj, "Normal", "HomeChanged", message),))
+
+
+def _pin(obj: Object, snapshot: Snapshot, me: str) -> Result:
+    """Announce the pin, or put it into force once no takeover can succeed any more."""
+    if obj.metadata.annotations.get(HOME_PINNED) != me:
+        announced = with_annotations(obj, {HOME_PINNED: me, HOME_PINNING: me})
+        return Result(edit(obj, announced, expected=True))
+    members, confirmed = _members(snapshot), snapshot.copies(obj).confirmed
+    older = members.intersection(levels.lacking(part_time.LEVEL, snapshot.list(Member), me))
+    if not older.isdisjoint(snapshot.presence.away):
+        return DONE
+    # In a larger cluster only the neighbours acknowledge, as for a takeover.
+    is_enough = 2 * (len(members & confirmed) + 1) > len(members) or len(members) > FULL_MESH_MAX
+    if is_enough and older <= confirmed and acknowledged(obj, snapshot, by_majority=True).open:
+        return Result(edit(obj, with_annotations(obj, {HOME_PINNING: None}), expected=True))
+    return Result(requeue_after_s=RETRY_S)
+
+
+def _rival_pin(obj: Object, snapshot: Snapshot) -> str:
+    """Return the member that pinned the object while an unfinished takeover began, or ""."""
+    marks = obj.metadata.annotations
+    node = marks.get(HOME_PINNED, "") if HOME_REPLACES in marks else ""
+    return "" if node == marks.get(HOME) or _is_removed(node, snapshot) else node
+
+
 def _finish_takeover(obj: Object, snapshot: Snapshot) -> Gate:
+    if rival := _rival_pin(obj, snapshot):
+        return Gate(False, Result(edit(obj, with_annotations(obj, {HOME: rival}), expected=True)))
     if not _may_replace(obj.metadata.annotations[HOME_REPLACES], snapshot):
         return _closed(snapshot)
     found = acknowledged(obj, snapshot, by_majority=_has_majority(snapshot))
@@ -269,14 +324,21 @@ def _may_be_replaced(obj: Object, snapshot: Snapshot) -> bool:
 
 
 def _is_pinned(obj: Object) -> bool:
+    """Return whether the home node may rely on its pin."""
+    marks = obj.metadata.annotations
+    return _has_pin(obj) and marks.get(HOME_PINNING) != marks[HOME]
+
+
+def _has_pin(obj: Object) -> bool:
     marks = obj.metadata.annotations
     return HOME_PINNED in marks and marks[HOME_PINNED] == marks.get(HOME)
 
 
 def _must_stay(obj: Object, snapshot: Snapshot) -> bool:
     """Return whether the home node may still decide, or may have bound a pod unseen."""
-    unbound = snapshot.on_node("")
-    return _is_pinned(obj) or any(holder_of(pod, snapshot) is obj for pod in unbound)
+    if _has_pin(obj) or _rival_pin(obj, snapshot):
+        return True
+    return any(holder_of(pod, snapshot) is obj for pod in snapshot.on_node(""))
 
 
 def _is_removed(name: str, snapshot: Snapshot) -> bool:

@@ -18,7 +18,7 @@ from edgek.api.advice import namespace_flag
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.pod import Pod
 from edgek.api.workload import OnNodeLost, Workload
-from edgek.cluster.cache import claims
+from edgek.cluster.cache import claims, part_time
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers import disruption
 from edgek.controllers.admission import chain
@@ -52,7 +52,8 @@ class Obstacle:
 def wait_s(rs: Workload, snapshot: Snapshot, now: float) -> float:
     """Return the seconds until the set may begin a move. It is infinite if time is not enough."""
     presence = snapshot.presence
-    if presence.away or presence.cut_off or not is_steady(rs, snapshot, now):
+    missing = presence.away.keys() - part_time.absent(snapshot)
+    if missing or presence.cut_off or not is_steady(rs, snapshot, now):
         return math.inf
     return presence.stable_in_s(STABLE_S, now)
 

@@ -24,6 +24,7 @@ from edgek.api.pod import Pod
 from edgek.api.selectors import matches
 from edgek.api.stored.update_record import update_of
 from edgek.api.workload import MOVED_FROM, OnNodeLost, Workload, on_node_lost, scalable
+from edgek.cluster.cache import part_time
 from edgek.cluster.cache.claims import older_members
 from edgek.cluster.cache.snapshot import Snapshot, workload_of
 from edgek.controllers.policies import policy_for
@@ -44,13 +45,15 @@ _GAINS = "that it prefers", "with fewer replicas", "in an emptier zone", "with f
 
 
 def reconcile(snapshot: Snapshot, now: float, node_name: str) -> Result:
-    """Begin the next move of the workloads that a policy selects."""
+    """Begin the next move that a policy asks for, or that leads to a part-time host."""
     if wait_s := waiting(snapshot, now)[1]:
         return Result(requeue_after_s=wait_s if math.isfinite(wait_s) else None)
     failed = (p for p in unfinished(snapshot) if podstate.is_terminal(p))
     if old := [p for p in failed if not surplus.has_just_moved(p, snapshot.presence, now)]:
         return Result(tuple(map(delete, old)))  # The members have changed, so it may work now.
-    plan = Plan([w for w in workloads(snapshot) if wish(w, snapshot)], snapshot, now)
+    wishes = (True, None) if part_time.hosts(snapshot) else (True,)
+    chosen = [w for w in workloads(snapshot) if wish(w, snapshot) in wishes]
+    plan = Plan(chosen, snapshot, now, only_automatic=True)
     for workload, move, text in plan.moves():
         pod = plan.new_pod(workload, move, node_name)
         return Result((create(pod),), (Notice(workload, "Normal", "Moving", f"Moving {text}"),))
@@ -60,6 +63,12 @@ def reconcile(snapshot: Snapshot, now: float, node_name: str) -> Result:
 def wish(workload: Workload, snapshot: Snapshot) -> bool | None:
     policy = policy_for(workload, "rebalance", snapshot)
     return policy.spec.rebalance if policy else None
+
+
+def is_automatic(workload: Workload, node: str, snapshot: Snapshot) -> bool:
+    """Return whether its pods move to the node without a command."""
+    wished = wish(workload, snapshot)
+    return node in part_time.hosts(snapshot) if wished is None else wished
 
 
 def workloads(snapshot: Snapshot, namespace: str | None = None) -> list[Workload]:
@@ -79,7 +88,8 @@ def under_way(snapshot: Snapshot) -> Iterator[tuple[Pod, Workload, str]]:
     for pod in unfinished(snapshot):
         if surplus.REBALANCED in pod.metadata.annotations and (rs := workload_of(pod, snapshot)):
             top = workload_of(rs, snapshot) or rs
-            name, first = pod.key.name, "set rebalance: false and " * bool(wish(top, snapshot))
+            would_repeat = is_automatic(top, pod.spec.node_name or "", snapshot)
+            name, first = pod.key.name, "set rebalance: false and " * would_repeat
             text = f"pod {name} on {pod.spec.node_name} replaces another once it is available"
             cancel = f"{first}run: edgek delete pod {name}{namespace_flag(pod.key)}"
             yield pod, top, f"{text}; to cancel the move, {cancel}"
@@ -88,7 +98,7 @@ def under_way(snapshot: Snapshot) -> Iterator[tuple[Pod, Workload, str]]:
 def waiting(snapshot: Snapshot, now: float) -> tuple[str, float]:
     """Return why no move may begin and for how many seconds at most, or ("", 0)."""
     presence = snapshot.presence
-    if presence.away or presence.cut_off:
+    if presence.away.keys() - part_time.absent(snapshot) or presence.cut_off:
         return f"members are unreachable: {', '.join(sorted(presence.away)) or 'most'}", math.inf
     if older := older_members(snapshot):  # It would take the new pod for a surplus one.
         return f"members run an older edgek: {', '.join(older)}", math.inf
@@ -114,7 +124,15 @@ def why(workload: Workload, snapshot: Snapshot, now: float) -> str:
 class Plan:
     """The moves in their order, each judged as if those before it had been made."""
 
-    def __init__(self, chosen: Sequence[Workload], snapshot: Snapshot, now: float) -> None:
+    def __init__(
+        self,
+        chosen: Sequence[Workload],
+        snapshot: Snapshot,
+        now: float,
+        *,
+        only_automatic: bool = False,
+    ) -> None:
+        self._only_automatic = only_automatic
         self._snapshot, self._now = snapshot, now
         self._namespaces = namespaces_of(snapshot)
         self._rooms = {n.key.name: room_of(n, snapshot) for n in snapshot.list(Node)}
@@ -163,6 +181,8 @@ class Plan:
         options.sort(key=lambda option: option[0], reverse=True)
         mover = cache(self._mover)  # It runs the scheduler, whose answer holds for all targets.
         for gains, source, node, key in options:
+            if self._only_automatic and not is_automatic(self._sets[key][0], node, self._snapshot):
+                continue
             pod, rooms, refused = mover(key, source)
             if pod and self._suits(pod, rooms[source], rooms[node], by_count=not any(gains[:3])):
                 if not (reason := refused.get(node) or self._breaks_spread(pod, rooms, node)):
@@ -189,7 +209,8 @@ class Plan:
                 replicas, crowd = on_node[source] - 1 - on_node[node], load[source] - 1 - load[node]
                 zones = in_zone[zone[source]] - 1 - in_zone[zone[node]]
                 gains = sum(liked), replicas, zones * (zone[source] != zone[node]), crowd
-                if gains > (0, 0, 0, 0) and min(liked, default=0) >= 0:
+                is_there = node not in self._snapshot.presence.away
+                if is_there and gains > (0, 0, 0, 0) and min(liked, default=0) >= 0:
                     yield gains, source, node
 
     def _mover(self, key: str, source: str) -> tuple[Pod | None, Rooms, dict[str, str]]:

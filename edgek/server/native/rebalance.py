@@ -36,8 +36,10 @@ async def serve(context: Context, _route: Route, request: Request) -> Reply:
         moves.append(f"{workload.key}: {text}")
         if is_dry:
             await turn.rest()
-        elif rebalancing.wish(workload, snapshot):  # Two nodes must not both begin it.
-            waiting = f"its policy moves {moves.pop()}"
+        elif rebalancing.is_automatic(workload, move.node, snapshot):
+            # Two nodes must not both begin it.
+            mover = "its policy" if rebalancing.wish(workload, snapshot) else "edgek already"
+            waiting = f"{mover} moves {moves.pop()}"
         else:
             node = context.config.node_name
             writes = chain.controller_writes([create(plan.new_pod(workload, move, node))], snapshot)

@@ -21,7 +21,7 @@ from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.partition import home
 from edgek.controllers.settled import PATIENCE_S, SETTLED, SETTLING, UNSETTLED, Caution, Settled
 from edgek.status.behaviours.base import Behaviour
-from edgek.status.explain import remedies
+from edgek.status.explain.absences import way_on
 from edgek.status.explain.loops import Action, ControlLoop
 from edgek.status.printers.tables import AGE, NAME, Column, at
 
@@ -45,7 +45,7 @@ def _settled(schedule: BackupSchedule, snapshot: Snapshot, now: float) -> Settle
     if (left_s := due + PATIENCE_S - now) <= 0:
         cause = "the one before has not ended" if status.phase == RUNNING else "no node began it"
         reason = f"the run of {times.epoch_to_wire(due)} was missed: {waiting or cause}"
-        remedy = _way_on(schedule, snapshot) if waiting else "run it less often, or save less"
+        remedy = way_on(schedule, snapshot) if waiting else "run it less often, or save less"
         return Settled(UNSETTLED, reason, -left_s, remedy=remedy)
     if is_stopped or schedule.is_requested() or (status.phase == RUNNING and status.requested):
         return Settled(SETTLING, waiting or "a run is in progress", changes_in_s=left_s)
@@ -60,18 +60,10 @@ def _settled(schedule: BackupSchedule, snapshot: Snapshot, now: float) -> Settle
     cautions = [Caution(f"path {path} {NO_FILES}", remedy) for path in status.empty_paths()]
     cautions += _outdated_kit(schedule, snapshot)
     if waiting:
-        cautions.append(Caution(f"its next run is {waiting}", _way_on(schedule, snapshot)))
+        cautions.append(Caution(f"its next run is {waiting}", way_on(schedule, snapshot)))
     if FOLDERS not in schedule.metadata.annotations:
         cautions += _without_folders(schedule, snapshot)
     return Settled(SETTLED, changes_in_s=left_s, warnings=tuple(cautions))
-
-
-def _way_on(schedule: BackupSchedule, snapshot: Snapshot) -> str:
-    """Return the remedy for a schedule whose runs no node can lead."""
-    node = home.home_of(schedule, snapshot)
-    if node in snapshot.presence.away:
-        return remedies.of_absence(node, snapshot)
-    return "bring its home node back"
 
 
 def _outdated_kit(schedule: BackupSchedule, snapshot: Snapshot) -> Iterator[Caution]:

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from datetime import datetime
 
+from attrs import evolve
+
 from edgek.api.advice import command, namespace_flag
 from edgek.api.kinds.cronjob import CronJob
 from edgek.api.machinery import times
@@ -18,12 +20,14 @@ from edgek.controllers.settled import SETTLED, SETTLING, UNSETTLED, Settled, jud
 from edgek.status.behaviours.base import Behaviour
 from edgek.status.behaviours.job import JOB, describe_settings
 from edgek.status.behaviours.pod import because_of, refused
+from edgek.status.explain import absences
 from edgek.status.explain.loops import ControlLoop
 from edgek.status.printers.ages import age, human
 from edgek.status.printers.describe import Reader
 from edgek.status.printers.describe_pods import Page, labels, pod_template, times_of
 from edgek.status.printers.tables import AGE, NAME, NONE, TEMPLATE, Column, at
 
+LATE_S = 60.0  # A run that no node can start for this long is a problem.
 _SETTINGS = {
     "schedule": "Schedule",
     "timeZone": "Time Zone",
@@ -45,12 +49,15 @@ def _settled(cron: CronJob, snapshot: Snapshot, now: float) -> Settled:
         again = command(f"create job {name}-{last.at:.0f} --from", cron.key)
         remedy = f"see the cause with `{why_job}`; once it is fixed, run it again: {again}"
         return Settled(UNSETTLED, reason, max(0.0, now - last.at), remedy=remedy, quotes=(failed,))
+    waiting = _undecided(cron, snapshot, now)
+    if waiting is not None and waiting.state == UNSETTLED:
+        return waiting
     for job in controller.running(cron, snapshot):
         if (verdict := judge(job, snapshot, now, JOB.settled)).state == UNSETTLED:
             return because_of(job.key, verdict, snapshot)
     since_s = seconds_since(cron.status.last_schedule_time or cron.metadata.creation_timestamp, now)
-    if not cron.spec.suspend and (waiting := home.waiting(cron, snapshot)):
-        return Settled(SETTLING, waiting, since_s)
+    if waiting is not None:
+        return evolve(waiting, since_s=since_s)
     try:
         is_due = cron.times().latest(CronRecord.of(cron).handled_at(now), now) is not None
         if is_due and not cron.spec.suspend and (why := controller.refusal(cron, snapshot)):
@@ -59,6 +66,21 @@ def _settled(cron: CronJob, snapshot: Snapshot, now: float) -> Settled:
     except ValueError:
         reason = f"this host does not know the time zone {cron.spec.time_zone}"
         return Settled(UNSETTLED, reason, remedy="install or upgrade the package tzdata on it")
+
+
+def _undecided(cron: CronJob, snapshot: Snapshot, now: float) -> Settled | None:
+    """Return the verdict if no reachable node may start its runs."""
+    if cron.spec.suspend or not (waiting := home.waiting(cron, snapshot)):
+        return None
+    try:
+        due = cron.times().next(CronRecord.of(cron).handled_at(now))
+    except ValueError:  # The unknown time zone is the verdict.
+        return None
+    late_s = min(now - due, absences.undecided_s(cron, snapshot, now))
+    if late_s < LATE_S:
+        return Settled(SETTLING, waiting, changes_in_s=LATE_S - late_s)
+    reason = f"the run of {times.epoch_to_wire(due)} has not started: {waiting}"
+    return absences.overdue(cron, reason, late_s, snapshot)
 
 
 def _next_run(cron: CronJob, now: float) -> str:

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 
 from attrs import evolve
 
+from edgek.api import levels
 from edgek.api.apps import Deployment
 from edgek.api.cluster import Member
 from edgek.api.core import Node
@@ -20,6 +21,7 @@ from edgek.api.kinds.node import (
     MANIFESTS_APPLIED,
     NAMES_RESOLVE,
     OLD_CONTAINERS_STOPPED,
+    PART_TIME,
     PATH,
     PROJECTS,
     STORES_EQUAL,
@@ -29,7 +31,7 @@ from edgek.api.kinds.persistentvolumeclaim import FAILED_OVER_FROM, PersistentVo
 from edgek.api.meta import get_condition
 from edgek.api.pod import LIMITS_ENFORCED
 from edgek.api.podspec.options import COMPOSE_PROJECT
-from edgek.cluster.cache import claims, node_liveness
+from edgek.cluster.cache import claims, node_liveness, part_time
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
 from edgek.controllers.claims import known_copies
@@ -113,6 +115,9 @@ def _settled(node: Node, snapshot: Snapshot, now: float) -> Settled:
             reason = "this host was removed from the cluster, so it hears of no other node"
             remedy = "stop this host's agent, or rejoin: edgek join --discard TOKEN"
             return Settled(UNSETTLED, reason, since_s, remedy=remedy, topic="removed")
+        if node.is_part_time():
+            reason = f"it is a part-time host, and is away since {away.when()}"
+            return Settled(SETTLED, reason, since_s, awaited_hosts=(name,))
         message = node_liveness.away_message(name, away) + _consequences(name, snapshot)
         return Settled(UNSETTLED, message, since_s, remedy=_without(name, snapshot))
     if (full := get_condition(node.status.conditions, DISKS_HAVE_ROOM)) is not None:
@@ -243,6 +248,28 @@ def _warnings(node: Node, snapshot: Snapshot) -> Iterator[Caution]:
         remedy = f"{_DOCTOR}, and then create those pods again"
         yield Caution("limits of its pods are not enforced", remedy)
     yield from _displaced_projects(node, snapshot)
+    yield from _part_time_warnings(node, snapshot)
+
+
+def _part_time_warnings(node: Node, snapshot: Snapshot) -> Iterator[Caution]:
+    """Only one full-time host has the warnings that concern the whole cluster."""
+    name, presence = node.key.name, snapshot.presence
+    if node.metadata.labels.get(PART_TIME, "true") not in ("true", "false"):
+        text = f"its label {PART_TIME} is neither true nor false, so it is a full-time host"
+        yield Caution(text, f"run: edgek label node {name} {PART_TIME}=true --overwrite")
+    marked = part_time.hosts(snapshot)
+    members = snapshot.list(Member) if marked else ()
+    if name != part_time.preferred_home(members, marked, presence):
+        return
+    if older := ", ".join(levels.lacking(part_time.LEVEL, members)):
+        text = f"an older edgek ignores which hosts are part-time, so runs may be missed: {older}"
+        yield Caution(text, "upgrade edgek there")
+    if part_time.pinning(members, marked, presence):
+        yield Caution(
+            "the full-time hosts are no majority, so their home nodes are pinned: they go on "
+            "alone, but no host takes over the Jobs, StatefulSets and backups of one that fails",
+            "if one fails, switch it off and run `edgek node failover NAME`",
+        )
 
 
 def _displaced_projects(node: Node, snapshot: Snapshot) -> Iterator[Caution]:

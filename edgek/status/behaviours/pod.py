@@ -504,9 +504,16 @@ def _initializing(pod: Pod, first: ContainerStatus) -> str | None:
 def worst_pod(
     pods: Iterable[Pod], snapshot: Snapshot, now: float
 ) -> tuple[ObjectKey, Settled] | None:
-    """Return the least settled pod: Unsettled before Settling, then the longest in that state."""
+    """Return the least settled pod: Unsettled before Settling, then the longest in that state.
+
+    Last comes a pod that waits for a part-time host. It is given as Unsettled because of itself, so
+    that an owner which passes that on waits for the same host."""
     answers = [(pod.key, settled(pod, snapshot, now)) for pod in pods]
-    bad = [a for a in answers if a[1].state != SETTLED]
+    bad = [a for a in answers if a[1].state != SETTLED] or [
+        (key, Settled(UNSETTLED, its.reason, its.since_s, causes=(key,)))
+        for key, its in answers
+        if its.awaited_hosts
+    ]
     return min(bad, key=lambda a: (a[1].state != UNSETTLED, -a[1].since_s, a[0]), default=None)
 
 

@@ -24,6 +24,7 @@ from edgek.api.stored import point_requests
 from edgek.api.stored.group_record import UNDO
 from edgek.api.stored.update_record import group_of, update_of
 from edgek.api.workload import Workload, scalable
+from edgek.cluster.cache import part_time
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers import disruption
 from edgek.controllers.findings import top_workload
@@ -173,8 +174,9 @@ def _rebalancing(host: Host) -> Controller:
     """It has one key, which names no object, so one node runs it for the whole cluster."""
 
     def keys(_: Object, snapshot: Snapshot) -> list[ObjectKey]:
+        has_part_time = bool(part_time.hosts(snapshot))
         is_on = any(policy.spec.rebalance for policy in snapshot.list(WorkloadPolicy))
-        return [ObjectKey(WorkloadPolicy.KIND, "", "rebalancing")] * is_on
+        return [ObjectKey(WorkloadPolicy.KIND, "", "rebalancing")] * (is_on or has_part_time)
 
     def reconcile(snapshot: Snapshot, _: ObjectKey, now: float) -> Result:
         from edgek.controllers.workloads import rebalancing

@@ -47,6 +47,7 @@ class Entry:
     at_start: bool = False  # They start with the agent, and its status always lists them.
     finalizer: str = ""  # one that they must remove from pods
     also_for: tuple[type[Object], ...] = ()  # other kinds whose objects they look after
+    for_part_time: bool = False  # They also start with the first part-time host.
 
 
 # `edgek status` lists unsettled objects in this order, so causes come before their effects.
@@ -107,7 +108,9 @@ BEHAVIOURS = {
     "NetworkPolicy": Entry("policies:NETWORK_POLICY"),
     "PriorityClass": Entry("policies:PRIORITY_CLASS"),
     "RuntimeClass": Entry("runtimeclass:RUNTIME_CLASS"),
-    "WorkloadPolicy": Entry("policies:WORKLOAD_POLICY", also_for=(ProjectHistory,)),
+    "WorkloadPolicy": Entry(
+        "policies:WORKLOAD_POLICY", also_for=(ProjectHistory,), for_part_time=True
+    ),
     "StorageClass": Entry("storage:STORAGE_CLASS"),
 }
 
@@ -178,6 +181,8 @@ def _settled(obj: Object, snapshot: Snapshot, now: float, path: tuple[ObjectKey,
         from edgek.status.explain import unprotected
 
         verdict = unprotected.settled(obj, snapshot, verdict)
+    if verdict.state != SETTLED and snapshot.presence.away:
+        verdict = _with_absences(obj, verdict, snapshot, now, (*path, obj.key))
     if verdict.state != UNSETTLED or not verdict.causes:
         return verdict
     path, waits = (*path, obj.key), False
@@ -188,6 +193,18 @@ def _settled(obj: Object, snapshot: Snapshot, now: float, path: tuple[ObjectKey,
             return verdict
         waits |= state == SETTLING
     return evolve(verdict, state=SETTLING, remedy="") if waits else verdict
+
+
+def _with_absences(
+    obj: Object, verdict: Settled, snapshot: Snapshot, now: float, path: tuple[ObjectKey, ...]
+) -> Settled:
+    from edgek.status.explain import absences
+
+    def hosts_of(cause: Object) -> tuple[str, ...]:
+        return () if cause.key in path else _settled(cause, snapshot, now, path).awaited_hosts
+
+    verdict = absences.excused(obj, verdict, snapshot, hosts_of)
+    return absences.if_overdue(obj, verdict, snapshot, now)
 
 
 def _may_want_protection(obj: Object, snapshot: Snapshot) -> bool:

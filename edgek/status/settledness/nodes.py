@@ -6,6 +6,7 @@ from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey, get_condition
+from edgek.cluster.cache import part_time
 from edgek.cluster.cache.snapshot import Snapshot
 
 WINDOW_S = 1800.0
@@ -17,7 +18,7 @@ class Absences:
     """Counts each absence when it ends, because only then is it known whose it was. A node that is
     cut off sees all others as away, but it counts the absence as its own, as the others do.
     An absence that begins while either of the two hosts is joining does not count, nor does a
-    stall that membership expected."""
+    stall that membership expected, nor one that part-time hosts cause."""
 
     def __init__(self, me: str, snapshot: Snapshot) -> None:
         self._me, self._snapshot = me, snapshot
@@ -33,12 +34,13 @@ class Absences:
         self._excused &= presence.away.keys()
         joining = {n for n, a in before.away.items() if self._is_joining(a.since, n, self._me)}
         returned -= joining
+        marked = part_time.hosts(self._snapshot)
         if before.cut_off is not None and presence.cut_off is None:
-            only_joins = bool(joining) and joining == before.away.keys()
-            excused = only_joins or (before.stalls and not before.away)
+            is_expected = bool(before.away) and before.away.keys() <= joining | marked
+            excused = is_expected or (before.stalls and not before.away)
             if not excused and not self._is_joining(before.cut_off.since, self._me):
                 returned.add(self._me)
-        for name in returned:
+        for name in returned - marked:
             key = ObjectKey(Node.KIND, "", name)
             series = self._snapshot.history.series(key, "away", "NodeFlapping", WINDOW_S)
             series.what = "the host comes and goes: it lost contact with the cluster"

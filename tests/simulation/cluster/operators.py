@@ -21,7 +21,7 @@ from edgek.api.kinds.workloadpolicy import UPDATE_ORDERS
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.stored.home import HOME
-from edgek.cluster.cache import claims
+from edgek.cluster.cache import claims, part_time
 from edgek.cluster.store.api import Apply, Replace, Scale
 from edgek.controllers.admission import chain, home
 from edgek.controllers.admission.request import Request
@@ -224,8 +224,14 @@ class Operators:
 
 def _admit(agent: Agent, doc: Doc, old: Doc | None, *, from_file: bool = False, **how: bool) -> Doc:
     snapshot = agent.snapshot
+    marked = frozenset() if agent.machine.is_released else part_time.hosts(snapshot)
     choose = partial(
-        home.choose, agent.name, snapshot.list(Member), snapshot.presence, oldest_node=from_file
+        home.choose,
+        agent.name,
+        snapshot.list(Member),
+        snapshot.presence,
+        oldest_node=from_file,
+        part_time=marked,
     )
     return chain.run(
         Request(copy.deepcopy(doc), old, snapshot, home=choose, **how), chain.STEPS

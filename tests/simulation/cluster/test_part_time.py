@@ -1,0 +1,178 @@
+"""Five hosts, of which three are switched off at times."""
+
+import pytest
+
+from edgek.api.kinds.cronjob import CronJob
+from edgek.api.stored.home import HOME, HOME_PINNED
+from edgek.controllers.partition import home
+from edgek.controllers.settled import PATIENCE_S, SETTLED, UNSETTLED
+from edgek.status.behaviours import registry as behaviours
+from tests.simulation.cluster import manifests, released
+from tests.simulation.cluster.operators import AT_MOST_ONCE
+from tests.simulation.cluster.part_time import label, record_levels
+from tests.simulation.cluster.stateful_trials import isolate
+from tests.simulation.cluster.world import ClusterWorld, small_limits
+from tests.simulation.controllers.host import Broken
+from tests.support import release
+from tests.support.benches.controllerkit import deployment_yaml, service_yaml
+
+pytestmark = pytest.mark.slow
+
+BENCHES = ("n3", "n4", "n5")
+CRON = manifests.cron_job("dump", **AT_MOST_ONCE)
+needs_release = pytest.mark.skipif(not release.is_available(), reason="it needs git's history")
+beside_the_release = pytest.mark.parametrize(
+    "world", [(), pytest.param(BENCHES, marks=needs_release)], indirect=True, ids=["new", "mixed"]
+)
+
+
+@pytest.fixture
+def world(request):
+    with small_limits():
+        world = ClusterWorld(0, 5, stateful=True)
+        world.stormy = world.net.weather = world.fair
+        for name in getattr(request, "param", ()):
+            world.machines[name].is_released = True
+        record_levels(world.agents[0])
+        with released.rules(world):
+            yield world
+
+
+def switch_off(world, names=BENCHES):
+    for name in names:
+        world.stop(world.machines[name], power=True)
+
+
+def switch_on(world, names=BENCHES):
+    for name in names:
+        world.start(world.machines[name])
+
+
+def summary(world):
+    return behaviours.summary(world.agents[0].snapshot, world.agents[0].wall())
+
+
+def assert_settled(world):
+    assert world._within(20, lambda: summary(world).state == SETTLED), summary(world).objects
+
+
+def runs_in(world, minutes):
+    before = len(world.ledger.scheduled)
+    world.net.run(60 * minutes)
+    return len(world.ledger.scheduled) - before
+
+
+def on_bench(doc):
+    doc["spec"]["template"]["spec"]["nodeSelector"] = {"kubernetes.io/hostname": "n3"}
+    return doc
+
+
+def test_a_weekend_is_settled_and_work_spreads_out_afterwards(world):
+    n1, _, n3, *_ = world.agents
+    world.operators.apply(
+        n3,
+        CRON,
+        manifests.daemon_set("probe"),
+        on_bench(manifests.stateful_set("sql", 1, claims=True)),
+        manifests.claim("wiki", "wiki"),
+        on_bench(manifests.deployment("wiki", "wiki")),
+        manifests.replica("wiki", "wiki"),
+    )
+    for text in (deployment_yaml("web", replicas=5), *map(service_yaml, ("web", "wiki", "sql"))):
+        world.people._apply(n1, text)
+    world.net.run(20)
+    label(n1, BENCHES)
+    world.net.run(70)
+    replica = world.agents[0].store.list("VolumeReplica").docs[0]
+    assert replica["status"]["node"] in ("n1", "n2")
+
+    switch_off(world)
+    world.net.run(60)
+    world.operators.apply(n1, on_bench(manifests.job("batch")))
+    assert runs_in(world, 12) == 12
+    assert_settled(world)
+    assert sum("pinned" in cause.reason for cause in summary(world).causes) == 1
+
+    switch_off(world, ["n1"])
+    world.net.run(30)
+    assert summary(world).state == UNSETTLED
+    switch_on(world, ["n1"])
+    world.net.run(60)
+    assert runs_in(world, 2) == 2
+    assert_settled(world)
+
+    switch_on(world)
+    world.net.run(180)
+    for machine in world.staying:
+        assert sum(box.key.name.startswith("web") for box in machine.containers.values()) == 1
+    assert_settled(world)
+
+
+@beside_the_release
+def test_a_run_without_a_majority_is_unsettled_and_its_remedy_helps(world):
+    n1 = world.agents[0]
+    world.operators.apply(n1, CRON)
+    world.net.run(5)
+    switch_off(world)
+    assert runs_in(world, 3) == 0
+    (cause,) = (each for each in summary(world).causes if each.key.kind == CronJob.KIND)
+    assert cause.state == UNSETTLED
+    assert cause.remedy.startswith("bring nodes n3, n4, n5 back")
+    assert cause.remedy.endswith("edgek label node NAME edgek.dev/part-time=true")
+
+    label(n1, BENCHES)
+    assert runs_in(world, 1) == 0, "the label alone gives no right to decide"
+    assert summary(world).state == UNSETTLED
+    switch_on(world)
+    world.net.run(60)
+    switch_off(world)
+    world.net.run(60)
+    assert runs_in(world, 2) == 2
+    assert_settled(world)
+
+
+def test_another_decision_is_unsettled_once_it_has_waited_too_long(world):
+    n1 = world.agents[0]
+    world.operators.apply(n1, manifests.stateful_set("queue", 0))
+    world.net.run(5)
+    switch_off(world)
+    world.net.run(20)
+    label(n1, BENCHES)
+    world.operators.apply(n1, manifests.stateful_set("queue", 1))
+    world.net.run(60)
+    assert summary(world).state != UNSETTLED
+    world.net.run(PATIENCE_S)
+    assert summary(world).causes[0].remedy == "bring nodes n3, n4, n5 back"
+    switch_on(world)
+    world.net.run(20)
+    assert_settled(world)
+
+
+def label_at_a_cut(world, before_s):
+    n1 = world.agents[0]
+    world.operators.apply(n1, CRON)
+    world.net.run(5)
+    label(n1, BENCHES)
+    world.net.run(before_s)
+    isolate(world, n1)
+    world.net.run(130)
+
+
+@beside_the_release
+@pytest.mark.parametrize("before_s", [0.0, 0.1, 3.0])
+def test_labels_that_change_around_a_cut_start_no_run_twice(world, before_s):
+    label_at_a_cut(world, before_s)
+    label(world.agents[1], BENCHES, "false")
+    world.net.run(60)
+    world.heal_links()
+    world.net.run(60)
+    assert runs_in(world, 1) == 1
+    marks = world.agents[0].snapshot.list(CronJob)[0].metadata.annotations
+    assert HOME in marks
+    assert HOME_PINNED not in marks
+
+
+def test_a_pin_that_no_majority_has_acknowledged_would_start_a_run_twice(world, monkeypatch):
+    monkeypatch.setattr(home, "_is_pinned", home._has_pin)
+    with pytest.raises(Broken, match="twice"):
+        label_at_a_cut(world, 0.0)
