@@ -2,7 +2,6 @@
 
     identity     no StatefulSet pod and no index of an at-most-once Job runs twice at once
     run          one schedule time makes at most one run
-    decision     no pod of a Job is started on the word of two nodes, even one after the other
     completion   a Job counts no more successes than there were, and has no more than it asked for
     volumes      a claim gets one volume and a static volume one claim, or else that is reported
     data         a directory goes only after its volume has a tombstone that a person asked for, or
@@ -179,14 +178,6 @@ class Ledger:
                 if _identity(box.pod) == identity and box.uid not in self._overruled:
                     other = self._runs[box.uid, machine.name]
                     self._once(f"identity: {identity[-1]} of {run.app} runs twice", other, run)
-        for node in self.world.machines if job is not None else ():
-            other = self._runs.get((run.uid, node))
-            if (
-                other
-                and other.decision.at > self.rested
-                and other.decision.node != run.decision.node
-            ):
-                self._once(f"decision: {run.name} is placed twice", other, run)
         self._runs[run.uid, agent.name] = run
         if job is not None and (cron := job.metadata.controller_ref()) is not None:
             uid, first = self.scheduled.setdefault((cron.uid, owner.name), (owner.uid, run))

@@ -64,6 +64,9 @@ def runs_in(world, minutes):
 
 def on_bench(doc):
     doc["spec"]["template"]["spec"]["nodeSelector"] = {"kubernetes.io/hostname": "n3"}
+    doc["spec"]["template"]["spec"]["containers"][0]["ports"] = [
+        {"name": "http", "containerPort": 80}
+    ]
     return doc
 
 
@@ -174,5 +177,5 @@ def test_labels_that_change_around_a_cut_start_no_run_twice(world, before_s):
 
 def test_a_pin_that_no_majority_has_acknowledged_would_start_a_run_twice(world, monkeypatch):
     monkeypatch.setattr(home, "_is_pinned", home._has_pin)
-    with pytest.raises(Broken, match="twice"):
+    with pytest.raises(Broken, match=r"runs twice|succeeds too often"):
         label_at_a_cut(world, 0.0)

@@ -48,10 +48,12 @@ from edgek.controllers.storage import places, retention
 from edgek.errors import Unavailable
 from edgek.network import blocks
 from edgek.storage.local import trash
+from tests.simulation.cluster import released
 from tests.simulation.cluster.agent import PORT, START, Agent, Machine
 from tests.simulation.cluster.leases import Leases
 from tests.simulation.cluster.ledger import Ledger
 from tests.simulation.cluster.operators import Operators
+from tests.simulation.cluster.part_time import PartTime
 from tests.simulation.cluster.people import People
 from tests.simulation.cluster.pods import Pods
 from tests.simulation.cluster.rest import at_rest, equal, positions
@@ -106,6 +108,7 @@ class ClusterWorld:
         self._born = 0
         self.counting_down = None  # gets each line of the trace until a planned accident is due
         self.shortages: Shortages | None = None  # Some lives have them.
+        self.part_time: PartTime | None = None  # Others have these.
         self.people = People(self)
         self.leases = Leases(self)
         self.ledger = self.LEDGER(self)
@@ -319,6 +322,8 @@ class ClusterWorld:
             self.people.act()
             if self.shortages is not None:
                 self.shortages.act()
+            if self.part_time is not None:
+                self.part_time.act()
 
     def calm(self) -> None:
         """The weather clears, everybody is back, and all must come to rest."""
@@ -466,7 +471,8 @@ def run(
 ) -> Outcome:
     """One life. Any exception but Broken is a violation too: the cores must not raise.
 
-    With `short`, hosts also run short of disk space, memory and process IDs."""
+    With `short`, hosts also run short of disk space, memory and process IDs. Every third
+    stateful life has part-time hosts, and half of those have members of the last release."""
     size = Random(f"size {seed}").randint(*nodes)
     with small_limits():
         return _run(seed, size, hours, stateful, short)
@@ -509,6 +515,9 @@ def _run(seed: int, size: int, hours: float, stateful: bool, short: bool) -> Out
     try:
         world = ClusterWorld(seed, size, stateful=stateful)
         world.shortages = Shortages(world, seed) if short else None
+        if stateful and seed % 3 == 2:
+            world.part_time = PartTime(world, seed)
+            _CLOSING[-1].enter_context(released.rules(world))
         world.live(hours)
     except Exception as error:
         broken = f"{type(error).__name__}: {error}"

@@ -4,16 +4,20 @@ from itertools import combinations
 
 import pytest
 
+from edgek.api import levels
 from edgek.api.cluster import Member
+from edgek.api.core import Node
+from edgek.api.kinds.node import PART_TIME
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectMeta
-from edgek.api.stored.home import HOME, HOME_PINNED, HOME_REPLACES
+from edgek.api.stored.home import HOME, HOME_PINNED, HOME_PINNING, HOME_REPLACES
 from edgek.cluster.cache.index import Index
 from edgek.cluster.cache.node_liveness import Away, Back, NodeLiveness
 from edgek.cluster.ownership import owner_node, shard_of
 from edgek.cluster.replication.copies import Copies
 from edgek.controllers.partition import home
+from edgek.controllers.runtime.writes import with_annotations
 
 BORN, CUT, NOW = 1000.0, 2000.0, 3000.0
 
@@ -103,6 +107,36 @@ def test_a_pinned_home_node_is_not_replaced_until_it_has_met_a_majority():
     assert not acts(pinned, side(3, away=["n0"]), "n1")
     (write,) = home.gate(pinned, side(3), "n0", NOW).result.writes
     assert write.doc["metadata"]["annotations"] == {HOME: "n0"}
+
+
+@pytest.mark.parametrize(
+    ("confirmed", "older", "holds"),
+    [
+        ({"n1", "n2"}, "", True),
+        ({"n1"}, "", False),
+        ({"n1", "n2"}, "n2", True),
+        ({"n1", "n2"}, "n4", False),
+    ],
+)
+def test_a_pin_holds_once_a_majority_and_every_older_member_have_it(confirmed, older, holds):
+    snapshot = side(5)
+    for name in ("n2", "n3", "n4"):
+        snapshot.put(Node(metadata=ObjectMeta(name=name, labels={PART_TIME: "true"})))
+    for member in snapshot.list(Member):
+        level = "5" if member.key.name == older else "6"
+        snapshot.put(with_annotations(member, {levels.ANNOTATION: level}))
+    snapshot.copies = lambda obj: Copies(frozenset(confirmed))
+    announced = claim(**{HOME_PINNED: "n0", HOME_PINNING: "n0"})
+    writes = home.gate(announced, snapshot, "n0", NOW).result.writes
+    marks = [write.doc["metadata"]["annotations"] for write in writes]
+    assert marks == [{HOME: "n0", HOME_PINNED: "n0"}] * holds
+
+
+def test_a_takeover_gives_way_to_a_pin_that_it_learns_of():
+    crossed = claim("n1", **{HOME_REPLACES: "n0", HOME_PINNED: "n0", HOME_PINNING: "n0"})
+    (write,) = home.gate(crossed, side(5, away=["n0"]), "n1", NOW).result.writes
+    assert write.doc["metadata"]["annotations"][HOME] == "n0"
+    assert not acts(crossed, side(5, away=["n0", "n1"]), "n2")
 
 
 def test_after_a_heal_the_old_home_node_waits_for_the_writes_of_the_majority():

@@ -142,3 +142,10 @@ def test_whoever_is_away_is_not_chosen_and_who_comes_later_is(bench):
     bench.commit(member("n4"))
     bench.advance(STAYED_S)
     assert bench.votes.widened == [["n1", "n2", "n4"]]
+
+
+def test_the_full_time_hosts_are_a_majority_of_the_advised_voters():
+    five = members(*"abcde")
+    assert advice(five, ["a"], {"a", "b"}).endswith("voters set c d e")
+    assert advice(five, ["a"], {"b", "c", "d"}).endswith("voters set a b e")
+    assert "Add one more full-time host" in advice(five, ["a"], set("bcde"))
