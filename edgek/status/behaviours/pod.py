@@ -250,6 +250,8 @@ def _removed(pod: Pod, snapshot: Snapshot) -> tuple[ObjectKey, ...]:
 
 
 def _share_away(pod: Pod, snapshot: Snapshot) -> Settled | None:
+    if not any(volume.nfs or volume.host_path for volume in pod.spec.volumes):
+        return None  # A verdict that reads the Node is judged again at each of its changes.
     node = snapshot.get(Node, "", pod.spec.node_name or "")
     if node is None or not node.status.share_problems:
         return None
