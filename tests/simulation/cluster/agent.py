@@ -467,6 +467,8 @@ class Agent:
             for write in writes:
                 self.world.note(f"{self.name} {who}: {describe(write)}")
                 self.world.ledger.committed(self, write)
+                if self.world.queue is not None:
+                    self.world.queue.committed(self, write)
                 if isinstance(write, Create):
                     self.world.makers.setdefault(write.key, set()).add(self.name)
             self.wake()

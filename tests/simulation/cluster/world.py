@@ -50,6 +50,7 @@ from edgek.network import blocks
 from edgek.storage.local import trash
 from tests.simulation.cluster import released
 from tests.simulation.cluster.agent import PORT, START, Agent, Machine
+from tests.simulation.cluster.job_queue import JobQueue
 from tests.simulation.cluster.leases import Leases
 from tests.simulation.cluster.ledger import Ledger
 from tests.simulation.cluster.operators import Operators
@@ -66,6 +67,7 @@ from tests.simulation.storage.drive import FREE_BYTES, Drive
 STORMS_S = (60.0, 180.0, 400.0, 1200.0)
 ACTS = 25  # of one storm, on average: what happens quickly in a short one lasts in a long one
 FENCED_SHARE = 0.4  # of lives have a Deployment that must not run twice
+QUEUE_HOURS = 0.25  # A shorter life has no time for a queue of Jobs.
 AGREE_S = 60.0
 REST_S = 1200.0  # a rollout with back-off, and a Deployment's pods that wait for it
 STILL_S = 330.0  # nothing was written for so long: no back-off is longer, so nothing will be
@@ -106,6 +108,7 @@ class ClusterWorld:
         self.log: deque[str] = deque(maxlen=LINES)
         self._hash = blake2b(digest_size=8)
         self._born = 0
+        self.queue: JobQueue | None = None  # Half of the long stateful lives have one.
         self.counting_down = None  # gets each line of the trace until a planned accident is due
         self.shortages: Shortages | None = None  # Some lives have them.
         self.part_time: PartTime | None = None  # Others have these.
@@ -196,6 +199,8 @@ class ClusterWorld:
         self.note(f"start {machine.name}")
         self.net.down.discard(machine.place)
         machine.agent = Agent(self, machine)
+        if self.queue is not None:
+            self.queue.started(machine.agent)
         machine.agent.gossip()
 
     def stop(self, machine: Machine, *, power: bool) -> None:
@@ -312,6 +317,11 @@ class ClusterWorld:
         while self.net.now < end:
             self.storm(min(self.rng.choice(STORMS_S), max(STORMS_S[0] / 2, end - self.net.now)))
             self.calm()
+            if self.queue is not None:
+                self.queue.clear()
+        if self.queue is not None:
+            self.queue.round()
+            self.calm()
 
     def storm(self, seconds: float) -> None:
         self.net.weather = self.stormy
@@ -320,6 +330,8 @@ class ClusterWorld:
         while self.net.now < end:
             self.net.run(self.rng.expovariate(ACTS / seconds))
             self.people.act()
+            if self.queue is not None:
+                self.queue.act()
             if self.shortages is not None:
                 self.shortages.act()
             if self.part_time is not None:
@@ -518,6 +530,8 @@ def _run(seed: int, size: int, hours: float, stateful: bool, short: bool) -> Out
         if stateful and seed % 3 == 2:
             world.part_time = PartTime(world, seed)
             _CLOSING[-1].enter_context(released.rules(world))
+        if stateful and hours >= QUEUE_HOURS and seed % 4 < 2:
+            world.queue = JobQueue(world, seed)
         world.live(hours)
     except Exception as error:
         broken = f"{type(error).__name__}: {error}"

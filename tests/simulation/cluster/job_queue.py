@@ -1,0 +1,163 @@
+"""More Jobs than a simulated cluster has room for, with mixed sizes and several home nodes.
+
+In a storm, `ledger.py` checks that none is decided twice, and `rest.py` that all finish after it.
+A round in fair weather checks more, except for what a member of the release decides:
+
+    order        no Job starts while one that was applied before it has not
+    starved      all finish in time, and no Job starts while a Deployment's pod waits
+    room         no host is given more than it has
+    twice        no pod is bound twice
+    status       no host tells a problem, or more than one line about the queue
+"""
+
+import subprocess
+from contextlib import suppress
+from functools import cache
+from random import Random
+from types import ModuleType
+
+from edgek.api.apps import Deployment
+from edgek.api.core import Node
+from edgek.api.kinds import pod_state as podstate
+from edgek.api.kinds.job import Job
+from edgek.cluster.store.api import Bind
+from edgek.controllers.scheduling.demand import room
+from edgek.controllers.settled import UNSETTLED
+from edgek.errors import EdgekError
+from edgek.status.behaviours import registry as behaviours
+from tests.simulation.cluster import manifests
+from tests.simulation.cluster.operators import AT_MOST_ONCE
+from tests.simulation.controllers.host import Broken
+from tests.support import release
+
+APP, SERVICE = "lab", "labweb"
+SHARE = 0.04  # of a storm's acts come with a file of Jobs
+SMALL, LARGE = "1800m", "2900m"  # Of a host's 4 CPUs, each leaves room for the Deployment's pod.
+HEARD_S = 2.0  # In fair weather, a write is everywhere by then.
+DRAIN_S = 1500.0
+LOOK_S = 10.0
+MOVED = {
+    "api.podspec import state": "api.kinds import pod_state",
+    "cache": "cluster.cache",
+    "controllers.workloads.creator_grace": "controllers.runtime.creator_grace",
+    "scheduling.ownership": "cluster.ownership",
+    "store.": "cluster.store.",
+}
+
+
+@cache
+def _released_scheduler():
+    """The controller of 2026.12.4, from git. It uses today's filters and scores."""
+    path = f"{release.LEVEL_5}:edgek/controllers/scheduler/controller.py"
+    source = subprocess.check_output(["git", "-C", release.ROOT, "show", path], text=True)
+    for old, new in MOVED.items():
+        source = source.replace(f"from edgek.{old}", f"from edgek.{new}")
+    module = ModuleType("released_scheduler")
+    exec(compile(source, path, "exec"), module.__dict__)
+    return module
+
+
+def _requesting(doc, cpu):
+    doc["spec"]["template"]["spec"]["containers"][0]["resources"] = {"requests": {"cpu": cpu}}
+    return doc
+
+
+class JobQueue:
+    def __init__(self, world, seed):
+        """With an odd seed, at least one host runs the release's scheduler."""
+        self._world, self._rng = world, Random(f"queue {seed}")
+        self._is_fair = False
+        self._unstarted = []  # the names of a round's Jobs, in the order in which they were applied
+        self._bound = {}  # the pods of a round with their nodes, by uid
+        self.longest = 0  # the most pods that were seen waiting
+        if seed % 2 and release.is_available() and not self._is_mixed():
+            self._rng.choice(world.staying).is_released = True
+        for agent in world.agents:
+            self.started(agent)
+
+    def _is_mixed(self):
+        return any(machine.is_released for machine in self._world.staying)
+
+    def started(self, agent):
+        if agent.machine.is_released:
+            (loop,) = (loop for loop in agent.loops if loop.controller.name == "scheduler")
+            loop.controller = _released_scheduler().make(agent.name)
+            loop._kinds = {cls.KIND: keys for cls, keys in loop.controller.watches.items()}
+
+    def act(self):
+        if self._world.agents and self._rng.random() < SHARE:
+            with suppress(EdgekError):
+                self._submit(self._rng.choice(self._world.agents))
+
+    def _submit(self, agent):
+        """Apply more than the cluster can run at once. The names do not tell the order."""
+        sizes = [LARGE, *[SMALL] * (2 * len(self._world.staying) - 1)]
+        self._rng.shuffle(sizes)
+        for cpu in sizes:
+            doc = manifests.job(APP, completionMode="Indexed", **AT_MOST_ONCE)
+            doc["spec"] |= {"completions": 1, "parallelism": 1}
+            doc["metadata"]["name"] = f"{APP}{self._rng.getrandbits(32):x}"
+            self._world.operators.apply(agent, _requesting(doc, cpu))
+            self._unstarted.append(doc["metadata"]["name"])
+
+    def round(self):
+        """Call this at rest."""
+        world = self._world
+        self._unstarted, self._bound, self._is_fair = [], {}, True
+        for agent in self._rng.sample(world.agents, min(3, len(world.agents))):
+            self._submit(agent)
+            world.net.run(HEARD_S)
+        for image in ("img:1", "img:2"):
+            doc = manifests.deployment(SERVICE, APP, image)
+            del doc["spec"]["template"]["spec"]["volumes"]
+            world.operators.apply(agent, _requesting(doc, "1100m"))
+            self._watch()
+        end = world.net.now + DRAIN_S
+        while left := [j.key.name for j in agent.snapshot.list(Job) if not j.status.succeeded]:
+            if world.net.now > end:
+                raise Broken(f"starved: {left} have not finished after {DRAIN_S} s")
+            self._watch()
+        self._is_fair = False
+        self.clear()
+
+    def clear(self):
+        """Delete what has run, so that a long life does not grow slow."""
+        agent = self._world.agents[0]
+        for obj in (*agent.snapshot.list(Job), *agent.snapshot.list(Deployment)):
+            if obj.metadata.labels.get("app") == APP:
+                self._world.operators.delete(agent, obj)
+        self._world.net.run(LOOK_S)
+
+    def _watch(self):
+        agent = self._rng.choice(self._world.agents)
+        self.longest = max(self.longest, len(agent.snapshot.on_node("")))
+        every = behaviours.summary(agent.snapshot, agent.wall()).causes
+        causes = [cause for cause in every if cause.key.kind == Job.KIND]
+        if any(c.state == UNSETTLED for c in causes) or sum("turn" in c.reason for c in causes) > 1:
+            raise Broken(f"status: {agent.name} tells {causes}")
+        self._world.net.run(LOOK_S)
+
+    def committed(self, agent, write):
+        is_ours = write.key.name.startswith(APP) and not write.key.name.startswith(SERVICE)
+        if self._is_fair and is_ours and isinstance(write, Bind):
+            self._check_bind(agent, agent.snapshot.find(write.key), write.node_name)
+
+    def _check_bind(self, agent, pod, node):
+        if pod.metadata.uid in self._bound:
+            raise Broken(f"twice: {agent.name} binds {pod.key} again")
+        self._bound[pod.metadata.uid] = pod, node
+        name, earlier = pod.metadata.controller_ref().name, []
+        if name in self._unstarted:
+            earlier = self._unstarted[: self._unstarted.index(name)]
+            self._unstarted.remove(name)
+        if agent.machine.is_released:
+            return
+        if earlier:
+            raise Broken(f"order: {agent.name} starts {name} before {earlier}")
+        for waiting in filter(podstate.is_active, agent.snapshot.on_node("")):
+            if waiting.key.name.startswith(SERVICE):
+                raise Broken(f"starved: {agent.name} starts {name} while {waiting.key} waits")
+        exited = self._world.machines[node].exited
+        there = (p for uid, (p, n) in self._bound.items() if n == node and uid not in exited)
+        if room(agent.snapshot.get(Node, "", node), there).left("cpu") < 0 and not self._is_mixed():
+            raise Broken(f"room: {agent.name} puts {name} on {node}, which is full")
