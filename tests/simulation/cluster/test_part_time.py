@@ -2,9 +2,12 @@
 
 import pytest
 
+from edgek.api.cluster import Member
 from edgek.api.kinds.cronjob import CronJob
+from edgek.api.stored.failovers import SWITCHED_OFF
 from edgek.api.stored.home import HOME, HOME_PINNED
 from edgek.controllers.partition import home
+from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.settled import PATIENCE_S, SETTLED, UNSETTLED
 from edgek.status.behaviours import registry as behaviours
 from tests.simulation.cluster import manifests, released
@@ -149,6 +152,28 @@ def test_another_decision_is_unsettled_once_it_has_waited_too_long(world):
     switch_on(world)
     world.net.run(20)
     assert_settled(world)
+
+
+def test_a_failover_replaces_a_pinned_home_node(world):
+    n1, n2, n3, *_ = world.agents
+    label(n1, BENCHES)
+    world.net.run(5)
+    world.operators.apply(n3, CRON)
+    assert home.inherited(*n3.snapshot.list(CronJob), n3.snapshot) == {
+        HOME: "n1",
+        HOME_PINNED: "n1",
+    }
+    world.net.run(5)
+    switch_off(world, ["n1"])
+    assert runs_in(world, 2) == 0
+    member = n2.snapshot.get(Member, "", "n1")
+    n2.commit(
+        *edit(member, with_annotations(member, {SWITCHED_OFF: member.spec.node_id})), who="person"
+    )
+    world.net.run(60)
+    switch_off(world)
+    world.net.run(60)
+    assert runs_in(world, 1) == 1
 
 
 def label_at_a_cut(world, before_s):

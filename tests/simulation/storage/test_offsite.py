@@ -16,6 +16,7 @@ from edgek.storage.backup import schedules
 from edgek.storage.offsite import layout
 from tests.simulation.cluster.agent import Alarm
 from tests.simulation.cluster.operators import _admit
+from tests.simulation.cluster.part_time import label
 from tests.simulation.cluster.stateful_trials import isolate
 from tests.simulation.cluster.volumes import Store
 from tests.simulation.cluster.world import ClusterWorld
@@ -149,3 +150,19 @@ def test_crashes_and_partitions_and_updates_leave_a_complete_point_and_mix_no_in
                 site.net.run(site.rng.uniform(0, 20))
                 site.check_repository()
             site.recover()
+
+
+@pytest.mark.slow
+def test_backups_go_on_without_the_part_time_hosts_even_after_a_boot():
+    with BackupWorld(0) as world:
+        server = next(machine for machine in world.staying if machine is not world.home())
+        benches = [machine for machine in world.staying if machine is not server]
+        world.repository.volumes = dict.fromkeys(world.repository.volumes, server.name)
+        label(server.agent, [machine.name for machine in benches])
+        world.net.run(20)
+        for machine in world.staying:
+            world.stop(machine, power=True)
+        world.start(server)
+        world.repository.calls.clear()
+        assert world._within(300, lambda: "forget" in world.repository.calls)
+        assert [verdict.state for verdict in world.verdicts()] == ["Settled"]

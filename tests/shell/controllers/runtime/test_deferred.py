@@ -162,3 +162,23 @@ async def test_a_project_that_is_down_and_has_no_policy_can_be_restored(nursery,
     put(store, f"{{apiVersion: edgek.dev/v1, kind: ProjectHistory, metadata: {meta}}}")
     handle = await start(nursery, store)
     assert {"groups", "histories"} <= handle.runners.keys()
+
+
+async def test_rebalancing_starts_with_the_first_part_time_host(autojump_clock):
+    host = Host(config(), facts(), HealthRegistry(), lambda: "192.0.2.1")
+    store, cache, started = MemoryStore(), Cache(), set()
+
+    async def note(wait):
+        started.update(controller.name for controller in await wait())
+
+    async with trio.open_nursery() as nursery:
+        await nursery.start(cache.run, store)
+        for wait in later(host, cache):
+            nursery.start_soon(note, wait)
+        for name, value in (("server", "false"), ("bench", "true")):
+            meta = {"name": name, "labels": {"edgek.dev/part-time": value}}
+            doc = admit({"apiVersion": "v1", "kind": "Node", "metadata": meta}, create=True)
+            await store.commit([Create(ObjectKey("Node", "", name), doc)])
+            await trio.sleep(1)
+            assert ("rebalancing" in started) == (name == "bench")
+        nursery.cancel_scope.cancel()

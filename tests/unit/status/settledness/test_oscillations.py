@@ -293,10 +293,10 @@ def test_a_change_does_not_restart_the_patience_of_what_never_became_ready(bench
     assert try_image(9).state == SETTLING
 
 
-def add_node(bench, name):
+def add_node(bench, name, **meta):
     doc = bench.doc(Node, "n1", "")
     bench.commit(
-        Create(ObjectKey("Node", "", name), {**doc, "metadata": {"name": name}, "spec": {}})
+        Create(ObjectKey("Node", "", name), {**doc, "metadata": {"name": name, **meta}, "spec": {}})
     )
 
 
@@ -377,3 +377,14 @@ def test_the_history_is_bounded_and_keeps_its_oscillations():
     assert len(history) == OBJECTS_MAX
     assert [f.count for f in history.findings(key, 5)] == [3]
     assert not list(history.findings(key, -1000))  # The clock was set back.
+
+
+@pytest.mark.parametrize("away", [("n2",), ("n2", "n3")])
+def test_the_nights_of_part_time_hosts_are_nobodys_flapping(bench, away):
+    for name in away:
+        add_node(bench, name, labels={"edgek.dev/part-time": "true"})
+    for _ in range(4):
+        for names in (away[:1], away, away[:1], ()):
+            bench.see_away(*names, cut_off=len(names) > 1)
+            bench.advance(10)
+    assert not bench.findings()
