@@ -64,6 +64,7 @@ log = logging.getLogger(__name__)
 PART = "membership"  # our entries in the node's health registry: for gossip,
 EXCHANGE = "replication"  # for replication,
 STANDING = "cluster"  # and, only after a member reports it, for this node's removal
+LINKS_FILE = "links.json"
 PROTOCOL = replication.PROTOCOL
 # How long startup waits for the first answer from another member. One round trip is enough.
 MEET_S = 1.0
@@ -214,6 +215,7 @@ class Cluster:
                     [(s.address, s.gossip_port) for s in self.trust.seeds()],
                     born_ms=self._born_ms(),
                     moved=clone_detection.is_elsewhere(self.config.state_dir, self.address.address),
+                    links_file=self.config.state_dir / LINKS_FILE,
                     task_status=task_status,
                 )
             )

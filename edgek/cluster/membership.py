@@ -29,6 +29,32 @@ class State(Enum):
 
 
 @frozen(kw_only=True)
+class LinkFault:
+    """What is wrong with the link to a member (`gossip/link.py`)."""
+
+    rtt_s: float
+    is_slow: bool = False  # for the gossip preset in use
+    loss: float = 0.0  # the share of pings without an answer, or 0 if they are few
+    drops_out: bool = False  # It has blackouts of seconds, again and again.
+    wan_helps: bool = True  # The preset in use is less patient than "wan".
+
+    @property
+    def loses(self) -> bool:
+        return bool(self.loss) or self.drops_out
+
+    @property
+    def kinds(self) -> tuple[str, ...]:
+        found = {"slow": self.is_slow, "lossy": self.loses}
+        return tuple(kind for kind, is_so in found.items() if is_so)
+
+
+@frozen
+class BadLink:
+    to: tuple[str, ...]  # the nodes at its other end
+    fault: LinkFault
+
+
+@frozen(kw_only=True)
 class Peer:
     """One member as this node knows it (itself included)."""
 
@@ -40,7 +66,7 @@ class Peer:
     state: State = State.ALIVE
     incarnation: int = 0
     since_s: float = 0.0  # when it entered that state, by our clock
-    rtt_s: float | None = None  # of recent probes, smoothed; None: not measured
+    rtt_s: float | None = None  # the median of recent probes; None: not measured
     version: str = ""  # edgek's
     level: int = 1  # the feature level of its running agent
     witness: bool = False  # votes and stores, runs no pods
@@ -48,6 +74,9 @@ class Peer:
     adrift: bool = False  # alive, but its replication has stalled, so its statuses are stale
     indirect: bool = False  # alive, but it answers only probes that another member relays
     stalls: bool = False  # stalls of some link were expected when it entered its state
+    stalled: bool = False  # It would be dead by now, were its link not known to stall.
+    link_fault: LinkFault | None = None
+    link_doubtful: bool = False  # Its link has a fault, or the first signs of one.
 
     @property
     def live(self) -> bool:
@@ -81,10 +110,19 @@ class View:
         """The nodes that packets may be sent to. While no peer answers, all peers are excluded,
         because requests to them would time out until each is declared dead. One answer ends that.
         Nodes that are reachable only indirectly are excluded too: gossip and replication can pass
-        through a third host, but pod traffic cannot."""
+        through a third host, but pod traffic cannot. So are those whose link has stalled."""
         if self.alone:
             return frozenset((self.me,))
-        return self.live - {p.name for p in self.peers.values() if p.indirect}
+        return self.live - {p.name for p in self.peers.values() if p.indirect or p.stalled}
+
+    def bad_links(self) -> dict[str, BadLink]:
+        """The bad links by node. If most of several peers seem to have one, it is this node's."""
+        others = self.others()
+        faults = {p.name: p.link_fault for p in others if p.link_fault}
+        doubtful = tuple(p.name for p in others if p.link_doubtful)
+        if faults and len(doubtful) > max(1, len(others) / 2):
+            return {self.me: BadLink(doubtful, min(faults.values(), key=lambda f: f.rtt_s))}
+        return {name: BadLink((self.me,), fault) for name, fault in faults.items()}
 
     def others(self) -> tuple[Peer, ...]:
         """The other members that are alive or suspected, sorted by name."""

@@ -40,6 +40,9 @@ from edgek.cluster.cache.snapshot import Snapshot, workload_of
 # ownership takes to settle (runtime.SETTLE_S), so it adds no delay to a failover. A longer value
 # avoids surplus pods after a short network outage.
 LOST_AFTER_S = 1.0
+# A second copy of a Job's pod does its work twice. With `onPartition: stop`, the cut-off node does
+# not wait this long, because older members replace the pod after LOST_AFTER_S.
+JOB_LOST_AFTER_S = 60.0
 STOP = "stop"
 WITNESS = "witness"
 SAFE_UPDATE = PolicyRollback(probation=Duration.parse("1m"), data=RESTORE)
@@ -55,7 +58,9 @@ def lost_in_s(pod: Pod, snapshot: Snapshot, now: float) -> float | None:
         return math.inf
     if keeps_data_on_node(pod, snapshot):
         return math.inf
-    return max(0.0, lost_after_s(pod, snapshot) - away.for_s(now))
+    owner = pod.metadata.controller_ref()
+    unset_s = JOB_LOST_AFTER_S if owner is not None and owner.kind == "Job" else LOST_AFTER_S
+    return max(0.0, lost_after_s(pod, snapshot, unset_s) - away.for_s(now))
 
 
 def stop_in_s(pod: Pod, snapshot: Snapshot, now: float) -> float | None:

@@ -49,6 +49,8 @@ class SimNetwork:
         self.weather = weather or Weather()
         self.now = 0.0
         self.down: set[str] = set()
+        self.delay_of: dict[str, float] = {}  # host -> what its own link adds, each way
+        self.loss_of: dict[str, float] = {}  # host -> the share that its own link loses
         self.counts: Counter[str] = Counter()
         self._heap: list[tuple[float, int, str, Deliver]] = []  # at, order, whose, what
         self._order = 0
@@ -62,17 +64,17 @@ class SimNetwork:
         self.counts["sent"] += 1
         copies = 2 if self.rng.random() < self.weather.duplicate else 1
         for _ in range(copies):
-            if self.rng.random() < self.weather.loss:
+            if self.rng.random() < self._loss(source, target):
                 self.counts["lost"] += 1
             elif (source, target) not in self._cut:
-                self.at(self.now + self._delay(), deliver, target)
+                self.at(self.now + self._delay(source, target), deliver, target)
                 if self.weather.echo and self.rng.random() < self.weather.echo:
                     self.at(self.now + self.rng.random() * self.weather.echo_s, deliver, target)
 
     def stream(self, source: str, target: str, deliver: Deliver, fail: Deliver) -> None:
         """Reliable: arrives once, or `fail` is called after a while. Loss only makes it later."""
-        late = 3 * self._delay()
-        while self.rng.random() < self.weather.loss:
+        late = 3 * self._delay(source, target)
+        while self.rng.random() < self._loss(source, target):
             late += 0.2  # a retransmission
         reachable = {(source, target), (target, source)}.isdisjoint(self._cut)
         if reachable and target not in self.down:
@@ -141,9 +143,15 @@ class SimNetwork:
         self.now = end
         return until is not None and until()
 
-    def _delay(self) -> float:
+    def _loss(self, source: str, target: str) -> float:
+        return self.weather.loss + self.loss_of.get(source, 0.0) + self.loss_of.get(target, 0.0)
+
+    def _delay(self, *ends: str) -> float:
         weather = self.weather
         late = weather.delay_s + self.rng.expovariate(1 / weather.jitter_s)
         if self.rng.random() < weather.tail:
             late += self.rng.random() * weather.tail_s
+        for end in ends:
+            if end in self.delay_of:
+                late += self.delay_of[end] * self.rng.uniform(0.8, 1.2)
         return late

@@ -1,6 +1,6 @@
 """Carries frames between two tap devices as a slow link does, for a kernel without netem.
 
-Usage: python -m tests.site.link NAMESPACE DEVICE NAMESPACE DEVICE
+Usage: python -m tests.site.link NAMESPACE DEVICE NAMESPACE DEVICE [ROUND_TRIP_S]
 
 It ends when one of the devices is deleted.
 """
@@ -39,7 +39,8 @@ def attach(namespace: str, device: str) -> int:
 
 
 class Direction:
-    def __init__(self, target: int) -> None:
+    def __init__(self, target: int, round_trip_s: float) -> None:
+        self.round_trip_s = round_trip_s
         self.target = target
         self.busy_until = 0.0
         self.in_flight: deque[tuple[float, bytes]] = deque()  # each with its time of arrival
@@ -47,7 +48,7 @@ class Direction:
     def send(self, frame: bytes, now: float) -> None:
         if self.busy_until - now <= QUEUE_S:
             self.busy_until = max(self.busy_until, now) + len(frame) * 8 / BITS_PER_S
-            self.in_flight.append((self.busy_until + ROUND_TRIP_S / 2, frame))
+            self.in_flight.append((self.busy_until + self.round_trip_s / 2, frame))
 
     def deliver(self, now: float) -> None:
         while self.in_flight and self.in_flight[0][0] <= now:
@@ -55,8 +56,8 @@ class Direction:
                 os.write(self.target, self.in_flight.popleft()[1])
 
 
-def carry(one: int, other: int) -> None:
-    directions = {one: Direction(other), other: Direction(one)}
+def carry(one: int, other: int, round_trip_s: float = ROUND_TRIP_S) -> None:
+    directions = {one: Direction(other, round_trip_s), other: Direction(one, round_trip_s)}
     while True:
         arrivals = [way.in_flight[0][0] for way in directions.values() if way.in_flight]
         wait_s = max(0, min(arrivals) - time.monotonic()) if arrivals else None
@@ -78,4 +79,4 @@ def carry(one: int, other: int) -> None:
 
 if __name__ == "__main__":
     os.nice(-15)  # A busy machine must not make the link longer.
-    carry(attach(*sys.argv[1:3]), attach(*sys.argv[3:5]))
+    carry(attach(*sys.argv[1:3]), attach(*sys.argv[3:5]), *map(float, sys.argv[5:]))

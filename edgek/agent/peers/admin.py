@@ -341,6 +341,7 @@ def _row(peer: Peer, doc: Document | None, monotonic: float) -> dict[str, Any]:
         "peerPort": peer.peer_port,
         "incarnation": peer.incarnation,
         "rttSeconds": peer.rtt_s,
+        "linkFaults": list(peer.link_fault.kinds) if peer.live and peer.link_fault else [],
         "sinceSeconds": max(0.0, monotonic - peer.since_s),
         "version": peer.version,
         "featureLevel": peer.level,

@@ -75,10 +75,15 @@ def _cells(row: dict[str, Any], me: str) -> tuple[str, ...]:
     since = row["sinceSeconds"]
     return (
         f"{name} *" if row["name"] == me else name,
-        row["state"],
+        row["state"] + _link(row),
         row["address"] or "-",
         "-" if since is None else ago(since),
     )
+
+
+def _link(row: dict[str, Any]) -> str:
+    faults, rtt = row.get("linkFaults"), row["rttSeconds"] or 0.0
+    return f" ({' and '.join(faults)} link, {rtt * 1000:.1f}ms)" if faults else ""
 
 
 def _more(row: dict[str, Any]) -> tuple[str, ...]:

@@ -212,6 +212,7 @@ class Cache:
         changed = presence.differing(before)
         otherwise = presence.is_other_for_pods(before)
         affected = {*changed, *(presence.away if otherwise else ())}  # pod controllers re-check
+        affected.update(name for name, _ in presence.bad_links.items() ^ before.bad_links.items())
         for key, doc in list(self._nodes.items()):
             if key.name in affected:
                 self._put(key, doc)

@@ -25,7 +25,7 @@ from edgek.api.kinds.node import ANNOUNCING
 from edgek.api.machinery import times
 from edgek.api.meta import get_condition
 from edgek.api.pod import Pod
-from edgek.cluster.membership import State, View
+from edgek.cluster.membership import BadLink, State, View
 from edgek.cluster.replication.backlog import Behind
 from edgek.cluster.store.api import Document
 from edgek.util.classes import evolve, field, frozen
@@ -84,6 +84,7 @@ class NodeLiveness:
     removed: bool = False  # a member has said that this host was removed
     clock_set: float = field(default=0.0, eq=False)  # when the wall clock was last set, or 0
     stalls: bool = field(default=False, eq=False)  # membership expects a link to stall
+    bad_links: Mapping[str, BadLink] = field(factory=dict, eq=False, kw_only=True)  # by node name
     behind: Behind | None = None  # set by the cache while this node's store catches up
     replaying: frozenset[str] = frozenset()  # likewise, the ids of the peers that catch up
     awaited: frozenset[str] = frozenset()  # likewise, the ids of the members that it waits for
@@ -193,6 +194,7 @@ class LivenessTracker:
             removed,
             self._clock_set,
             any(p.stalls for p in view.others()),
+            bad_links=view.bad_links(),
             started=wall - (mono - self._started),
             off=off,
         )

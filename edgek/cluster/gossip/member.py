@@ -10,8 +10,9 @@ from collections import deque
 from attrs import define, evolve, field
 
 from edgek.cluster.gossip.extension import away_s, with_away
+from edgek.cluster.gossip.link import Link
 from edgek.cluster.gossip.messages import RANK, Address, Alive, Claim
-from edgek.cluster.gossip.suspicion import Grudge, Stalls, Suspicion
+from edgek.cluster.gossip.suspicion import Grudge, Suspicion
 from edgek.cluster.membership import State
 
 INSTANCES_KEPT = 4  # past processes of one member that a clone is recognised by
@@ -27,9 +28,9 @@ class Member:
     incarnation: int  # of the state; the record may be older
     since_s: float
     grudge: Grudge
-    stalls: Stalls
+    link: Link
     suspicion: Suspicion | None = None
-    rtt_s: float | None = None
+    stalled: bool = False  # It would be dead by now, were its link not known to stall.
     awareness: int = 0  # its own score, as it last said
     heard: Address | None = None  # where its last packet came from
     reached: Address | None = None  # where it answers, if not at the address it names

@@ -82,6 +82,7 @@ class PingReq:
 class Ack:
     seq: int
     awareness: int  # the sender's local health score, where 0 is healthy
+    busy: bool = False  # The sender runs late, so this ack may have waited. Older members omit it.
 
 
 @frozen
@@ -147,6 +148,7 @@ _PORT = struct.Struct(">H")
 _TYPES = (Ping, PingReq, Ack, Nack, Alive, Suspect, Dead, Sync, Known)
 _CODE = {kind: code for code, kind in enumerate(_TYPES, 1)}
 _WITNESS = 1  # bit of Alive's flags
+_BUSY = b"\x01"  # follows the other fields of an Ack
 HEADER_BYTES = _HEADER.size
 SEAL_BYTES = 37  # what seal.py adds to a packet
 
@@ -171,8 +173,8 @@ def _encode_body(message: Message) -> bytes:
         case PingReq(address=(host, port)):
             ping = _encode_ping(message.seq, message.target, message.claim)
             return ping + _PORT.pack(port) + _text(host)
-        case Ack(seq, awareness):
-            return _ACK.pack(seq, min(255, awareness))
+        case Ack(seq, awareness, busy):
+            return _ACK.pack(seq, min(255, awareness)) + (_BUSY if busy else b"")
         case Nack(seq):
             return _SEQ.pack(seq)
         case Suspect(node_id, incarnation, accuser):
@@ -250,7 +252,8 @@ def _decode_body(kind: type[Message], body: bytes) -> Message:
         host, _ = _read_text(body, _PING.size + _PORT.size)
         return PingReq(*_decode_ping(body), (_ip(host, empty=False), port))
     if kind is Ack:
-        return Ack(*_ACK.unpack_from(body))
+        seq, awareness = _ACK.unpack_from(body)
+        return Ack(seq, awareness, body.startswith(_BUSY, _ACK.size))
     if kind is Nack:
         return Nack(*_SEQ.unpack_from(body))
     if kind is Suspect:

@@ -6,6 +6,8 @@ including at its last source address, and called over TCP. If nothing has answer
 the member is suspected. A helper that gets no ack sends a Nack, so a silent helper indicates a
 problem on this host.
 
+The times grow with the member's measured round trip, so a slow link causes no extra packets.
+
 Unlike in SWIM, a helper that succeeded is reused. If only one host can reach a member, such as a
 gateway between two networks, a random choice would usually miss it and cause a false suspicion.
 
@@ -31,7 +33,9 @@ from edgek.util.classes import Factory, define, field, frozen
 # cut off, and further probes would add nothing.
 PROBES_MAX = 64
 RELAYS_MAX = 256  # pings for others in flight; then their requests are not answered: 100 bytes each
-RTT_WEIGHT = 0.2  # of the newest sample, as in TCP's smoothing
+# A repeated ping flips this bit of the sequence number, so that its ack is not taken for that of
+# the first, by which the link is measured.
+REPEATED = 1 << 31
 SEND_VIEW_INTERVAL_S = 1.0  # a member held dead that still sends packets is told so, this often
 NACK_SHARE = 0.8  # of the probe timeout: the Nack must arrive before the asker gives up
 
@@ -107,7 +111,7 @@ class Prober:
         member = self._roster.members.get(node_id)
         if member is None:
             return
-        deadline_s = self._settings.probe_deadline_s * self._awareness.factor
+        deadline_s = self._deadline_s(member)
         if now - member.failed_s <= deadline_s or len(self._probes) >= PROBES_MAX:
             self._roster.expire(node_id, now)
         else:
@@ -136,6 +140,11 @@ class Prober:
             self._outbox.send(place, ping)
         return ping.seq
 
+    def awaits_slow_answer(self, now: float) -> bool:
+        """Whether the answer to a probe may still be on its way over a slow link."""
+        asked = ((p, self._roster.members.get(p.target)) for p in self._probes.values())
+        return any(m is not None and now - p.sent_s < m.link.allowance_s for p, m in asked)
+
     def void(self) -> None:
         """Cancels all open probes, which prove nothing after this process was paused."""
         for seq in list(self._probes):
@@ -146,10 +155,16 @@ class Prober:
             return
         seq = self._seq()
         self._probes[seq] = Probe(member.node_id, now, routine)
+        member.link.sent(seq, now, routine=routine)
         self._outbox.send(member.address, Ping(seq, member.node_id, member.claim))
-        factor = self._awareness.factor
-        self._timers.set(("ping", seq), now + self._settings.probe_timeout_s * factor)
-        self._timers.set(("probe", seq), now + self._settings.probe_deadline_s * factor)
+        timeout_s = self._settings.probe_timeout_s * self._awareness.factor
+        self._timers.set(("ping", seq), now + timeout_s + member.link.allowance_s)
+        self._timers.set(("probe", seq), now + self._deadline_s(member))
+
+    def _deadline_s(self, member: Member) -> float:
+        """A probe has time for two round trips: the first ping's, and the helpers'."""
+        usual_s = self._settings.probe_deadline_s * self._awareness.factor
+        return usual_s + 2 * member.link.allowance_s
 
     def ask_others(self, seq: int) -> None:
         """The direct ping was not answered in time."""
@@ -163,7 +178,7 @@ class Prober:
             probe.silent.add(helper.node_id)
             self._outbox.send(helper.address, request)
         probe.late = True
-        again = Ping(seq, member.node_id, member.claim)
+        again = Ping(seq ^ REPEATED, member.node_id, member.claim)
         for place in member.addresses:
             self._outbox.send(place, again)
         self._outbox.call(member.address, again)
@@ -215,15 +230,16 @@ class Prober:
         if relay is not None and relay.target == sender:
             self._pass_on(relay, ack, now)
             self.end_relay(ack.seq)
-        probe = self._probes.get(ack.seq)
+        if source is not None:
+            self._roster.note_ack(sender, ack, now)
+        seq = ack.seq if ack.seq in self._probes else ack.seq ^ REPEATED
+        probe = self._probes.get(seq)
         if probe is None:
             return
         member = self._roster.members.get(probe.target)
         if sender == probe.target:
             if member is not None:
                 member.awareness = ack.awareness
-                if not probe.late:
-                    _measure(member, now - probe.sent_s)
                 if source is not None:
                     self._roster.note_source(member, source, late=probe.late)
         elif sender not in probe.helpers:
@@ -233,7 +249,7 @@ class Prober:
             self._roster.note_path(member, direct=False)
         if probe.routine:
             self._awareness.change(-1)
-        self._end(ack.seq)
+        self._end(seq)
 
     def hear_nack(self, nack: Nack, sender: str) -> None:
         probe = self._probes.get(nack.seq)
@@ -249,7 +265,9 @@ class Prober:
         self._relays[seq] = Relay(asker, request.seq, request.target, request.claim.incarnation)
         self._outbox.send(request.address, Ping(seq, request.target, request.claim))
         self._timers.set(("nack", seq), now + NACK_SHARE * self._settings.probe_timeout_s)
-        self._timers.set(("relay", seq), now + self._settings.probe_deadline_s)
+        member = self._roster.members.get(request.target)
+        allowance_s = 0.0 if member is None else member.link.allowance_s
+        self._timers.set(("relay", seq), now + self._settings.probe_deadline_s + allowance_s)
 
     def _pass_on(self, relay: Relay, ack: Ack, now: float) -> None:
         """Forwards an ack, with the target's newer announcement if the requester missed it.
@@ -300,8 +318,3 @@ class Prober:
         self._relays.pop(seq, None)
         self._timers.cancel(("nack", seq))
         self._timers.cancel(("relay", seq))
-
-
-def _measure(member: Member, sample_s: float) -> None:
-    before = member.rtt_s
-    member.rtt_s = sample_s if before is None else before + RTT_WEIGHT * (sample_s - before)

@@ -5,7 +5,7 @@ The roster also holds this node's incarnation number. It sends nothing itself: u
 
 A claim is (incarnation, state). The greater claim wins, with ALIVE < SUSPECT < DEAD < LEFT within
 an incarnation (SWIM §4.2). Merging is commutative and idempotent, so messages may be late,
-duplicated or lost. Only the member itself raises its incarnation, to refute a claim. Nothing is on
+duplicated or lost. Only the member itself raises its incarnation, to refute a claim. That is not on
 disk: after a restart, a member continues from the incarnation that the others remember.
 
 If two live ids have the same name, every node gives it to the one admitted first. The other stays
@@ -14,8 +14,9 @@ in the table, so that it can learn of the conflict, but appears in no view.
 A member that announces an agent restart (`pause`) stays alive for the announced time. It is not
 probed, and suspicions of that incarnation are ignored. If it is not back in time, it is suspected.
 
-A member whose link stalls repeatedly is suspected for `stall_s`. Each node learns that by itself,
-from how long its suspicions lasted. A new process or a longer outage teaches nothing.
+A member whose link has stalled is suspected for `stall_s`, and gets no requests meanwhile. Each
+node learns that by itself, from how long its suspicions lasted. A new process or a longer outage
+teaches nothing.
 
 Each process has a random instance id. If an instance reappears after another has replaced it, two
 live processes share a node id. `clones.py` detects this for the local node.
@@ -39,11 +40,12 @@ from edgek.cluster.gossip.extension import (
     with_away,
     with_moved,
 )
+from edgek.cluster.gossip.link import Link
 from edgek.cluster.gossip.member import Member
-from edgek.cluster.gossip.messages import Address, Alive, Claim, Dead, Known, Suspect
+from edgek.cluster.gossip.messages import Ack, Address, Alive, Claim, Dead, Known, Suspect
 from edgek.cluster.gossip.names import Names
 from edgek.cluster.gossip.settings import Settings
-from edgek.cluster.gossip.suspicion import Awareness, Grudge, Stalls, Suspicion, patience
+from edgek.cluster.gossip.suspicion import Awareness, Grudge, Suspicion, patience
 from edgek.cluster.gossip.timers import Timers
 from edgek.cluster.membership import Peer, State
 
@@ -77,7 +79,8 @@ class Roster:
         self.dead: set[str] = set()  # node ids in state DEAD
         self.changed_s = now
         self.turned_away = 0  # newcomers beyond MEMBERS_MAX
-        self._stalls = Stalls(settings)  # of any link
+        # By node id, also of members not yet heard of. Our own has the stalls of all the others.
+        self.links = {me.node_id: Link(settings)}
         self._timers = timers
         self._news = news
         self._awareness = awareness
@@ -87,6 +90,10 @@ class Roster:
         self._clones = CloneWatch(me.instance, now, moved=moved(me))
 
     # --- reading ---------------------------------------------------------------------------------
+
+    @property
+    def _own_link(self) -> Link:
+        return self.links[self.me.node_id]
 
     def reachable_others(self) -> list[Member]:
         return [m for m in self.members.values() if m.reachable]
@@ -269,6 +276,18 @@ class Roster:
             member.reached = None if source == member.named else source
             self.events.append(Changed(live=False))
 
+    def note_ack(self, node_id: str, ack: Ack, now: float) -> None:
+        """Measures the link by an ack that came as a datagram."""
+        member = self.members.get(node_id)
+        busy = ack.busy or ack.awareness > 0 or now < self._awareness.busy_until_s
+        if member is not None and member.link.answered(ack.seq, now, busy=busy):
+            self.events.append(Changed(live=False))
+
+    def note_stall(self, node_id: str) -> None:
+        """Records that a member whose link is known to stall has not refuted a suspicion."""
+        self.members[node_id].stalled = True
+        self.events.append(Changed(live=False))
+
     def note_path(self, member: Member, *, direct: bool) -> None:
         """Records whether the member answered us directly or through a helper."""
         before = member.indirect
@@ -353,7 +372,8 @@ class Roster:
             self.turned_away += 1
             return None
         grudge = Grudge(self.settings.grudge_half_s)
-        member = Member(alive, state, alive.incarnation, since_s, grudge, Stalls(self.settings))
+        link = self.links.setdefault(alive.node_id, Link(self.settings))
+        member = Member(alive, state, alive.incarnation, since_s, grudge, link)
         self.members[alive.node_id] = member
         self._names.add(alive.name, alive.node_id)
         if member.live:
@@ -370,9 +390,12 @@ class Roster:
         """Applies a member's newer announcement, which also clears any suspicion."""
         if member.state is not State.ALIVE and alive.instance == member.alive.instance:
             member.grudge.add(now)  # a false suspicion: the same process is alive
-            member.stalls.add(member.doubted_s, now)
-            self._stalls.add(member.doubted_s, now)
+            member.link.stalls.add(member.doubted_s, now)
+            self._own_link.stalls.add(member.doubted_s, now)
+            if now - member.doubted_s > self.settings.stall_s:
+                member.link.forget_unanswered()
         if alive.instance != member.alive.instance:
+            member.link.forget_unanswered()
             self._watch_instance(member, alive)
         name = member.alive.name
         if alive.name != name:
@@ -398,14 +421,18 @@ class Roster:
         stretch = patience(
             self.settings, member.grudge.amount(now), member.awareness, self._awareness.score
         )
-        shortest = self.settings.suspicion_s(self.live_count) * stretch
+        shortest = self.settings.suspicion_s(self.live_count) * stretch + member.link.allowance_s
         needed = max(0, min(self.settings.confirmations, self.live_count - 2))
         longest = shortest * self.settings.suspicion_max_mult
-        if member.stalls.expected(now):
-            shortest = max(shortest, self.settings.stall_s)
-        if self._stalls.expected(now):  # If nobody confirms it, our own link may be the cause.
-            longest = max(longest, self.settings.stall_s)
         self._become(member, State.SUSPECT, suspect.incarnation, now)
+        if member.link.stalls.expected(now):
+            usual_s = self.settings.suspicion_s(self.live_count) + member.link.allowance_s
+            self._timers.set(("stall", member.node_id), now + usual_s)
+            shortest = max(shortest, self.settings.stall_s)
+        if self._own_link.stalls.expected(
+            now
+        ):  # If nobody confirms it, our own link may be the cause.
+            longest = max(longest, self.settings.stall_s)
         member.suspicion = Suspicion(now, shortest, longest, needed, {suspect.accuser})
         self._timers.set(("suspect", member.node_id), member.suspicion.ends_s)
         self._news.push(member.node_id, suspect)
@@ -424,7 +451,8 @@ class Roster:
         if member.state is not state:
             member.since_s = now
         member.state, member.incarnation = state, incarnation
-        member.suspicion = None
+        member.suspicion, member.stalled = None, False
+        self._timers.cancel(("stall", member.node_id))
         (self.dead.add if state is State.DEAD else self.dead.discard)(member.node_id)
         self._timers.cancel(("suspect", member.node_id))
         self._forget_pause(member)
@@ -440,7 +468,9 @@ class Roster:
 
     def _remove(self, node_id: str, now: float) -> None:
         member = self.members.pop(node_id)
+        del self.links[node_id]
         self.dead.discard(node_id)
+        self._timers.cancel(("stall", node_id))
         self._timers.cancel(("suspect", node_id))
         self._timers.cancel(("pause", node_id))
         self._news.drop(node_id)
@@ -484,12 +514,15 @@ class Roster:
             state=State.ALIVE if member is None else member.state,
             incarnation=alive.incarnation if member is None else member.incarnation,
             since_s=self._started_s if member is None else member.since_s,
-            rtt_s=None if member is None else member.rtt_s,
+            rtt_s=None if member is None else member.link.rtt_s,
             version=alive.version,
             level=level(alive),
             witness=alive.witness,
             restarting=member is not None and member.back_by_s is not None,
             adrift=adrift(alive),
             indirect=member is not None and member.indirect,
-            stalls=member is not None and self._stalls.expected(member.since_s),
+            stalls=member is not None and self._own_link.stalls.expected(member.since_s),
+            stalled=member is not None and member.stalled,
+            link_fault=None if member is None else member.link.fault,
+            link_doubtful=member is not None and member.link.is_doubtful,
         )

@@ -58,8 +58,10 @@ class Settings:
     patience_max: float = 4.0
     grudge_half_s: float = 60.0
     # A stall is a silence of at most this long, after which the same process answers. A member that
-    # stalled twice within `stalls_kept_s` is suspected for this long, which delays its failover.
+    # stalled once within `stall_kept_s`, or twice within `stalls_kept_s`, is suspected for this
+    # long, which delays its failover.
     stall_s: float = 15.0
+    stall_kept_s: float = 240.0
     stalls_kept_s: float = 6 * 3600.0
 
     # --- silence ---------------------------------------------------------------------------

@@ -66,7 +66,8 @@ class Silence:
             self._timers.set(TIMER, silent_until)
         elif self._rounds < self._settings.silence_rounds:
             self._rounds += 1
-            others = self._roster.reachable_others()
+            is_explained = self._rounds == 1 and self._prober.awaits_slow_answer(now)
+            others = [] if is_explained else self._roster.reachable_others()
             for member in self._rng.sample(others, min(self._settings.silence_asked, len(others))):
                 self._prober.warn(member, member.claim)
             self._timers.set(TIMER, now + self._settings.probe_interval_s)

@@ -53,6 +53,7 @@ class Awareness:
 
     score_max: int
     score: int = 0
+    busy_until_s: float = -math.inf  # Its timers have lately been late, if only a little.
 
     def change(self, delta: int) -> None:
         self.score = min(self.score_max, max(0, self.score + delta))
@@ -83,19 +84,21 @@ class Grudge:
 
 @define
 class Stalls:
-    """Remembers when the last two stalls ended. A single one may be a cable that was replugged."""
+    """Remembers when the last two stalls ended."""
 
     settings: Settings
-    _ended_s: tuple[float, float] = (-math.inf, -math.inf)
+    ended_s: tuple[float, float] = (-math.inf, -math.inf)
 
     def add(self, since_s: float, now: float) -> None:
         """Counts a false suspicion, unless it was too short or too long or overlaps the last."""
         fits = self.settings.suspicion_s(1) <= now - since_s <= self.settings.stall_s
-        if fits and since_s > self._ended_s[1]:
-            self._ended_s = self._ended_s[1], now
+        if fits and since_s > self.ended_s[1]:
+            self.ended_s = self.ended_s[1], now
 
     def expected(self, now: float) -> bool:
-        return now - self._ended_s[0] < self.settings.stalls_kept_s
+        """A single stall may be a cable that was replugged, so it is soon forgotten."""
+        is_recent = now - self.ended_s[1] < self.settings.stall_kept_s
+        return is_recent or now - self.ended_s[0] < self.settings.stalls_kept_s
 
 
 def patience(settings: Settings, grudge: float, their_score: int, our_score: int) -> float:

@@ -49,6 +49,8 @@ from edgek.cluster.gossip.timers import Key, Timers
 from edgek.cluster.membership import State, View
 from edgek.errors import BadRequest
 
+BUSY_INTERVALS = 4  # A late timer marks this host as busy for so many probe intervals.
+
 
 class Swim:
     def __init__(
@@ -78,6 +80,7 @@ class Swim:
         packet = self._read(data)
         if packet is None:
             return
+        self._note_lag(now)
         answers = self._take(packet, address, now)
         if answers:
             self._outbox.send(address, *answers)
@@ -106,6 +109,7 @@ class Swim:
         return None if self.roster.silent else self._timers.next()
 
     def handle_timer(self, now: float) -> None:
+        self._note_lag(now)
         due = self._timers.next()
         if due is not None and now - due > self._settings.late_s:
             self._wake_late(now, now - due)
@@ -261,7 +265,8 @@ class Swim:
                     if not self.roster.is_current(message.claim):  # the sender missed an update
                         # It comes first, so that a helper passes it on.
                         answers.append(self.roster.my_announcement(now))
-                    answers.append(Ack(message.seq, self.awareness.score))
+                    busy = now < self.awareness.busy_until_s
+                    answers.append(Ack(message.seq, self.awareness.score, busy))
             case PingReq():
                 if source is not None:
                     self._prober.relay(message, source, now)
@@ -331,6 +336,8 @@ class Swim:
                 self._prober.end_relay(seq)
             case ("suspect", str(node_id)):
                 self._prober.judge(node_id, now)
+            case ("stall", str(node_id)):
+                self.roster.note_stall(node_id)
             case ("pause", str(node_id)):
                 self.roster.end_pause(node_id, now)
             case ("gossip", _):
@@ -343,6 +350,12 @@ class Swim:
                 self.silence.fire(now)
             case ("seeds", _):
                 self._syncer.try_seeds(now)
+
+    def _note_lag(self, now: float) -> None:
+        """Notices that this host is busy, so that nobody blames a link for late answers."""
+        due = self._timers.next()
+        if due is not None and now - due > self._settings.probe_timeout_s / 3:
+            self.awareness.busy_until_s = now + BUSY_INTERVALS * self._settings.probe_interval_s
 
     def _wake_late(self, now: float, lost_s: float) -> None:
         """Handles a pause of this process: cancels open probes and extends timeouts."""

@@ -12,13 +12,17 @@ from __future__ import annotations
 
 import logging
 import os
+import time
 from collections.abc import Callable, Iterable, Mapping
+from pathlib import Path
 from random import Random, SystemRandom
 
 import trio
 
+from edgek.cluster.gossip import link_memory
 from edgek.cluster.gossip.events import Changed, Clone, Exchanged, NameClash, NameClashEnded
 from edgek.cluster.gossip.extension import level_field, with_moved
+from edgek.cluster.gossip.link import Link
 from edgek.cluster.gossip.messages import Address, Alive
 from edgek.cluster.gossip.outbox import Call, Datagram
 from edgek.cluster.gossip.seal import KeyRing
@@ -29,6 +33,7 @@ from edgek.cluster.membership import Listener, Peer, View
 from edgek.errors import EdgekError, Unavailable
 from edgek.util.backoff import next_backoff_s
 from edgek.util.classes import evolve, field, frozen
+from edgek.util.files import read_private, write_private
 
 log = logging.getLogger(__name__)
 
@@ -202,10 +207,18 @@ class Gossip:
 
     # --- the loop --------------------------------------------------------------------------------
 
-    async def serve(self, task_status: trio.TaskStatus[Gossip] = trio.TASK_STATUS_IGNORED) -> None:
+    async def serve(
+        self,
+        task_status: trio.TaskStatus[Gossip] = trio.TASK_STATUS_IGNORED,
+        links_file: Path | None = None,
+    ) -> None:
         """Runs until cancelled. Reports that it has started once its methods can be called."""
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
+            if links_file is not None:
+                links = self._core.roster.links
+                links.update(_recall_links(links_file, self._settings))
+                nursery.start_soon(_keep_links, links_file, links, self)
             task_status.started(self)
             nursery.start_soon(
                 self._transport.serve, self._serve_frame, self._settings.stream_timeout_s
@@ -344,6 +357,35 @@ def _alive(me: Peer, instance: int, born_ms: int) -> Alive:
     )
 
 
+# --- what is learnt about links ------------------------------------------------------------
+
+
+def _recall_links(path: Path, settings: Settings) -> dict[str, Link]:
+    try:
+        data = read_private(path) or b""
+    except EdgekError as error:
+        log.warning("gossip.links_not_read error=%s", error)
+        return {}
+    return link_memory.decode(data, settings, trio.current_time(), time.time())
+
+
+async def _keep_links(path: Path, links: Mapping[str, Link], gossip: Gossip) -> None:
+    """Stores the links when there is news of a bad one. A slow disk must not delay an ack."""
+    changed, stored = trio.Event(), link_memory.outline(links)
+    gossip.listen(lambda _: changed.set())
+    while True:
+        await changed.wait()
+        changed, outline = trio.Event(), link_memory.outline(links)
+        if outline == stored:
+            continue
+        data = link_memory.encode(links, trio.current_time(), time.time())
+        try:
+            await trio.to_thread.run_sync(write_private, path, data)
+            stored = outline
+        except EdgekError as error:
+            log.warning("gossip.links_not_kept error=%s", error)
+
+
 # --- start ---------------------------------------------------------------------------------
 
 
@@ -357,6 +399,7 @@ async def run(
     born_ms: int = 0,
     moved: bool = False,
     bind: str = "",
+    links_file: Path | None = None,
     rng: Random | None = None,
     task_status: trio.TaskStatus[Gossip] = trio.TASK_STATUS_IGNORED,
 ) -> None:
@@ -366,6 +409,7 @@ async def run(
     may be empty. `seeds`: IP addresses and ports, see `Gossip.add_seeds`. `born_ms`: when this
     node was admitted (its Member's creation), Unix milliseconds. `moved`: this node was last a
     member at another address, so it may be a copy. `bind`: "" is every address.
+    `links_file` keeps what is learnt about bad links for the next start.
 
     Raises Unavailable when the port is taken.
     """
@@ -378,6 +422,6 @@ async def run(
     gossip = Gossip(core, transport, settings, sockets.port)
     try:
         log.info("gossip.listening port=%d node=%s id=%s", sockets.port, me.name, me.node_id)
-        await gossip.serve(task_status)
+        await gossip.serve(task_status, links_file)
     finally:
         transport.close()

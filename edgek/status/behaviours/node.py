@@ -247,6 +247,10 @@ def _warnings(node: Node, snapshot: Snapshot) -> Iterator[Caution]:
     if any(get_condition(pod.status.conditions, LIMITS_ENFORCED) for pod in pods):
         remedy = f"{_DOCTOR}, and then create those pods again"
         yield Caution("limits of its pods are not enforced", remedy)
+    if link := snapshot.presence.bad_links.get(node.key.name):
+        from edgek.status.explain import links  # An idle agent does not need its memory.
+
+        yield links.warning(link)
     yield from _displaced_projects(node, snapshot)
     yield from _part_time_warnings(node, snapshot)
 

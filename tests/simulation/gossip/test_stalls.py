@@ -38,7 +38,6 @@ def test_stalls_that_recur_are_no_deaths_and_a_real_one_is_still_found(seed, siz
     world = GossipWorld(seed)
     wireless = world.cluster(size)[-1]
     assert stall(world, wireless, 5.0), "the first one is a surprise"
-    stall(world, wireless, 5.0)
     later = [
         stall(world, wireless, world.rng.uniform(2, 10), world.rng.uniform(15, 120))
         for _ in range(10)
@@ -58,7 +57,7 @@ def test_a_wired_host_beside_a_wireless_one_is_missed_as_soon_as_ever(seed):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("outages_s", [(5.0,), (30.0, 30.0, 30.0)])
-def test_one_stall_or_long_outages_teach_nothing(seed, outages_s):
+def test_one_stall_is_soon_forgotten_and_long_outages_teach_nothing(seed, outages_s):
     world = GossipWorld(seed)
     host = world.cluster(2)[-1]
     for seconds in outages_s:

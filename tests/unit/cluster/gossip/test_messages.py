@@ -42,7 +42,7 @@ alives = st.builds(
 any_message = st.one_of(
     st.builds(m.Ping, u32, ids, claims),
     st.builds(m.PingReq, u32, ids, claims, st.tuples(ips, u16)),
-    st.builds(m.Ack, u32, st.integers(0, 255)),
+    st.builds(m.Ack, u32, st.integers(0, 255), st.booleans()),
     st.builds(m.Nack, u32),
     alives,
     st.builds(m.Suspect, ids, incarnations, ids),

@@ -37,7 +37,7 @@ from tests.support.objects.jobkit import (
 )
 
 
-def lost_on_n2(*before, **spec):
+def lost_on_n2(*before, for_s=61, **spec):
     cluster = Cluster()
     cluster.apply(*before, json.dumps(job_doc(**spec)))
     cluster.settle(["job"])
@@ -45,13 +45,32 @@ def lost_on_n2(*before, **spec):
     cluster.run_all()
     (old,) = cluster.pods()
     cluster.away("n2")
-    cluster.advance(2)
+    cluster.advance(for_s)
     cluster.serve()
     return cluster, old
 
 
 def names(pods):
     return [pod.metadata.name for pod in pods]
+
+
+@pytest.mark.slow
+def test_a_pod_is_replaced_after_a_minute():
+    cluster, old = lost_on_n2(for_s=50)
+    assert names(cluster.pods()) == names([old])
+    assert "is replaced in" in settled(job_of(cluster), cluster.snapshot, cluster.now).reason
+    cluster.advance(11)
+    assert len(cluster.on("n1", "n3")) == 1
+
+
+@pytest.mark.slow
+def test_lost_after_replaces_the_minute():
+    cluster, _ = lost_on_n2(
+        "{apiVersion: edgek.dev/v1, kind: WorkloadPolicy, metadata: {name: p},"
+        " spec: {targets: {selector: {}}, lostAfter: 5s}}",
+        for_s=6,
+    )
+    assert len(cluster.on("n1", "n3")) == 1
 
 
 @pytest.mark.slow

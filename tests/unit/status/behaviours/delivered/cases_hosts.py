@@ -9,6 +9,8 @@ from edgek.api.kinds.node import BACKED_UP, MANIFESTS_APPLIED, OLD_CONTAINERS_ST
 from edgek.api.kinds.persistentvolume import CREATED, PersistentVolume
 from edgek.api.meta import Condition
 from edgek.api.pod import LIMITS_ENFORCED
+from edgek.cluster.cache.node_liveness import NodeLiveness
+from edgek.cluster.membership import BadLink, LinkFault
 from edgek.host.facts import disk
 from edgek.host.facts.health import HIDES_LAN, MEMORY, NETWORK, RUNTIME
 from tests.support.benches.replicated_claims import copied, replica_yaml
@@ -35,6 +37,10 @@ from tests.unit.status.behaviours.delivered.cases_workloads import (
 FULL = "The disk of its state directory, Podman's store or a granted folder has no space or inodes."
 NAS = {"type": "share", "name": "nas", "options": {"source": "nas:/export"}}
 ON_NAS = pod_yaml(volumes=[{"name": "v", "nfs": {"server": "nas", "path": "/export/films"}}])
+
+
+def bad_links(**links):
+    return lambda bench: bench.cache.present(NodeLiveness(bad_links=links))
 
 
 def health(part, **said):
@@ -118,6 +124,13 @@ CASES = (
         when="One of them surrounds the pod range or the Service range.",
         broken=health(NETWORK, ok=True, reason=HIDES_LAN, message="lan0 overlaps pod_cidr"),
         mended=health(NETWORK, ok=True), words="overlaps pod_cidr", remedy="sudo edgek doctor",
+    ),
+    Case(
+        kind="Node", name="n2", field="Its link", state=WARNING, healthy=applied(),
+        when="It is [slow, loses packets or keeps dropping out](clusters.md#bad-links).",
+        broken=bad_links(n2=BadLink(("n1",), LinkFault(rtt_s=0.513, is_slow=True))),
+        mended=bad_links(), words="its link to n1 is slow, and a round trip takes 513 ms",
+        remedy='gossip_preset = "wan"',
     ),
     Case(
         kind="Node", name="n2", field="Its folders and settings", when=TASK, healthy=applied(),
