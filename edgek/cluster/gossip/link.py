@@ -1,18 +1,20 @@
 """Measures the link to one member from the pings that probes send anyway. Pure.
 
-A busy host answers every ping, in order, and a host that is off answers none. So a ping counts as
+A busy host answers every ping in the end, and a host that is off answers none. So a ping counts as
 lost only when a later one is answered. A link is slow when no answer has been quick for a while,
 and neither host was busy. Each fault ends at a lower threshold than it begins, so it does not flap.
 """
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from itertools import groupby
 
 from edgek.cluster.gossip.settings import WAN, Settings
 from edgek.cluster.gossip.suspicion import Stalls
 from edgek.cluster.membership import LinkFault
+from edgek.util.classes import define
 
 PINGS_KEPT = 60  # Among five hosts on a LAN, these are the last two minutes.
 ROUND_TRIPS_KEPT = 5
@@ -21,6 +23,14 @@ LOSSY_RUNS, DOUBTFUL_RUNS = 6, 2
 SLOW_PINGS, SLOW_S = 15, 30.0  # So many answers in a row must be late, over so long a time.
 BLACKOUTS, BLACKOUTS_S = 3, 600.0  # So many are a fault, if each follows within this time.
 ALLOWANCE_MAX_S = 5.0
+REORDER_S = 1.0  # An ack may follow that of a later ping by so much.
+
+
+@define
+class _Ping:
+    sent_s: float
+    routine: bool  # The others are sent when there is trouble, and would skew the figures.
+    answered_s: float = math.inf
 
 
 class Link:
@@ -31,7 +41,7 @@ class Link:
         self.round_trips_s: deque[float] = deque(maxlen=ROUND_TRIPS_KEPT)
         self.lost: deque[bool] = deque(maxlen=PINGS_KEPT)  # for each routine ping
         self.blackouts_s: deque[float] = deque(maxlen=BLACKOUTS)  # when each ended
-        self._open: dict[int, tuple[float, bool]] = {}  # sequence number -> sent at, routine
+        self._open: dict[int, _Ping] = {}  # not yet counted, by sequence number, oldest first
         self._late, self._late_since_s = 0, 0.0
 
     @property
@@ -54,7 +64,7 @@ class Link:
         return bool(self.fault or self.blackouts_s or signs >= DOUBTFUL_RUNS)
 
     def sent(self, seq: int, now: float, *, routine: bool) -> None:
-        self._open[seq] = now, routine
+        self._open[seq] = _Ping(now, routine)
         if len(self._open) > PINGS_KEPT:
             del self._open[next(iter(self._open))]
 
@@ -64,15 +74,15 @@ class Link:
 
     def answered(self, seq: int, now: float, *, busy: bool) -> bool:
         """Takes the member's own ack, however late it is. Returns whether `fault` has changed."""
-        if seq not in self._open:
+        ping = self._open.get(seq)
+        if ping is None or ping.answered_s <= now:
             return False
-        while (oldest := next(iter(self._open))) != seq:
-            self._note_loss(*self._open.pop(oldest))
-        sent_s, routine = self._open.pop(seq)
-        if routine:  # The others are sent when there is trouble, and would skew the figures.
-            self.lost.append(False)
-            self.round_trips_s.append(now - sent_s)
-            if now - sent_s <= self._settings.probe_timeout_s:
+        ping.answered_s = now
+        while any(now - each.answered_s >= REORDER_S for each in self._open.values()):
+            self._count(self._open.pop(next(iter(self._open))))
+        if ping.routine:
+            self.round_trips_s.append(now - ping.sent_s)
+            if now - ping.sent_s <= self._settings.probe_timeout_s:
                 self._late = 0
             elif not busy:
                 self._late += 1
@@ -105,15 +115,16 @@ class Link:
             self.fault = fault
         return self.fault is not was
 
-    def _note_loss(self, sent_s: float, routine: bool) -> None:
-        if routine:
-            self.lost.append(True)
+    def _count(self, ping: _Ping) -> None:
+        is_lost = ping.answered_s == math.inf
+        if ping.routine:
+            self.lost.append(is_lost)
         stall_end_s = self.stalls.ended_s[1]
-        if sent_s < stall_end_s and stall_end_s not in self.blackouts_s:
+        if is_lost and ping.sent_s < stall_end_s and stall_end_s not in self.blackouts_s:
             self.blackouts_s.append(stall_end_s)
 
     def _runs(self) -> int:
-        return sum(is_lost for is_lost, _ in groupby(self.lost))
+        return sum(is_lost for is_lost, _ in groupby(self.lost)) if any(self.lost) else 0
 
 
 def _differ(one: LinkFault, other: LinkFault) -> bool:

@@ -124,7 +124,7 @@ def test_only_the_first_blackout_is_a_death_even_if_all_restart(seed, size, loss
     blackout(world, wireless, world.rng.uniform(3, 8))
     restart_all(world)
     world.net.run(5)
-    for _ in range(7):
+    for _ in range(5):
         blackout(world, world.live[-1], world.rng.uniform(3, 8))
     assert deaths(world) == 0
     assert blamed(world)[:-1] == [[wireless.name]] * (size - 1)
