@@ -44,6 +44,8 @@ class _Progresses:
             began = min(podstate.created_at(t.pod) for t in turns if t.hosts == turn.hosts)
             ends = [_has_deadline(pod, snapshot) for pod in pods if not podstate.is_terminal(pod)]
             moved_at = max([began, *map(_moved_at, pods)])
+            if not ends or not turn.hosts.isdisjoint(snapshot.presence.back):
+                moved_at = max(moved_at, snapshot.presence.changed)  # Its hosts may have been off.
             self._known[key] = Progress(moved_at, bool(ends), bool(ends) and all(ends))
         return self._known[key]
 

@@ -2,7 +2,10 @@
 
 import pytest
 
+from edgek.api.kinds.job import Job
+from edgek.controllers.partition.home import home_of
 from edgek.controllers.scheduler import controller
+from edgek.status.behaviours.registry import summary
 from tests.simulation.cluster import job_queue
 from tests.simulation.cluster.world import ClusterWorld, small_limits
 from tests.simulation.controllers.host import Broken
@@ -30,3 +33,23 @@ def test_a_scheduler_without_a_queue_is_found(monkeypatch):
     monkeypatch.setattr(controller, "_by_turn", controller._by_priority)
     with pytest.raises(Broken, match=r"order|starved"):
         one_round(0)
+
+
+@pytest.mark.slow
+def test_the_jobs_of_a_lost_home_take_one_line_and_hold_no_others_up():
+    with small_limits():
+        world = ClusterWorld(0, 3, stateful=True)
+        queue = job_queue.JobQueue(world, 0)
+        world.calm()
+        agent, _, lost = world.agents
+        for each in (lost, lost, lost, agent):
+            queue._submit(each)
+            world.net.run(1.0)
+        world.stop(lost.machine, power=True)
+        for seconds in (400.0, 300.0):
+            world.net.run(seconds)
+            snapshot = agent.snapshot
+            assert len(snapshot.on_node("")) > 3
+            assert len(summary(snapshot, agent.wall()).causes) <= 2  # with the node's line
+        own = [job for job in snapshot.list(Job) if home_of(job, snapshot) == agent.name]
+        assert sum(bool(job.status.succeeded) for job in own) >= 6

@@ -181,3 +181,12 @@ def test_the_end_of_a_job_does_not_try_or_rewrite_the_whole_queue(bench, monkeyp
     assert set(running(bench)) == {"j1"}
     assert len(tried) < 15
     assert len(bench.log) < 15
+
+
+def test_the_time_in_which_its_host_was_off_does_not_count(bench):
+    submit(bench, job("a"), job("b"))
+    bench._status(running(bench)["a"], phase="Succeeded", ready=False)
+    bench.move_to(bench.mono + 2 * STILL_S)
+    assert causes(bench)[0].state == "Unsettled"
+    bench.snapshot.presence = evolve(bench.snapshot.presence, changed=bench.now)
+    assert causes(bench)[0].state == "Settling"
