@@ -8,9 +8,12 @@ from __future__ import annotations
 
 from enum import Enum
 from pathlib import Path
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 from edgek.util.classes import field, frozen
+
+if TYPE_CHECKING:
+    from edgek.util.outbound import Proxy
 
 T = TypeVar("T")
 
@@ -25,11 +28,11 @@ class Encryption(Enum):
     REQUIRE = "require"
 
 
-def setting(default: T, words: str, *, empty: str = "") -> T:
+def setting(default: T, words: str, *, empty: str = "", secret: bool = False) -> T:
     """Declares a setting. `words` is its help text, in whole sentences that stand alone.
 
     `empty` describes the default when that is "" or ()."""
-    made: T = field(default=default, metadata={"words": words, "empty": empty})
+    made: T = field(default=default, repr=not secret, metadata={"words": words, "empty": empty})
     return made
 
 
@@ -115,6 +118,19 @@ class Config:
         (),
         "These DNS servers resolve names outside the cluster.",
         empty="the servers in /etc/resolv.conf",
+    )
+    http_proxy: str = setting(
+        "",
+        "Pulls, tag checks, git, certificates, notifications and backups go through this HTTP "
+        "proxy, for example http://proxy.lan:3128.",
+        empty="none",
+        secret=True,
+    )
+    no_proxy: tuple[str, ...] = setting(
+        (),
+        "These domains, addresses and ranges are reached without `http_proxy`, as members, pods "
+        "and Services are.",
+        empty="none",
     )
     cluster_domain: str = setting("cluster.local", "The DNS names of Services end in this domain.")
     node_port_min: int = setting(30000, "The lowest port that a NodePort may use.")
@@ -346,6 +362,16 @@ class Config:
     pull_backoff_max_s: float = setting(
         300.0, "The longest delay between attempts to pull an image."
     )
+
+    def proxy(self) -> Proxy | None:
+        """Return `http_proxy`, with the exceptions that follow from the settings alone."""
+        if not self.http_proxy:
+            return None
+        from edgek.util import outbound
+
+        names = self.node_name, self.cluster_domain, "svc"
+        addresses = self.node_ip, self.pod_cidr, self.service_cidr, self.ipv6_prefix
+        return outbound.parse(self.http_proxy, self.no_proxy).bypassed_by((*names, *addresses))
 
     @property
     def exec_socket(self) -> Path | None:

@@ -55,6 +55,9 @@ def load(flags: Mapping[str, Any], environ: Mapping[str, str], file: Path | None
     for name, given in flags.items():
         if given is not None and given != ():
             _convert(name, given, f"--{name.replace('_', '-')}", values, errors)
+    if "@" in (flags.get("http_proxy") or ""):
+        message = "every user of this host can read a password in a flag"
+        errors.append(FieldError("--http-proxy", message, f"set http_proxy in {path} instead"))
     stated = "node_name" in values
     if not stated:
         values["node_name"] = _node_name(values.get("state_dir", _DEFAULTS.state_dir))
@@ -145,7 +148,8 @@ def _convert(
     try:
         values[name] = reader(value)
     except ValueError as error:
-        errors.append(FieldError(where, str(error)))
+        is_secret = not attrs.fields_dict(Config)[name].repr
+        errors.append(FieldError(where, "expected text" if is_secret else str(error)))
 
 
 def _read_bool(value: Any) -> bool:
@@ -229,6 +233,24 @@ def _check_entries(values: Mapping[str, Any]) -> list[FieldError]:
     return errors
 
 
+def _check_proxy(values: Mapping[str, Any]) -> list[FieldError]:
+    if not values.get("http_proxy"):
+        return []
+    from edgek.util import outbound
+
+    errors = []
+    try:
+        outbound.parse(values["http_proxy"])
+    except ValueError as error:
+        errors.append(FieldError("http_proxy", str(error)))
+    for entry in values.get("no_proxy", ()):
+        try:
+            outbound.direct_entry(entry)
+        except ValueError as error:
+            errors.append(FieldError("no_proxy", str(error)))
+    return errors
+
+
 def _check_range(text: str) -> None:
     try:
         ipaddress.ip_network(text.replace("%", "?"), strict=False)  # HAProxy takes no zone.
@@ -305,6 +327,7 @@ def _check(values: Mapping[str, Any]) -> list[FieldError]:
     errors += _check_prefix(values)
     errors += _check_pool(values)
     errors += _check_entries(values)
+    errors += _check_proxy(values)
     errors += _check_encryption(values)
     errors += _check_names(values)
     errors += _check_ports(values)

@@ -168,6 +168,10 @@ async def _agent(config: Config, who: Identity) -> None:
     ):
         upgrade.note(config, store)
         await agent.start_cache(infra, store)
+        if config.http_proxy:
+            from edgek.agent import http_proxy
+
+            await infra.start(http_proxy.run, config, agent.cache)
         await agent.start_api_and_cluster(infra, store, zygote)
         infra.start_soon(old_containers.follow, config.run_dir, agent.health)
         try:

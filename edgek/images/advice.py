@@ -16,6 +16,11 @@ _DENIED = re.compile(
     r"|(?:status ?code|status)\D{0,20}40[13]\b|\b40[13] \(?forbidden",
     re.IGNORECASE,
 )
+# Go reports a refused tunnel by the words of its status. Podman 5 gives only an error's last part.
+_NO_TUNNEL = re.compile(
+    "proxyconnect|Proxy Authentication Required|connection refused|no such host|no route to host"
+    '|network is unreachable|i/o timeout|(^|": )(Unauthorized|Forbidden|Unable to connect)$'
+)
 _UNKNOWN = re.compile(r"manifest unknown|name unknown|(?:artifact|repository) \S* ?not found")
 NO_PLATFORM = re.compile("no image found in (image index|manifest list) for architecture")
 LIMITED = re.compile(r"toomanyrequests|too many requests|HTTP 429", re.IGNORECASE)
@@ -31,6 +36,8 @@ def is_refusal(reference: str, error: str) -> bool:
     """Return whether the registry responded and refused the image. Some registries report an image
     as unknown to clients that may not see it."""
     error = _without_name(reference, error)
+    if _uses_proxy(reference) and _NO_TUNNEL.search(error):
+        return False
     return bool(_DENIED.search(error) or _UNKNOWN.search(error))
 
 
@@ -64,6 +71,8 @@ def advice(reference: str, error: str, stored: Iterable[str]) -> str:
         )
     if name.startswith(image_names.LOCAL):
         return bring
+    if _uses_proxy(reference) and _NO_TUNNEL.search(error):
+        return "the proxy gave no connection; check http_proxy, or add the registry to no_proxy"
     if "HTTP response to HTTPS client" in error:
         return f'if you trust the network, add registries_insecure = ["{registry}"] {_RESTART}'
     if "unknown authority" in error:
@@ -76,8 +85,17 @@ def advice(reference: str, error: str, stored: Iterable[str]) -> str:
         login = LOGIN.format(registry).replace("it is private", "an account has a higher limit")
         return f"wait for the rate limit to end; {login}; or {bring}"
     if _DENIED.search(error):
-        return f"{LOGIN.format(registry)}; if it is your own, {bring}"
+        # Without TLS, a proxy's refusal cannot be told from the registry's.
+        proxy = "; if it is public, check http_proxy" if _uses_proxy(reference) else ""
+        return f"{LOGIN.format(registry)}{proxy}; if it is your own, {bring}"
     return f"check the name, or {bring}"
+
+
+def _uses_proxy(reference: str) -> bool:
+    from edgek.util.outbound import proxy_for  # An idle agent does not need it.
+
+    host = image_names.full(reference).partition("/")[0].partition(":")[0]
+    return proxy_for(host) is not None
 
 
 def _without_name(reference: str, error: str) -> str:

@@ -1,8 +1,9 @@
 """The agent's HTTP/1.1 client, for servers that may be slow or broken.
 
 `Connection` streams, and leaves deadlines and limits to its caller. `Client` and `fetch` read whole
-answers, with a deadline and a limit on their size. Redirects are not followed, and no proxy is
-used. An error's message never quotes the URL, a header or the answer, which may hold secrets.
+answers, with a deadline and a limit on their size. Redirects are not followed, and only `fetch`
+uses the setting `http_proxy`. An error's message never quotes the URL, a header or the answer,
+which may hold secrets.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ import ssl
 from collections.abc import Mapping
 from contextlib import suppress
 from functools import cache
-from typing import Any, cast
+from typing import TYPE_CHECKING, Any, cast
 from urllib.parse import urlsplit
 
 import h11
@@ -22,6 +23,9 @@ import trio
 from edgek import __version__
 from edgek.errors import Unavailable
 from edgek.util.classes import frozen
+
+if TYPE_CHECKING:
+    from edgek.util.outbound import Proxy
 
 BODY_BYTES_MAX = 1 << 20
 
@@ -121,8 +125,11 @@ class Response:
 class Client:
     """Makes one request at a time to one server, and keeps the connection between requests."""
 
-    def __init__(self, host: str, port: int, tls: ssl.SSLContext | None = None) -> None:
+    def __init__(
+        self, host: str, port: int, tls: ssl.SSLContext | None = None, proxy: Proxy | None = None
+    ) -> None:
         self.address = (host, port)
+        self._proxy = proxy
         self._tls = tls
         self._open: Connection | None = None
 
@@ -165,6 +172,9 @@ class Client:
             **({"Content-Length": str(len(body))} if body or method != "GET" else {}),
             **headers,
         }
+        if self._proxy and not self._tls:  # Most proxies allow no tunnel to port 80.
+            target = f"http://{fields['Host']}{target}"
+            fields |= self._proxy.headers()
         try:
             return h11.Request(method=method, target=target, headers=list(fields.items()))
         except (h11.LocalProtocolError, UnicodeError):
@@ -177,6 +187,8 @@ class Client:
             with suppress(_TooLarge):
                 await http.ask(head, body)
                 answer = await http.head()
+                if self._proxy and answer.status_code == 407:
+                    raise _proxy_refusal(answer.status_code)
                 headers = _fields(answer)
                 if int(headers.get("content-length", 0)) <= body_bytes_max:
                     body = await http.read(body_bytes_max + 1)
@@ -190,14 +202,44 @@ class Client:
     async def _connect(self) -> trio.abc.Stream:
         host, port = self.address
         try:
-            stream = await trio.open_tcp_stream(host, port)
-        except UnicodeError:
+            if self._proxy:
+                stream = await _open_proxy(self._proxy, authority(host, port) if self._tls else "")
+            else:
+                stream = await trio.open_tcp_stream(host, port)
+        except (UnicodeError, h11.LocalProtocolError):
             raise HTTPError("the host's name is not valid") from None
         except OSError as error:
             raise _Closed(reason(error)) from None
         if self._tls is None:
             return stream
         return trio.SSLStream(stream, self._tls, server_hostname=host, https_compatible=True)
+
+
+async def _open_proxy(proxy: Proxy, tunnel_to: str) -> trio.SocketStream:
+    """Connect to the proxy, and through it to HOST:PORT if that is given. Raises HTTPError."""
+    try:
+        stream = await trio.open_tcp_stream(proxy.host.strip("[]"), proxy.port)
+    except OSError as error:
+        raise HTTPError(f"the proxy is unreachable: {reason(error)}; check http_proxy") from None
+    if not tunnel_to:
+        return stream
+    try:
+        http = Connection(stream)
+        headers = [("Host", tunnel_to), *proxy.headers().items()]
+        await http.ask(h11.Request(method="CONNECT", target=tunnel_to, headers=headers))
+        if not 200 <= (status := (await http.head()).status_code) < 300:
+            raise _proxy_refusal(status)
+    except BaseException:
+        await close(stream)
+        raise
+    return stream
+
+
+def _proxy_refusal(status: int) -> HTTPError:
+    remedy = "check that it may reach the server, or add the server to no_proxy"
+    if status in (401, 407):  # tinyproxy answers a wrong password with 401.
+        remedy = "check the user and password in http_proxy"
+    return HTTPError(f"the proxy answered with HTTP status {status}; {remedy}")
 
 
 def _fields(answer: h11.Response) -> dict[str, str]:
@@ -220,6 +262,8 @@ async def fetch(
     tls: ssl.SSLContext | None = None,
 ) -> Response:
     """Make one request. By default, https trusts the host's authorities. Raises HTTPError."""
+    from edgek.util.outbound import proxy_for  # An idle agent does not need it.
+
     try:
         parts = urlsplit(url)
         port = parts.port
@@ -229,7 +273,9 @@ async def fetch(
         raise HTTPError("expected a URL that begins with http:// or https:// and has no user name")
     secure = parts.scheme == "https"
     context = (tls or await trio.to_thread.run_sync(_default_tls)) if secure else None
-    client = Client(parts.hostname, port or (443 if secure else 80), context)
+    client = Client(
+        parts.hostname, port or (443 if secure else 80), context, proxy_for(parts.hostname)
+    )
     target = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
     try:
         return await client.request(

@@ -35,7 +35,7 @@ FOREIGN = {
     "agent.configload": 1,
     "agent.doctor.fencer": 1,
     "status.explain.start_errors": 1,
-    "images.advice": 9,
+    "images.advice": 11,
     "images.manager": 1,
     "images.rate_limits": 1,
     "images.sharing": 1,

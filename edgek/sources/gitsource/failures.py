@@ -24,6 +24,12 @@ _CAUSES: tuple[tuple[str, type[EdgekError], str, str], ...] = (
         SMALLER,
     ),
     (
+        "(tunnel failed, response|Received HTTP code) 40[17]|returned error: 407",
+        Refused,
+        "the proxy refuses the login",
+        "check the user and password in http_proxy",
+    ),
+    (
         "Host key verification failed",
         Refused,
         "the server's host key is unknown or has changed",

@@ -16,6 +16,7 @@ from edgek.errors import Unavailable
 from edgek.host.install import packages
 from edgek.sources.gitsource.errors import Refused, Unreachable
 from edgek.sources.gitsource.failures import SMALLER, failure
+from edgek.util import outbound
 
 BYTES_MAX = 100 << 20  # of the download, and of the files in it
 OUTPUT_BYTES_MAX = 4 << 20
@@ -36,6 +37,7 @@ _SETTINGS = {
     "maintenance.auto": "false",
     "http.lowSpeedLimit": "1",
     "http.lowSpeedTime": "60",
+    "http.proxyAuthMethod": "basic",
     "gpg.x509.program": "false",
 }
 _SSH = (
@@ -90,6 +92,9 @@ def environment(url: str, secret: Mapping[str, bytes]) -> Iterator[dict[str, str
                 _login(secret.get("username", user.encode() or b"git"), secret["password"])
             )
             settings[f"credential.{scheme}://{host}.helper"] = f"!cat {login}; :"
+        # The host is checked here too, because curl before 7.86 knows no ranges in no_proxy.
+        if scheme.startswith("http") and outbound.proxy_for(urlsplit(url).hostname or ""):
+            env |= outbound.environment()
         if "ca.crt" in secret:
             env["GIT_SSL_CAINFO"] = file(secret["ca.crt"])
         for index, (key, value) in enumerate(settings.items()):
@@ -158,5 +163,8 @@ async def run(what: str, env: Mapping[str, str], limit_s: float, *command: str) 
     if scope.cancelled_caught:
         raise Unreachable(f"{what}: no result within {limit_s:g} s")
     if child.returncode:
-        raise failure(what, errors.decode(errors="replace"))
+        problem = failure(what, errors.decode(errors="replace"))
+        if isinstance(problem, Unreachable) and "GIT_SSH_COMMAND" in env and outbound.current():
+            problem.message += "; SSH does not go through http_proxy, but an https:// URL does"
+        raise problem
     return bytes(output)

@@ -23,9 +23,10 @@ import trio
 from edgek.api.kinds.notifier import IMPLICIT, PLAIN, SMTP_PORTS, STARTTLS, EmailReceiver
 from edgek.status.notifications.messages import Message, is_plain, text_of
 from edgek.status.notifications.receiver import NotDelivered, Receiver
-from edgek.util import http_client
+from edgek.util import http_client, outbound
 
 TIMEOUT_S = 30.0  # Many servers delay their greeting on purpose.
+_NO_PROXY = "; e-mail does not go through http_proxy, so use a server that this host can reach"
 
 
 def compose(email: EmailReceiver, title: str, message: Message) -> str:
@@ -48,9 +49,11 @@ async def send(
     Without a `text`, it ends after the server has accepted the recipients.
     """
     port = email.port or SMTP_PORTS[email.tls or STARTTLS]
+    note = _NO_PROXY if outbound.proxy_for(email.host) else ""
     with trio.move_on_after(TIMEOUT_S):
         try:
             async with await trio.open_tcp_stream(email.host, port) as stream:
+                note = ""  # The server can be reached.
                 # The thread closes its copy, so it never uses a number that was given out again.
                 copy = socket.socket(fileno=os.dup(stream.socket.fileno()))
                 speak = partial(_speak, copy, email, receiver, tls, text, reached)
@@ -60,8 +63,9 @@ async def send(
                     with suppress(OSError):
                         stream.socket.shutdown(socket.SHUT_RDWR)
         except (OSError, UnicodeError) as error:  # smtplib's errors are OSErrors too.
-            raise NotDelivered(_problem(error)) from None
-    raise NotDelivered(f"no answer within {TIMEOUT_S:g}s; check spec.email.port and spec.email.tls")
+            raise NotDelivered(_problem(error) + note) from None
+    remedy = note or "; check spec.email.port and spec.email.tls"
+    raise NotDelivered(f"no answer within {TIMEOUT_S:g}s{remedy}")
 
 
 class _Session(smtplib.SMTP):

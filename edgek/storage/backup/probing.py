@@ -15,6 +15,7 @@ from edgek.storage import programs
 from edgek.storage.backup.context import Context
 from edgek.storage.offsite.sender import Access
 from edgek.storage.operations.context import node_volumes
+from edgek.util import outbound
 
 _START = (
     "import sys; sys.path.append(sys.argv[1]); from edgek.storage.offsite.probe import main; main()"
@@ -31,6 +32,7 @@ async def probe(context: Context, access: Access, *, create: bool) -> Probe:
     job = {
         "repository": access.repository,
         "secret": dict(access.secret),
+        "proxy": outbound.environment(),
         "create": create,
         "volumes": [local.reach(volume.path()) for volume in here if volume.path()],
     }

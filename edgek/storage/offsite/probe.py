@@ -43,7 +43,11 @@ def main() -> None:
 
 
 def probe(
-    repository: str, secret: dict[str, str], create: bool, volumes: Sequence[str]
+    repository: str,
+    secret: dict[str, str],
+    create: bool,
+    volumes: Sequence[str],
+    proxy: dict[str, str] | None = None,
 ) -> dict[str, Any]:
     """Return the repository's state. Without a `secret`, only look for the programs and the
     directory. `volumes` are the paths of this host's data."""
@@ -54,14 +58,16 @@ def probe(
     if repository.startswith("/"):
         answer |= _look_at_disk(repository, volumes)
     if secret and not answer["state"]:
-        answer |= _open(repository, secret, create)
+        answer |= _open(repository, secret, create, proxy)
     return answer
 
 
-def _open(repository: str, secret: dict[str, str], create: bool) -> dict[str, str]:
+def _open(
+    repository: str, secret: dict[str, str], create: bool, proxy: dict[str, str] | None
+) -> dict[str, str]:
     """Open the repository. restic takes a lock for that, which proves that it may write."""
     try:
-        with restic.opened(repository, secret, stall_s=STALL_S) as program:
+        with restic.opened(repository, secret, stall_s=STALL_S, proxy=proxy) as program:
             if create:
                 program.run("init")
             config = json.loads(program.run("cat", "config"))

@@ -61,6 +61,11 @@ _CAUSES = (
         "is probably full; give it more room, or run `edgek protect --to` with a larger one",
     ),
     (
+        "Unreachable",
+        'proxyconnect|Proxy Authentication Required|": (Unauthorized|Forbidden|Unable to connect)',
+        "cannot be reached through the proxy; check http_proxy, or add its server to no_proxy",
+    ),
+    (
         "Denied",
         "denied|access key|signature|forbidden|host key|x509|read-only file system",
         "refuses access; check the credentials, and that they or user edgek may write there",
@@ -247,6 +252,8 @@ class Restic:
         reason, words, detail = next(causes, ("Failed", "cannot be used", fatal))
         if is_stalled and reason == "Failed":
             return stalled(self._name, self._stall_s)
+        if reason == "Unreachable" and self._name.startswith("sftp:") and "http_proxy" in self._env:
+            words = "is unreachable; SFTP does not go through http_proxy, so check its direct route"
         for value in filter(None, map(self._env.get, _HIDDEN)):
             detail = re.sub(rf"(?<!\w){re.escape(value)}(?!\w)", "***", detail)
         detail = "" if reason in ("Password", "Missing") else f" (restic: {detail.strip()[:300]})"
@@ -277,10 +284,12 @@ def opened(
     cache: str = "",
     at: str = "",
     stall_s: float = stall.STALL_S,
+    proxy: Mapping[str, str] | None = None,
 ) -> Iterator[Restic]:
     """Check the credentials, and yield a Restic that is set up for the repository.
 
-    `at` is where this process sees a repository on a disk, if not at its own path.
+    `at` is where this process sees a repository on a disk, if not at its own path. `proxy` has
+    the variables that name an HTTP proxy.
     """
     is_sftp = repository.startswith("sftp:")
     needed = [packages.RESTIC, packages.SSH] if is_sftp else [packages.RESTIC]
@@ -296,6 +305,7 @@ def opened(
     if repository.startswith("s3:") and not all(map(env.get, _HIDDEN)):
         # Without them, restic would ask a cloud's metadata service.
         raise Failure("the credentials need AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY", "Denied")
+    env.update(proxy or {})
     argv = ["restic", "--quiet", f"--repo={at or repository}"]
     argv += [f"--cache-dir={cache}", "--cleanup-cache"] if cache else ["--no-cache"]
     kib_per_s = (bytes_per_s + 1023) // 1024

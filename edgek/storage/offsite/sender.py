@@ -17,7 +17,7 @@ from edgek.errors import EdgekError, RepositoryMissing, Unavailable
 from edgek.storage import programs
 from edgek.storage.offsite import layout, read_cache, stall
 from edgek.storage.programs import Send, Source, Start
-from edgek.util import progress
+from edgek.util import outbound, progress
 from edgek.util.classes import asdict, field, frozen
 
 CACHE = "restic-cache"  # in the state directory
@@ -99,7 +99,8 @@ async def work(
     output: Send | None = None,
 ) -> bytes:
     """Run `worker.py` with a job, and return its output unless `output` takes that."""
-    head = json.dumps({**job, "access": asdict(access)}).encode()
+    arguments = asdict(access) | {"proxy": outbound.environment()}
+    head = json.dumps({**job, "access": arguments}).encode()
     argv = ["unshare", "--mount", "--propagation=slave"]
     argv += [sys.executable, "-I", "-S", "-c", _START, LOCATION]
 

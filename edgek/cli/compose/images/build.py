@@ -15,7 +15,7 @@ import click
 
 from edgek.cli.compose import flags, progress, services
 from edgek.cli.compose.context import Context
-from edgek.cli.compose.images import cache_labels
+from edgek.cli.compose.images import build_proxy, cache_labels
 from edgek.cli.compose.images import pull as pulling
 from edgek.client.failure import Failure, tolerating
 
@@ -160,10 +160,11 @@ def build_services(
             progress.report(context, name, "Built")
         return
     tool = _builder()
+    proxy = build_proxy.find(tool, context.client)
     context.client.request("POST", f"{pulling.PATH}/history?namespace={context.namespace}")
     for name in names:
         progress.report(context, name, "Building")
-        _run_builder(tool, project, name, sources[name], settings)
+        _run_builder(tool, project, name, sources[name], settings, proxy)
     for image in dict.fromkeys(_image_of(project, name) for name in names):
         progress.report(context, image, "Importing", kind="Image")
         push_from(tool, image)
@@ -225,11 +226,16 @@ def _builder() -> str:
 
 
 def _run_builder(
-    tool: str, project: Project, name: str, sources: _Sources, settings: Settings
+    tool: str,
+    project: Project,
+    name: str,
+    sources: _Sources,
+    settings: Settings,
+    proxy: build_proxy.BuildProxy,
 ) -> None:
     """Build one service's image. The values of its arguments go through the environment."""
     keys = project.builds[name]
-    argv = [tool, "build", f"--tag={_image_of(project, name)}"]
+    argv = [tool, "build", f"--tag={_image_of(project, name)}", *proxy.flags]
     arguments = _arguments(keys.get("args", {}), settings.arguments)
     if tool == "podman":
         sources = _for_podman(sources, arguments)
@@ -243,7 +249,7 @@ def _run_builder(
     if keys.get("target"):
         argv.append(f"--target={keys['target']}")
     argv += (f"--label={key}={value or ''}" for key, value in keys.get("labels", {}).items())
-    environment = dict(os.environ)
+    environment = {**os.environ, **proxy.variables}
     for key, value in arguments.items():
         if _STEERS_BUILDER.fullmatch(key) and not key.endswith(_SECRET_ENDINGS):
             argv.append(f"--build-arg={key}={value}")
@@ -261,7 +267,7 @@ def _run_builder(
     )
     if done.returncode:
         click.echo(done.stdout or b"", nl=False, err=True)
-        raise Failure(f"build {name}: `{tool} build` failed, and no image was imported")
+        raise Failure(f"build {name}: `{tool} build` failed, and no image was imported", proxy.hint)
 
 
 def _arguments(of_file: Mapping[str, object], given: Sequence[str]) -> dict[str, str]:

@@ -9,6 +9,7 @@ import signal
 import ssl
 import sys
 import threading
+from urllib.parse import unquote
 
 import attrs
 import cattrs
@@ -16,17 +17,21 @@ import cattrs
 from edgek.controllers.certificates.acme import model, orders
 from edgek.controllers.certificates.acme.failures import Expired, one_line, step
 from edgek.controllers.certificates.acme.server import Server
+from edgek.util import outbound
 
 _MEMORY_BYTES_MAX = 300 << 20  # It shares the memory limit of the agent's service.
 
 
 def main() -> None:
-    kind, fields, seconds = json.loads(sys.stdin.readline())
+    kind, fields, seconds, proxy = json.loads(sys.stdin.readline())
     output = os.fdopen(os.dup(1), "w")
     os.dup2(2, 1)  # Some providers print.
     resource.setrlimit(resource.RLIMIT_DATA, (_MEMORY_BYTES_MAX, _MEMORY_BYTES_MAX))
     if roots := ssl.get_default_verify_paths().cafile:
         os.environ["REQUESTS_CA_BUNDLE"] = roots
+    if proxy:
+        outbound.use(cattrs.structure(proxy, outbound.Proxy))
+        os.environ.update(outbound.environment())  # for the DNS providers' libraries
     request = cattrs.structure(fields, getattr(model, kind))
     signal.signal(signal.SIGALRM, _expire)
     signal.signal(signal.SIGTERM, _expire)
@@ -52,6 +57,8 @@ def _stop_with_the_agent() -> None:
 
 def answer(request: model.Request) -> dict[str, object]:
     secrets = [request.account.key, request.account.eab_key]
+    if proxy := outbound.current():
+        secrets += [proxy.login, unquote(proxy.login.partition(":")[2]), *proxy.headers().values()]
     for solver in request.solvers.values() if isinstance(request, model.Order) else ():
         secrets += solver.secrets.values() if isinstance(solver, model.Dns01) else ()
     try:

@@ -30,6 +30,7 @@ from edgek.controllers.certificates.acme.model import (
     Renewal,
     Request,
 )
+from edgek.util import outbound
 
 _CANCEL_S = 5  # what a cancelled order gets, to remove its DNS records
 _ANSWERS = {Register: Registered, Order: Issued, AskRenewal: Renewal}
@@ -60,7 +61,8 @@ async def run(request: AskRenewal, timeout_s: float | None = None) -> Renewal: .
 async def run(request: Request, timeout_s: float | None = None) -> object:
     """Raises AcmeFailed, and nothing else."""
     seconds = timeout_s or time_limit_s(request)
-    question = [type(request).__name__, attrs.asdict(request), seconds]
+    proxy = attrs.asdict(found) if (found := outbound.current()) else None
+    question = [type(request).__name__, attrs.asdict(request), seconds, proxy]
     paths = [path for path in sys.path if path not in ("", os.getcwd())]
     paths.append(LOCATION)
     try:

@@ -9,6 +9,7 @@ import time
 from contextlib import suppress
 from email.utils import parsedate_to_datetime
 from typing import Any
+from urllib.parse import urlsplit
 
 import josepy as jose
 import requests
@@ -17,6 +18,7 @@ from acme import client, messages
 from edgek import __version__
 from edgek.controllers.certificates.acme.failures import step
 from edgek.controllers.certificates.acme.model import Account, AcmeFailed
+from edgek.util import outbound
 from edgek.util.http_client import unverified_tls, verified_tls
 
 _TRIES = 5
@@ -48,6 +50,15 @@ class _Trust(requests.adapters.HTTPAdapter):
         super().__init__()
         tls = unverified_tls() if account.skip_tls_verify else verified_tls(account.ca_bundle)
         self.init_poolmanager(1, 1, ssl_context=tls)
+        self._tls = tls
+
+    def send(self, request: Any, *args: Any, **options: Any) -> requests.Response:
+        proxy = outbound.proxy_for(urlsplit(request.url).hostname or "")
+        options["proxies"] = {"https": proxy.url} if proxy else {}
+        return super().send(request, *args, **options)
+
+    def proxy_manager_for(self, proxy: str, **options: Any) -> Any:
+        return super().proxy_manager_for(proxy, ssl_context=self._tls, **options)
 
     def cert_verify(self, conn: Any, url: Any, verify: Any, cert: Any) -> None:
         pass

@@ -1,16 +1,18 @@
-"""Writes the registry settings where the Podman of the agent's user reads them.
+"""Writes the registry and proxy settings where the Podman of the agent's user reads them.
 
-Only files named edgek.* are written or removed, and only when they differ from the settings.
+Only files named edgek* are written or removed, and only when they differ from the settings.
 Source: containers-registries.conf.d(5), containers-certs.d(5), podman-system-service(1).
 """
 
 from __future__ import annotations
 
+import json
 import logging
 import os
 import signal
 import socket
 import struct
+from collections.abc import Mapping
 from pathlib import Path
 
 from edgek.config import Config
@@ -27,11 +29,35 @@ _CREDENTIALS = struct.Struct("iII")  # struct ucred: pid, uid, gid
 def apply(config: Config) -> None:
     """Write the settings and reload Podman. This blocks. A failure is only logged, because pods
     with local images must still run."""
+    if not config.http_proxy:
+        set_proxy(config, {}, restart=True)
     try:
         if write(config, Path.home() / ".config" / "containers") and not config.podman_spawn:
-            _reload(config.podman_socket)
+            _signal(config.podman_socket, signal.SIGHUP)
     except (OSError, RuntimeError) as error:  # RuntimeError: the user has no home
         log.warning("podman.registry_settings_not_applied error=%s", error)
+
+
+def set_proxy(config: Config, variables: Mapping[str, str], restart: bool) -> None:
+    """Give Podman these variables, and keep them from its containers. This blocks.
+
+    A service reads them only once. With `restart` it is ended, and its socket starts the next."""
+    entries = json.dumps([f"{name}={value}" for name, value in variables.items()])
+    text = f"{_HEAD}[containers]\nhttp_proxy = false\n[engine]\nenv = {entries}\n"
+    wanted = text.encode() if variables else b""
+    try:
+        path = Path.home() / ".config/containers/containers.conf.d/edgek-proxy.conf"
+        if wanted == (path.read_bytes() if path.exists() else b""):
+            return
+        if wanted:
+            path.parent.mkdir(parents=True, exist_ok=True)
+            atomic.write(path, wanted, mode=0o600)
+        else:
+            path.unlink()
+        if restart and not config.podman_spawn:
+            _signal(config.podman_socket, signal.SIGTERM)
+    except (OSError, RuntimeError) as error:
+        log.warning("podman.proxy_setting_not_applied error=%s", error)
 
 
 def write(config: Config, folder: Path) -> bool:
@@ -57,8 +83,8 @@ def write(config: Config, folder: Path) -> bool:
     return found != wanted
 
 
-def _reload(path: Path) -> None:
-    """Send SIGHUP to a running service so that it rereads its settings. systemd created the socket,
+def _signal(path: Path, number: signal.Signals) -> None:
+    """Signal a running service; SIGHUP makes it reread its registries. systemd created the socket,
     so only the credentials attached to a response identify the process."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as asking:
         asking.settimeout(PING_TIMEOUT_S)
@@ -72,4 +98,4 @@ def _reload(path: Path) -> None:
     for _, _, data in extra:
         pid = _CREDENTIALS.unpack(data)[0]
         if pid > 0 and b"\0system\0service\0" in Path(f"/proc/{pid}/cmdline").read_bytes():
-            os.kill(pid, signal.SIGHUP)
+            os.kill(pid, number)
