@@ -285,7 +285,7 @@ class Store(Protocol):
         """The labels, annotations and finalizers that an apply removes if it omits them."""
         ...
 
-    def commit(self, writes: Sequence[Write]) -> Awaitable[Sequence[Written]]:
+    def commit(self, writes: Sequence[Write | DismissEdit]) -> Awaitable[Sequence[Written]]:
         """All or nothing, one transaction, synced before it returns if any write is durable.
         Raises the first write's error (`.index` names which); then nothing was applied.
         Raises TooManyRequests when the writer's queue is at its limit,
