@@ -25,6 +25,8 @@ FOLDERS_LEVEL = 4  # the feature level from which agents back up a static volume
 # On a Secret: the repository of its recovery kit, whose schedule may not exist yet.
 KIT_REPOSITORY = "edgek.dev/repository"
 RUNNING, SUCCEEDED, FAILED = "Running", "Succeeded", "Failed"
+PARTIAL = "Partial"  # The run lacks only what is on part-time hosts, and goes on when one returns.
+AWAITED = "awaitedHosts"  # in the status's facts: those hosts, with spaces between them
 REMEDY = "remedy"  # in the status's facts: what to do about a full repository
 NO_FILES = released_texts.NO_FILES  # ends the warning about a listed path
 _HOST = r"(\w[\w.-]*|\[[0-9a-fA-F:]+\])"
@@ -88,7 +90,7 @@ class BackupProgress:
 class BackupScheduleStatus:
     """The latest run, and what earlier ones have achieved."""
 
-    phase: str | None = None  # Running, Succeeded or Failed. A failed run is tried again.
+    phase: str | None = None  # Running, Succeeded, Failed, or Partial while a host is off.
     start_time: datetime | None = None  # When the run began.
     requested: bool | None = None  # A person has started it, and not the schedule.
     sent: tuple[str, ...] = ()  # The restic snapshots that an unfinished run has completed.
@@ -103,6 +105,10 @@ class BackupScheduleStatus:
     request: str | None = None  # The value of the annotation edgek.dev/run when the run began.
     observed_generation: int | None = None  # The generation of the spec that the run has.
     facts: StrMap = field(factory=dict)  # More about the runs, for members. Answers omit it.
+
+    def awaited_hosts(self) -> list[str]:
+        """Return the part-time hosts whose data the last attempt lacked because they were off."""
+        return self.facts.get(AWAITED, "").split()
 
     def empty_paths(self) -> list[str]:
         """Return the listed paths that had no files. An older node names them only in warnings."""

@@ -23,6 +23,7 @@ from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import COMPOSE_SERVICE
 from edgek.api.policies import PodDisruptionBudget
+from edgek.cluster.cache import part_time
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import PutStatus, Write
 from edgek.controllers.claims.planner import NO_CLAIMS, Choice, VolumeFit, VolumePlanner
@@ -106,6 +107,10 @@ def decide(
     refused = {name: (why,) for name, why in _excluded(rooms, volumes, wanted).items()} | refused
     fit = [r for r in rooms if r.name not in refused]
     ranked = scores(pod, fit, topology, volumes.scores([r.name for r in fit]))
+    binding = (r.node for r in fit if any(c.volume.node() for c in volumes.choices.get(r.name, ())))
+    if avoided := part_time.among(binding):
+        # A volume ties the pod to its host, so only the pod's own preferences count for more.
+        ranked = tuple(sorted(ranked, key=lambda s: (-(s.preference or 0), s.node in avoided)))
     if short:
         ranked = tuple(sorted(ranked, key=lambda score: score.node in short))
     if short and COMPOSE_SERVICE in pod.metadata.labels:

@@ -66,6 +66,9 @@ def _backup(client: Client, name: str, titles: Mapping[str, str]) -> State:
         return State([], [])
     if site.has_begun(schedule) and status.get("phase") == "Failed":
         return State([], [f"the backup failed: {each}" for each in status["problems"]])
+    if site.has_begun(schedule) and status.get("phase") == "Partial":
+        lack = "the backup lacks what is on part-time hosts, and saves that when they are on"
+        return State([], [f"{lack}; see: edgek why backupschedule/{name}"])
     if progress := status.get("progress"):
         title = titles.get(progress["source"], progress["source"])
         return State([f"backup of {title}{_amount(progress)}"], [])

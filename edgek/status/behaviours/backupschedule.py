@@ -10,6 +10,7 @@ from edgek.api.kinds.backupschedule import (
     FOLDERS,
     KIT_REPOSITORY,
     NO_FILES,
+    PARTIAL,
     REMEDY,
     RUN,
     RUNNING,
@@ -19,11 +20,23 @@ from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.machinery import times
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.partition import home
-from edgek.controllers.settled import PATIENCE_S, SETTLED, SETTLING, UNSETTLED, Caution, Settled
+from edgek.controllers.settled import (
+    PATIENCE_S,
+    SETTLED,
+    SETTLING,
+    UNSETTLED,
+    Caution,
+    Settled,
+    named,
+)
 from edgek.status.behaviours.base import Behaviour
 from edgek.status.explain.absences import way_on
 from edgek.status.explain.loops import Action, ControlLoop
 from edgek.status.printers.tables import AGE, NAME, Column, at
+
+INCOMPLETE_S = (
+    7 * 86400.0
+)  # Part-time hosts may prevent a complete backup so long without a warning.
 
 
 def _settled(schedule: BackupSchedule, snapshot: Snapshot, now: float) -> Settled:
@@ -63,7 +76,16 @@ def _settled(schedule: BackupSchedule, snapshot: Snapshot, now: float) -> Settle
         cautions.append(Caution(f"its next run is {waiting}", way_on(schedule, snapshot)))
     if FOLDERS not in schedule.metadata.annotations:
         cautions += _without_folders(schedule, snapshot)
-    return Settled(SETTLED, changes_in_s=left_s, warnings=tuple(cautions))
+    reason = ""
+    if status.phase == PARTIAL:
+        hosts = named("host", status.awaited_hosts())
+        reason = f"the last backup lacks what is on the part-time {hosts}"
+        last = status.last_success_time
+        if last is None or now - times.to_epoch(last) > INCOMPLETE_S:
+            since = f"since {times.to_wire(last)}" if last else "yet"
+            remedy = f"switch {hosts} on, and the rest is saved by itself"
+            cautions.append(Caution(f"{reason}, and none has been complete {since}", remedy))
+    return Settled(SETTLED, reason, changes_in_s=left_s, warnings=tuple(cautions))
 
 
 def _outdated_kit(schedule: BackupSchedule, snapshot: Snapshot) -> Iterator[Caution]:

@@ -14,12 +14,19 @@ from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.volumereplica import RESTORED, VolumeReplica
 from edgek.api.meta import ObjectKey
 from edgek.api.podspec.options import COMPOSE_PROJECT
-from edgek.cluster.cache import claims
+from edgek.cluster.cache import claims, part_time
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
 from edgek.controllers.claims import known_copies, replicas
 from edgek.controllers.claims.problems import why_unusable
-from edgek.controllers.settled import SETTLED, SETTLING, UNSETTLED, Settled, seconds_since
+from edgek.controllers.settled import (
+    PATIENCE_S,
+    SETTLED,
+    SETTLING,
+    UNSETTLED,
+    Settled,
+    seconds_since,
+)
 from edgek.controllers.storage import promotion, replica_points, stops
 from edgek.projects.updates.points import replica_holds
 from edgek.status.behaviours.base import Behaviour
@@ -111,6 +118,9 @@ def _settled(replica: VolumeReplica, snapshot: Snapshot, now: float) -> Settled:
         return Settled(SETTLING, f"making the first copy{which}", since_s)
     left_s = spec.stale_after_s() - since_s
     if left_s <= 0:
+        grace_s = snapshot.presence.stable_in_s(PATIENCE_S, now)  # A host may just have returned.
+        if grace_s > 0 and part_time.hosts(snapshot) & {volume.node(), copy.node}:
+            return Settled(SETTLING, f"waits for a pass; {line}", -left_s, changes_in_s=grace_s)
         limit = human(spec.stale_after_s())
         reason = f"{line}, more than its staleAfter of {limit}"
         remedy = f"check the link between the two hosts, or allow it more time: {edit}"

@@ -14,7 +14,7 @@ from urllib.parse import unquote
 
 import trio
 
-from edgek.api.kinds.backupschedule import FAILED, NO_FILES, REMEDY, SUCCEEDED
+from edgek.api.kinds.backupschedule import AWAITED, FAILED, NO_FILES, PARTIAL, REMEDY, SUCCEEDED
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.machinery import times
 from edgek.controllers.storage import emptied
@@ -40,15 +40,18 @@ EXTRA = "extra"  # in the status's facts: "true" if the run follows a rollback o
 
 
 class Attempt:
-    """Tries once, and records Succeeded or Failed in the status."""
+    """Tries once, and records Succeeded, Partial or Failed in the status."""
 
     def __init__(self, reporter: Reporter, hosts: Hosts, large: set[str]) -> None:
         """`large` is passed on to `Turns`, and is shared by the attempts of a schedule."""
         self._reporter = reporter
         self._hosts = hosts
-        self._turns = Turns(large, self._report_failure, lambda: hosts.listing(reporter.schedule))
+        self._turns = Turns(
+            large, self._report_failure, lambda: hosts.listing(reporter.schedule), reporter.cache
+        )
         self._cleanup: Cleanup | None = None  # once the repository has opened
         self._problems = list[str]()
+        self._awaited = dict[str, set[str]]()  # what it lacks, and the hosts that are off with it
         self._full = set[str]()  # the `Source.unit` of each that found it full; "" for all else
 
     async def run(self) -> None:
@@ -60,6 +63,12 @@ class Attempt:
         if self._cleanup and not (self._full or reporter.fact(EXTRA)):
             await self._step(partial(self._cleanup.run, is_complete=not self._problems))
         key = reporter.schedule.key
+        awaited = " ".join(sorted({host for hosts in self._awaited.values() for host in hosts}))
+        reporter.remember({AWAITED: awaited})
+        if awaited and not self._problems:
+            log.info("offsite.partial key=%s awaited=%s", key, awaited)
+            await reporter.report({REMEDY: ""}, phase=PARTIAL, problems=())
+            return
         if not self._problems:
             log.info("offsite.succeeded key=%s point=%s", key, reporter.schedule.status.point)
             await reporter.report({REMEDY: ""}, phase=SUCCEEDED, problems=(), sent=())
@@ -120,7 +129,8 @@ class Attempt:
         finally:
             if self._turns.has_left_data:
                 self._reporter.remember({cleanup.INTERRUPTED: str(int(self._reporter.wall()))})
-        self._problems += run.missing(parts.errors)
+        self._awaited = parts.awaited(run.sources) | run.awaited_images
+        self._problems += (each for each in run.missing(parts.errors) if each not in self._awaited)
         full = {name for name, error in parts.errors.items() if sender.is_full(error)}
         self._full = {source.unit() for source in run.sources if source.tags[0] in full}
         if self._problems:
@@ -137,7 +147,7 @@ class Attempt:
             await reporter.until_allowed()
             saved = await self._open()
             run = Run(reporter.schedule, await self._hosts.contents(), reporter.cache.snapshot)
-            self._cleanup = Cleanup(reporter, self._hosts, run.own)
+            self._cleanup = Cleanup(reporter, self._hosts, run)
             await self._cleanup.repair_index()
             self._turns.is_limited = is_limited and len({s.unit() for s in run.sources}) > 1
             job = Job(schedule=reporter.schedule.key.name, tags=",".join(run.tags))
@@ -199,20 +209,26 @@ class Attempt:
                 await reporter.store.commit(writes)
 
     async def _confirm(self, run: Run) -> None:
-        """Record the success, if the repository has the new point and all its snapshots."""
+        """Record the outcome, if the repository has the new point and all its snapshots."""
         assert self._cleanup is not None
         reporter = self._reporter
         status = reporter.schedule.status
         saved = run.own(await self._cleanup.listing())
         new = next((p for p in layout.points(saved) if p.saved.id == status.point), None)
-        if new is None or not new.complete:
+        if new is None or not new.has_named_parts():
             await reporter.report(point=None)
             raise Unavailable("the repository lacks snapshots that have just been sent to it")
         paths = (unquote(part.get("path")) for part in new.parts if layout.EMPTY in part.tags)
         empty = [path for path in paths if path]
-        warnings = dict.fromkeys((*(f"path {p} {NO_FILES}" for p in empty), *status.warnings))
+        notes = [f"the last backup lacks {each}" for each in self._awaited]
+        notes += (f"path {path} {NO_FILES}" for path in empty)
+        warnings = dict.fromkeys((*notes, *status.warnings))
+        reporter.remember({"emptyPaths": "\n".join(listed(empty))})
+        if not new.complete:
+            await reporter.report(warnings=listed([*warnings]))
+            return
         await reporter.report(
-            {"emptyPaths": "\n".join(listed(empty)), cleanup.INTERRUPTED: ""},
+            {cleanup.INTERRUPTED: ""},
             last_success_time=times.from_epoch(int(new.saved.time)),
             warnings=listed([*warnings]),
         )

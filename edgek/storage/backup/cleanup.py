@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 
 from attrs import asdict
 
@@ -20,7 +20,7 @@ from edgek.controllers.storage import losses
 from edgek.errors import EdgekError
 from edgek.storage.backup import projects
 from edgek.storage.backup.hosts import Hosts
-from edgek.storage.backup.run import path_tag
+from edgek.storage.backup.run import Run, path_tag
 from edgek.storage.backup.status import Reporter
 from edgek.storage.offsite import layout, retention, sender
 from edgek.storage.offsite.layout import Saved
@@ -43,13 +43,11 @@ _MORE_ROOM = "give the repository more room, and the run goes on by itself"
 class Cleanup:
     """The check and the removals of one attempt. All failures are EdgekErrors."""
 
-    def __init__(
-        self, reporter: Reporter, hosts: Hosts, own: Callable[[Sequence[Saved]], list[Saved]]
-    ) -> None:
-        """`own` picks the snapshots of this cluster and schedule."""
+    def __init__(self, reporter: Reporter, hosts: Hosts, run: Run) -> None:
         self._reporter = reporter
         self._hosts = hosts
-        self._own = own
+        self._own = run.own
+        self._wanted = run.wanted()
         self._keep: Keep = asdict(reporter.schedule.spec.keep)
         self._saved: list[Saved] | None = None
 
@@ -158,6 +156,7 @@ class Cleanup:
             claims=claims,
             emptied=[(name, at) for name, claim in claims.items() for at in emptied_after(claim)],
             sent=schedule.status.sent,
+            wanted=self._wanted,
         )
         return retention.expired(saved, self._reporter.wall(), keep, present)
 

@@ -16,7 +16,7 @@ from edgek.storage.backup.context import Job, ProjectJob
 from edgek.storage.backup.hosts import Hosts
 from edgek.storage.backup.run import Source
 from edgek.storage.backup.status import Reporter
-from edgek.storage.backup.turns import POSTPONED, Turns
+from edgek.storage.backup.turns import ABSENT, POSTPONED, Turns
 from edgek.storage.offsite import layout
 from edgek.storage.offsite.layout import Saved
 from edgek.util.classes import evolve
@@ -62,11 +62,19 @@ class Parts:
     def has_project_changed(self) -> bool:
         """Return whether the only failures are projects that changed, so a retry may succeed."""
         causes = {error.facts.get("cause") for error in self.errors.values()}
-        return causes - {POSTPONED} == {projects.CHANGED}
+        return causes - {ABSENT, POSTPONED} == {projects.CHANGED}
 
     def has_postponed(self) -> bool:
         """Return whether a source has been postponed until after the others."""
         return any(error.facts.get("cause") == POSTPONED for error in self.errors.values())
+
+    def awaited(self, sources: Sequence[Source]) -> dict[str, set[str]]:
+        """Return the sentence about each source whose part-time host was off, with that host."""
+        return {
+            source.problem(error): {source.item["node"]}
+            for source in sources
+            if (error := self.errors.get(source.tags[0])) and error.facts.get("cause") == ABSENT
+        }
 
     async def _send(self, source: Source) -> str:
         """Have the source's node save it alone, and return the snapshot's id."""

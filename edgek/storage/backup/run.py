@@ -9,9 +9,11 @@ from urllib.parse import quote
 
 from attrs import asdict
 
+from edgek.api.core import Node
 from edgek.api.kinds.backupschedule import BackupPath, BackupSchedule
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.machinery import times
+from edgek.cluster.cache import part_time
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
 from edgek.controllers.storage import places
@@ -56,6 +58,7 @@ class Run:
         self._own = f"cluster={self._about['header']['cluster']}", f"schedule={schedule.key.name}"
         self.tags = ("edgek", *self._own, f"run={os.urandom(6).hex()}")
         self.sources = list(_sources(schedule, self._about, self._docs))
+        self.awaited_images = _awaited_images(self._about["missingFacts"], snapshot)
         self._objects, self._unreadable = projects.decode_objects(self._docs)
         self._projects = list[str]()  # of which the point is a restore point
         self.versions = dict[str, str]()  # of those of them that have data
@@ -69,6 +72,13 @@ class Run:
     def own(self, saved: Sequence[Saved]) -> list[Saved]:
         """Return the snapshots of this cluster and schedule."""
         return [each for each in saved if set(self._own) <= set(each.tags)]
+
+    def wanted(self) -> set[str]:
+        """Return the tag of each thing to be saved, even of an image that is out of reach."""
+        names = {facts.get("image") for facts in self._about["missingFacts"].values()}
+        images = (doc["spec"] for doc in self._docs if doc["kind"] == "Image")
+        tags = {f"image={image['id']}" for image in images if image["name"] in names}
+        return tags.union(source.tags[0] for source in self.sources)
 
     def missing(self, errors: Mapping[str, EdgekError]) -> dict[str, Document]:
         """Return a sentence and its facts for everything that this backup lacks."""
@@ -131,6 +141,18 @@ class Run:
 def path_tag(path: BackupPath) -> str:
     """Return the tag of a listed path's snapshots."""
     return f"path={path.node}:{quote(path.path, errors='replace')}"
+
+
+def _awaited_images(missing: Mapping[str, Document], snapshot: Snapshot) -> dict[str, set[str]]:
+    """Return the sentence about each missing image that absent part-time hosts have, with those."""
+    absent = part_time.absent(snapshot)
+    awaited = dict[str, set[str]]()
+    for node in (node for node in snapshot.list(Node) if node.key.name in absent):
+        names = {name for image in node.status.images for name in image.names}
+        for sentence, facts in missing.items():
+            if facts.get("image") in names:
+                awaited.setdefault(sentence, set()).add(node.key.name)
+    return awaited
 
 
 def _claims(schedule: BackupSchedule, docs: Sequence[Document]) -> dict[str, Document]:

@@ -7,9 +7,10 @@ from collections.abc import Callable
 
 import trio
 
-from edgek.api.core import Secret
+from edgek.api.core import Node, Secret
 from edgek.api.kinds.backupschedule import FAILED, REMEDY, RUN, RUNNING, SUCCEEDED, BackupSchedule
 from edgek.api.stored.home import HOME
+from edgek.cluster.cache import part_time
 from edgek.cluster.cache.cache import Cache
 from edgek.cluster.store.api import Store
 from edgek.storage.backup import cleanup, rewinds
@@ -22,6 +23,7 @@ __all__ = ["Hosts", "run"]
 
 RETRY_S_MIN = 30.0
 RETRY_S_MAX = 3 * 3600.0
+RETURN_S = 30.0  # for a part-time host that has returned to start its services
 RECHECK_S = 300.0  # A change of the wall clock is noticed within this time.
 
 
@@ -111,11 +113,22 @@ class _Leader:
         )
 
     async def _until_needed(self) -> None:
-        """Wait until the next run is due, or a project's data has been reverted."""
-        with self._reporter.cache.changes(rewinds.KINDS) as changes:
+        """Wait until the next run is due, data has been reverted, or an awaited host is back."""
+        with self._reporter.cache.changes((Node, *rewinds.KINDS)) as changes:
             while (left_s := self._left_s()) > 0 and not self._is_rewound():
+                if self._has_host_returned():
+                    await trio.sleep(min(left_s, RETURN_S))
+                    return
                 with trio.move_on_after(min(left_s, RECHECK_S)):
                     await changes.wait()
+
+    def _has_host_returned(self) -> bool:
+        """Return whether a host whose data the run lacks is on again, or no longer part-time."""
+        status = self._reporter.schedule.status
+        if status.phase == SUCCEEDED:  # An older member leaves the hosts' names in the status.
+            return False
+        absent = part_time.absent(self._reporter.cache.snapshot)
+        return not absent.issuperset(status.awaited_hosts())
 
     def _is_rewound(self) -> bool:
         """Return whether the newest point may contain data that has since been reverted."""

@@ -8,6 +8,8 @@ from typing import TypeVar
 
 import trio
 
+from edgek.cluster.cache import part_time
+from edgek.cluster.cache.cache import Cache
 from edgek.errors import EdgekError, PeerUnavailable, Unavailable
 from edgek.storage.backup import projects
 from edgek.storage.backup.run import Source
@@ -20,6 +22,8 @@ TURN_S = 3600.0  # after which a transfer lets the other projects and paths go f
 STALL_S = 60.0  # If a failure took so long, the repository may have stopped answering.
 RESUMABLE_S = 600.0  # restic records so often what it has sent, and sends only the rest again.
 POSTPONED = "Postponed"  # the `cause` of the error of a source that is left for later
+ABSENT = "Absent"  # the `cause` of the error of a source whose part-time host is off
+LEAVING_S = 15.0  # A transfer may fail so long before its host is known to be off.
 
 
 class RepositoryLost(Exception):
@@ -37,6 +41,7 @@ class Turns:
     _large: set[str]  # It collects the `Source.unit` of each that has used too much time or space.
     _tell: Callable[[Source, EdgekError], Awaitable[None]]  # It gets each failure at once.
     _probe: Callable[[], Awaitable[object]]  # It raises if the repository is unusable.
+    _cache: Cache
     _silent: dict[str, EdgekError] = field(factory=dict)  # by node
     is_limited: bool = False  # Large sources are postponed.
     has_left_data: bool = False  # The repository has data that an unfinished transfer can use.
@@ -44,7 +49,9 @@ class Turns:
     async def take(self, sources: Sequence[Source], transfer: Callable[[], Awaitable[T]]) -> T:
         """Make one node's transfer of these sources. Raises its EdgekError, or RepositoryLost."""
         unit = sources[0].unit()
-        if error := self._silent.get(sources[0].item["node"]):
+        node = sources[0].item["node"]
+        self._require_present(node)
+        if error := self._silent.get(node):
             raise error
         if not (self.is_limited and unit in self._large):
             began = trio.current_time()
@@ -54,10 +61,19 @@ class Turns:
                 except EdgekError as failure:
                     error = failure
             if error:
-                await self._failed(sources, error, trio.current_time() - began)
+                took_s = trio.current_time() - began
+                if node in part_time.hosts(self._cache.snapshot):
+                    await trio.sleep(LEAVING_S)
+                    self._require_present(node)
+                await self._failed(sources, error, took_s)
                 raise error
             self._large.add(unit)
         raise Unavailable("it is large, and is sent after the others").with_facts(cause=POSTPONED)
+
+    def _require_present(self, node: str) -> None:
+        """Raise Unavailable if the node is a part-time host that is off."""
+        if node in part_time.absent(self._cache.snapshot):
+            raise Unavailable("that part-time host was off").with_facts(cause=ABSENT)
 
     async def _noting_leftovers(self, transfer: Callable[[], Awaitable[T]]) -> T:
         """Make the transfer, and note if it fails or is cancelled after a long time."""

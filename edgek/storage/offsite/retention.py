@@ -29,6 +29,7 @@ class Present(NamedTuple):
     claims: Collection[str] = ()  # as NAMESPACE/NAME
     emptied: Collection[tuple[str, float]] = ()  # a claim, and when it last had its files
     sent: Collection[str] = ()  # the snapshots with which an unfinished run will go on
+    wanted: Collection[str] = ()  # the tag of each volume, path and image
 
 
 def expired(saved: Sequence[Saved], now: float, keep: Keep, present: Present) -> list[Saved]:
@@ -113,8 +114,10 @@ def _of_periods(points: Sequence[Point], keep: Keep) -> Iterator[Point]:
 
 
 def _last_copies(points: Sequence[Point], now: float, present: Present) -> Iterator[Point]:
-    """Yield the newest point with each claim. For an emptied claim, also yield the last point with
-    files from before that, and the last one with files at all."""
+    """Yield the newest point with each claim and each wanted source. For an emptied claim, also
+    yield the last point with files from before that, and the last one with files at all."""
+    by_tag = {tag: point for point in points for part in point.parts for tag in part.tags}
+    yield from (by_tag[tag] for tag in present.wanted if tag in by_tag)
     newest = {part.get("claim"): point for point in points for part in point.parts}
     yield from (point for claim, point in newest.items() if claim in present.claims)
     for claim, time in present.emptied:

@@ -6,9 +6,11 @@ import re
 import pytest
 import trio
 
+from edgek.api.kinds.node import PART_TIME
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.meta import ObjectKey
-from edgek.cluster.store.api import Apply
+from edgek.cluster.cache.node_liveness import EVERYBODY, Away, NodeLiveness
+from edgek.cluster.store.api import Apply, PutStatus
 from edgek.controllers.storage import losses
 from edgek.storage.backup import schedules
 from edgek.storage.offsite import layout
@@ -201,3 +203,56 @@ async def test_a_rollback_of_a_project_that_is_not_saved_starts_no_run(it):
     await roll_back(it)
     await trio.sleep(HOUR)
     assert it.complete() == [True]
+
+
+async def switch_off_bench(it, part_time="true"):
+    """Put the project "a" and an image on a host that is off."""
+    key, meta = ObjectKey("Node", "", "far"), {"name": "far", "labels": {PART_TIME: part_time}}
+    await it.store.commit([Apply(key, {"apiVersion": "v1", "kind": "Node", "metadata": meta})])
+    uid = it.store.get(key)["metadata"]["uid"]
+    await it.store.commit([PutStatus(key, {"images": [{"names": ["localhost/app:1"]}]}, uid)])
+    it.repository.volumes["a"] = "far"
+    it.repository.silent = {"far"}
+    it.repository.missing = {"image app: out of reach": {"image": "localhost/app:1"}}
+    it.cache.present(NodeLiveness(away={"far": Away(it.wall())}))
+
+
+@pytest.mark.slow
+async def test_a_part_time_host_keeps_its_last_backup_and_is_saved_when_it_returns(it):
+    await it.apply(keep=ONLY_ONE, wait_s=60)
+    before, success = whole(it, "a"), status(it).last_success_time
+    await switch_off_bench(it)
+    await trio.sleep(3 * DAY)
+    assert (it.verdict().state, it.verdict().warnings) == ("Settled", ())
+    assert it.verdict().reason == "the last backup lacks what is on the part-time host far"
+    assert (status(it).phase, status(it).last_success_time) == ("Partial", success)
+    lack = "claim a/a on node far: that part-time host was off"
+    assert f"the last backup lacks {lack}" in status(it).warnings
+    assert lack in it.repository.files[status(it).point][0]["missing"]
+
+    await trio.sleep(5 * DAY)
+    assert (whole(it, "a"), it.complete()) == (before, [True, False])
+    assert whole(it, "b")[-1].time > it.wall() - DAY
+    assert it.verdict().warnings[0].remedy.startswith("switch host far on")
+
+    it.repository.silent, it.repository.missing, it.repository.calls = set(), {}, []
+    it.cache.present(EVERYBODY)
+    await trio.sleep(60)
+    assert [call for call in it.repository.calls if call.startswith("pvc-")] == ["pvc-a"]
+    assert (status(it).phase, status(it).warnings, it.complete()) == ("Succeeded", (), [True])
+    assert (it.verdict().reason, it.verdict().warnings) == ("", ())
+
+
+@pytest.mark.slow
+async def test_only_the_absence_of_a_part_time_host_is_excused(it):
+    await it.apply(wait_s=60)
+    await switch_off_bench(it)
+    it.repository.failing["pvc-b"] = "its disk is gone"
+    await it.apply(run="1", wait_s=60)
+    assert it.verdict().reason == "the backup failed: claim b/b on node n: its disk is gone"
+    it.repository.failing.clear()
+    await trio.sleep(600)
+    assert it.verdict().state == "Settled"
+    await switch_off_bench(it, part_time="false")
+    await trio.sleep(600)
+    assert it.verdict().state == "Unsettled"

@@ -4,6 +4,8 @@ import pytest
 
 from edgek.api.cluster import Member
 from edgek.api.kinds.cronjob import CronJob
+from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.stored.failovers import SWITCHED_OFF
 from edgek.api.stored.home import HOME, HOME_PINNED
 from edgek.controllers.partition import home
@@ -204,3 +206,36 @@ def test_a_pin_that_no_majority_has_acknowledged_would_start_a_run_twice(world, 
     monkeypatch.setattr(home, "_is_pinned", home._has_pin)
     with pytest.raises(Broken, match=r"runs twice|succeeds too often"):
         label_at_a_cut(world, 0.0)
+
+
+def test_new_volumes_go_to_full_time_hosts(world):
+    n1 = world.agents[0]
+    label(n1, BENCHES)
+    world.net.run(5)
+    world.operators.apply(n1, manifests.stateful_set("sql", 4, claims=True))
+    assert world._within(90, lambda: len(n1.snapshot.list(PersistentVolume)) == 4)
+    assert {volume.node() for volume in n1.snapshot.list(PersistentVolume)} == {"n1", "n2"}
+
+
+@pytest.mark.parametrize("off", ["n3", "n4"], ids=["source", "target"])
+def test_a_replica_waits_for_a_part_time_host_and_catches_up(world, off):
+    n1 = world.agents[0]
+    label(n1, BENCHES)
+    world.operators.apply(
+        n1,
+        manifests.claim("wiki", "wiki"),
+        on_bench(manifests.deployment("wiki", "wiki")),
+        manifests.replica("wiki", "wiki", nodeName="n4"),
+    )
+    world.net.run(90)
+
+    def verdict():
+        return behaviours.settled(*n1.snapshot.list(VolumeReplica), n1.snapshot, n1.wall())
+
+    switch_off(world, [off])
+    world.net.run(n1.snapshot.list(VolumeReplica)[0].spec.stale_after_s() + 60)
+    assert verdict().awaited_hosts == (off,)
+    assert_settled(world)
+    switch_on(world, [off])
+    assert not world._within(120, lambda: verdict().state == UNSETTLED), verdict()
+    assert (verdict().state, verdict().awaited_hosts) == (SETTLED, ())

@@ -166,3 +166,34 @@ def test_backups_go_on_without_the_part_time_hosts_even_after_a_boot():
         world.repository.calls.clear()
         assert world._within(300, lambda: "forget" in world.repository.calls)
         assert [verdict.state for verdict in world.verdicts()] == ["Settled"]
+
+
+@pytest.mark.slow
+def test_part_time_hosts_that_are_never_on_together_are_each_saved_and_fail_no_run():
+    with BackupWorld(0) as world:
+        server, repository = world.home(), world.repository
+        benches = [machine for machine in world.staying if machine is not server]
+        label(server.agent, [machine.name for machine in benches])
+        world.net.run(20)
+
+        def stays_calm():
+            return not world._within(180, lambda: server.agent.snapshot.find(KEY).status.problems)
+
+        def saved_at(machine):
+            parts = (part for point in repository.points() for part in point.parts)
+            return max(part.time for part in parts if part.host == machine.name)
+
+        times = {}
+        for bench in benches:
+            world.stop(bench, power=True)
+        for bench in benches:
+            assert stays_calm()
+            assert [verdict.state for verdict in world.verdicts()] == ["Settled"]
+            assert saved_at(server) > server.agent.wall() - 120 > saved_at(bench)
+            times[bench.name] = server.agent.wall()
+            world.start(bench)
+            assert stays_calm()
+            world.stop(bench, power=True)
+        assert stays_calm()
+        assert all(saved_at(bench) > times[bench.name] for bench in benches)
+        world.recover()

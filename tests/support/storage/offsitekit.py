@@ -84,6 +84,7 @@ class Repository:
         self.volumes, self.images, self.cluster, self.docs = volumes, [], "one", []
         self.exists, self.saved, self.files, self.failing = False, [], {}, {}
         self.project_jobs = []
+        self.missing = {}  # the facts of each image that is out of reach
         self.calls, self.jobs, self.delay_s = [], [], lambda: 1
         self.after_forget, self.empty, self.folders = lambda: None, set(), set()
         self.is_stalled = False
@@ -125,8 +126,9 @@ class FakeHosts:
         ]
         header = {"cluster": it.cluster, "created": times.epoch_to_wire(self.wall())}
         about = {"header": header, "volumes": volumes, "images": it.images}
+        about |= {"missing": list(it.missing), "missingFacts": it.missing}
         return [
-            about | {"missing": [], "missingFacts": {}, "warnings": [], "volumeWarnings": []},
+            about | {"warnings": [], "volumeWarnings": []},
             {},
             *it.docs,
         ]

@@ -176,3 +176,11 @@ def test_retention_agrees_with_a_model_that_never_forgets(seed):
         assert left & counted <= allowed, "a backup that nothing covers has stayed"
         if backup in complete and backup in regular:
             assert left <= counted, "an extra backup has outlived a regular one"
+
+
+def test_the_last_backup_of_a_wanted_source_stays_although_no_point_is_complete():
+    part, point = run(0, "partial")
+    first = [part._replace(tags=(*part.tags, "volume=retained")), point]
+    saved, now = [*first, *run(1, "partial")], START + 9 * DAY
+    assert expired(saved, now, KEEP, Present()) == first
+    assert expired(saved, now, KEEP, Present(wanted=["volume=retained"])) == []
