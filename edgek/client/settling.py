@@ -56,7 +56,8 @@ def wait_settled(
             if keys and fail_if_final and _final_failures(status, keys):
                 _raise_final_failure(keys, grace)
             if state == "Settled":
-                return cause_lines([cause for cause in causes if cause["state"] == "Warning"])
+                warnings = [cause for cause in causes if cause["state"] == "Warning"]
+                return [*cause_lines(warnings), *_part_time_lines(status, keys)]
             if (fail_fast and state == "Unsettled") or not deadline.left_s:
                 break
             if console.is_live:
@@ -78,6 +79,15 @@ def wait_settled(
     if fail_fast and state == "Unsettled":
         raise Failure(f"Unsettled{lines}", hint, code=UNSETTLED_EXIT)
     raise Failure(f"not settled after {ago(timeout_s)}{lines}", hint, reason="Timeout")
+
+
+def _part_time_lines(status: Entry, keys: set[Key] | None) -> list[str]:
+    """Return a line for each of these objects that is Settled but waits for a part-time host."""
+    return [
+        f"{named(entry)} waits for a part-time host that is off: {', '.join(entry['hosts'])}"
+        for entry in status.get("partTime", {}).get("waiting", ())
+        if keys is None or (entry["kind"], entry["namespace"], entry["name"]) in keys
+    ]
 
 
 def _print_new_problems(causes: list[Entry], printed: set[str], console: Console) -> None:

@@ -98,6 +98,8 @@ class Summary:
     reason: str
     objects: tuple[tuple[ObjectKey, Settled], ...]
     causes: tuple[Cause, ...] = ()  # Unsettled, then Warning, then Settling
+    # The Settled objects that wait for part-time hosts, each with those hosts.
+    waiting: tuple[tuple[ObjectKey, tuple[str, ...]], ...] = ()
 
     def alarms(self) -> set[str]:
         return {cause.id for cause in self.causes if cause.state != SETTLING}

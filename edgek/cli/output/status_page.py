@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Any
 
-from edgek.client.causes import cause_lines, object_lines
+from edgek.client.causes import SHOWN_MAX, cause_lines, named, object_lines
 from edgek.util.humanize import binary_size, counted
 
 Part = Any
@@ -28,6 +28,7 @@ _SHOWN = (
 )
 # While these parts have only their one line of counters, they make room for the causes.
 _ROUTINE = ("store", "network", "controllers", "api", "filedrop")
+_HEADS = {"api": "API", "dns": "DNS", "partTime": "Part-time"}
 _NOUNS = {"Unsettled": "problem", "Warning": "warning", "Settling": "change"}
 
 
@@ -73,7 +74,7 @@ def _fitted(line: str, width: int | None) -> str:
 
 
 def _row(name: str, text: str) -> str:
-    head = name.upper() if name in ("api", "dns") else _spaced(name).capitalize()
+    head = _HEADS.get(name) or _spaced(name).capitalize()
     return f"{head + ':':<{HEAD_WIDTH}} {text}".rstrip()
 
 
@@ -101,6 +102,18 @@ def _data(part: Part) -> list[str]:
     saved = f"{bare} without scheduled backups" if bare else "all with scheduled backups"
     command = "edgek protect" if bare else "edgek data -A"
     return [f"{counted(part['places'], 'place')}, {saved}; see `{command}`"]
+
+
+def _part_time(part: Part) -> list[str]:
+    verb, pronoun = ("is", "it") if len(part["off"]) == 1 else ("are", "them")
+    text = f"{', '.join(part['off'])} {verb} off"
+    projects = sorted({f"project {it['project']}" for it in part["waiting"] if it["project"]})
+    titles = [*projects, *(named(it) for it in part["waiting"] if not it["project"])]
+    if titles:
+        text += f"; waiting for {pronoun}: {', '.join(titles[:SHOWN_MAX])}"
+    if len(titles) > SHOWN_MAX:
+        text += f", and {len(titles) - SHOWN_MAX} more"
+    return [text]
 
 
 def _probation(part: Part) -> list[str]:
@@ -310,6 +323,7 @@ def _plain(part: Part) -> list[str]:
 
 
 _PARTS: dict[str, Callable[[Part], list[str]]] = {
+    "partTime": _part_time,
     "probation": _probation,
     "data": _data,
     "health": _health,

@@ -16,10 +16,11 @@ from edgek.api.cluster import Member
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
+from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.api.registry import Kind
 from edgek.api.stored.group_record import PROBATION
 from edgek.api.stored.update_record import update_of
-from edgek.api.workload import WORKLOADS
+from edgek.api.workload import WORKLOADS, Workload
 from edgek.cluster.cache.history import Finding
 from edgek.cluster.store.api import Document
 from edgek.controllers.findings import evidence
@@ -75,6 +76,7 @@ def status(context: Context, *, every: bool = False) -> dict[str, Any]:
         "unsettled": entries,
         "unsettledCount": len(whole.objects),
         "causes": [_cause(cause) for cause in causes],
+        **_part_time(context, whole),
         **_probation(context),
         **_data(context),
         **_host_status(context),
@@ -99,6 +101,20 @@ def may_see_data(context: Context, namespace: str) -> bool:
     return all(context.may("list", ObjectKey(kind, namespace, "")) for kind in DATA_KINDS)
 
 
+def _part_time(context: Context, whole: Summary) -> Document:
+    """The part-time hosts that are off, and the work that is Settled but waits for them."""
+    waiting = []
+    for key, hosts in whole.waiting:
+        obj = context.cache.snapshot.find(key)
+        if not isinstance(obj, Workload | Pod):
+            continue
+        if key.kind == "Job" or obj.metadata.controller_ref() is None:
+            project = obj.metadata.labels.get(COMPOSE_PROJECT, "")
+            waiting.append({**key._asdict(), "project": project, "hosts": list(hosts)})
+    off = sorted({host for _, hosts in whole.waiting for host in hosts})
+    return {"partTime": {"off": off, "waiting": waiting}} if off else {}
+
+
 def _probation(context: Context) -> Document:
     """The projects whose update is on probation. They may be Settled all the same."""
     snapshot = context.cache.snapshot
@@ -121,7 +137,9 @@ def _visible(context: Context, whole: Summary) -> Summary:
     """The cluster's state, with only the objects that the client may get."""
     part = summarise(item for item in whole.objects if context.may("get", item[0]))
     reason = part.reason if part.state == whole.state else HIDDEN
-    return Summary(whole.state, reason, part.objects, tuple(_covered(context, whole.causes)))
+    causes = tuple(_covered(context, whole.causes))
+    waiting = tuple(item for item in whole.waiting if context.may("get", item[0]))
+    return Summary(whole.state, reason, part.objects, causes, waiting)
 
 
 def _covered(context: Context, causes: Iterable[Cause]) -> Iterator[Cause]:

@@ -10,6 +10,7 @@ from edgek.api.advice import command
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.job import Job
 from edgek.api.pod import Pod
+from edgek.cluster.cache import part_time
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
 from edgek.controllers.jobs import job as controller
@@ -19,6 +20,7 @@ from edgek.controllers.policies import is_lost
 from edgek.controllers.settled import SETTLED, SETTLING, UNSETTLED, Settled, seconds_since
 from edgek.status.behaviours.base import Behaviour
 from edgek.status.behaviours.pod import last_exit, refused, waited_for, worst_pod
+from edgek.status.behaviours.registry import settled
 from edgek.status.explain.dry_run import PodSet, active_pods, pod_set, uid_of
 from edgek.status.explain.loops import ControlLoop
 from edgek.status.printers.ages import human, seconds_of
@@ -170,12 +172,24 @@ def _state(doc: Document, _: float) -> str:
     return next((state for state in order if state in states), "Running")
 
 
+def _awaited_hosts(uid: str, snapshot: Snapshot, now: float) -> str:
+    """Return "Waiting:bench1" if all pods of that Job wait for part-time hosts, or else ""."""
+    if not part_time.absent(snapshot):
+        return ""
+    pods = filter(podstate.is_active, snapshot.owned(Pod, uid))
+    awaited = [settled(pod, snapshot, now).awaited_hosts for pod in pods]
+    hosts = sorted({host for each in awaited for host in each})
+    return f"Waiting:{','.join(hosts)}" if hosts and all(awaited) else ""
+
+
 def _live_columns(snapshot: Snapshot) -> tuple[Column, ...]:
     from edgek.status.explain import queued
 
     def state(doc: Document, now: float) -> str:
         own, uid = _state(doc, now), doc["metadata"].get("uid", "")
-        return (queued.state_of(uid, snapshot) or own) if own == "Running" else own
+        if own != "Running":
+            return own
+        return _awaited_hosts(uid, snapshot, now) or queued.state_of(uid, snapshot) or own
 
     return tuple(evolve(c, cell=state) if c.cell is _state else c for c in JOB.columns)
 

@@ -360,6 +360,8 @@ def node_state(doc: Document) -> str:
     """ "Ready", "NotReady,DiskPressure", "NotReady,SchedulingDisabled"."""
     conditions = {c["type"]: c["status"] for c in doc.get("status", {}).get("conditions") or ()}
     state = {"True": "Ready", "False": "NotReady"}.get(conditions.get("Ready", ""), "Unknown")
+    if state == "Unknown" and doc.get("metadata", {}).get("labels", {}).get(PART_TIME) == "true":
+        state += ",PartTime"
     if conditions.get("DiskPressure") == "True":
         state += ",DiskPressure"
     return f"{state},SchedulingDisabled" if doc.get("spec", {}).get("unschedulable") else state

@@ -229,8 +229,9 @@ def candidates(snapshot: Snapshot) -> Iterator[Object]:
 
 def summary(snapshot: Snapshot, now: float) -> Summary:
     remembering: Any = _Pass(snapshot)
-    answers = ((obj.key, settled(obj, remembering, now)) for obj in candidates(snapshot))
-    return summary_of(answers, snapshot)
+    answers = [(obj.key, settled(obj, remembering, now)) for obj in candidates(snapshot)]
+    waiting = tuple((key, its.awaited_hosts) for key, its in answers if its.awaited_hosts)
+    return evolve(summary_of(answers, snapshot), waiting=waiting)
 
 
 def summary_around(obj: Object, snapshot: Snapshot, now: float) -> Summary:

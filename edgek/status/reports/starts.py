@@ -368,6 +368,12 @@ def _of_container(pod: Pod, status: ContainerStatus, snapshot: Snapshot, now: fl
 def _not_started(pod: Pod, snapshot: Snapshot, now: float) -> Start:
     """Return the start of a pod with a container that does not run yet."""
     verdict = settled(pod, snapshot, now)
+    if verdict.awaited_hosts:
+        reason = f"it is {verdict.reason}"
+        if pod.spec.node_name and not any(v.persistent_volume_claim for v in pod.spec.volumes):
+            return Start(Stage.STARTING, reason)  # Another host may take it over.
+        remedy = f"switch on {', '.join(verdict.awaited_hosts)}; it then starts by itself"
+        return Start(Stage.FAILED, reason, remedy)
     waits = list(filter(None, (status.state.waiting for status in pod.status.container_statuses)))
     message = next((wait.message for wait in waits if wait.message), "")
     lacks_port = get_condition(pod.status.conditions, PORTS_FREE) is not None

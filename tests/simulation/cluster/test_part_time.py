@@ -1,17 +1,32 @@
 """Five hosts, of which three are switched off at times."""
 
+from types import SimpleNamespace
+from unittest.mock import Mock
+
 import pytest
 
+from edgek.api.apps import Deployment
 from edgek.api.cluster import Member
+from edgek.api.codec import unstructure
+from edgek.api.core import Node
 from edgek.api.kinds.cronjob import CronJob
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.volumereplica import VolumeReplica
+from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.api.stored.failovers import SWITCHED_OFF
 from edgek.api.stored.home import HOME, HOME_PINNED
+from edgek.cli.output import status_page
+from edgek.client import settling
 from edgek.controllers.partition import home
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.settled import PATIENCE_S, SETTLED, UNSETTLED
+from edgek.projects.start_report import Stage
+from edgek.server.context import Context
+from edgek.server.native import insight
 from edgek.status.behaviours import registry as behaviours
+from edgek.status.behaviours.job import JOB
+from edgek.status.behaviours.node import node_state
+from edgek.status.reports.starts import start_of
 from tests.simulation.cluster import manifests, released
 from tests.simulation.cluster.operators import AT_MOST_ONCE
 from tests.simulation.cluster.part_time import label, record_levels
@@ -239,3 +254,52 @@ def test_a_replica_waits_for_a_part_time_host_and_catches_up(world, off):
     switch_on(world, [off])
     assert not world._within(120, lambda: verdict().state == UNSETTLED), verdict()
     assert (verdict().state, verdict().awaited_hosts) == (SETTLED, ())
+
+
+def status_of(agent, rights=None):
+    config, cache = SimpleNamespace(node_name="n1"), SimpleNamespace(snapshot=agent.snapshot)
+    context = Context(
+        config=config,
+        store=agent.store,
+        cache=cache,
+        pod_io=None,
+        status_source=dict,
+        now=agent.wall,
+        rights=rights,
+    )
+    return insight.status(context)
+
+
+def test_work_that_waits_for_a_part_time_host_is_named_with_it(world, monkeypatch):
+    n1 = world.agents[0]
+    label(n1, BENCHES)
+    wiki = on_bench(manifests.deployment("wiki", "wiki"))
+    wiki["metadata"].setdefault("labels", {})[COMPOSE_PROJECT] = "default"
+    world.operators.apply(n1, manifests.claim("wiki", "wiki"), wiki)
+    world.net.run(20)
+    switch_off(world, ["n3"])
+    world.net.run(40)
+    world.operators.apply(n1, on_bench(manifests.job("batch")))
+    world.net.run(10)
+    assert_settled(world)
+
+    status = status_of(n1)
+    line = "Part-time:   n3 is off; waiting for it: project default, job.batch/batch"
+    assert line in "\n".join(status_page.lines(status))
+    assert "partTime" not in status_of(n1, Mock(may=lambda *_: False))
+    monkeypatch.setattr(settling, "states", lambda *_: [status])
+    (note,) = settling.wait_settled(Mock(), Mock(), 5, {("Job", "default", "batch")})
+    assert note.endswith("waits for a part-time host that is off: n3")
+    column = JOB.live_columns(n1.snapshot)[1]
+    assert column.cell(*n1.store.list("Job").docs, n1.wall()) == "Waiting:n3"
+    node = unstructure(n1.snapshot.get(Node, "", "n3"))
+    assert node_state(node | {"status": {}}) == "Unknown,PartTime"
+
+    def start():
+        return start_of(*n1.snapshot.list(Deployment), n1.snapshot, n1.wall())
+
+    assert start()[:2] == (Stage.FAILED, "it is waiting for the part-time host n3")
+    assert start().remedy.startswith("switch on n3")
+    switch_on(world, ["n3"])
+    assert world._within(90, lambda: start().stage == Stage.HEALTHY), start()
+    assert "partTime" not in status_of(n1)
