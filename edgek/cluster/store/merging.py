@@ -35,6 +35,7 @@ from edgek.cluster.replication.registers import (
     State,
     Tombstone,
     Vector,
+    Version,
     conflicts,
     encode,
     encode_whole,
@@ -101,11 +102,16 @@ def _note_lost_edits(batch: Batch, key: ObjectKey, record: Record, known: Vector
     """Stage the edits in a record or delta whose deletion had seen only the writes `known`."""
     if not known:  # It was a controller's object.
         return
-    lost = {
-        name: Register(None if key.kind == "Secret" else r.value, r.stamp, r.replaced)
-        for name, r in record.registers.items()
-        if not covers(known, r.stamp) and is_by_person(record, name, r.stamp)
-    }
+    lost = {}
+    for name, register in record.registers.items():
+        edits = [
+            Version(None if key.kind == "Secret" else value, stamp)
+            for value, stamp in register.versions()
+            if not covers(known, stamp) and is_by_person(record, name, stamp)
+        ]
+        if edits:
+            first, *others = edits
+            lost[name] = Register(first.value, first.stamp, register.replaced, tuple(others))
     if lost:
         batch.deleted_edits.append((key, evolve(record, registers=lost)))
         batch.merged = True

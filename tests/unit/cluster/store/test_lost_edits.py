@@ -100,3 +100,16 @@ def test_a_creation_that_survives_a_deletion_is_no_lost_edit(stores):
         b.commit_now([Delete(KEY)])
         meet(stores)
         assert lost(stores) == []
+
+
+@pytest.mark.parametrize("order", list(permutations(range(3))))
+def test_an_edit_that_lost_to_another_before_the_deletion_is_listed_everywhere(stores, order):
+    a, b, _ = (stores[n] for n in order)
+    edit(a, "old")
+    meet(stores)
+    edit(a, "lost")
+    edit(b, "later")
+    hand_over(b, a)
+    b.commit_now([Delete(KEY)])
+    meet(stores)
+    assert lost(stores) == ["lost"] * 3
