@@ -59,10 +59,12 @@ def warnings(context: Context) -> Iterator[Cause]:
     for key, reason in sorted(reasons.items()):
         about = shlex.quote(f"{key.kind.lower()}/{key.name}")
         where = f" -n {key.namespace}" if key.namespace else ""
-        remedy = (
-            "`edgek conflicts` shows the edit and how to get it back; "
-            f"to do without it, run `edgek conflicts --dismiss {about}{where}`"
-        )
+        dismiss = f"run `edgek conflicts --dismiss {about}{where}`"
+        remedy = "`edgek conflicts` shows the edit"
+        if context.rights is None or context.rights.is_administrator:
+            remedy += f" and how to get it back; to do without it, {dismiss}"
+        else:
+            remedy += f"; make it again, or ask a cluster administrator to {dismiss}"
         yield Cause(key, key, WARNING, reason, remedy, topic=f"lost edit {key}")
 
 

@@ -320,6 +320,10 @@ async def test_an_edit_of_a_deleted_secret_is_told_only_to_who_may_get_it():
             assert [row["lost"][0]["value"] for row in rows] == [None] * count
             causes = (await it.ask(user, "GET", f"{NATIVE}/status")).json()["causes"]
             assert sum("its deletion" in cause["reason"] for cause in causes) == count
+        for user, must_ask in (("ed", True), ("", False)):
+            causes = (await it.ask(user, "GET", f"{NATIVE}/status")).json()["causes"]
+            (remedy,) = (cause["remedy"] for cause in causes if "its deletion" in cause["reason"])
+            assert ("ask a cluster administrator" in remedy) == must_ask
 
 
 @pytest.mark.parametrize(
