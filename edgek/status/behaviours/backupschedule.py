@@ -34,9 +34,8 @@ from edgek.status.explain.absences import way_on
 from edgek.status.explain.loops import Action, ControlLoop
 from edgek.status.printers.tables import AGE, NAME, Column, at
 
-INCOMPLETE_S = (
-    7 * 86400.0
-)  # Part-time hosts may prevent a complete backup so long without a warning.
+# Part-time hosts may prevent a complete backup for this long without a warning.
+INCOMPLETE_S = 7 * 86400.0
 
 
 def _settled(schedule: BackupSchedule, snapshot: Snapshot, now: float) -> Settled:

@@ -2,7 +2,7 @@
 
 import json
 
-from edgek.api.kinds.backupschedule import KIT_REPOSITORY, BackupSchedule
+from edgek.api.kinds.backupschedule import AWAITED, KIT_REPOSITORY, PARTIAL, BackupSchedule
 from edgek.api.machinery import times
 from edgek.api.stored.home import HOME
 from edgek.cluster.store.api import PutStatus
@@ -10,14 +10,14 @@ from tests.support.storage.offsitekit import backup_schedule
 from tests.unit.status.behaviours.delivered.case import WARNING, Case, later, steps
 
 
-def _ran(*problems, phase="Succeeded", warnings=(), **spec):
+def _ran(*problems, phase="Succeeded", warnings=(), facts=(), **spec):
     def step(cluster):
         cluster.apply(json.dumps(backup_schedule(schedule="@every 1h", **spec)))
         found = cluster.snapshot.get(BackupSchedule, "", "nightly")
         status = {
             "phase": "Failed" if problems else phase, "problems": problems, "warnings": warnings,
             "startTime": times.epoch_to_wire(cluster.now),
-            "observedGeneration": found.metadata.generation,
+            "observedGeneration": found.metadata.generation, "facts": dict(facts),
         }  # fmt: skip
         cluster.commit(PutStatus(found.key, status))
         cluster.settle()
@@ -60,6 +60,12 @@ CASES = (
     Case(
         **_OF_ALL, field="`schedule`", when="A run has not begun ten minutes after its time.",
         broken=later(3600 + 601), words="was missed",
+    ),
+    Case(
+        **_OF_ALL, field="`schedule`", state=WARNING,
+        when="The last run lacks a part-time host's data, and none was complete in the last week.",
+        broken=_ran(phase=PARTIAL, facts={AWAITED: "n3"}), words="none has been complete",
+        remedy="switch host n3 on",
     ),
     Case(
         **_OF_HOME, when="Its home node has become unreachable during a run.", state="Settling",
