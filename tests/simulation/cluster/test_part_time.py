@@ -11,16 +11,20 @@ from edgek.api.codec import unstructure
 from edgek.api.core import Node
 from edgek.api.kinds.cronjob import CronJob
 from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.kinds.restorepoint import ProjectHistory
 from edgek.api.kinds.volumereplica import VolumeReplica
+from edgek.api.meta import ObjectKey
 from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.api.stored.failovers import SWITCHED_OFF
 from edgek.api.stored.home import HOME, HOME_PINNED
 from edgek.cli.output import status_page
 from edgek.client import settling
+from edgek.cluster.store.api import Apply
 from edgek.controllers.partition import home
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.settled import PATIENCE_S, SETTLED, UNSETTLED
 from edgek.projects.start_report import Stage
+from edgek.projects.updates.attempts import group_waits
 from edgek.server.context import Context
 from edgek.server.native import insight
 from edgek.status.behaviours import registry as behaviours
@@ -303,3 +307,18 @@ def test_work_that_waits_for_a_part_time_host_is_named_with_it(world, monkeypatc
     switch_on(world, ["n3"])
     assert world._within(90, lambda: start().stage == Stage.HEALTHY), start()
     assert "partTime" not in status_of(n1)
+
+
+def test_a_project_without_a_majority_is_told_to_switch_hosts_on(world):
+    n1 = world.agents[0]
+    label(n1, BENCHES)
+    key = ObjectKey(ProjectHistory.KIND, "default", "history")
+    n1.commit(Apply(key, {"metadata": {}, "spec": {}}), who="person")
+    world.net.run(5)
+    switch_off(world)
+    world.net.run(40)
+    (wait,) = group_waits.majority_waits("default", n1.snapshot)
+    assert wait.remedy == "switch on enough of n3, n4, n5 for a majority of all hosts"
+    assert group_waits.unreachable_remedy("n3", n1.snapshot) == "switch on the part-time host n3"
+    switch_on(world, ["n4"])
+    assert world._within(60, lambda: not list(group_waits.majority_waits("default", n1.snapshot)))

@@ -18,7 +18,7 @@ from edgek.api.kinds.workloadpolicy import RESTORE
 from edgek.api.meta import Object
 from edgek.api.pod import Pod
 from edgek.api.stored.group_record import FETCHING, PROBATION, REVERTING, STOPPING, WAITING
-from edgek.cluster.cache import update_marks
+from edgek.cluster.cache import part_time, update_marks
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.partition import home
 from edgek.controllers.policies import rollback_of
@@ -52,7 +52,7 @@ def waits(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
     for name in (group.leader, *hosts):
         is_away = name in snapshot.presence.away and snapshot.get(Node, "", name)
         if is_away and not attempt.can_skip_node(name, snapshot):
-            yield Wait(f"node {name} is unreachable", unreachable_remedy(name))
+            yield Wait(f"node {name} is unreachable", unreachable_remedy(name, snapshot))
     yield from majority_waits(attempt.namespace, snapshot)
     for part in attempt.changed():
         if isinstance(part.workload, Deployment) and part.workload.spec.paused:
@@ -116,13 +116,20 @@ def majority_waits(namespace: str, snapshot: Snapshot) -> Iterator[Wait]:
     """Yield a Wait if a project that has a history cannot reach a majority of the cluster."""
     own = history.of(namespace, snapshot)
     if own and home.lacks_majority(own, snapshot) and not may_lead(own, snapshot):
-        node = min(snapshot.presence.away, key=lambda name: (name in snapshot.presence.off, name))
+        presence, absent = snapshot.presence, part_time.absent(snapshot)
+        node = min(presence.away, key=lambda name: (name in presence.off, name in absent, name))
+        if node in absent:
+            remedy = f"switch on enough of {', '.join(sorted(absent))} for a majority of all hosts"
+            yield Wait("part-time hosts are off, and too few hosts are left to decide", remedy)
+            return
         awaited = f"node {node} is unreachable, and too few hosts are left to decide"
-        yield Wait(awaited, unreachable_remedy(node))
+        yield Wait(awaited, unreachable_remedy(node, snapshot))
 
 
-def unreachable_remedy(node: str) -> str:
+def unreachable_remedy(node: str, snapshot: Snapshot) -> str:
     """Return the remedy for a node that does not answer."""
+    if node in part_time.absent(snapshot):
+        return f"switch on the part-time host {node}"
     return (
         f"bring it back, or go on without it: `edgek node failover {node}`; if it is gone for "
         f"good, then run `edgek node remove {node}`"

@@ -95,7 +95,7 @@ def waits(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
     group = attempt.group
     is_away = group.leader in snapshot.presence.away and snapshot.get(Node, "", group.leader)
     if is_away and not attempt.can_skip_node(group.leader, snapshot):
-        yield unreachable(group.leader)
+        yield unreachable(group.leader, snapshot)
     yield from group_waits.majority_waits(attempt.namespace, snapshot)
     for name, volume in attempt.volumes(snapshot).items():
         awaited = _volume_wait(name, volume, attempt, snapshot)
@@ -103,14 +103,14 @@ def waits(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
             claim = wording.claim_title(attempt.namespace, name, snapshot)
             yield Wait(f"the node of {claim} has been removed", _leave_out_advice(name, attempt))
         elif awaited and volume.node() in snapshot.presence.away:
-            yield unreachable(volume.node())
+            yield unreachable(volume.node(), snapshot)
         elif awaited:
             yield awaited
     if group.phase == REVERTING:
         for update in open_updates(attempt.namespace, snapshot):
             for pod in filter(podstate.is_deleting, update.pods(snapshot)):
                 if pod.spec.node_name in snapshot.presence.away:
-                    yield unreachable(pod.spec.node_name or "")
+                    yield unreachable(pod.spec.node_name or "", snapshot)
                 yield Wait(f"{wording.title(pod, snapshot)} is stopping", "")
 
 
@@ -132,13 +132,13 @@ def data_host_wait(namespace: str, snapshot: Snapshot) -> Wait | None:
     for claim in coverage.of(namespace, snapshot).claims:
         node = claim.volume.node()
         if node in snapshot.presence.away and snapshot.get(Node, "", node):
-            return unreachable(node)
+            return unreachable(node, snapshot)
     return None
 
 
-def unreachable(node: str) -> Wait:
+def unreachable(node: str, snapshot: Snapshot) -> Wait:
     """Return the Wait for a node that does not answer."""
-    return Wait(f"node {node} is unreachable", group_waits.unreachable_remedy(node))
+    return Wait(f"node {node} is unreachable", group_waits.unreachable_remedy(node, snapshot))
 
 
 def _volume_wait(

@@ -153,7 +153,7 @@ def _wait_before_attempt(request: PointRequest, namespace: str, snapshot: Snapsh
     """Return what keeps the attempt for a request from beginning."""
     leader = leader_for(request, namespace, snapshot, "")
     if leader in snapshot.presence.away:
-        return project_attempts.unreachable(leader)
+        return project_attempts.unreachable(leader, snapshot)
     if update := blocking_update(namespace, snapshot):
         return next(group_waits.waits(update, snapshot), Wait("an update is under way", ""))
     return next(group_waits.majority_waits(namespace, snapshot), Wait("", ""))

@@ -124,7 +124,7 @@ def _refusals(namespace: str, rewound: list[ClaimSnapshot], snapshot: Snapshot) 
             )
         for node in sorted(pod.spec.node_name or "" for pod in part.pods(snapshot)):
             if node in snapshot.presence.away and snapshot.get(Node, "", node):
-                yield project_attempts.unreachable(node)
+                yield project_attempts.unreachable(node, snapshot)
     yield from group_waits.majority_waits(namespace, snapshot)
 
 
@@ -157,6 +157,6 @@ def _claim_refusals(
         else:
             yield Wait(apart, f"first run `{move}`, or {another}")
     elif claim.node in snapshot.presence.away:
-        yield project_attempts.unreachable(claim.node)
+        yield project_attempts.unreachable(claim.node, snapshot)
     elif why := snapshots.why_fixed(volume, snapshot):
         yield Wait(f"edgek cannot restore {subject}, because {why}", without)
