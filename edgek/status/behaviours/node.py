@@ -119,7 +119,8 @@ def _settled(node: Node, snapshot: Snapshot, now: float) -> Settled:
             reason = f"it is a part-time host, and is away since {away.when()}"
             return Settled(SETTLED, reason, since_s, awaited_hosts=(name,))
         message = node_liveness.away_message(name, away) + _consequences(name, snapshot)
-        return Settled(UNSETTLED, message, since_s, remedy=_without(name, snapshot))
+        remedy, warnings = _without(name, snapshot), tuple(_label_warnings(node))
+        return Settled(UNSETTLED, message, since_s, remedy=remedy, warnings=warnings)
     if (full := get_condition(node.status.conditions, DISKS_HAVE_ROOM)) is not None:
         since_s = seconds_since(full.last_transition_time, now)
         reason = f"a disk is full: {full.message}"
@@ -165,6 +166,7 @@ def _without(node: str, snapshot: Snapshot) -> str:
     """Return the remedy for an absent node."""
     remedy = "bring it back: check its power, its network and its agent"
     if node not in snapshot.presence.off:
+        remedy += f"; if it is often off on purpose, run `{_label_command(node)}`"
         remedy += f"; to go on without it, switch it off and run `edgek node failover {node}`"
     if recover := _recover_commands(node, snapshot):
         remedy += f"; for the data that a replica does not have, see {recover}"
@@ -252,15 +254,23 @@ def _warnings(node: Node, snapshot: Snapshot) -> Iterator[Caution]:
 
         yield links.warning(link)
     yield from _displaced_projects(node, snapshot)
+    yield from _label_warnings(node)
     yield from _part_time_warnings(node, snapshot)
+
+
+def _label_command(node: str) -> str:
+    return f"edgek label node {node} {PART_TIME}=true --overwrite"
+
+
+def _label_warnings(node: Node) -> Iterator[Caution]:
+    if node.metadata.labels.get(PART_TIME, "true") not in ("true", "false"):
+        text = f"its label {PART_TIME} is neither true nor false, so it is a full-time host"
+        yield Caution(text, f"run: {_label_command(node.key.name)}")
 
 
 def _part_time_warnings(node: Node, snapshot: Snapshot) -> Iterator[Caution]:
     """Only one full-time host has the warnings that concern the whole cluster."""
     name, presence = node.key.name, snapshot.presence
-    if node.metadata.labels.get(PART_TIME, "true") not in ("true", "false"):
-        text = f"its label {PART_TIME} is neither true nor false, so it is a full-time host"
-        yield Caution(text, f"run: edgek label node {name} {PART_TIME}=true --overwrite")
     marked = part_time.hosts(snapshot)
     members = snapshot.list(Member) if marked else ()
     if name != part_time.preferred_home(members, marked, presence):
@@ -268,7 +278,17 @@ def _part_time_warnings(node: Node, snapshot: Snapshot) -> Iterator[Caution]:
     if older := ", ".join(levels.lacking(part_time.LEVEL, members)):
         text = f"an older edgek ignores which hosts are part-time, so runs may be missed: {older}"
         yield Caution(text, "upgrade edgek there")
-    if part_time.pinning(members, marked, presence):
+    if not part_time.pinning(members, marked, presence):
+        return
+    from edgek.status.explain import absences  # An idle agent does not need its memory.
+
+    if absences.lacks_pins(snapshot):
+        absent = ", ".join(sorted(part_time.absent(snapshot)))
+        yield Caution(
+            "the full-time hosts are too few, and can go on alone only after a majority has agreed",
+            f"switch on enough of {absent} for a majority of all hosts, for a minute",
+        )
+    else:
         yield Caution(
             "the full-time hosts are no majority, so their home nodes are pinned: they go on "
             "alone, but no host takes over the Jobs, StatefulSets and backups of one that fails",

@@ -14,6 +14,7 @@ from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import Pod
+from edgek.api.registry import KINDS
 from edgek.cluster.cache import part_time
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.partition import home
@@ -100,6 +101,19 @@ def way_on(obj: Object, snapshot: Snapshot) -> str:
     if part_time.absent(snapshot).issuperset(missing):
         return remedy
     return f"{remedy}, and mark each that is off on purpose: edgek label node NAME {PART_TIME}=true"
+
+
+def lacks_pins(snapshot: Snapshot) -> bool:
+    """Return whether part-time hosts went off before the home nodes were pinned."""
+    if not part_time.absent(snapshot):
+        return False
+    kinds = (KINDS.by_name[name].cls for name in (*_WITH_SCHEDULE, "StatefulSet"))
+    return any(_awaits_majority(obj, snapshot) for cls in kinds for obj in snapshot.list(cls))
+
+
+def _awaits_majority(obj: Object, snapshot: Snapshot) -> bool:
+    is_reachable = home.home_of(obj, snapshot) not in snapshot.presence.away
+    return is_reachable and not home.prevails(snapshot) and bool(home.waiting(obj, snapshot))
 
 
 def _own_node(obj: Object) -> str:

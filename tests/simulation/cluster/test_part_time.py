@@ -146,9 +146,17 @@ def test_a_run_without_a_majority_is_unsettled_and_its_remedy_helps(world):
     assert cause.state == UNSETTLED
     assert cause.remedy.startswith("bring nodes n3, n4, n5 back")
     assert cause.remedy.endswith("edgek label node NAME edgek.dev/part-time=true")
+    assert "edgek label node n3 edgek.dev/part-time=true" in summary(world).causes[0].remedy
 
+    def is_told(words):
+        return any(words in cause.reason for cause in summary(world).causes)
+
+    label(n1, BENCHES, "yes")
+    assert world._within(5, lambda: is_told("neither true nor false"))
     label(n1, BENCHES)
     assert runs_in(world, 1) == 0, "the label alone gives no right to decide"
+    assert is_told("only after a majority has agreed")
+    assert not is_told("are pinned")
     assert summary(world).state == UNSETTLED
     switch_on(world)
     world.net.run(60)
@@ -156,6 +164,7 @@ def test_a_run_without_a_majority_is_unsettled_and_its_remedy_helps(world):
     world.net.run(60)
     assert runs_in(world, 2) == 2
     assert_settled(world)
+    assert is_told("are pinned")
 
 
 def test_another_decision_is_unsettled_once_it_has_waited_too_long(world):
