@@ -252,7 +252,11 @@ def _sync_state(part: Part, *, is_cut_off: bool) -> str:
         return f"{counted(part['lagging'], 'change')} still to send"
     if part.get("differing"):
         return f"the stores differ in {counted(part['differing'], 'object')}"
-    return "no other store to compare with" if is_cut_off else "all stores in sync"
+    if is_cut_off:
+        return "no other store to compare with"
+    if silent := sum(not peer.get("connected") for peer in part.get("peers") or ()):
+        return f"no connection to {counted(silent, 'store')}"
+    return "all stores in sync"
 
 
 def _peer_troubles(part: Part) -> list[str]:

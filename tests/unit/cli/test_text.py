@@ -319,6 +319,14 @@ def test_a_status_counts_the_members_that_gossip_has_not_heard_from():
     assert "1 of 3 members live, no other store to compare with" in page
 
 
+def test_a_status_calls_no_store_in_sync_that_it_cannot_reach():
+    cluster = {
+        "gossip": {"counts": {"members": 3, "live": 3}},
+        "replication": {"peers": [{"name": "b", "connected": True}, {"name": "c"}]},
+    }
+    assert "live, no connection to 1 store" in "\n".join(lines(SAID | {"cluster": cluster}))
+
+
 def test_a_status_says_that_no_nameserver_is_known():
     text = "\n".join(lines(SAID | {"dns": {"queries": 1, "forward": {"upstreams": []}}}))
     assert "DNS:         1 query; only cluster names resolve, because there is no upstream" in text
