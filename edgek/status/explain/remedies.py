@@ -29,7 +29,7 @@ from edgek.controllers.claims.problems import why_unusable
 from edgek.controllers.claims.replicas import is_removed
 from edgek.controllers.findings import top_workload
 from edgek.controllers.scheduler.architectures import built_for
-from edgek.controllers.scheduling.demand import room
+from edgek.controllers.scheduling.demand import demand, room
 from edgek.controllers.scheduling.filters import condition_taints, refusals
 from edgek.controllers.scheduling.images import architecture, suits
 from edgek.controllers.scheduling.topology import Topology
@@ -37,6 +37,7 @@ from edgek.controllers.settled import UNSETTLED, Settled
 from edgek.controllers.workloads.moves import by_hand
 from edgek.projects import wording
 from edgek.status.explain import start_errors
+from edgek.util.humanize import binary_size, cores
 
 GRACE_S = 30.0  # What an object refers to may be applied this much later without an alarm.
 LOCAL_IMAGE = "localhost/"  # Podman's prefix for images that are not in a registry
@@ -154,9 +155,28 @@ def unschedulable(pod: Pod, scheduled: Condition, snapshot: Snapshot) -> Settled
     reason = f"{scheduled.reason}: {scheduled.message or ''}{port_holder(pod, obstacles, snapshot)}"
     obstacle = next((code for code in advice if code in obstacles), "Other")
     remedy = advice[obstacle].format(edit=change(pod, snapshot), why=command("why", pod.key))
+    if obstacle == "Requests" and (excess := _excess(pod, snapshot)):
+        lower = f"lower its requests: {change(pod, snapshot)}"
+        if wording.service_of(pod, snapshot):
+            lower = "reserve less for it in the Compose file"
+        remedy = f"{excess}, so add a larger host, or {lower}"
     if obstacle != "Cordon" and "Cordon" in obstacles:
         remedy = f"if a cordoned node suits it, run `edgek uncordon NODE`; otherwise {remedy}"
     return Settled(UNSETTLED, reason, remedy=remedy, causes=causes)
+
+
+def _excess(pod: Pod, snapshot: Snapshot) -> str:
+    """Return a clause about a request that not even an empty host meets, or ""."""
+    hosts = [room(node, ()) for node in snapshot.list(Node)]
+    for resource in ("cpu", "memory"):
+        asked = demand(pod).get(resource, 0)
+        largest = max((host.capacity(resource) for host in hosts), default=0)
+        if asked > largest > 0:
+            wanted, most = (
+                cores(n) if resource == "cpu" else binary_size(n) for n in (asked, largest)
+            )
+            return f"its {resource} request is {wanted} and the largest host has {most}"
+    return ""
 
 
 def _claims_in_the_way(pod: Pod, snapshot: Snapshot) -> Iterator[ObjectKey]:

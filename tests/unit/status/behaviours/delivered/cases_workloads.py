@@ -245,7 +245,7 @@ CASES = (
            "to become ready", state="Settling"),
     of_pod("`resources`, `nodeSelector` and the like", NO_NODE,
            steps(lambda c: c.away("n2"), applied(pod(resources={"requests": {"cpu": 99}}))),
-           "Insufficient cpu", "lower its requests", healthy=applied()),
+           "Insufficient cpu", "add a larger host, or lower its requests", healthy=applied()),
     of_pod("`resources`, `nodeSelector` and the like", NO_NODE,
            steps(lambda c: c.away("n2"), applied(pod(on("n2")))), "Unschedulable",
            healthy=applied(), causes=("Node",)),
