@@ -82,9 +82,14 @@ def _retry(record: JobRecord, now: float) -> str:
 
 
 def _why(job: Job, snapshot: Snapshot, now: float) -> Iterator[str]:
+    from edgek.controllers.scheduler.queue import Queue
+
     record, spec, pods = JobRecord.of(job), job.spec, controller.pods_of(job, snapshot)
     active = counted(job.status.active or 0, "pod")
-    yield f"{_progress(job)}, {active} active, {record.failed} failed"
+    place = snapshot.derived(Queue).places.get(job.metadata.uid or "")
+    is_bound = any(pod.spec.node_name for pod in pods if podstate.is_active(pod))
+    state = f"waiting at place {place} in the queue" if place and not is_bound else "active"
+    yield f"{_progress(job)}, {active} {state}, {record.failed} failed"
     if record.verdict is not None:
         yield f"{record.verdict.reason}: {record.verdict.message}"
         if not record.verdict.succeeded:

@@ -190,3 +190,10 @@ def test_the_time_in_which_its_host_was_off_does_not_count(bench):
     assert causes(bench)[0].state == "Unsettled"
     bench.snapshot.presence = evolve(bench.snapshot.presence, changed=bench.now)
     assert causes(bench)[0].state == "Settling"
+
+
+def test_why_gives_the_place_in_the_queue(bench):
+    submit(bench, job("a"), job("b"), job("c"))
+    for name, words in (("a", "1 pod active"), ("c", "1 pod waiting at place 2 in the queue")):
+        found = bench.snapshot.get(Job, "default", name)
+        assert words in "\n".join(registry.explain(found, bench.snapshot, bench.now))
