@@ -106,14 +106,20 @@ def _data(part: Part) -> list[str]:
 
 def _part_time(part: Part) -> list[str]:
     verb, pronoun = ("is", "it") if len(part["off"]) == 1 else ("are", "them")
-    text = f"{', '.join(part['off'])} {verb} off"
+    text = f"{', '.join(part['off'])} {verb} off" if part["off"] else "all are on"
     projects = sorted({f"project {it['project']}" for it in part["waiting"] if it["project"]})
     titles = [*projects, *(named(it) for it in part["waiting"] if not it["project"])]
     if titles:
         text += f"; waiting for {pronoun}: {', '.join(titles[:SHOWN_MAX])}"
     if len(titles) > SHOWN_MAX:
         text += f", and {len(titles) - SHOWN_MAX} more"
-    return [text]
+    if not part["pinned"]:
+        return [text]
+    return [
+        text,
+        f"the full-time hosts ({', '.join(part['pinned'])}) are no majority, so they are pinned",
+        "if one fails, its Jobs, StatefulSets and backups wait for `edgek node failover NAME`",
+    ]
 
 
 def _probation(part: Part) -> list[str]:

@@ -21,6 +21,7 @@ from edgek.api.registry import Kind
 from edgek.api.stored.group_record import PROBATION
 from edgek.api.stored.update_record import update_of
 from edgek.api.workload import WORKLOADS, Workload
+from edgek.cluster.cache import part_time
 from edgek.cluster.cache.history import Finding
 from edgek.cluster.store.api import Document
 from edgek.controllers.findings import evidence
@@ -112,7 +113,21 @@ def _part_time(context: Context, whole: Summary) -> Document:
             project = obj.metadata.labels.get(COMPOSE_PROJECT, "")
             waiting.append({**key._asdict(), "project": project, "hosts": list(hosts)})
     off = sorted({host for _, hosts in whole.waiting for host in hosts})
-    return {"partTime": {"off": off, "waiting": waiting}} if off else {}
+    part = {"off": off, "waiting": waiting, "pinned": _pinned_hosts(context)}
+    return {"partTime": part} if any(part.values()) else {}
+
+
+def _pinned_hosts(context: Context) -> list[str]:
+    """The full-time hosts, if they go on without a majority."""
+    snapshot = context.cache.snapshot
+    if not (marked := part_time.hosts(snapshot)):
+        return []
+    from edgek.status.explain import absences  # An idle agent does not need its memory.
+
+    if absences.lacks_pins(snapshot):
+        return []
+    names = part_time.pinning(snapshot.list(Member), marked, snapshot.presence)
+    return sorted(name for name in names if context.may("get", ObjectKey("Node", "", name)))
 
 
 def _probation(context: Context) -> Document:

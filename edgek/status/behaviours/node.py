@@ -288,12 +288,6 @@ def _part_time_warnings(node: Node, snapshot: Snapshot) -> Iterator[Caution]:
             "the full-time hosts are too few, and can go on alone only after a majority has agreed",
             f"switch on enough of {absent} for a majority of all hosts, for a minute",
         )
-    else:
-        yield Caution(
-            "the full-time hosts are no majority, so their home nodes are pinned: they go on "
-            "alone, but no host takes over the Jobs, StatefulSets and backups of one that fails",
-            "if one fails, switch it off and run `edgek node failover NAME`",
-        )
 
 
 def _displaced_projects(node: Node, snapshot: Snapshot) -> Iterator[Caution]:

@@ -118,7 +118,8 @@ def test_a_weekend_is_settled_and_work_spreads_out_afterwards(world):
     world.operators.apply(n1, on_bench(manifests.job("batch")))
     assert runs_in(world, 12) == 12
     assert_settled(world)
-    assert sum("pinned" in cause.reason for cause in summary(world).causes) == 1
+    assert not any("majority" in cause.reason for cause in summary(world).causes)
+    assert "(n1, n2) are no majority" in "\n".join(status_page.lines(status_of(n1)))
 
     switch_off(world, ["n1"])
     world.net.run(30)
@@ -156,7 +157,7 @@ def test_a_run_without_a_majority_is_unsettled_and_its_remedy_helps(world):
     label(n1, BENCHES)
     assert runs_in(world, 1) == 0, "the label alone gives no right to decide"
     assert is_told("only after a majority has agreed")
-    assert not is_told("are pinned")
+    assert not status_of(n1)["partTime"]["pinned"]
     assert summary(world).state == UNSETTLED
     switch_on(world)
     world.net.run(60)
@@ -164,7 +165,7 @@ def test_a_run_without_a_majority_is_unsettled_and_its_remedy_helps(world):
     world.net.run(60)
     assert runs_in(world, 2) == 2
     assert_settled(world)
-    assert is_told("are pinned")
+    assert status_of(n1)["partTime"]["pinned"] == ["n1", "n2"]
 
 
 def test_another_decision_is_unsettled_once_it_has_waited_too_long(world):
@@ -315,7 +316,7 @@ def test_work_that_waits_for_a_part_time_host_is_named_with_it(world, monkeypatc
     assert start().remedy.startswith("switch on n3")
     switch_on(world, ["n3"])
     assert world._within(90, lambda: start().stage == Stage.HEALTHY), start()
-    assert "partTime" not in status_of(n1)
+    assert status_of(n1)["partTime"] == {"off": [], "waiting": [], "pinned": ["n1", "n2"]}
 
 
 def test_a_project_without_a_majority_is_told_to_switch_hosts_on(world):
