@@ -166,8 +166,8 @@ def _without(node: str, snapshot: Snapshot) -> str:
     """Return the remedy for an absent node."""
     remedy = "bring it back: check its power, its network and its agent"
     if node not in snapshot.presence.off:
-        remedy += f"; if it is often off on purpose, run `{_label_command(node)}`"
         remedy += f"; to go on without it, switch it off and run `edgek node failover {node}`"
+        remedy += f"; if it is often off on purpose, run `{_label_command(node)}`"
     if recover := _recover_commands(node, snapshot):
         remedy += f"; for the data that a replica does not have, see {recover}"
     replace = f"edgek node add USER@HOST --replace {node}"
