@@ -19,7 +19,8 @@ _DENIED = re.compile(
 # Go reports a refused tunnel by the words of its status. Podman 5 gives only an error's last part.
 _NO_TUNNEL = re.compile(
     "proxyconnect|Proxy Authentication Required|connection refused|no such host|no route to host"
-    '|network is unreachable|i/o timeout|(^|": )(Unauthorized|Forbidden|Unable to connect)$'
+    "|(?P<no_way_out>network is unreachable|i/o timeout)"
+    '|(^|": )(Unauthorized|Forbidden|Unable to connect)$'
 )
 _UNKNOWN = re.compile(r"manifest unknown|name unknown|(?:artifact|repository) \S* ?not found")
 NO_PLATFORM = re.compile("no image found in (image index|manifest list) for architecture")
@@ -71,8 +72,12 @@ def advice(reference: str, error: str, stored: Iterable[str]) -> str:
         )
     if name.startswith(image_names.LOCAL):
         return bring
-    if _uses_proxy(reference) and _NO_TUNNEL.search(error):
-        return "the proxy gave no connection; check http_proxy, or add the registry to no_proxy"
+    no_connection = _NO_TUNNEL.search(error)
+    if no_connection and _uses_proxy(reference):
+        return (
+            "the proxy gave no connection; check http_proxy with its user and password on the "
+            "host that pulls, or add the registry to no_proxy"
+        )
     if "HTTP response to HTTPS client" in error:
         return f'if you trust the network, add registries_insecure = ["{registry}"] {_RESTART}'
     if "unknown authority" in error:
@@ -88,6 +93,8 @@ def advice(reference: str, error: str, stored: Iterable[str]) -> str:
         # Without TLS, a proxy's refusal cannot be told from the registry's.
         proxy = "; if it is public, check http_proxy" if _uses_proxy(reference) else ""
         return f"{LOGIN.format(registry)}{proxy}; if it is your own, {bring}"
+    if no_connection and no_connection["no_way_out"]:
+        return f"if this network needs a proxy, set http_proxy; else check the name, or {bring}"
     return f"check the name, or {bring}"
 
 

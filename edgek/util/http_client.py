@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from edgek.util.outbound import Proxy
 
 BODY_BYTES_MAX = 1 << 20
+_CHECK_LOGIN = "check the user and password in http_proxy"
 
 
 class HTTPError(Unavailable):
@@ -149,7 +150,9 @@ class Client:
             kept = self._open is not None
             try:
                 return await self._exchange(head, body, body_bytes_max)
-            except _Closed:
+            except _Closed as error:
+                if self._proxy and not self._tls and not kept:  # A reset can hide its refusal.
+                    raise HTTPError(f"the proxy gave no answer: {error}; {_CHECK_LOGIN}") from None
                 if not kept or method != "GET":
                     raise
             # A server may close an idle connection at any time.
@@ -238,7 +241,7 @@ async def _open_proxy(proxy: Proxy, tunnel_to: str) -> trio.SocketStream:
 def _proxy_refusal(status: int) -> HTTPError:
     remedy = "check that it may reach the server, or add the server to no_proxy"
     if status in (401, 407):  # tinyproxy answers a wrong password with 401.
-        remedy = "check the user and password in http_proxy"
+        remedy = _CHECK_LOGIN
     return HTTPError(f"the proxy answered with HTTP status {status}; {remedy}")
 
 

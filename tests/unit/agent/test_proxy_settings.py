@@ -4,11 +4,15 @@ import base64
 import tomllib
 
 import pytest
+import trio
 
 from edgek.agent.configload import load
 from edgek.config import Config
 from edgek.errors import Invalid
 from edgek.host.runtime.podman import registry_config
+from edgek.images.advice import advice
+from edgek.util import outbound
+from edgek.util.http_client import Client, HTTPError
 
 CONFIG = Config(
     node_name="bench",
@@ -70,3 +74,21 @@ def test_podmans_file_is_private_and_goes_with_the_setting(tmp_path, monkeypatch
     assert tomllib.loads(file.read_text())["containers"] == {"http_proxy": False}
     registry_config.apply(Config(node_name="bench", podman_spawn=True))
     assert not file.exists()
+
+
+def test_a_failed_pull_names_the_setting(monkeypatch):
+    image = "far.test/app:1"
+    assert "set http_proxy" in advice(image, "connect: network is unreachable", ())
+    assert "proxy" not in advice(image, "manifest unknown", ())
+    monkeypatch.setattr(outbound, "_current", CONFIG.proxy())
+    assert "user and password" in advice(image, "Unauthorized", ())
+
+
+async def test_a_proxy_that_hangs_up_is_named():
+    (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
+    client = Client("far.test", 80, proxy=outbound.Proxy(*listener.socket.getsockname()))
+    async with trio.open_nursery() as nursery:
+        await nursery.start(trio.serve_listeners, trio.aclose_forcefully, [listener])
+        with pytest.raises(HTTPError, match=r"the proxy gave no answer.*password in http_proxy"):
+            await client.request("POST", "/", timeout_s=5, body=b"text")
+        nursery.cancel_scope.cancel()
