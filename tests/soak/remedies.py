@@ -10,10 +10,10 @@ from tests.soak.waiting import is_rolled_back
 
 COMMAND = re.compile(r"`edgek ([^`]+)`|: edgek ([^`;,()]+)")
 PLACEHOLDER = re.compile(r"\b[A-Z]{4,}\b")
-# These only show something, or give up data, a host or a version.
+# These only show something, excuse an absence, or give up data, a host or a version.
 NOT_FOLLOWED = re.compile(
     "why|logs|describe|edit|delete|volume recover|node (remove|failover)|rollout (undo|accept)"
-    "|project (history|restore|delete-point)|compose -p [^ ]+ logs"
+    "|project (history|restore|delete-point)|compose -p [^ ]+ logs|label node"
 )
 DISMISSALS = ("dismiss", "project dismiss")
 
