@@ -18,12 +18,12 @@ class StallDetector:
         self.stalled = False
         self._since: float | None = None  # since when there are live peers but no stream
 
-    def look(self, *, linked: bool, expected: bool, now: float) -> bool:
+    def look(self, *, linked: bool, expected: bool, now: float, alone: bool = False) -> bool:
         """Whether replication has stalled. `linked`: a stream is open. `expected`: a peer is alive
-        and not restarting."""
+        and not restarting. `alone`: no peer answers gossip either, so no stall begins."""
         if linked or not expected:
             self._since, self.stalled = None, False
-        elif self._since is None:
+        elif self._since is None or alone:
             self._since = now
         elif now >= self._since + STALL_S:  # the same sum as in `due`, or rounding could loop
             self.stalled = True

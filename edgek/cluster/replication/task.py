@@ -468,7 +468,11 @@ class Replication:
             self._links_moved = trio.Event()
             expected = any(not p.restarting for p in self._membership.view.others())
             before, now = detector.stalled, trio.current_time()
-            if detector.look(linked=self._linked, expected=expected, now=now) != before:
+            alone = self._membership.view.alone
+            if (
+                detector.look(linked=self._linked, expected=expected, now=now, alone=alone)
+                != before
+            ):
                 notify(detector.stalled)
             due = detector.due()
             with trio.move_on_at(float("inf") if due is None else due):

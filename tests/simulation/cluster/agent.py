@@ -520,8 +520,8 @@ class Agent:
     def _drift(self) -> None:
         """As `Replication.watch_drift`."""
         before, expected = self.drift.stalled, any(not p.restarting for p in self.view.others())
-        linked = self.exchange.linked
-        if self.drift.look(linked=linked, expected=expected, now=self.now) != before:
+        linked, alone = self.exchange.linked, self.view.alone
+        if self.drift.look(linked=linked, expected=expected, now=self.now, alone=alone) != before:
             self.core.drift(self.drift.stalled, self.now)
             self.gossip()
 

@@ -25,3 +25,11 @@ def test_a_stream_or_nobody_there_ends_it():
         assert detector.look(linked=False, expected=True, now=STALL_S)
         assert not detector.look(**seen, now=STALL_S + 1)
         assert detector.due() is None
+
+
+def test_silence_of_all_peers_neither_begins_nor_ends_it():
+    detector, seen = StallDetector(), {"linked": False, "expected": True}
+    detector.look(**seen, now=0.0)
+    assert not detector.look(**seen, now=STALL_S, alone=True)
+    assert detector.look(**seen, now=detector.due())
+    assert detector.look(**seen, now=3 * STALL_S, alone=True)
