@@ -287,6 +287,13 @@ def test_a_volume_from_the_future_may_have_any_of_the_claims_writes(bench):
     assert recovery.lost_since(claim(bench), copy, bench.snapshot, bench.now - 3000) == created
 
 
+def test_a_trash_entry_of_unknown_age_may_lack_all_writes(bench):
+    bench.advance(3600)
+    promote(bench)
+    copy = KnownCopy(kind="trash", name="entry", node="n1", time=None, epoch=0)
+    assert recovery.gap(claim(bench), copy, bench.snapshot, bench.now).since == losses.BEGINNING
+
+
 def test_another_clusters_backup_lacks_all_writes(bench):
     bench.advance(100)
     copy = KnownCopy(kind="backup", name="a/1", node="n1", time=bench.now, epoch=0, foreign=True)
