@@ -794,6 +794,8 @@ class ActionRunner:
                 return  # the volumes changed since planning; the next plan will retry
             mounts = state.prepared.mounts.get(c.name, ())
             await fill_volumes(state.pod, spec, c.id, mounts, self._deps)
+        if c.name in adopt.run_once(state.pod):
+            await self._note_start(c)
         if state.fenced and not self._may_start():
             return  # the lease was lost since planning; the next plan waits for it
         try:
@@ -829,6 +831,16 @@ class ActionRunner:
         )
         state.replace(self._lifecycle.with_post_start(c))
         self._context.event("Normal", "Started", f"Started container {c.name}")
+
+    async def _note_start(self, c: ObservedContainer) -> None:
+        try:
+            await self._write(partial(self._state.files.note_start, c))
+        except OSError as error:
+            raise Unavailable(
+                f"cannot record the start of container {c.name}: {error}. It waits, because a "
+                "power cut could otherwise make it run twice. Free space on that disk of node "
+                f"{self._deps.config.node_name}, or repair it"
+            ) from error
 
     def _may_start(self) -> bool:
         """Return whether the lease is held right now, and if so write the pod's token file.

@@ -7,12 +7,12 @@ removed, for its restart count and last state.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 
 from attrs import evolve
 
 from edgek.api.container import Container
-from edgek.api.kinds.pod_state import CUT_OFF, container_statuses
+from edgek.api.kinds.pod_state import CUT_OFF, container_statuses, is_terminal
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectMeta
 from edgek.api.pod import ContainerStateRunning, ContainerStatus, Pod
@@ -120,6 +120,35 @@ def interrupted(c: ObservedContainer, wall: float) -> ObservedContainer:
     """Mark a container that ran when the host lost power as failed. Podman offers to start it
     again, although it may have done all or part of its work."""
     return _failed(c, wall, CUT_OFF, "the host stopped while the container was running")
+
+
+def run_once(pod: Pod) -> dict[str, ContainerKind]:
+    """Return the kinds of the containers that restartPolicy forbids to start again, by name."""
+    if pod.spec.restart_policy != "Never":
+        return {}
+    specs = (*pod.spec.init_containers, *pod.spec.containers)
+    kinds = {spec.name: _kind(pod, spec) for spec in specs}
+    return {name: kind for name, kind in kinds.items() if kind is not ContainerKind.SIDECAR}
+
+
+def forgotten(
+    pod: Pod,
+    observed: ObservedPod,
+    start_before_boot: Callable[[str], tuple[int, str] | None],
+    wall: float,
+) -> Iterator[ObservedContainer]:
+    """Yield as failed the containers that may run only once, and whose start a power cut has erased
+    from Podman's database."""
+    if is_terminal(pod):
+        return
+    known = {c.id: c for c in observed.containers}
+    for name, kind in run_once(pod).items():
+        if start := start_before_boot(name):
+            attempt, id = start
+            lost = ObservedContainer(id=id, name=name, kind=kind, attempt=attempt, removed=True)
+            c = known.get(id, lost)
+            if c.phase is Phase.CREATED or c.message == _GONE:
+                yield interrupted(c, wall)
 
 
 def lost_before_start(c: ObservedContainer, wall: float) -> ObservedContainer:

@@ -1,4 +1,4 @@
-"""Manages a pod's own files: logs, termination messages, and markers for hooks and forced stops.
+"""Manages a pod's own files: logs, termination messages, and markers for starts, hooks and stops.
 
 Methods that write raise OSError if the disk fails, and may block on a busy disk.
 """
@@ -84,6 +84,35 @@ class PodFiles:
         lines = [line.split(" ", 3)[-1] for line in raw.splitlines()]
         return "\n".join(lines)[-MESSAGE_BYTES_MAX // 2 :]
 
+    def note_start(self, c: ObservedContainer) -> None:
+        """Record that the attempt is about to start, and wait until that is on the disk.
+
+        The marker is empty, so it takes no data block. A second one on tmpfs tells a restart of the
+        agent from a boot."""
+        marker = self._termination_file(c.name, c.attempt).with_suffix(f".{c.id}.started")
+        try:
+            for place in (self._started_in_this_boot(c.id), marker):
+                place.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+                place.touch()
+            with marker.open("rb") as file:
+                os.fsync(file.fileno())
+            for folder in marker.relative_to(self._config.state_dir).parents:
+                atomic.sync_directory(self._config.state_dir / folder)
+        except OSError:
+            with suppress(OSError):
+                marker.unlink()
+            raise
+
+    def start_before_boot(self, container: str) -> tuple[int, str] | None:
+        """Return the attempt and id of the last start that was noted before the host booted."""
+        starts = []
+        with suppress(OSError):
+            for marker in self._termination_file(container, 0).parent.glob("*.started"):
+                attempt, _, id = marker.stem.partition(".")
+                if attempt.isdecimal() and not self._started_in_this_boot(id).exists():
+                    starts.append((int(attempt), id))
+        return max(starts, default=None)
+
     def is_hooked(self, c: ObservedContainer) -> bool:
         """Return whether the postStart hook of this attempt has succeeded."""
         return os.path.exists(self._hooked(c))  # never raises, whatever the disk does
@@ -140,6 +169,9 @@ class PodFiles:
     def _cut_off(self, c: ObservedContainer) -> Path:
         """This marker is on disk, because it must be read after a reboot."""
         return pod_dir(self._config, self._uid) / "cut-off" / c.name / str(c.attempt)
+
+    def _started_in_this_boot(self, id: str) -> Path:
+        return run_pod_dir(self._config, self._uid) / f"{id}.started"
 
     def _final(self, c: ObservedContainer) -> Path:
         return self._termination_file(c.name, c.attempt).with_suffix(".final")

@@ -282,6 +282,9 @@ class PodWorker:
                 state.replace(evolve(c, reason=CUT_OFF))
             elif c.phase is Phase.CREATED and c.started_at and never_restarts:
                 state.replace(adopting.interrupted(c, time.time()))
+        noted = state.files.start_before_boot
+        for c in adopting.forgotten(state.pod, state.observed, noted, time.time()):
+            state.replace(c)
         state.needs_listing = state.start_unconfirmed = False
         if identity := adopting.fenced(listed):
             state.fenced, state.identity = True, identity  # until the store says more

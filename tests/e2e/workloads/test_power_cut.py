@@ -1,11 +1,14 @@
 """A host that loses power loses what was not synced, and nothing that edgek needs."""
 
+import json
+
 import pytest
 
 from edgek.host.install import sample
 from edgek.util import atomic
 from tests.e2e.conftest import NAME, cluster, hosts
 from tests.e2e.harness.three_hosts import until
+from tests.support.objects.jobkit import job_doc
 from tests.support.storage import disks
 
 POD = f"""\
@@ -50,3 +53,40 @@ def test_pods_that_were_made_just_before_run_again() -> None:
         cluster("restart", node.name, name=name)
         until(runs, "a pod runs again")
         node.settled()
+
+
+@pytest.mark.timeout(300)
+def test_a_job_that_started_just_before_fails_and_does_not_start_again() -> None:
+    if reason := disks.lacking():
+        pytest.skip(reason)
+    job = job_doc("once", backoffLimit=0)
+    job["spec"]["template"]["spec"]["containers"][0].update(
+        image=sample.IMAGE, command=["sleep", "600"]
+    )
+    name = f"{NAME}o"
+    with hosts(1, name) as (node,):
+
+        def status():
+            pods = node.json("get", "pods", "-l", "job-name=once")["items"]
+            return pods[0].get("status", {}) if pods else {}
+
+        def has_outcome() -> bool:
+            containers = status().get("containerStatuses", ())
+            return any("waiting" not in c["state"] for c in containers)
+
+        node.apply(POD)  # Only a host's first pod syncs the store.
+        node.settled()
+        node.apply(json.dumps(job))
+        until(has_outcome, "the Job's container runs")
+        (before,) = status()["containerStatuses"]
+        assert "running" in before["state"]
+
+        cluster("kill", node.name, name=name)
+        cluster("restart", node.name, name=name)
+
+        until(has_outcome, "the Job's container runs or has ended")
+        (after,) = status()["containerStatuses"]
+        assert "running" not in after["state"]
+        assert after["containerID"] == before["containerID"]
+        assert "the host stopped" in after["state"]["terminated"]["message"]
+        node.edgek("wait", "--for=condition=failed", "job/once", "--timeout=60s")
