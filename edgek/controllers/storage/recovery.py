@@ -107,8 +107,8 @@ def lost_since(
     later = [v for v in claims.every_volume_of(claim, snapshot) if v.epoch() > copy.epoch]
     starts = [] if is_taken else [_made(v) for v in (*others, *later)]
     own = snapshot.get(PersistentVolume, "", copy.name)
-    if own is None and copy.time is None:
-        return losses.BEGINNING  # Nothing tells its age, as with a trash entry that has no files.
+    if own is None and not copy.time:
+        return losses.BEGINNING  # Nothing tells its age.
     replaced_at = own.time(pv.ACCOUNTED_UNTIL) if own is not None else None
     first = min(filter(None, starts), default=now)
     # One that had a rival also lacks what the rival's side wrote before it made its own switch.

@@ -287,10 +287,11 @@ def test_a_volume_from_the_future_may_have_any_of_the_claims_writes(bench):
     assert recovery.lost_since(claim(bench), copy, bench.snapshot, bench.now - 3000) == created
 
 
-def test_a_trash_entry_of_unknown_age_may_lack_all_writes(bench):
+@pytest.mark.parametrize("time", [None, 0.0])
+def test_a_trash_entry_of_unknown_age_may_lack_all_writes(bench, time):
     bench.advance(3600)
     promote(bench)
-    copy = KnownCopy(kind="trash", name="entry", node="n1", time=None, epoch=0)
+    copy = KnownCopy(kind="trash", name="entry", node="n1", time=time, epoch=0)
     assert recovery.gap(claim(bench), copy, bench.snapshot, bench.now).since == losses.BEGINNING
 
 
