@@ -26,9 +26,11 @@ IN_CREATE = 0x100
 IN_DELETE = 0x200
 IN_DELETE_SELF = 0x400
 IN_MOVE_SELF = 0x800
+IN_UNMOUNT = 0x2000
 IN_Q_OVERFLOW = 0x4000
 IN_IGNORED = 0x8000
 IN_ONLYDIR = 0x1000000
+IN_DONT_FOLLOW = 0x2000000
 IN_MASK_ADD = 0x20000000
 IN_ISDIR = 0x40000000
 
@@ -73,7 +75,7 @@ class BlockingInotify:
         if fd >= 0:
             os.close(fd)
 
-    def add(self, path: str | os.PathLike[str], mask: int) -> int:
+    def add(self, path: str | bytes | os.PathLike[str], mask: int) -> int:
         """Watch `path` for the events in `mask` (IN_*); returns the watch descriptor. Adding a
         path again returns the same descriptor with the mask replaced.
 
@@ -104,7 +106,9 @@ class BlockingInotify:
         except BlockingIOError:
             return []
 
-    def _call(self, name: str, *args: object, path: str | os.PathLike[str] | None = None) -> int:
+    def _call(
+        self, name: str, *args: object, path: str | bytes | os.PathLike[str] | None = None
+    ) -> int:
         result: int = getattr(self._libc, name)(*args)
         if result < 0:
             code = ctypes.get_errno()

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import errno
 import gzip
+import heapq
 import io
 import os
 import shutil
@@ -18,7 +19,7 @@ import stat
 import struct
 import time
 import zlib
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import suppress
 from typing import IO, Any, NamedTuple
 
@@ -63,33 +64,65 @@ class Entry(NamedTuple):
         )
 
 
+Changes = dict[bytes, Entry | None]  # by path, in the order of a listing; None if it is gone
+
+
 def walk(
     root: bytes = ROOT, only: bytes = b"", left_out: Collection[bytes] = ()
 ) -> Iterator[Entry]:
     """List a tree whose files may be changing, parents first and in the order of `sort_key`.
     `only` limits it to one name in its root, and the paths in `left_out` are not entered."""
-    skipped = {*left_out, root + b"/" + SNAPSHOTS.encode()}
-    began = time.time_ns()
-    long_ago = began - _TICK_NS - _ROUNDING_NS_MAX
-    writable = _open_for_writing()
-    waiting = [root]
-    while waiting:
-        path = waiting.pop()
-        if path in skipped:
-            continue
-        try:
-            status = os.lstat(path)
-            if stat.S_ISDIR(status.st_mode):
-                names = [only] if only and path == root else os.listdir(path)
-                prefix = path + b"/"
-                waiting += [prefix + name for name in sorted(names, reverse=True)]
-        except OSError as error:
-            if path != root and (is_gone(error) or path == root + b"/lost+found"):
+    yield from Walker(root, only, left_out).walk(root)
+
+
+class Walker:
+    """Lists any parts of a tree for one listing, which begins when this is made."""
+
+    def __init__(self, root: bytes, only: bytes, left_out: Collection[bytes]) -> None:
+        self._root = root
+        self._only = only
+        self._skipped = {*left_out, root + b"/" + SNAPSHOTS.encode()}
+        self._began = time.time_ns()
+        self.writable = _open_for_writing()
+
+    def walk(self, top: bytes, visit: Callable[[bytes], None] | None = None) -> Iterator[Entry]:
+        """List `top` and all that is below it. `visit` gets each path before it is read."""
+        root = self._root
+        long_ago = self._began - _TICK_NS - _ROUNDING_NS_MAX
+        waiting = [top]
+        while waiting:
+            path = waiting.pop()
+            if path in self._skipped:
                 continue
-            raise
-        ctime = status.st_ctime_ns
-        recent = ctime >= long_ago and _is_recent(ctime, began)
-        yield entry(path, status, recent or status.st_ino in writable)
+            if visit:
+                visit(path)
+            try:
+                status = os.lstat(path)
+                if stat.S_ISDIR(status.st_mode):
+                    names = [self._only] if self._only and path == root else os.listdir(path)
+                    prefix = path + b"/"
+                    waiting += [prefix + name for name in sorted(names, reverse=True)]
+            except OSError as error:
+                if path != root and (is_gone(error) or path == root + b"/lost+found"):
+                    continue
+                raise
+            ctime = status.st_ctime_ns
+            recent = ctime >= long_ago and _is_recent(ctime, self._began)
+            yield entry(path, status, recent or status.st_ino in self.writable)
+
+    def look(self, path: bytes) -> Entry | None:
+        """Return the entry of one path, or None if it is gone."""
+        status = lstat(path)
+        if status is None:
+            return None
+        recent = _is_recent(status.st_ctime_ns, self._began)
+        return entry(path, status, recent or status.st_ino in self.writable)
+
+
+def updated(entries: Iterable[Entry], changes: Changes) -> Iterator[Entry]:
+    """Yield a listing with the changes applied."""
+    kept = (entry for entry in entries if entry.path not in changes)
+    yield from heapq.merge(kept, filter(None, changes.values()), key=sort_key)
 
 
 def _is_recent(ctime_ns: int, began_ns: int) -> bool:
@@ -238,6 +271,11 @@ def pairs(
 def sort_key(entry: Entry) -> bytes:
     """Return the sort key that puts a directory's content directly after the directory."""
     return entry.path.replace(b"/", b"\0")
+
+
+def path_key(path: bytes) -> bytes:
+    """Return the `sort_key` of the entry at a path."""
+    return path.replace(b"/", b"\0")
 
 
 def _rounding_ns(time_ns: int) -> int:

@@ -1,0 +1,219 @@
+"""Tells what has changed in a tree since it was walked, so that a freeze need not walk it again.
+
+Each entry gets an inotify watch before it is read. Watching only directories would not do: they
+hear neither of a new hard link to one of their files, nor of what is written through that link.
+A write through a mapping causes no event, but its file is either still open or has been closed.
+
+Source: inotify(7).
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import threading
+import time
+from array import array
+from bisect import bisect_left
+from collections.abc import Collection, Iterator
+from contextlib import suppress
+from itertools import compress, islice
+from pathlib import Path
+from typing import Self
+
+from edgek.host.mounts import table
+from edgek.storage.worker import listing
+from edgek.storage.worker.listing import ROOT, Changes, Entry, Walker, path_key
+from edgek.util import inotify
+
+CHANGES_MAX = 50_000  # With more, a walk is hardly slower.
+_DRAIN_S = 0.01
+_READS_MAX = 1000  # in a row; more events than that come faster than they can be read
+_WATCH_BYTES = 1300  # A watch keeps its inode in memory.
+# Other file systems can change on a server or in a lower layer, without an event.
+_LOCAL = ("bcachefs", "btrfs", "ext2", "ext3", "ext4", "f2fs", "tmpfs", "xfs", "zfs")
+_CONTENT = inotify.IN_MODIFY | inotify.IN_ATTRIB | inotify.IN_CLOSE_WRITE
+_NAMES = inotify.IN_CREATE | inotify.IN_DELETE | inotify.IN_MOVED_FROM | inotify.IN_MOVED_TO
+_SELF = inotify.IN_DELETE_SELF | inotify.IN_MOVE_SELF
+_MASK = _CONTENT | _NAMES | _SELF | inotify.IN_DONT_FOLLOW
+
+
+class Watch:
+    """One walk of a tree, and the changes since. The arguments are those of `listing.walk`."""
+
+    def __init__(
+        self, root: bytes = ROOT, only: bytes = b"", left_out: Collection[bytes] = ()
+    ) -> None:
+        self._root = root
+        self._only = only
+        self._left_out = left_out
+        self._is_sure = False
+        self._is_walked = False
+        self._watches_max = 0
+        self._paths = list[bytes]()  # in the order of the walk
+        self._inodes = array("Q")  # of those paths
+        self._unstable = list[bytes]()
+        self._unwatched = list[bytes]()
+        self._first_names = [b""]  # by watch descriptor, which the kernel counts from 1
+        self._other_names = dict[int, list[bytes]]()
+        self._lock = threading.Lock()  # for the following
+        self._inotify: inotify.BlockingInotify | None = None
+        self._touched = set[int]()
+        self._replaced = set[tuple[int, str]]()  # a name in a directory, or "" for the inode itself
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """End the watches. That takes a while for a large tree, so no freeze should wait for it."""
+        with self._lock:
+            self._is_sure = False
+            instance, self._inotify = self._inotify, None
+        if instance:
+            instance.close()
+
+    def walk(self) -> Iterator[Entry]:
+        """List the tree as `listing.walk` does, and watch it from then on. Call this once."""
+        with suppress(OSError):  # The user may have no inotify instance left.
+            if not self._only and _is_one_local_disk(self._root):
+                self._watches_max = _watches_max()
+                self._inotify = inotify.BlockingInotify()
+                self._is_sure = True
+                threading.Thread(target=self._keep_draining, daemon=True).start()
+        for entry in Walker(self._root, self._only, self._left_out).walk(self._root, self._add):
+            if self._is_sure:
+                self._paths.append(entry.path)
+                self._inodes.append(entry.inode)
+                if entry.unstable:
+                    self._unstable.append(entry.path)
+            yield entry
+        self._is_walked = True
+
+    def changes(self) -> Changes | None:
+        """Return every path that a new walk might list differently than the first one did, and
+        every unstable one. Return None if only a walk can tell."""
+        if not (self._is_walked and self._is_sure and _is_one_local_disk(self._root)):
+            return None
+        # The open files come first, because one that is closed meanwhile then has its event.
+        walker = Walker(self._root, self._only, self._left_out)
+        touched, replaced = self._reported()
+        touched.update(compress(self._paths, map(walker.writable.__contains__, self._inodes)))
+        if not self._is_sure:
+            return None
+        changes: Changes = {}
+        for path in touched - replaced:
+            entry = walker.look(path)
+            if entry and self._was_listed(entry):
+                changes[path] = entry
+            else:
+                replaced.add(path)
+        if self._root in replaced:
+            return None
+        for top in _topmost(replaced):
+            changes |= dict.fromkeys(self._listed_from(top))
+            changes |= {entry.path: entry for entry in islice(walker.walk(top), CHANGES_MAX)}
+            if len(changes) >= CHANGES_MAX:
+                return None
+        return {path: changes[path] for path in sorted(changes, key=path_key)}
+
+    def _add(self, path: bytes) -> None:
+        """Watch a path that is about to be read."""
+        if self._inotify is None:
+            return
+        try:
+            number = self._inotify.add(path, _MASK)
+        except OSError as error:
+            if listing.is_gone(error) or error.errno == errno.EACCES:
+                self._unwatched.append(path)
+            else:
+                self.close()
+            return
+        if number > self._watches_max:
+            self.close()
+        elif number == len(self._first_names):
+            self._first_names.append(path)
+        else:
+            self._other_names.setdefault(number, []).append(path)
+
+    def _keep_draining(self) -> None:
+        """Read events as they come, because a busy database would soon fill the kernel's queue."""
+        while self._is_sure:
+            time.sleep(_DRAIN_S)
+            with self._lock:
+                self._drain()
+
+    def _drain(self) -> None:
+        """Note the queued events, and whether any were lost. The caller has the lock."""
+        is_complete = False
+        try:
+            is_complete = self._read_events()
+        finally:
+            self._is_sure &= is_complete
+
+    def _read_events(self) -> bool:
+        for _ in range(_READS_MAX):
+            events = self._inotify.events_nowait() if self._inotify else []
+            if not events:
+                return len(self._touched) + len(self._replaced) < CHANGES_MAX
+            for number, mask, name, _ in events:
+                if mask & (inotify.IN_Q_OVERFLOW | inotify.IN_UNMOUNT):
+                    return False
+                if not mask & _CONTENT:
+                    self._replaced.add((number, name))
+                    self._touched.add(number)
+                elif not name:  # A directory repeats the events that its files have themselves.
+                    self._touched.add(number)
+        return False
+
+    def _reported(self) -> tuple[set[bytes], set[bytes]]:
+        """Return the paths whose inodes may have changed, and those that may lead to others."""
+        touched = {self._root, *self._unstable}
+        replaced = set(self._unwatched)
+        with self._lock:
+            self._drain()
+            for number in self._touched:
+                touched.update(self._names(number))
+            for number, name in self._replaced:
+                suffix = os.fsencode(f"/{name}") if name else b""
+                replaced.update(path + suffix for path in self._names(number))
+        return touched, replaced
+
+    def _names(self, number: int) -> list[bytes]:
+        return self._first_names[number : number + 1] + self._other_names.get(number, [])
+
+    def _was_listed(self, entry: Entry) -> bool:
+        """Return whether the walk found this inode at this path."""
+        at = bisect_left(self._paths, path_key(entry.path), key=path_key)
+        return self._paths[at : at + 1] == [entry.path] and self._inodes[at] == entry.inode
+
+    def _listed_from(self, top: bytes) -> list[bytes]:
+        """Return the paths that the walk found at and below `top`."""
+        start = bisect_left(self._paths, path_key(top), key=path_key)
+        end = bisect_left(self._paths, path_key(top) + b"\1", key=path_key)
+        return self._paths[start:end]
+
+
+def _topmost(paths: Collection[bytes]) -> Iterator[bytes]:
+    """Yield the paths that are not below another one."""
+    prefix = None
+    for path in sorted(paths, key=path_key):
+        if prefix is None or not path.startswith(prefix):
+            prefix = path + b"/"
+            yield path
+
+
+def _is_one_local_disk(root: bytes) -> bool:
+    mounts = table.Table(table.entries())
+    path = Path(os.fsdecode(os.path.realpath(root)))
+    return mounts.holding(path).type in _LOCAL and not mounts.below(path)
+
+
+def _watches_max() -> int:
+    """Return how many watches leave enough memory, and enough watches for the containers."""
+    limit = int(Path("/proc/sys/fs/inotify/max_user_watches").read_text())
+    words = Path("/proc/meminfo").read_text().split()
+    available = int(words[words.index("MemAvailable:") + 1]) << 10
+    return min(limit * 3 // 4, available // 2 // _WATCH_BYTES)
