@@ -11,6 +11,7 @@ from edgek.util import atomic
 FILE = Path("/etc/sysctl.d/30-edgek.conf")  # An administrator's files come later, and win.
 WANTED = {
     "fs.inotify.max_user_instances": 1024,  # Each container's conmon takes one of the usual 128.
+    "fs.inotify.max_user_watches": 1048576,  # A pass watches each file of its volume.
     "fs.pipe-user-pages-soft": 32768,  # Beyond it, new pipes hold 8 KiB instead of 64.
     "net.ipv4.neigh.default.gc_thresh2": 4096,  # All pods share the host's ARP table.
     "net.ipv4.neigh.default.gc_thresh3": 8192,
