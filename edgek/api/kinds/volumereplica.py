@@ -11,6 +11,7 @@ from edgek.api.meta import Object
 from edgek.util.classes import evolve, field, frozen
 
 INTERVAL, FREEZE_LIMIT = Duration.parse("5m"), Duration.parse("10s")
+FREEZE_LIMIT_MAX = Duration.parse("10m")
 RESTORED = "edgek.dev/restored"  # the epoch that its volume got in the restore that created it
 
 
@@ -87,7 +88,7 @@ def _validate(found: Findings, replica: VolumeReplica) -> None:
     found.valid("spec.nodeName", spec.node_name or None, subdomain_problem)
     for path, time, most in (
         ("spec.interval", spec.interval, "720h"),
-        ("spec.freezeLimit", spec.freeze_limit, "10m"),
+        ("spec.freezeLimit", spec.freeze_limit, str(FREEZE_LIMIT_MAX)),
     ):
         if time is not None and not 1000 <= time.ms <= Duration.parse(most).ms:
             found.bad(path, f"expected 1s to {most}, got {time}")

@@ -124,6 +124,7 @@ class PointWork:
             stops=self._is_replaced if group.freezes else None,
             left_out=self._left_out,
             progress=self._note_progress,
+            precedes_rewind=group.purpose == RESTORE,
         )
         for part in self._attempt.changed()[:1]:
             message = f"Took the snapshot {group.snapshot} of {', '.join(self._volumes)}"

@@ -6,6 +6,7 @@ import sys
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from functools import partial
+from math import inf
 from pathlib import Path
 
 import trio
@@ -40,9 +41,12 @@ async def freeze(context: Context, volume: PersistentVolume, limit_s: float) -> 
 
 
 def freeze_project(
-    context: Context, namespace: str, limit_s: float
+    context: Context, namespace: str, limit_s: float, *, is_update: bool = False
 ) -> AbstractAsyncContextManager[None]:
-    """Return a context in which all of a project's containers on this node are frozen."""
+    """Return a context in which all of a project's containers on this node are frozen.
+
+    An update that has stopped them all has no limit, as another try would only keep them waiting.
+    """
 
     def find() -> tuple[dict[str, int], list[int]]:
         """Return the project's containers, all of whose probes must rest."""
@@ -50,7 +54,7 @@ def freeze_project(
         return containers, list(containers.values())
 
     keys = [claim.key for claim in context.snapshot.list(PersistentVolumeClaim, namespace)]
-    return _freeze(context, f"the project {namespace}", keys, find, limit_s)
+    return _freeze(context, f"the project {namespace}", keys, find, limit_s, is_update=is_update)
 
 
 def freeze_together(
@@ -84,6 +88,8 @@ async def _freeze(
     keys: Sequence[ObjectKey],
     find: Callable[[], tuple[dict[str, int], list[int]]],
     limit_s: float,
+    *,
+    is_update: bool = False,
 ) -> AsyncIterator[None]:
     """Start no container of the claims `keys` during the block, and freeze those that `find` names
     in the form of `LocalPods.to_freeze`."""
@@ -105,13 +111,14 @@ async def _freeze(
             assert helper is not None
             assert pid is not None
             await stack.enter_async_context(frozen(helper, pid, containers, limit_s, what))
-        with trio.move_on_after(limit_s) as limit:
+        with trio.move_on_after(inf if is_update and not containers else limit_s) as limit:
             yield
         if limit.cancelled_caught:
             raise Unavailable(
                 f"{subject} could not be copied within the {limit_s:g} s for which its "
                 "containers may be frozen",
-                hint="try again when less is being written",
+                hint="raise its `freezeLimit` or `--freeze-limit`, or try again when less is "
+                "being written",
             )
 
 

@@ -11,6 +11,7 @@ import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
+from math import inf
 from typing import Any
 
 import trio
@@ -37,6 +38,7 @@ from edgek.util.classes import field, frozen
 log = logging.getLogger(__name__)
 
 FREEZE_S = 10.0  # If the last passes take longer, the pods are stopped instead.
+FRESH_S = 5.0  # A rewind that begins later after its snapshot of the present walks the volume.
 
 Record = Callable[[Mapping[str, Copy]], Sequence[Write]]  # gets the snapshots by claim uid
 
@@ -68,6 +70,7 @@ class Points:
     _copies: NodeCopies
     _snapshots: Snapshots
     _folders: FolderRestore
+    _fresh_until: dict[str, float] = field(factory=dict)  # by the name of a snapshot's copy
 
     # --- taking --------------------------------------------------------------------------------
 
@@ -80,13 +83,15 @@ class Points:
         stops: Callable[[Pod], bool] | None = None,
         left_out: Mapping[str, Sequence[str]] = {},
         progress: Callable[[Progress], None] = lambda _: None,
+        precedes_rewind: bool = False,
     ) -> None:
         """Take or renew the snapshot `name` of some volumes of one project, all at one instant.
 
         The pods that `stops` selects are stopped for it, and the project's others are frozen. If
         that fails, or without `stops`, all pods of the volumes are stopped. `record` is committed
         before pods start again. It may raise to give up, and is also called without snapshots
-        before anything stops. `left_out` has sub-folders by claim uid.
+        before anything stops. `left_out` has sub-folders by claim uid. With `precedes_rewind`, the
+        caller keeps the pods stopped until `write`.
         """
         snapshots = self._snapshots
         taking = _Taking(
@@ -100,6 +105,8 @@ class Points:
                         await snapshots.note(key, "")
                     await self._copy_at_one_instant(taking, stops, stop_all)
                     for uid, key in keys.items():
+                        if precedes_rewind:
+                            self._fresh_until[key] = trio.current_time() + FRESH_S
                         await snapshots.note(key, uid)
                     await snapshots.commit(lambda: record(taking.copies))
                 except EdgekError:
@@ -117,14 +124,12 @@ class Points:
         stop_all: Callable[[], Awaitable[None]],
     ) -> None:
         """Copy the volumes in rounds, until nothing was written during a round's last passes."""
-        may_postpone = True
+        is_first_round = True
         has_stopped_all = False
 
         async def pause(passes: LastPasses) -> bool:
             """Run the last passes in the mildest pause that has not failed yet."""
             nonlocal stops, has_stopped_all
-            if may_postpone and passes.is_stale():
-                return False
             taking.record({})
             if stops is not None:
                 await self._stop(_namespace(taking.volumes), stops)
@@ -138,10 +143,10 @@ class Points:
 
         transfers = [partial(self._send, taking, volume) for volume in taking.volumes]
         while not has_stopped_all:
-            was_still = await together.copy(transfers, pause)
+            was_still = await together.copy(transfers, pause, keeps_fresh=is_first_round)
             if was_still and all(copy.atomic for copy in taking.copies.values()):
                 return
-            may_postpone = False
+            is_first_round = False
         hint = "stop what else writes there, or leave that sub-folder out"
         raise Conflict("its files changed although its pods were stopped", hint=hint)
 
@@ -191,7 +196,7 @@ class Points:
         """Run the last passes with the project frozen, and return whether the freeze lasted."""
         namespace = _namespace(volumes)
         try:
-            async with freeze_project(self._context, namespace, FREEZE_S):
+            async with freeze_project(self._context, namespace, FREEZE_S, is_update=True):
                 await passes.run()
         except Unavailable as error:
             log.info("volumes.freeze_given_up project=%s error=%s", namespace, error.message)
@@ -285,6 +290,8 @@ class Points:
         stored = await self._find(volume, plan.target, plan.saved)
         job = await self._job(volume, plan, stored)
         job |= {"saved": stored[plan.saved].generation if plan.saved else "", "own": plan.own}
+        fresh_until = self._fresh_until.pop(copy_name(volume.claim_uid(), plan.saved), -inf)
+        job["is_just_saved"] = trio.current_time() < fresh_until
         job["abandoned"] = []
         for name in plan.abandoned:
             with suppress(NotFound):  # That may be why it was abandoned.

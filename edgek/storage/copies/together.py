@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 
 import trio
 
@@ -13,6 +13,8 @@ from edgek.util.classes import evolve
 
 STALE_S = 10.0  # A volume that has waited longer for the others is copied ahead once more.
 
+Transfer = Callable[[Pause], Awaitable[None]]
+
 
 class LastPasses:
     """Holds back the last passes of several transfers, until `run` lets them all go."""
@@ -20,7 +22,8 @@ class LastPasses:
     def __init__(self, count: int) -> None:
         self._ahead = count  # the transfers that are still copying ahead
         self._unfinished = count
-        self._first_ready_at = float("inf")
+        self._copying_first = count
+        self._all_copied_once = trio.Event()
         self.ready = trio.Event()
         self._may_run = trio.Event()
         self._finished = trio.Event()
@@ -28,10 +31,6 @@ class LastPasses:
         if not count:
             self.ready.set()
             self._finished.set()
-
-    def is_stale(self) -> bool:
-        """Return whether the first transfer has waited so long that much may have changed."""
-        return trio.current_time() - self._first_ready_at > STALE_S
 
     def begin(self) -> None:
         """Let the last passes run."""
@@ -50,7 +49,6 @@ class LastPasses:
     @asynccontextmanager
     async def pause(self) -> AsyncIterator[None]:
         """Block one transfer before its last pass, and again before it commits its copy."""
-        self._first_ready_at = min(self._first_ready_at, trio.current_time())
         self._ahead -= 1
         if not self._ahead:
             self.ready.set()
@@ -61,10 +59,33 @@ class LastPasses:
             self._finished.set()
         await self._may_commit.wait()
 
+    async def keep_fresh(self, transfer: Transfer) -> None:
+        """Run a transfer. If it waits so long for the others that much may have changed, let it
+        end without the pause, and run it again while they wait."""
+        is_stale = False
+
+        @asynccontextmanager
+        async def pause_unless_stale() -> AsyncIterator[None]:
+            nonlocal is_stale
+            ready_at = trio.current_time()
+            self._copying_first -= 1
+            if not self._copying_first:
+                self._all_copied_once.set()
+            await self._all_copied_once.wait()
+            is_stale = trio.current_time() - ready_at > STALE_S
+            async with nullcontext() if is_stale else self.pause():
+                yield
+
+        await transfer(pause_unless_stale)
+        if is_stale:
+            await transfer(self.pause)
+
 
 async def copy(
-    transfers: Sequence[Callable[[Pause], Awaitable[None]]],
+    transfers: Sequence[Transfer],
     pause: Callable[[LastPasses], Awaitable[bool]],
+    *,
+    keeps_fresh: bool = False,
 ) -> bool:
     """Run the transfers, and call `pause` once only their last passes remain. Return its answer,
     which says whether it kept the volumes unchanged while it ran those.
@@ -75,7 +96,10 @@ async def copy(
     try:
         async with trio.open_nursery() as nursery:
             for transfer in transfers:
-                nursery.start_soon(transfer, passes.pause)
+                if keeps_fresh:
+                    nursery.start_soon(passes.keep_fresh, transfer)
+                else:
+                    nursery.start_soon(transfer, passes.pause)
             await passes.ready.wait()
             was_still = await pause(passes)
             passes.release()

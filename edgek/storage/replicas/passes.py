@@ -5,7 +5,10 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Sequence
 from functools import partial
+from math import inf
 from typing import Any
+
+import trio
 
 from edgek.api.codec import dumps, unstructure_part
 from edgek.api.kinds.persistentvolume import PersistentVolume
@@ -21,6 +24,8 @@ from edgek.storage.copies import together
 from edgek.storage.copies.interface import Copy, Pause, Stage
 from edgek.storage.copies.node import NodeCopies
 from edgek.storage.copies.together import LastPasses
+from edgek.storage.replicas import freeze_limit
+from edgek.storage.replicas.freeze_limit import FreezeHistory
 from edgek.storage.worker import wire
 from edgek.util.classes import evolve, frozen
 
@@ -57,6 +62,10 @@ class Batch:
     def volumes(self) -> list[PersistentVolume]:
         return [member.volume for member in self.members]
 
+    @property
+    def replicas(self) -> list[VolumeReplica]:
+        return [member.replica for member in self.members]
+
     def identity(self) -> object:
         """Return a value that changes when a running pass becomes obsolete."""
         sources = tuple((m.uid, m.volume.key.name, m.volume.epoch()) for m in self.members)
@@ -64,15 +73,24 @@ class Batch:
 
 
 class Pass:
-    """One refresh of a batch. `pause` freezes all its volumes."""
+    """One refresh of a batch. `pause` freezes all its volumes.
+
+    The final pass, after the pods have ended, has no `freezes` and therefore no limit."""
 
     def __init__(
-        self, batch: Batch, copies: NodeCopies, snapshot: Callable[[], Snapshot], pause: Pause
+        self,
+        batch: Batch,
+        copies: NodeCopies,
+        snapshot: Callable[[], Snapshot],
+        pause: Pause,
+        freezes: FreezeHistory | None = None,
     ) -> None:
         self._batch = batch
         self._copies = copies
         self._snapshot = snapshot
         self._pause = pause
+        self._freezes = freezes
+        self._refusal: Unavailable | None = None
         self._made = dict[str, Copy]()  # by the replica's uid
         self.failed: Member | None = None  # whose transfer failed first, if one did
 
@@ -83,13 +101,16 @@ class Pass:
             (only,) = batch.members
             name = replicas.copy_name(only.replica, self._snapshot())
             return [await self._copies.send(only.volume, batch.node, name, pause=self._pause)]
-        for number in range(ROUNDS_MAX):
+        for _ in range(ROUNDS_MAX):
             stage = Stage(os.urandom(8).hex(), self._describe())
             transfers = [partial(self._send, member, stage) for member in batch.members]
-            if await together.copy(transfers, partial(self._last_passes, stage, number == 0)):
+            last_passes = partial(self._last_passes, stage, trio.current_time())
+            if await together.copy(transfers, last_passes, keeps_fresh=True):
                 made = [self._made[member.uid] for member in batch.members]
                 await self._copies.switch(batch.node, [copy.name for copy in made], stage.point)
                 return made
+            if self._refusal:  # The round has ended, so the next pass resumes from its copies.
+                raise self._refusal
         raise Conflict("the project kept changing its versions", hint="try again")
 
     async def _send(self, member: Member, stage: Stage, pause: Pause) -> None:
@@ -105,15 +126,25 @@ class Pass:
             raise Unavailable(f"node {node} runs an older version of edgek than it has announced")
         self._made[member.uid] = together.after(self._made.get(member.uid), copy)
 
-    async def _last_passes(self, stage: Stage, may_postpone: bool, passes: LastPasses) -> bool:
+    async def _last_passes(self, stage: Stage, began: float, passes: LastPasses) -> bool:
         """Run the last passes in one pause. Return False if they need another round."""
-        if may_postpone and passes.is_stale():
+        limit_s = freeze_limit.seconds(self._batch.replicas) if self._freezes else inf
+        freezes = self._freezes or FreezeHistory()
+        ready_at = trio.current_time()
+        if freezes.is_in_doubt(ready_at - began, limit_s):
+            await passes.run()
+            took_s = trio.current_time() - ready_at
+            freezes.has_fitted = took_s < limit_s
+            if not freezes.has_fitted:
+                self._refusal = freeze_limit.refusal(self._batch.replicas, took_s)
             return False
         async with self._pause():
             is_held = replica_holds.of(self._batch.namespace, self._snapshot()) is not None
             if is_held or self._describe() != stage.spec:
                 return False
+            freezes.has_fitted = False
             await passes.run()
+        freezes.has_fitted = True
         return True
 
     def _describe(self) -> dict[str, Any]:

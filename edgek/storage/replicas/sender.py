@@ -26,7 +26,7 @@ from edgek.api.duration import Duration
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.restorepoint import ProjectHistory
-from edgek.api.kinds.volumereplica import FREEZE_LIMIT, ReplicaCopy, VolumeReplica
+from edgek.api.kinds.volumereplica import ReplicaCopy, VolumeReplica
 from edgek.api.machinery import times
 from edgek.api.meta import Object
 from edgek.api.stored.update_record import group_of
@@ -37,7 +37,9 @@ from edgek.projects.updates.points import replica_holds
 from edgek.storage.context import Context
 from edgek.storage.copies.interface import Copy, Pause
 from edgek.storage.copies.node import NodeCopies
+from edgek.storage.replicas import freeze_limit
 from edgek.storage.replicas.boot import POLL_S, BootGate
+from edgek.storage.replicas.freeze_limit import FreezeHistory
 from edgek.storage.replicas.passes import Batch, Member, Pass
 from edgek.util.backoff import backoff_s
 
@@ -128,6 +130,7 @@ class _Job:
     rest_until: float = -inf
     failures: int = 0
     running: trio.CancelScope | None = None
+    freezes: FreezeHistory | None = field(factory=FreezeHistory)  # see `Pass`
     costs: defaultdict[str, Costs] = field(factory=lambda: defaultdict(Costs))  # by replica uid
 
     def interval_s(self) -> float:
@@ -236,7 +239,7 @@ class Sender:
     async def last_pass(self, batch: Batch) -> Sequence[Copy]:
         """Refresh the copies of volumes that nothing writes to. Return none if that fails."""
         async with self._turn(batch):
-            return await self._pass(_Job(batch, began=0), batch, nullcontext)
+            return await self._pass(_Job(batch, began=0, freezes=None), batch, nullcontext)
 
     def _observe(self, obj: Object, _: Object | None) -> None:
         """Wake the steps if an update or a restore of a replicated project may have advanced."""
@@ -318,7 +321,7 @@ class Sender:
     async def _freeze(self, job: _Job) -> AsyncIterator[None]:
         """Freeze the containers of the job's volumes, and record for how long."""
         batch = job.batch
-        limit_s = max((m.replica.spec.freeze_limit or FREEZE_LIMIT).seconds for m in batch.members)
+        limit_s = freeze_limit.seconds(batch.replicas)
         if batch.is_point:
             frozen = self._copies.freeze_together(batch.volumes, limit_s)
         else:
@@ -335,7 +338,7 @@ class Sender:
     async def _pass(self, job: _Job, batch: Batch, pause: Pause) -> Sequence[Copy]:
         """Refresh the batch's copies, and report the outcome. Return no copy after a failure."""
         context = self._context
-        attempt = Pass(batch, self._copies, lambda: context.snapshot, pause)
+        attempt = Pass(batch, self._copies, lambda: context.snapshot, pause, job.freezes)
         targets = [(member.replica, {"node": batch.node}) for member in batch.members]
         try:
             await report(context, targets, durable=True)

@@ -124,15 +124,22 @@ class Monitor:
 
     def _start_mover(self) -> None:
         """Wake the mover, or start it when a volume first needs it."""
-        volumes = self._context.snapshot.list(PersistentVolume)
         if self._wake_mover is not None:
             self._wake_mover()
-        elif any(MOVING & v.metadata.annotations.keys() or self._is_superseded(v) for v in volumes):
+        elif self._needs_mover():
             from edgek.storage.volumes.mover import Mover
 
             mover = Mover(self._context, self._volumes)
             self._wake_mover = mover.wake
             self._nursery.start_soon(mover.run)
+
+    def _needs_mover(self) -> bool:
+        if self._volumes.state.attempted:  # A rewind may follow, and its stopped pods would wait.
+            return True
+        volumes = self._context.snapshot.list(PersistentVolume)
+        return any(
+            MOVING & v.metadata.annotations.keys() or self._is_superseded(v) for v in volumes
+        )
 
     def _is_superseded(self, volume: PersistentVolume) -> bool:
         return claims.is_superseded(volume, self._context.snapshot)

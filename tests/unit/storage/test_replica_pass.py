@@ -6,9 +6,13 @@ from types import SimpleNamespace
 import pytest
 import trio
 
+from edgek.api.kinds.volumereplica import FREEZE_LIMIT, VolumeReplica
+from edgek.api.meta import ObjectMeta
 from edgek.cluster.cache.index import Index
 from edgek.controllers.claims import replicas
+from edgek.errors import Unavailable
 from edgek.storage.copies.interface import Copy
+from edgek.storage.replicas.freeze_limit import FreezeHistory
 from edgek.storage.replicas.passes import Batch, Pass
 
 
@@ -20,6 +24,7 @@ class Project:
         self.writes = self.freezes = 0
         self.is_frozen = False
         self.switched = []
+        self.sent = []
 
     async def write(self):
         while True:
@@ -30,10 +35,14 @@ class Project:
     async def freeze(self):
         self.freezes += 1
         self.is_frozen = True
-        yield
+        with trio.move_on_after(FREEZE_LIMIT.seconds) as limit:
+            yield
         self.is_frozen = False
+        if limit.cancelled_caught:
+            raise Unavailable("the limit passed")
 
     async def send(self, volume, node, name, *, pause, stage):
+        self.sent.append(volume)
         await trio.sleep(self.ahead_s[volume])
         async with pause():
             await trio.sleep(self.ahead_s[volume] / 10)
@@ -49,24 +58,56 @@ class Project:
             point=stage.point,
         )
 
-    async def switch(self, _node, names, _point):
+    async def switch(self, _node, names, *_):
         self.switched.append(names)
+
+    async def renew(self, freezes=None):
+        metas = (ObjectMeta(namespace="blog", name=name) for name in self.ahead_s)
+        members = tuple(
+            SimpleNamespace(replica=VolumeReplica(metadata=meta), volume=meta.name, uid=meta.name)
+            for meta in metas
+        )
+        return await Pass(Batch("far", members, True), self, Index, self.freeze, freezes).run()
+
+
+@pytest.fixture(autouse=True)
+def without_a_store(monkeypatch):
+    monkeypatch.setattr(replicas, "copy_name", lambda replica, _: replica.key.name)
+    monkeypatch.setattr(Pass, "_describe", lambda _: {})
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("uploads_s", [5, 60])
+@pytest.mark.parametrize(("uploads_s", "repeated"), [(5, []), (60, ["db"])])
 async def test_a_quick_and_a_slow_claim_are_copied_in_one_freeze(
-    autojump_clock, nursery, monkeypatch, uploads_s
+    autojump_clock, nursery, uploads_s, repeated
 ):
-    monkeypatch.setattr(replicas, "copy_name", lambda replica, _: replica.key.name)
-    monkeypatch.setattr(Pass, "_describe", lambda _: {})
     project = Project({"db": 1, "uploads": uploads_s})
-    keys = (SimpleNamespace(namespace="blog", name=name) for name in project.ahead_s)
-    members = tuple(
-        SimpleNamespace(replica=SimpleNamespace(key=key), volume=key.name, uid=key.name)
-        for key in keys
-    )
     nursery.start_soon(project.write)
-    db, uploads = await Pass(Batch("far", members, True), project, Index, project.freeze).run()
+    db, uploads = await project.renew()
     assert db.size_bytes == uploads.size_bytes > 0
     assert (project.freezes, project.switched) == (1, [["db", "uploads"]])
+    assert project.sent[2:] == repeated
+
+
+async def test_a_pass_that_cannot_fit_freezes_nothing(autojump_clock):
+    project = Project({"uploads": 145})
+    freezes = FreezeHistory()
+    for _ in range(2):
+        with pytest.raises(Unavailable, match=r'takes 15 s.*"freezeLimit": "29s"'):
+            await project.renew(freezes)
+    assert (project.freezes, project.switched) == (0, [])
+
+
+async def test_an_overrun_is_not_repeated_and_passes_resume_when_they_fit(autojump_clock):
+    project = Project({"uploads": 1})
+    freezes = FreezeHistory()
+    await project.renew(freezes)
+    project.ahead_s["uploads"] = 145
+    for problem in ("the limit passed", "nothing was frozen"):
+        with pytest.raises(Unavailable, match=problem):
+            await project.renew(freezes)
+    project.ahead_s["uploads"] = 50
+    await project.renew(freezes)
+    project.sent.clear()
+    await project.renew(freezes)
+    assert (project.freezes, len(project.switched), project.sent) == (4, 3, ["uploads"])

@@ -21,10 +21,12 @@ from edgek.storage.worker.folders import in_place, open_files
 from edgek.storage.worker.folders.differences import listed, shortened
 from edgek.storage.worker.folders.late_edits import DRAFT
 from edgek.storage.worker.folders.rewind_plan import (
+    ChangedSinceSaved,
     Generation,
     Plan,
     Row,
     Scope,
+    differing_rows,
     has_same_content,
     is_unchanged,
     looks_unchanged,
@@ -116,11 +118,15 @@ def rewind(
     left_out: Sequence[str],
     own: Sequence[str],
     is_remote: bool,
+    is_just_saved: bool = False,
 ) -> None:
     """Make the parts of a folder equal to the snapshot at `target`.
 
     Raises Failed at a file whose content is in none of the snapshots `target`, `saved` and
     `abandoned`, unless `saved` is "". The project's `own` files are never absent, even briefly.
+
+    If the folder `is_just_saved`, and no pod has run since, only the paths in which the two
+    snapshots differ are looked at. An edit elsewhere stays, like one just after the rewind.
     """
     os.makedirs(folder, exist_ok=True)
     former = {f"abandoned-{number}": path for number, path in enumerate(abandoned)}
@@ -128,7 +134,12 @@ def rewind(
     scope = Scope(parts, spared, left_out)
     wanted = Generation("target")
     present = Generation("saved") if saved else None
-    plan = Plan(scope, only, wanted, present)
+    plan = None
+    if present and is_just_saved:
+        with suppress(ChangedSinceSaved):
+            plan = Plan(scope, differing_rows(scope, wanted, present), wanted, present)
+    if plan is None:
+        plan = Plan(scope, rows(scope, only, wanted, present), wanted, present)
     copies = [present, wanted, *map(Generation, former)] if present else []
     writer = _Writer(wire, plan, wanted, copies)
     for entry in plan.to_create:

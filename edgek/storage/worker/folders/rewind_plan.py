@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import os
 import stat
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import zip_longest
 from typing import NamedTuple
 
@@ -67,6 +67,10 @@ class Scope:
             path = parent_of(path)
         return self._is_replaced.get(path, False)
 
+    def concerns(self, path: bytes, live: Entry | None) -> bool:
+        """Return whether a path is replaced, or is a missing directory above one that is."""
+        return path in self or (live is None and path in self.above_parts)
+
 
 class Row(NamedTuple):
     """One path's entries in the volume and in two snapshots' listings. None means absent."""
@@ -88,16 +92,43 @@ def rows(scope: Scope, only: str, target: Generation, saved: Generation | None) 
         path = entry.path
         while ahead and listing.sort_key(ahead) < listing.sort_key(entry):
             ahead = next(saved_entries, None)
-        is_missing_parent = live is None and path in scope.above_parts
-        if path in scope or is_missing_parent:
+        if scope.concerns(path, live):
             yield Row(path, live, wanted, ahead if ahead and ahead.path == path else None)
+
+
+class ChangedSinceSaved(Exception):
+    """The volume is no longer as its newest snapshot lists it."""
+
+
+def differing_rows(scope: Scope, target: Generation, saved: Generation) -> Iterator[Row]:
+    """Yield those of `rows` that may need a change, for a volume that is as `saved` lists it.
+
+    Raises ChangedSinceSaved if the volume's root or one of these paths is not."""
+    for listed, wanted in listing.pairs(saved.entries(), target.entries()):
+        entry = listed or wanted
+        assert entry is not None
+        path = entry.path
+        if listed == wanted and not (entry.unstable or entry.linked or path == ROOT):
+            continue
+        is_concerned = scope.concerns(path, listed)
+        if (is_concerned or path == ROOT) and not _is_as_listed(path, listed):
+            raise ChangedSinceSaved
+        if is_concerned:
+            yield Row(path, listed, wanted, listed)
+
+
+def _is_as_listed(path: bytes, listed: Entry | None) -> bool:
+    status = lstat(path)
+    if status is None or listed is None:
+        return status is None and listed is None
+    return listing.entry(path, status).is_same_version(listed)
 
 
 class Plan:
     """The changes that make a volume equal to a snapshot."""
 
     def __init__(
-        self, scope: Scope, only: str, target: Generation, saved: Generation | None
+        self, scope: Scope, compared: Iterable[Row], target: Generation, saved: Generation | None
     ) -> None:
         self._scope = scope
         self._target = target
@@ -108,7 +139,7 @@ class Plan:
         # For files with several names: one name that stays, by the inode in the snapshot.
         self.kept_names = dict[int, bytes]()
         self._kept_inodes = dict[int, int]()  # from the volume's inode to the snapshot's
-        for row in rows(scope, only, target, saved):
+        for row in compared:
             self._add(row)
 
     def _add(self, row: Row) -> None:

@@ -143,7 +143,7 @@ async def test_a_freeze_that_does_not_last_is_followed_by_a_stop(project, monkey
     assert not project.was_held
 
     @asynccontextmanager
-    async def thawing(*_):
+    async def thawing(*_, **__):
         yield
         (project.live / "late").write_text("after the thaw")
         raise Unavailable("the time limit passed")
@@ -180,3 +180,9 @@ async def test_a_restore_gets_another_target_whether_its_rewind_has_ended_or_is_
     await project.begin_restore("present", "present")
     await project.restored()
     assert project.tree(project.live) == present
+
+
+async def test_an_update_that_freezes_nothing_has_no_limit(project, monkeypatch):
+    monkeypatch.setattr(point_snapshots, "FREEZE_S", 0)
+    await project.take("slow", stops=lambda _: True)
+    assert not project.was_held

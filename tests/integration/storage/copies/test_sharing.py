@@ -1,5 +1,6 @@
 """Snapshots that share files stay as they were, whatever is taken, restored or removed later."""
 
+import itertools
 import mmap
 import os
 import shutil
@@ -102,12 +103,22 @@ class History:
             present = self.take(f"snapshot-{step}")
             chosen = self.rng.choice(list(self.expected))
             if self.rng.random() < 0.6:
-                self.despite_accidents(partial(chosen.rewind, present))
+                self.despite_accidents(self.rewinding(chosen, present))
                 assert described(self.live) == self.expected[chosen]
             elif step > 1:
                 del self.expected[chosen]
                 chosen.remove()
             self.check()
+
+    def rewinding(self, target, present):
+        """Return a job that rewinds. As in the agent, only its first try relies on the listings."""
+        tries = itertools.count()
+        survives = self.rng.random() < 0.5
+
+        def job(first):
+            target.rewind(present, "pass" if survives else first, is_just_saved=not next(tries))
+
+        return job
 
     def take(self, name):
         names = [point.name for point in self.expected]
@@ -260,3 +271,22 @@ def test_a_point_from_before_a_disk_was_mounted_does_not_empty_it(live, tmp_path
         with pytest.raises(Broken, match="would empty the disk"):
             _run("pass", "rewind_cost", target=str(before.data().parent), **whole)
         _run("pass", "rewind_cost", target=str(empty.data().parent), **whole)
+
+
+def test_a_rewind_just_after_its_snapshot_lists_no_directory_unless_it_finds_an_edit(tmp_path):
+    live = tmp_path / "live"
+    (live / "photos").mkdir(parents=True)
+    points = []
+    for name in ("old", "new"):
+        (live / "db").write_text(name)
+        points.append(Point(live, tmp_path / "class", f"snapshot-{name}"))
+        points[-1].renew()
+    old, new = points
+    never_walks = "from edgek.storage.worker import listing; del listing.walk"
+    old.rewind(new, never_walks, is_just_saved=True)
+    assert tree(live) == tree(old.data())
+
+    old.renew()
+    (live / "late").write_text("only here")
+    with pytest.raises(Broken, match="'late' was changed meanwhile"):
+        new.rewind(old, is_just_saved=True)
