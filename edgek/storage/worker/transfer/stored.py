@@ -66,11 +66,20 @@ def remove(directory: str, name: str) -> None:
 def discard(directory: str, name: str, owner: Mapping[str, Any]) -> None:
     """Move a replica's or snapshot's complete version to the trash, and delete the rest."""
     place = lock(directory, name)
-    copy = on_disk.read_copy(place)
+    copy = on_disk.read_copy(place) or _unfinished_replica(place, name)
     if copy is not None:
         keep_only(place, copy["generation"])
         on_disk.trash_copy(directory, trash_record(copy, owner))
     _remove(place)
+
+
+def _unfinished_replica(place: str, name: str) -> dict[str, Any] | None:
+    """Describe what a replica's first pass has received. It is all that is left of a volume whose
+    disk died in that pass. Since it lacks files, a recovery does not offer it as the volume."""
+    data = f"{place}/1/data"
+    if not (name.startswith("replica-") and os.path.isdir(data) and os.listdir(data)):
+        return None
+    return {"name": name, "generation": 1, "taken_at": 0, "left_out": ["some of its files"]}
 
 
 def trash_record(copy: Mapping[str, Any], owner: Mapping[str, Any]) -> dict[str, Any]:

@@ -61,6 +61,21 @@ async def test_a_discarded_copy_is_in_the_trash_with_its_claim(pair):
     assert list((near.rig.directory / ".edgek/copies").iterdir()) == []
 
 
+async def test_an_unfinished_first_pass_goes_to_the_trash_as_incomplete(pair):
+    def lose_disk():
+        raise Unavailable("the disk is gone")
+
+    pair.name, near = "replica-r", pair.near
+    (pair.source / "photo").write_text("the only one")
+    for _ in range(2):
+        with pytest.raises(Unavailable):
+            await pair.send(lose_disk, node=NODE)
+        await near.copies.discard(pair.name, near.volumes.record(pair.volume))
+    trash = await near.volumes.trash()
+    assert [(entry.path / "photo").read_text() for entry in trash] == ["the only one"] * 2
+    assert all(entry.left_out and entry.claim.key == CLAIM for entry in trash)
+
+
 @pytest.mark.parametrize(("removed", "kept"), [("ab", 0), ("abc", 1), ("e", 1), ("abcde", 1)])
 async def test_a_pass_that_removes_most_keeps_the_previous_generation(pair, removed, kept):
     first, near = await replicated(pair, NODE), pair.near
