@@ -13,7 +13,7 @@ from edgek import LOCATION
 from edgek.util.nursery import tasks
 
 PYTHON = (sys.executable, "-I", "-S", "-X", "utf8")
-_STDOUT = 1
+STDOUT = 1
 
 Start = Callable[[Sequence[str]], Awaitable[Any]]  # `NodePodIO.start_as_root`
 Send = Callable[[bytes], Awaitable[None]]
@@ -60,7 +60,7 @@ async def run(
             if message is None:
                 break
             channel, data = message
-            if channel != _STDOUT:
+            if channel != STDOUT:
                 errors = (errors + data)[-errors_max:]
             elif output is None:
                 kept += data

@@ -35,6 +35,7 @@ FACTS = INTERRUPTED, PRUNE, NO_INDEX
 OWED, DONE = "owed", "done"
 
 RESUME_S = 7 * 86400.0  # for which what an interrupted transfer has sent is kept
+BATCH_RUNS = 7  # With many files, what has expired is removed for so many runs at once.
 WORTH_BYTES = 1 << 20  # No lower `keep` is advised that frees less.
 _REPACK_SIZES = ("32M", "1G", "1T")  # Each step frees the room that restic needs for the next.
 _MORE_ROOM = "give the repository more room, and the run goes on by itself"
@@ -61,6 +62,8 @@ class Cleanup:
         """Verify a part of the data if that is due, and remove what has expired."""
         old = await self._expired(self._keep)
         if not (is_complete or layout.points(old)):  # The drafts of retries can wait.
+            old = []
+        if not self._reporter.fact(PRUNE) and await self._can_wait(old):
             old = []
         prunes = bool(old or self._reporter.fact(PRUNE) == OWED) and not self._is_resuming()
         try:
@@ -106,6 +109,20 @@ class Cleanup:
         else:
             remedy = await self._keep_advice() or f"no lower `keep` would free room; {_MORE_ROOM}"
         await self._reporter.report({REMEDY: remedy})
+
+    async def _can_wait(self, old: Sequence[Saved]) -> bool:
+        """Return whether the expired snapshots are left for a later run. To check and to prune,
+        restic reads every directory, which with many files costs more than the backup."""
+        is_costly = any(layout.MANY_FILES in each.tags for each in await self.listing())
+        runs = {each.get("run") for each in old}
+        return is_costly and len(runs) < BATCH_RUNS and not self._is_check_due()
+
+    def _is_check_due(self) -> bool:
+        """Return whether `checkInterval` has passed since data was last read back."""
+        interval = self._reporter.schedule.spec.check_interval
+        last = self._reporter.schedule.status.last_check_time
+        since_s = abs(self._reporter.wall() - times.to_epoch(last)) if last else math.inf
+        return interval is None or since_s >= interval.seconds
 
     def _is_resuming(self) -> bool:
         """Return whether pruning would discard what a long, unfinished transfer has sent."""
@@ -164,9 +181,7 @@ class Cleanup:
         """Verify the repository and the next part of its data if due, and return whether so."""
         reporter = self._reporter
         spec = reporter.schedule.spec
-        last = reporter.schedule.status.last_check_time
-        since_s = abs(reporter.wall() - times.to_epoch(last)) if last else math.inf
-        if spec.check_interval is not None and since_s < spec.check_interval.seconds:
+        if not self._is_check_due():
             return False
         checks = reporter.schedule.status.checks or 0
         part = f"{checks % spec.check_parts + 1}/{spec.check_parts}"

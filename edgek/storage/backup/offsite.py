@@ -129,11 +129,9 @@ class _Work:
         volume = part.volume
         _, namespace, name = volume.claim_key() or ("", "", "")
         claim = f"{namespace}/{name}"
-        task |= {"do": do, "aside": part.aside, "only": volume.only()}
-        if do != "view":
-            task["source"] = part.source
+        task |= {"do": do, "source": part.source, "aside": part.aside, "only": volume.only()}
         if do in ("view", "copy"):
-            task["draft"] = part.snapshot
+            task["draft"] = part.snapshot if part.has_draft else ""
         if do == "record":
             task["spare_bytes"] = part.spare_bytes
         else:
@@ -143,7 +141,7 @@ class _Work:
             task |= {"args": _args(self.context, tags, part.snapshot), "had_files": self.had_files}
         show = _no_progress if is_frozen else partial(self.show, f"claim {claim}")
         start = self.context.pod_io.start_as_root
-        return await sender.watch(start, access(self.context, self.schedule), task, show)
+        return await part.worker.ask(start, access(self.context, self.schedule), task, show)
 
 
 def _volume(context: Context, name: str) -> PersistentVolume:

@@ -13,7 +13,8 @@ inconsistent. A volume or path without files also has the tag `empty`. A point t
 consistent copy of some places has `gaps=COUNT`, and names them with `without=` or `inconsistent=`.
 It is still complete, which means that it has all that its schedule asked for. An `extra` point
 follows a rollback or a restore, and does not count towards `keep`. A volume has the tag
-`size=BYTES:USED` of `sizes.py`, unless a release up to 2026.12.4 has saved it.
+`size=BYTES:USED` of `sizes.py`, and `many-files` if it has thousands, unless a release up to
+2026.12.4 has saved it.
 
 Once every member has feature level 5, a point is also a restore point of each project:
 
@@ -41,10 +42,11 @@ if TYPE_CHECKING:
 
 NO_REPOSITORY_CODE = 10  # The worker ends with it if there is no repository at the address.
 REPOSITORY_CODES = {"Full": 11, "Unreachable": 12}  # It ends with these for such failures.
-CONFINED = ("volume", "record", "view", "copy")  # These jobs of the worker need a mount namespace.
+CONFINED = ("volume", "copy")  # These jobs of the worker need a mount namespace.
 FORMAT = 1
 OBJECTS, IMAGE, DATA = "cluster.jsonl", "image.tar", "data"
 POINT, PARTIAL, EMPTY, EXTRA = "point", "partial", "empty", "extra"
+MANY_FILES = "many-files"
 REASON = "Backup"  # of a project's RestorePointSpec
 ID_CHARS = 8  # restic 0.14 reports no more of a new snapshot's id.
 NAMED_MAX, NAME_CHARS_MAX = 50, 200  # of a point's gaps, since its tags are one argument

@@ -6,8 +6,11 @@ import base64
 import json
 import sys
 from collections.abc import Awaitable, Callable, Hashable, Mapping
+from contextlib import AsyncExitStack, suppress
 from pathlib import Path
 from typing import Any
+
+import trio
 
 from edgek import LOCATION
 from edgek.api.core import Secret
@@ -23,6 +26,7 @@ from edgek.util.classes import asdict, field, frozen
 CACHE = "restic-cache"  # in the state directory
 # A list of all stores goes on without a repository that has been silent for this long.
 OVERVIEW_STALL_S = 20.0
+_ERRORS_MAX = 1000
 _START = (
     "import sys; sys.path.append(sys.argv.pop(1)); "
     "from edgek.storage.offsite.worker import main; main()"
@@ -99,10 +103,7 @@ async def work(
     output: Send | None = None,
 ) -> bytes:
     """Run `worker.py` with a job, and return its output unless `output` takes that."""
-    arguments = asdict(access) | {"proxy": outbound.environment()}
-    head = json.dumps({**job, "access": arguments}).encode()
-    argv = ["unshare", "--mount", "--propagation=slave"]
-    argv += [sys.executable, "-I", "-S", "-c", _START, LOCATION]
+    head = _encode(access, job)
 
     async def feed(send: Send) -> None:
         """Write the job, and then the data of `source`, to the worker's stdin."""
@@ -110,33 +111,92 @@ async def work(
         if source is not None:
             await source(send)
 
-    argv.append(str(len(head)))
-    code, stdout, errors = await programs.run(start, argv, feed, output, errors_max=1000)
-    if code == layout.NO_REPOSITORY_CODE:
-        raise RepositoryMissing(errors)
-    for reason, known in layout.REPOSITORY_CODES.items():
-        if code == known:
-            raise Unavailable(errors).with_facts(repository=reason)
+    code, stdout, errors = await programs.run(
+        start, _command(head), feed, output, errors_max=_ERRORS_MAX
+    )
     if code:
-        raise Unavailable(errors or f"restic was ended with code {code}; it may lack memory")
+        raise _failure(code, errors)
     return stdout
 
 
 async def watch(start: Start, access: Access, job: Mapping[str, Any], show: Show) -> Any:
     """Run a job of the worker that answers in JSON, and pass on its progress. Return the answer."""
-    rest = b""
-    answer = None
+    output = _Output(show)
+    await work(start, access, job, None, output.take)
+    return output.answer
 
-    async def take(data: bytes) -> None:
+
+class Worker:
+    """A process that does the jobs for one volume. It starts with the first, and ends with a
+    failure or with `aclose`, which must also follow a job that was cancelled."""
+
+    def __init__(self) -> None:
+        self._stack = AsyncExitStack()
+        self._session: Any = None
+
+    async def ask(self, start: Start, access: Access, job: Mapping[str, Any], show: Show) -> Any:
+        """Do as `watch`, but keep the process."""
+        line = _encode(access, job) + b"\n"
+        if self._session is None:
+            self._session = await self._stack.enter_async_context(await start(_command(line)))
+        with suppress(trio.BrokenResourceError):  # It has failed, and says why.
+            await self._session.send_stdin(line)
+        output = _Output(show)
+        errors = b""
+        while message := await self._session.receive():
+            channel, data = message
+            if channel == programs.STDOUT:
+                await output.take(data)
+            else:
+                errors = (errors + data)[-_ERRORS_MAX:]
+            if output.answer is not None:
+                return output.answer
+        raise _failure(await self._session.wait(), errors.decode(errors="replace").strip())
+
+    async def aclose(self) -> None:
+        """End the process. The next job starts another."""
+        self._session = None
+        await self._stack.aclose()
+
+
+class _Output:
+    """Passes on a job's progress, and keeps its answer."""
+
+    def __init__(self, show: Show) -> None:
+        self._show = show
+        self._rest = b""
+        self.answer: Any = None
+
+    async def take(self, data: bytes) -> None:
         """Read the complete lines of the output."""
-        nonlocal rest, answer
-        *lines, rest = (rest + data).split(b"\n")
-        for answer in map(json.loads, lines):
-            if "total_bytes" in answer:
-                await show(answer["done_bytes"], answer["total_bytes"])
+        *lines, self._rest = (self._rest + data).split(b"\n")
+        for message in map(json.loads, lines):
+            if "total_bytes" in message:
+                await self._show(message["done_bytes"], message["total_bytes"])
+            else:
+                self.answer = message
 
-    await work(start, access, job, None, take)
-    return answer
+
+def _encode(access: Access, job: Mapping[str, Any]) -> bytes:
+    """Return a job as the worker reads it."""
+    arguments = asdict(access) | {"proxy": outbound.environment()}
+    return json.dumps({**job, "access": arguments}).encode()
+
+
+def _command(head: bytes) -> list[str]:
+    """Return the command of a worker whose input begins with this job."""
+    python = sys.executable, "-I", "-S", "-c", _START, LOCATION
+    return ["unshare", "--mount", "--propagation=slave", *python, str(len(head))]
+
+
+def _failure(code: int, errors: str) -> EdgekError:
+    """Return the error of a worker that has ended with this code and error output."""
+    if code == layout.NO_REPOSITORY_CODE:
+        return RepositoryMissing(errors)
+    for reason, known in layout.REPOSITORY_CODES.items():
+        if code == known:
+            return Unavailable(errors).with_facts(repository=reason)
+    return Unavailable(errors or f"restic was ended with code {code}; it may lack memory")
 
 
 def is_of_repository(error: EdgekError) -> bool:

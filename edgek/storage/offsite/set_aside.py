@@ -1,115 +1,220 @@
-"""Captures a frozen volume's state, so that restic can save it after the containers run again.
+"""Records a frozen volume's state, so that restic can save it after the containers run again.
 
-restic has already read the volume into a preliminary snapshot, the draft. In the freeze, `record`
-lists the tree and copies the files that the draft may not match. `build` then makes a view of that
-listing, in which every other file is an empty placeholder with the right size and attributes.
-restic takes a placeholder's content from the draft, and `check` proves that it has. Nothing is read
-from the volume after the freeze, so no later write can reach the snapshot.
+The volume is walked and watched while they run. In the freeze, `record` asks the watch what has
+changed since, and copies those files and the open ones aside. If restic has read the volume into a
+preliminary snapshot, the draft, it also copies what that may not match. `view.py` shows the result.
 
-It runs in the worker, which has the volume at SCRATCH/data and a directory for all this at PLACE.
+It runs in the worker, which has the volume at SCRATCH/data and a directory for the copies at PLACE.
+The listings are in memory.
 """
 
 from __future__ import annotations
 
 import fcntl
 import hashlib
-import json
-import marshal
+import heapq
 import os
 import stat
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, suppress
-from pathlib import Path
 from typing import Any
 
+from edgek.storage.offsite.sizes import Tally
 from edgek.storage.worker import attributes, blocks, host, listing
 from edgek.storage.worker.attributes import Extended
-from edgek.storage.worker.listing import Entry
+from edgek.storage.worker.listing import Changes, Entry
+from edgek.storage.worker.watch import Watch
 from edgek.storage.worker.wire import Failed
 
 NAME = "aside"
 PLACE = f"{host.SCRATCH}/{NAME}"
-DRAFTED = f"{PLACE}/drafted"  # the listing from before the draft was read
-LISTED = f"{PLACE}/listed"  # the listing of the instant
-_STATE = Path(PLACE, "state")
+_DRAFTED = f"{host.SCRATCH}/drafted"  # the listing from before the draft was read
+_WALKED = f"{host.SCRATCH}/walked"  # the listing of the last walk
 _FILES = f"{PLACE}/files"
 _FICLONE = 0x40049409
 _CHUNK_BYTES = 1 << 18
 _ENTRY_BYTES = 512  # that a placeholder takes on the disk, at most
 _SPARE_INODES = 10_000
+# Without a draft, entries that have changed lately are set aside too, as they may change again.
+_ACTIVE_NS = 3600 * 10**9
+_ACTIVE_MAX = 32
+_ACTIVE_SHARE = 0.005  # of the volume's size
+_ACTIVE_BYTES_MIN = 1 << 17
+_BLOCK_BYTES = 4096
 
 Extras = tuple[bytes, Extended]  # what a listing lacks: a symlink's target, and the attributes
 
 
-def is_drafted(old: Entry | None, new: Entry | None) -> bool:
-    """Return whether the preliminary restic snapshot certainly has this version of a file."""
+def is_certainly_same(old: Entry | None, new: Entry | None) -> bool:
+    """Return whether a file cannot have changed between two listings."""
     if old is None or new is None:
         return False
     return old.is_same_version(new) and not (old.unstable or new.unstable)
 
 
-def record(only: str, spare_bytes: int, frozen_at: float | None) -> bool:
-    """Copy aside what the preliminary restic snapshot lacks. Return whether the volume differs.
+class Recorder:
+    """The listings and the copies of one volume. The methods raise Failed or OSError."""
 
-    It is called while the pods run, and again once they are frozen. The second call then has only
-    the blocks to write that have changed in between. Raises Failed or OSError."""
-    recorder = _Recorder(spare_bytes, frozen_at)
-    listing.write(recorder.walk(os.fsencode(only)), LISTED)
-    _STATE.write_bytes(marshal.dumps((recorder.copies, recorder.extras)))
-    if recorder.differs:
-        recorder.check_view_fits()
-    return recorder.differs
-
-
-class _Recorder:
-    """The state of one call of `record`."""
-
-    def __init__(self, spare_bytes: int, frozen_at: float | None) -> None:
-        self._spare_bytes = spare_bytes
-        self._frozen_at = frozen_at
-        self._count = 0
+    def __init__(self, only: str) -> None:
+        self._only = os.fsencode(only)
+        self._spare_bytes = 0
+        self._watch: Watch | None = None
+        self._was_watched = False  # The watch was sure at the end of its walk.
+        self._root: Entry | None = None  # as that walk has found it
         self._has_device = False
-        self.differs = False
-        self.copies = dict[str, tuple[Any, ...]]()  # the version that each copy certainly has
-        self.extras = dict[bytes, Extras]()
-        if _STATE.exists():
-            self.copies, self.extras = marshal.loads(_STATE.read_bytes())
+        self._copies = dict[str, tuple[Any, ...]]()  # the version that each copy certainly has
+        self._extras = dict[bytes, Extras]()
+        self._in_walk = Changes()  # what the last walk has found to set aside
+        self._since_walk = Changes()
+        self.changed = Changes()  # both together, as of the last `record`
+        self.has_draft = False
+        self.is_written = False  # The survey has found files that are open or have just changed.
+        self.tally = Tally()  # of the survey
+        self.walk_s = 0.0  # for which the last `record` had to walk
+
+    def survey(self, *, watches: bool) -> None:
+        """List the volume, and choose what is set aside if no draft follows."""
+        self.tally = Tally()
+        since_ns = time.time_ns() - _ACTIVE_NS
+        unstable = list[Entry]()
+        newest = list[tuple[int, Entry]]()
+
+        def entries() -> Iterator[Entry]:
+            for entry in self.tally.counting(self._walk(watches)):
+                if entry.unstable:
+                    unstable.append(entry)
+                elif entry.ctime_ns > since_ns:
+                    keep = heapq.heappush if len(newest) < _ACTIVE_MAX else heapq.heappushpop
+                    keep(newest, (entry.ctime_ns, entry))
+                yield entry
+
+        listing.write(entries(), _WALKED)
+        self.is_written = bool(unstable)
+        self._in_walk = {entry.path: entry for entry in unstable}
+        if watches:  # A database makes its journal beside the open file.
+            parents = sorted({os.path.dirname(entry.path) for entry in unstable})
+            beside = [listing.entry(p, status) for p in parents if (status := listing.lstat(p))]
+            self._add_active([*beside, *(entry for _, entry in sorted(newest, reverse=True))])
+
+    def begin_draft(self) -> None:
+        """Note that restic is about to read the surveyed volume."""
+        os.rename(_WALKED, _DRAFTED)
+        self.has_draft = True
+
+    def compare_with_draft(self, *, watches: bool) -> list[tuple[Entry | None, Entry | None]]:
+        """List the volume again. Return both versions of what the draft may not match."""
+        doubtful = []
+        self._in_walk = {}
+
+        def entries() -> Iterator[Entry]:
+            for old, new in listing.pairs(listing.read(_DRAFTED), self._walk(watches)):
+                if not is_certainly_same(old, new) and not self._is_parent(_path_of(old, new)):
+                    doubtful.append((old, new))
+                    self._in_walk[_path_of(old, new)] = new
+                if new is not None:
+                    yield new
+
+        listing.write(entries(), _WALKED)
+        return doubtful
+
+    def record(self, spare_bytes: int, frozen_at: float | None) -> bool:
+        """Copy aside what has changed. Return False if the draft still matches the volume.
+
+        It is called while the pods run, and again once they are frozen. The second call then has
+        only the blocks to write that have changed in between."""
+        self._spare_bytes = spare_bytes
+        self._since_walk = self._changes(is_frozen=frozen_at is not None)
+        self.changed = self._in_walk | self._since_walk
+        if self._only and (parent := self.changed.pop(listing.ROOT, None)):
+            self._save_extras(parent)
+        if self.has_draft and not self.changed:
+            return False
         os.makedirs(_FILES, exist_ok=True)
+        for entry in filter(None, self.changed.values()):
+            if frozen_at is None:
+                self._save_live(entry)
+            else:
+                self._save_frozen(entry, frozen_at)
+        self._check_view_fits()
+        return True
 
-    def walk(self, only: bytes) -> Iterator[Entry]:
-        """Yield the volume's entries, and keep what the view needs of each."""
-        for old, new in listing.pairs(listing.read(DRAFTED), listing.walk(only=only)):
-            if new is None:
-                self.differs = True
-                continue
-            is_known = is_drafted(old, new)
-            # The directory of a single file changes with its other files.
-            is_parent = bool(only) and new.path == listing.ROOT
-            if not (is_known or is_parent):
-                self.differs = True
-            if self._frozen_at is None:
-                self._save_live(new, is_known)
-            elif is_parent:
-                self._save_extras(new)
-            elif not is_known:
-                self._save_frozen(new, self._frozen_at)
-            self._count += 1
-            yield new
+    def entries(self) -> Iterator[Entry]:
+        """Return the volume's listing as of the last `record`."""
+        return listing.updated(listing.read(_WALKED), self._since_walk)
 
-    def _save_live(self, entry: Entry, is_known: bool) -> None:
+    def extras_of(self, entry: Entry) -> Extras:
+        return self._extras.get(entry.path, (b"", {}))
+
+    def end_watch(self) -> None:
+        """Free the kernel's memory for the watch. That takes too long for a freeze."""
+        if self._watch is not None:
+            self._watch.close()
+            self._watch = None
+
+    def _walk(self, watches: bool) -> Iterator[Entry]:
+        """Yield the volume's entries. `record` can follow only a walk that `watches`."""
+        if not watches:
+            yield from listing.walk(only=self._only)
+            return
+        self.end_watch()
+        self._watch = Watch(only=self._only)
+        for entry in self._watch.walk():
+            self._has_device |= stat.S_IFMT(entry.mode) in (stat.S_IFCHR, stat.S_IFBLK)
+            try:
+                self._save_extras(entry)
+            except OSError:  # `record` tries again.
+                entry = entry._replace(unstable=True)
+            if entry.path == listing.ROOT:
+                self._root = entry
+            yield entry
+        self._was_watched = self._watch.changes() is not None
+
+    def _changes(self, *, is_frozen: bool) -> Changes:
+        """Return what may have changed since the last walk, from the watch if that is sure."""
+        assert self._watch is not None
+        changes = self._watch.changes()
+        if changes is None and self._was_watched and not is_frozen:  # A new one may last.
+            (self.compare_with_draft if self.has_draft else self.survey)(watches=True)
+            changes = self._watch.changes()
+        began = time.monotonic()
+        if changes is None:
+            pairs = listing.pairs(listing.read(_WALKED), listing.walk(only=self._only))
+            changes = {
+                _path_of(old, new): new for old, new in pairs if not is_certainly_same(old, new)
+            }
+        elif is_certainly_same(self._root, changes.get(listing.ROOT)):  # The watch always names it.
+            del changes[listing.ROOT]
+        self.walk_s = time.monotonic() - began
+        return changes
+
+    def _is_parent(self, path: bytes) -> bool:
+        """Return whether this is a single file's directory, which changes with its other files."""
+        return bool(self._only) and path == listing.ROOT
+
+    def _add_active(self, entries: list[Entry]) -> None:
+        """Have as many of these entries set aside as a small share of the volume's size allows."""
+        left_bytes = max(_ACTIVE_BYTES_MIN, int(self.tally.used_bytes * _ACTIVE_SHARE))
+        for entry in entries:
+            with suppress(OSError):
+                names = os.listdir(entry.path) if stat.S_ISDIR(entry.mode) else []
+                cost_bytes = entry.used + _BLOCK_BYTES * (1 + len(names))
+                if cost_bytes <= left_bytes and entry.path not in self._in_walk:
+                    left_bytes -= cost_bytes
+                    self._in_walk[entry.path] = entry
+
+    def _save_live(self, entry: Entry) -> None:
         """Copy a file while the pods run. If it changes, the next call copies it again."""
-        self._has_device |= stat.S_ISCHR(entry.mode) or stat.S_ISBLK(entry.mode)
         try:
-            self._save_extras(entry)
-            if stat.S_ISREG(entry.mode) and not is_known:
+            if stat.S_ISREG(entry.mode):
                 self._copy(entry)
+            attributes.extended(entry.path)  # If that fails, nothing is frozen in vain.
         except OSError:
             if _is_unchanged(entry):
                 raise
 
     def _save_frozen(self, entry: Entry, frozen_at: float) -> None:
-        """Copy a file that the draft lacks. Raises Failed if it has changed during the freeze."""
+        """Copy a file. Raises Failed if it has changed during the freeze."""
         self._save_extras(entry)
         if stat.S_ISREG(entry.mode):
             self._copy(entry)
@@ -121,14 +226,14 @@ class _Recorder:
         target = os.readlink(entry.path) if stat.S_ISLNK(entry.mode) else b""
         extended = attributes.extended(entry.path)
         if target or extended:
-            self.extras[entry.path] = target, extended
+            self._extras[entry.path] = target, extended
         else:
-            self.extras.pop(entry.path, None)
+            self._extras.pop(entry.path, None)
 
     def _copy(self, entry: Entry) -> None:
         """Make or renew the copy of a regular file."""
-        path = _copy_path(entry)
-        if self.copies.pop(path, None) != entry[1:8] or entry.unstable:
+        path = copy_path(entry)
+        if self._copies.pop(path, None) != entry[1:8] or entry.unstable:
             with ExitStack() as stack:
                 source = os.open(entry.path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
                 stack.callback(os.close, source)
@@ -141,7 +246,7 @@ class _Recorder:
                     self._require_room(entry.used - os.fstat(target).st_blocks * 512)
                     _write_differences(source, target, entry.size)
         if not entry.unstable and _is_unchanged(entry):
-            self.copies[path] = entry[1:8]
+            self._copies[path] = entry[1:8]
 
     def _require_room(self, size_bytes: int) -> None:
         """Raise Failed if writing so much would make the disk short of space."""
@@ -149,17 +254,24 @@ class _Recorder:
         if size_bytes > 0 and disk.f_bavail * disk.f_frsize - size_bytes < self._spare_bytes:
             raise Failed("its disk has no room for copies of the changed files", "")
 
-    def check_view_fits(self) -> None:
-        """Raise Failed if `build` would fail, so that nothing is frozen in vain."""
-        self._require_room(self._count * _ENTRY_BYTES)
+    def _check_view_fits(self) -> None:
+        """Raise Failed if a whole view would fail, so that nothing is frozen in vain."""
+        self._require_room(self.tally.entries * _ENTRY_BYTES)
         disk = os.statvfs(PLACE)
-        if disk.f_files and disk.f_favail < self._count + _SPARE_INODES:
+        if disk.f_files and disk.f_favail < self.tally.entries + _SPARE_INODES:
             raise Failed("its disk has too few free inodes", "")
         if self._has_device:
             raise Failed("it has a device file", "")
-        os.utime(_STATE, ns=(1, 1))
-        if _STATE.stat().st_mtime_ns != 1:
+        os.utime(_FILES, ns=(1, 1))
+        if os.stat(_FILES).st_mtime_ns != 1:
             raise Failed("its disk keeps no nanoseconds", "")
+
+
+def _path_of(old: Entry | None, new: Entry | None) -> bytes:
+    """Return the path of one of `listing.pairs`."""
+    entry = new or old
+    assert entry is not None
+    return entry.path
 
 
 def _is_unchanged(entry: Entry) -> bool:
@@ -168,7 +280,7 @@ def _is_unchanged(entry: Entry) -> bool:
     return status is not None and entry.is_same_version(listing.entry(entry.path, status))
 
 
-def _copy_path(entry: Entry) -> str:
+def copy_path(entry: Entry) -> str:
     """Return the path of a file's copy, which is the same for all names of a hard link."""
     key = repr(entry[1:8]).encode() if entry.linked else entry.path
     return f"{_FILES}/{hashlib.blake2b(key, digest_size=16).hexdigest()}"
@@ -186,73 +298,3 @@ def _write_differences(source: int, target: int, size: int) -> None:
         if data != os.pread(target, count, at) and os.pwrite(target, data, at) != len(data):
             raise Failed("its disk is full", "")
         at += count
-
-
-def build() -> set[str]:
-    """Make the view of the recorded instant in the working directory. Return the paths that restic
-    must read, in the form that `check` takes."""
-    _, extras = marshal.loads(_STATE.read_bytes())
-    changed = [new for old, new in _pairs() if not is_drafted(old, new)]
-    copied = {_copy_path(entry) for entry in changed if stat.S_ISREG(entry.mode)}
-    paths = {entry.path for entry in changed}
-    directories = []
-    for entry in listing.read(LISTED):
-        target, extended = extras.get(entry.path, (b"", {}))
-        if stat.S_ISDIR(entry.mode):
-            os.mkdir(entry.path)
-            directories.append((entry, extended))
-            continue
-        if stat.S_ISSOCK(entry.mode):  # restic leaves them out.
-            continue
-        if stat.S_ISLNK(entry.mode):
-            os.symlink(target, entry.path)
-        elif not stat.S_ISREG(entry.mode):
-            os.mknod(entry.path, entry.mode)
-        elif not (entry.linked or entry.path in paths):
-            _make_placeholder(entry.path, entry.size)
-        else:
-            copy = _copy_path(entry)
-            if copy in copied:  # restic would skip it if it had the draft's size and time.
-                entry = entry._replace(mtime_ns=entry.mtime_ns + 1)
-            else:
-                with suppress(FileExistsError):
-                    _make_placeholder(copy, entry.size)
-            (os.link if entry.linked else os.rename)(copy, entry.path)
-        attributes.apply(entry.path, entry, extended)
-    host.remove(_FILES)  # Its names would count as hard links.
-    for entry, extended in reversed(directories):
-        attributes.apply(entry.path, entry, extended)
-    return {_comparable("/" + path.decode(errors="replace")) for path in paths}
-
-
-def _pairs() -> Iterator[tuple[Entry | None, Entry]]:
-    """Yield each entry of the instant, after the draft's entry for the same path."""
-    pairs = listing.pairs(listing.read(DRAFTED), listing.read(LISTED))
-    return ((old, new) for old, new in pairs if new is not None)
-
-
-def _make_placeholder(path: bytes | str, size: int) -> None:
-    """Create a sparse file without any data."""
-    file = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
-    try:
-        os.ftruncate(file, size)
-    finally:
-        os.close(file)
-
-
-def check(differences: bytes, changed: set[str]) -> None:
-    """Raise Failed unless the snapshot has the draft's content for each placeholder. `differences`
-    is the output of `restic diff --json` for the two, and `changed` the result of `build`."""
-    *changes, statistics = map(json.loads, differences.splitlines())
-    if sum("M" in change["modifier"] for change in changes) != statistics["changed_files"]:
-        raise Failed("restic has not listed all differences from the draft", "")
-    for change in changes:
-        path = change["path"]
-        is_new = not set(change["modifier"]).isdisjoint("+MT")
-        if is_new and not path.endswith("/") and _comparable(path) not in changed:
-            raise Failed(f"the draft lacks {path!r}", "")
-
-
-def _comparable(path: str) -> str:
-    """Return a path without the bytes that are not UTF-8, which JSON garbles."""
-    return path.replace("\ufffd", "")

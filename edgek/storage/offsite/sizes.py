@@ -10,8 +10,10 @@ import stat
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
-from edgek.storage.offsite.layout import Saved
+from edgek.storage.offsite.layout import MANY_FILES, Saved
 from edgek.storage.worker.listing import Entry
+
+MANY_ENTRIES = 5000  # From here on, restic spends more time on a tree than on its own start.
 
 
 class Size(NamedTuple):
@@ -35,8 +37,9 @@ class Tally:
 
     def __init__(self, entries: Iterable[Entry] = ()) -> None:
         self.has_files = False  # It has anything but directories.
+        self.entries = 0
         self._full_bytes = 0
-        self._used_bytes = 0
+        self.used_bytes = 0
         self._linked = set[int]()
         for entry in entries:
             self._add(entry)
@@ -49,10 +52,19 @@ class Tally:
 
     def tag(self) -> str:
         """Return the restic tag with the size. Only a snapshot without any content has 0."""
-        used_bytes = max(self._used_bytes, min(1, self._full_bytes))
+        used_bytes = max(self.used_bytes, min(1, self._full_bytes))
         return f"size={self._full_bytes}:{used_bytes}"
 
+    def has_many_files(self) -> bool:
+        return self.entries >= MANY_ENTRIES
+
+    def flags(self) -> list[str]:
+        """Return restic's flags for all tags that describe the listing."""
+        tags = [self.tag(), MANY_FILES] if self.has_many_files() else [self.tag()]
+        return [f"--tag={tag}" for tag in tags]
+
     def _add(self, entry: Entry) -> None:
+        self.entries += 1
         if stat.S_ISDIR(entry.mode):
             return
         self.has_files = True
@@ -62,4 +74,4 @@ class Tally:
             self._linked.add(entry.inode)
         if stat.S_ISREG(entry.mode):
             self._full_bytes += entry.size
-            self._used_bytes += entry.used
+            self.used_bytes += entry.used

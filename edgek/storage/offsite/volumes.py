@@ -4,9 +4,12 @@ restic first reads each volume into a draft while its pods run. A draft is the r
 stays unchanged. Otherwise the containers are frozen once, and each volume is captured in the first
 of these ways that is possible for it:
 
-    ASIDE    it is listed, and its changed files are set aside (`set_aside.py`)
+    ASIDE    its changed files are set aside (`set_aside.py`)
     COPY     a temporary copy gets its last pass; only if restic would be too slow for a freeze
     DIRECT   restic reads it during the freeze
+
+A large volume with open files would so be read twice. If it has been saved before, the first
+attempt therefore makes no draft of it, and relies on its other files to rest (`view.py`).
 """
 
 from __future__ import annotations
@@ -30,7 +33,7 @@ from edgek.storage.layout.on_disk import SPARE_BYTES
 from edgek.storage.local import room
 from edgek.storage.offsite import sender
 from edgek.storage.volumes.volumes import NodeVolumes
-from edgek.util.classes import define
+from edgek.util.classes import define, field
 
 log = logging.getLogger(__name__)
 
@@ -53,6 +56,9 @@ class Part:
     spare_bytes: int = 0  # that must stay free there
     differs: bool = True  # from `snapshot`
     is_slow: bool = False  # Its last pass would not fit into a freeze with certainty.
+    has_draft: bool = False
+    walk_s: int = 0  # for which a freeze has to list it, since it cannot be watched
+    worker: sender.Worker = field(factory=sender.Worker)
 
     def copy_name(self) -> str:
         return f"offsite-{self.snapshot}"
@@ -70,6 +76,10 @@ class _NotSetAside(Exception):
         self.parts = parts
 
 
+class _NeedsDraft(Exception):
+    """A part could not be saved without a draft."""
+
+
 @define(eq=False, slots=False)
 class Sender:
     """Saves the parts once. `_check_versions` raises if their data must not be saved at present."""
@@ -81,6 +91,7 @@ class Sender:
     _limit_s: float
     _check_versions: Callable[[], None] = lambda: None
     _instant: float = 0.0
+    _may_skip_drafts: bool = False
     _unfinished: Sequence[Part] = ()  # those that the freeze has yet to set aside
 
     async def send(self, *, keeps_drafts: bool) -> None:
@@ -89,15 +100,19 @@ class Sender:
         Unless the schedule's leader `keeps_drafts` as parents, the next run must read all files
         again after some were set aside. So that is then only done for a slow volume."""
         self._check()
-        while True:  # Each failure leaves fewer parts to set aside.
+        self._may_skip_drafts = keeps_drafts
+        while True:  # Each failure leaves fewer ways to try.
             try:
                 async with AsyncExitStack() as stack:
                     return await self._attempt(stack, keeps_drafts)
+            except _NeedsDraft as error:
+                log.info("offsite.needs_draft volume=%s error=%s", error, error.__cause__)
             except _NotSetAside as error:
                 names = ",".join(part.volume.key.name for part in error.parts)
                 log.warning("offsite.not_set_aside volume=%s error=%s", names, error)
                 for part in error.parts:
                     part.way = DIRECT
+            self._may_skip_drafts = False
 
     async def _attempt(self, stack: AsyncExitStack, keeps_drafts: bool) -> None:
         """Have restic read ahead, then capture one instant and save it. Raises _NotSetAside."""
@@ -110,6 +125,7 @@ class Sender:
         for part in self._parts:
             part.way = await self._choose_way(part, keeps_drafts)
             if part.way == COPY:
+                await part.worker.aclose()  # The next one is given the copy.
                 await stack.enter_async_context(self._local.snapshots.temporary(part.copy_name()))
         transfers = [partial(self._copy, part) for part in self._by_way(COPY)]
         if await together.copy(transfers, self._capture_all):
@@ -130,6 +146,7 @@ class Sender:
                 disk = await local.disks.inspect(directory)
                 part.spare_bytes = max(SPARE_BYTES, int(short_below(Room(disk.size, disk.free))))
                 part.aside = str(aside)
+        stack.push_async_callback(part.worker.aclose)
 
     async def _draft(self) -> None:
         """Have restic read each volume, until a pass leaves little to do."""
@@ -147,12 +164,19 @@ class Sender:
         """Return how much of the freeze one part may take, since not all are read at once."""
         return self._limit_s * min(1.0, WORKERS_MAX / len(self._parts))
 
-    async def _pass(self, part: Part, **more: Any) -> Any:
+    async def _pass(self, part: Part, *, is_frozen: bool = False) -> Any:
         """Have restic read a volume once, and return the worker's answer."""
+        watches = bool(part.aside) and not is_frozen
+        has_parent = bool(part.snapshot) and not part.has_draft
+        may_skip = watches and has_parent and self._may_skip_drafts
         with _blaming(part):
-            result = await self._work("volume", part, **more)
+            result = await self._work(
+                "volume", part, is_frozen=is_frozen, watches=watches, may_skip=may_skip
+            )
             self._local.check_not_rewound(part.volume)
-        part.snapshot = str(result["snapshot"])
+        if result["snapshot"]:
+            part.snapshot = str(result["snapshot"])
+            part.has_draft = True
         part.differs = result["changed"] or result["unstable"]
         return result
 
@@ -189,6 +213,9 @@ class Sender:
         if all(part.way == ASIDE and not part.differs for part in self._parts):
             self._check()  # Each volume was as in its draft when the last draft was begun.
             return False
+        for part in self._by_way(ASIDE):
+            if part.walk_s >= self._limit_s:
+                raise _too_long_to_list(part, self._limit_s)
         self._unfinished = []
         try:
             async with self._freeze():
@@ -229,15 +256,17 @@ class Sender:
                 raise _written_outside()
 
     async def _record(self, part: Part, frozen_at: float | None) -> None:
-        """List a volume, and copy aside the files that its preliminary restic snapshot lacks."""
+        """Copy aside the files of a volume that have changed or are open."""
         with _setting_aside(part):
-            part.differs = (await self._work("record", part, frozen_at=frozen_at))["differs"]
+            result = await self._work("record", part, frozen_at=frozen_at)
+        part.differs = result["differs"]
+        part.walk_s = result["walk_s"]
 
     async def _save_instant(self) -> None:
-        """Have restic save what was set aside or copied. Raises _NotSetAside."""
+        """Have restic save what was set aside or copied. Raises _NotSetAside or _NeedsDraft."""
         results = []
         for part in (part for part in self._by_way(ASIDE) if part.differs):
-            with _setting_aside(part):
+            with _setting_aside(part, lacks_draft=not part.has_draft):
                 results.append((part, await self._work("view", part, instant=self._instant)))
         for part in self._by_way(COPY):
             with _blaming(part):
@@ -282,15 +311,27 @@ def _blaming(part: Part) -> Iterator[None]:
 
 
 @contextmanager
-def _setting_aside(part: Part) -> Iterator[None]:
-    """Turn the block's failure into _NotSetAside, unless the repository caused it. That would only
-    happen again, and perhaps while the containers are frozen."""
+def _setting_aside(part: Part, *, lacks_draft: bool = False) -> Iterator[None]:
+    """Turn the block's failure into _NeedsDraft or _NotSetAside, unless the repository caused it.
+    That would only happen again, and perhaps while the containers are frozen."""
     try:
         yield
     except Unavailable as error:
         if sender.is_of_repository(error):
             raise
+        if lacks_draft:
+            raise _NeedsDraft(part.volume.key.name) from error
         raise _NotSetAside([part], error) from error
+
+
+def _too_long_to_list(part: Part, limit_s: float) -> EdgekError:
+    """Return the error for a volume whose freeze would reach the limit."""
+    error = Unavailable(
+        f"its files cannot be watched, and listing them takes over {part.walk_s} s, but its "
+        f"containers may be frozen for only {limit_s:g} s; they were not frozen",
+        hint=f"set spec.freezeLimit of the BackupSchedule to {min(600, 3 * part.walk_s)}s",
+    )
+    return error.with_facts(volume=part.volume.key.name)
 
 
 def _written_outside() -> Unavailable:

@@ -120,6 +120,22 @@ async def test_nothing_is_removed_after_a_partial_run_unless_the_check_passes(it
     assert any("it is damaged" in problem for problem in status(it).problems)
 
 
+@pytest.mark.slow
+async def test_backups_of_many_files_expire_in_batches_or_with_the_check_or_for_room(it):
+    it.repository.has_many_files = True
+    counts = []
+    for run in range(10):
+        await it.apply(keep=ONLY_ONE, run=str(run), wait_s=60)
+        counts.append(len(it.complete()))
+    assert counts == [1, 2, 3, 4, 5, 6, 7, 1, 2, 3]
+    assert [it.repository.calls.count(each) for each in ("check", "prune")] == [2, 1]
+    it.repository.capacity = it.repository.parts()
+    await it.apply(keep=ONLY_ONE, run="full", wait_s=120)
+    assert (it.verdict().state, it.complete()) == ("Settled", [True])
+    await it.apply(keep=ONLY_ONE, checkInterval="1m", wait_s=60)
+    assert (it.complete(), it.repository.unpruned) == ([True], 0)
+
+
 async def fill(it, lacks_room_for=()):
     """Make four backups, and have the repository lack the room for a fifth."""
     keep = ONLY_ONE | {"last": 4}

@@ -179,7 +179,7 @@ class Restic:
         writes, _ = self._aside[job["aside"]] = self._read(job)
         if not self.drive.free:
             raise OSError("no space left on device")
-        return {"differs": writes != self._drafted[job["aside"]]}
+        return {"differs": writes != self._drafted[job["aside"]], "walk_s": 0}
 
     async def _add(self, args: list[str], at: float, writes: set[int], modified: float) -> Any:
         await self._transfer()
@@ -221,7 +221,11 @@ class _Session:
         pass
 
     async def send_stdin(self, data: bytes) -> None:
-        self._input += data
+        if data.startswith(b"{") and data.endswith(b"}\n"):  # one of a volume's jobs
+            self._input, self._has_answered = data, False
+            self._closed.set()
+        else:
+            self._input += data
 
     async def close_stdin(self) -> None:
         self._closed.set()

@@ -87,7 +87,7 @@ class Repository:
         self.missing = {}  # the facts of each image that is out of reach
         self.calls, self.jobs, self.delay_s = [], [], lambda: 1
         self.after_forget, self.empty, self.folders = lambda: None, set(), set()
-        self.is_stalled = False
+        self.is_stalled = self.has_many_files = False
         self.silent = set()  # the nodes that never answer, although they are members
         self.takes_s = {}  # by source: for how much longer it has to be sent
         self.capacity = math.inf  # in snapshots of volumes and paths
@@ -185,6 +185,7 @@ class FakeHosts:
             claim = volume.removeprefix("pvc-")
             tags = f"{job.tags},volume={volume},claim={job.project}/{claim},origin=uid-{claim}:1"
             tags += f",{layout.EMPTY}" * (volume in it.empty)
+            tags += f",{layout.MANY_FILES}" * it.has_many_files
             draft = self._add(tags, "a pass ahead", node)
             ids[volume] = self._add(f"{tags},draft={draft}", "consistent", node)
         return ids

@@ -59,12 +59,12 @@ class Node:
             self.context, Job(**{"schedule": "nightly", "tags": "edgek", **job})
         )
 
-    async def send_project(self, *volumes, versions=""):
+    async def send_project(self, *volumes, versions="", parent=""):
         async def show(*_):
             pass
 
         versions = versions or projects.versions_id("default", self.context.cache.snapshot)
-        job = ProjectJob("nightly", "edgek", "default", versions, dict.fromkeys(volumes, ""))
+        job = ProjectJob("nightly", "edgek", "default", versions, dict.fromkeys(volumes, parent))
         return await offsite.send_project(self.context, job, show)
 
     @contextmanager
@@ -97,7 +97,8 @@ async def node(tmp_path, monkeypatch, nursery, repository):
 
         async def start(argv):
             assert "s3cret" not in repr(argv)
-            return await zygote.start(node.pause, argv, stdin=True, in_mntns=True)
+            node.session = await zygote.start(node.pause, argv, stdin=True, in_mntns=True)
+            return node.session
 
         async def given(value):
             return value

@@ -177,16 +177,16 @@ async def test_restic_reads_a_frozen_project_if_nothing_can_be_set_aside(
     (node.source / "photo").write_text("photo")
     (node.source / "table").write_text("row")
     await trio.sleep(0.1)
-    watch = sender.watch
+    ask = sender.Worker.ask
 
-    async def with_fault(start, access, job, show):
+    async def with_fault(worker, start, access, job, show):
         if fault == "no room" and job["do"] == "record":
             job["spare_bytes"] = 1 << 60
         elif fault == "wrong draft" and job["do"] == "view":  # restic then reads the placeholder.
             job["args"] = [a if "--parent" not in a else "--force" for a in job["args"]]
-        return await watch(start, access, job, show)
+        return await ask(worker, start, access, job, show)
 
-    monkeypatch.setattr(sender, "watch", with_fault)
+    monkeypatch.setattr(sender.Worker, "ask", with_fault)
     node.before_freeze = lambda: (node.source / "table").write_text("ROW")
     with node.held_open(node.source / "table"):
         (id_,) = (await node.send_project("pvc-data")).values()
@@ -202,20 +202,20 @@ async def test_a_slow_volume_is_copied_in_the_same_freeze_if_it_cannot_be_set_as
 ):
     uploads = await node.add_volume("uploads")
     files = node.source / "table", uploads / "photo"
-    watch = sender.watch
+    ask = sender.Worker.ask
     frozen_at = []
 
     def write(text):
         for file in files:
             file.write_text(text)
 
-    async def with_fault(start, access, job, show):
+    async def with_fault(worker, start, access, job, show):
         if job["do"] == "record" and job["source"] == str(node.source):
             if fault == "refused":
                 raise Unavailable("it has a device file")
             if job["frozen_at"]:
                 await trio.sleep_forever()
-        return await watch(start, access, job, show)
+        return await ask(worker, start, access, job, show)
 
     @asynccontextmanager
     async def freeze(_project, limit_s):
@@ -231,7 +231,7 @@ async def test_a_slow_volume_is_copied_in_the_same_freeze_if_it_cannot_be_set_as
         write("thawed")
         await trio.sleep(2)
 
-    monkeypatch.setattr(sender, "watch", with_fault)
+    monkeypatch.setattr(sender.Worker, "ask", with_fault)
     monkeypatch.setattr(offsite, "_limit_s", lambda _: 0.01)  # Every pass of restic is then slow.
     node.volumes.freeze_project = freeze
     write("before")
@@ -263,7 +263,7 @@ async def test_a_repository_that_fails_after_the_thaw_causes_no_second_freeze(no
         if do == "view":
             raise Unavailable("it has not answered").with_facts(repository="Unreachable")
         answer = {"snapshot": "1", "changed": False, "unstable": True, "changed_bytes": 0}
-        return answer | {"differs": True}
+        return answer | {"differs": True, "walk_s": 0}
 
     parts, freeze = [Part(node.rig.volume(), "")], partial(node.freeze, None, 600)
     with pytest.raises(Unavailable, match="has not answered"):
@@ -271,17 +271,30 @@ async def test_a_repository_that_fails_after_the_thaw_causes_no_second_freeze(no
     assert node.freezes == 1
 
 
+async def test_a_volume_that_cannot_be_listed_within_the_limit_is_not_frozen(node):
+    async def work(_do, _part, **_):
+        answer = {"snapshot": "1", "changed": False, "unstable": True, "changed_bytes": 0}
+        return answer | {"differs": True, "walk_s": 40}
+
+    parts, freeze = [Part(node.rig.volume(), "")], partial(node.freeze, None, 600)
+    with pytest.raises(Unavailable, match="freezeLimit of the BackupSchedule to 120s"):
+        await Sender(node.volumes, parts, work, freeze, 30).send(keeps_drafts=True)
+    assert node.freezes == 0
+    await Sender(node.volumes, parts, work, freeze, 120).send(keeps_drafts=True)
+    assert node.freezes == 1
+
+
 async def test_a_slow_repository_does_not_keep_a_volume_from_another(node, monkeypatch):
     (node.source / "table").write_text("row")
-    watch, is_uploading = sender.watch, trio.Event()
+    ask, is_uploading = sender.Worker.ask, trio.Event()
 
     async def first_takes_days(*args):
         if not is_uploading.is_set():
             is_uploading.set()
             await trio.sleep_forever()
-        return await watch(*args)
+        return await ask(*args)
 
-    monkeypatch.setattr(sender, "watch", first_takes_days)
+    monkeypatch.setattr(sender.Worker, "ask", first_takes_days)
     monkeypatch.setattr(offsite, "TURN_WAIT_S", 0.1, raising=False)
     async with tasks() as uploads:
         uploads.start_soon(node.send_project, "pvc-data")
