@@ -1,0 +1,66 @@
+"""Each copy equals its source as it was in the freeze, however that changes during the pass."""
+
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from random import Random
+
+import pytest
+
+from tests.integration.storage.copies.copying import tree
+from tests.simulation.seeds import seeds
+from tests.support import privileges
+from tests.support.storage.changing_tree import ChangingTree
+from tests.support.storage.copy_workers import Point, Replica
+
+pytestmark = pytest.mark.skipif(bool(privileges.lacking()), reason=privileges.lacking())
+PASSES = ("busy", "calm", "overflow", "calm", "unchanged", "busy", "calm", "unchanged")
+
+
+def copy_while_changing(copy, source, kind):
+    """Make a pass, check it, and return the tree as it was in the freeze."""
+    frozen, is_freezing = {}, threading.Event()
+
+    def keep_changing():
+        while kind == "busy" and not is_freezing.wait(0.01):
+            source.change()
+
+    def freeze():
+        is_freezing.set()
+        changing.result()
+        if kind == "overflow":
+            source.overflow(copy.pids[0])
+        source.change(0 if kind == "unchanged" else 10)
+        frozen.update(tree(source.top))
+
+    time.sleep(0.1)  # A file that has just changed is read again, even if its event is missed.
+    with ThreadPoolExecutor() as pool:
+        changing = pool.submit(keep_changing)
+        try:
+            record = copy.renew(freeze, lambda: source.change(source.rng.choice([0, 4])))
+        finally:
+            is_freezing.set()
+    assert tree(copy.data()) == frozen, kind
+    assert record["atomic"], kind
+    return frozen
+
+
+@pytest.fixture(params=seeds(20))
+def source(request, tmp_path):
+    return ChangingTree(tmp_path / "source", tmp_path / "outside", Random(request.param))
+
+
+def test_a_replica(source, tmp_path):
+    replica = Replica(source.top, tmp_path / "class")
+    for kind in PASSES:
+        copy_while_changing(replica, source, kind)
+
+
+def test_points_that_share_their_files(source, tmp_path):
+    taken, basis = {}, ""
+    for number, kind in enumerate(PASSES):
+        point = Point(source.top, tmp_path / "class", f"point-{number}", basis)
+        taken[point] = copy_while_changing(point, source, kind)
+        basis = point.name
+    for point, frozen in taken.items():
+        assert tree(point.data()) == frozen
