@@ -3,7 +3,8 @@
 After an `offer` between the agents, the receiver leads. The sender's agent reads along: it pauses
 the volume from the last `list` until `commit`, and takes `progress`, `done` and `error`.
 
-    list      is answered with a run: the listing
+    list      is answered with a run: the listing. From version 3 it is `paged` and has a run of
+              digests, and is answered with `pages` or `changes`: see `listing_exchange.py`
     hold      has a run of paths, and is answered with those that can be fetched after `commit`
     fetch     has a run of JSON, with the sums of each path, and is answered with a run for each
     rsync     joins two rsyncs by a run in each direction; version 1 has it in place of those two
@@ -21,7 +22,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any
 
-VERSION = 2  # in the offer, where 2026.12.1 has none
+VERSION = 3  # in the offer, where 2026.12.1 has none
 HEAD = struct.Struct(">?I")  # whether it is a message, and its length
 CHUNK_BYTES = 256 << 10
 FRAME_BYTES_MAX = 4 * CHUNK_BYTES

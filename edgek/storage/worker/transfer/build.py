@@ -19,7 +19,15 @@ from edgek.storage.layout.on_disk import FREE_SPACE, SPARE_BYTES, TO_TRASH
 from edgek.storage.worker import blocks, host, listing
 from edgek.storage.worker.host import PLACE
 from edgek.storage.worker.listing import ROOT, Entry
-from edgek.storage.worker.transfer import emptying, spare, stored
+from edgek.storage.worker.transfer import (
+    emptying,
+    listing_exchange,
+    listing_file,
+    pages,
+    spare,
+    spare_note,
+    stored,
+)
 from edgek.storage.worker.wire import Failed, Wire
 from edgek.util.humanize import binary_size
 
@@ -28,7 +36,7 @@ if TYPE_CHECKING:
 
 PROGRESS_S = 0.25
 # In a generation: its listing, and the paths that may not match that.
-LISTING, UNSURE = "listing", "unsure"
+LISTING, UNSURE = spare.LISTING, "unsure"
 
 
 class Entries:
@@ -48,7 +56,9 @@ class Entries:
 
 
 class Build:
-    def __init__(self, wire: Wire, previous: int, compare_all: bool, is_seeded: bool) -> None:
+    def __init__(
+        self, wire: Wire, previous: int, compare_all: bool, is_seeded: bool, version: int
+    ) -> None:
         """Enter the unfinished generation if there is one, or else the complete one, `previous`. A
         copy without either gets an empty generation. If that `is_seeded`, it has just got the files
         and the listing of another snapshot, or was staged by an earlier pass."""
@@ -56,7 +66,7 @@ class Build:
         self._previous = previous
         self.generation = previous
         self._compare_all = compare_all
-        self._size = 0
+        self._version = version
         self._phase = ""
         self._done = 0
         self._total = 0
@@ -65,8 +75,9 @@ class Build:
         self._syncing: Future[None] | None = None
         self.unsure = set[bytes]()
         self.parted = set[bytes]()  # names whose file may have other names than at the source
-        self.large = dict[bytes, bool]()  # the large files, and whether they are unstable
-        self._listing = _spooled()
+        self.changing = list[bytes]()  # the large files that are unstable
+        # The paths that differ from the complete generation, or None if they are not known.
+        self.changed: set[bytes] | None = set()
         kept = (str(previous), *spare.NAMES) if previous else ()
         stored.keep_only(PLACE, previous + 1, *kept)
         if previous:
@@ -76,19 +87,29 @@ class Build:
             self.generation += 1
             os.chdir(f"{PLACE}/{self.generation}")
             self.unsure = read_unsure(".")
-            self._listing = open(LISTING, "rb")  # noqa: SIM115
+            self._listing = listing_file.load(LISTING)
+            self.changed = spare_note.read(PLACE, self.generation)
         elif os.path.isdir(f"{PLACE}/{previous + 1}") or not previous:
             self.generation += 1
             os.makedirs(f"{PLACE}/{self.generation}", exist_ok=True)
             os.chdir(f"{PLACE}/{self.generation}")
-            listing.write(self._unfinished(), self._listing)
+            self._listing = pages.of(self._unfinished())
+            self.changed = None
         else:
-            self._listing = open(LISTING, "rb")  # noqa: SIM115
+            self._listing = listing_file.load(LISTING)
+        self._previous_listing = None if self.is_new else self._listing
+        if self.is_new:
+            spare_note.remove(PLACE)
 
     @property
     def is_new(self) -> bool:
         """Whether the next version of the replica or snapshot has been created."""
         return self.generation != self._previous
+
+    def large(self) -> Iterator[bytes]:
+        """Yield the paths of the large files."""
+        for page in self._listing:
+            yield from page.large
 
     def _unfinished(self) -> Iterator[Entry]:
         """List the files that an interrupted transfer has left. A power cut may have left any
@@ -108,30 +129,34 @@ class Build:
         done. No record names it, so it counts as unfinished. Its name is synced first."""
         if not self.is_new:
             spare.mirror(self._previous)
+            spare_note.remove(PLACE)
             new = f"{PLACE}/{self._previous + 1}"
             on_disk.move(spare.TREE, new)
             os.chdir(new)
             self.generation += 1
+
+    def will_change(self, path: bytes) -> None:
+        """Branch, and remember that the two versions then differ at this path."""
+        self.branch()
+        if self.changed is not None and len(self.changed) < spare_note.PATHS_MAX:
+            self.changed.add(path)
+        else:
+            self.changed = None
 
     def compare(self, *, last: bool) -> tuple[Entries, Entries]:
         """Get the sender's listing. Return the files that are gone, and the new or maybe
         changed."""
         self._phase = "Finishing" if last else "Copying"
         self._total = self._done
-        self._wire.send("list", last=last)
         before = self._listing
-        self._listing = _spooled()
-        # It is compared as it arrives, while the sender is still walking.
-        after = listing.decompress(self._receive_listing())
+        self._listing = listing_exchange.ask(self._wire, before, self._version, last=last)
         gone = Entries()
         wanted = Entries()
         differs = bool(self.unsure)
-        linked = dict[int, list[Entry]]()
         changed = set[int]()
-        self._size = 0
-        self.large = {}
+        self.changing = []
         self.parted = set(self.unsure)
-        for old, new in listing.pairs(listing.decompress(listing.chunks_of(before)), after):
+        for old, new in listing.pairs(*pages.differing(before, self._listing, self._doubtful())):
             # The last field, `used`, can change while the file does not.
             is_same = old is not None and new is not None and old[:-1] == new[:-1]
             differs = differs or not is_same
@@ -139,36 +164,38 @@ class Build:
                 assert old is not None
                 gone.add(old)
                 continue
-            is_counted = new.linked and new.inode in linked
-            if not is_counted:
-                self._size += new.used
-            if new.size >= blocks.LARGE and stat.S_ISREG(new.mode):
-                self.large[new.path] = new.unstable
+            if new.unstable and new.size >= blocks.LARGE and stat.S_ISREG(new.mode):
+                self.changing.append(new.path)
             if old is not None and old.linked and old.inode != new.inode:
                 self.parted.add(new.path)
-            if new.linked:
-                linked.setdefault(new.inode, []).append(new)
             if not is_same or new.unstable or self._compare_all or new.path in self.unsure:
                 listing.check(new.path)
                 if new.linked:
                     changed.add(new.inode)
                 else:
                     wanted.add(new)
-        for inode in changed:
-            for entry in linked[inode]:
-                wanted.add(entry)  # Only names that are fetched together are linked.
-        before.close()
+        for entry in self._names_of(changed):
+            wanted.add(entry)  # Only names that are fetched together are linked.
         self.unsure = set()
         self._compare_all = False
         if differs:
             self.branch()
         return gone, wanted
 
-    def _receive_listing(self) -> Iterator[bytes]:
-        """Yield the chunks of the sender's listing, and keep them as the current listing."""
-        for data in self._wire.chunks():
-            self._listing.write(data)
-            yield data
+    def _doubtful(self) -> Iterator[pages.Page]:
+        """Yield the pages that have files to fetch even if their entries are as before."""
+        yield from (page for page in self._listing if page.has_unstable or self._compare_all)
+        yield from (self._listing[pages.index_of(self._listing, path)] for path in self.unsure)
+
+    def _names_of(self, inodes: set[int]) -> Iterator[Entry]:
+        """Yield all entries of these hard-linked files, file by file."""
+        names: dict[int, list[Entry]] = {inode: [] for inode in inodes}
+        for page in self._listing if inodes else ():
+            for entry in page.linked:
+                if entry.inode in inodes:
+                    names[entry.inode].append(entry)
+        for entries in names.values():
+            yield from entries
 
     def expect(self, total: int, needed: int) -> None:
         """Add to the progress's total, and raise Failed unless the `needed` bytes are free."""
@@ -216,16 +243,17 @@ class Build:
         host.remove(f"{old}/{TO_TRASH}")  # A crash may have come before the commit.
         if not self.is_new:
             return
-        before = listing.read(f"{old}/{LISTING}")
-        after = listing.decompress(listing.chunks_of(self._listing))
-        counts = () if is_inbox else emptying.counts(before, after)
+        before = self._previous_listing or listing_file.load(f"{old}/{LISTING}")
+        counts = () if is_inbox else emptying.deciding_counts(before, self._listing)
         kept = stored.record_if_kept(previous, record, moved, counts)
         if kept is None:
             return
         # Either generation may become a volume, whose pods would then write into shared files.
         if not on_disk.probe(PLACE).get("reflinks"):
-            _require_room("to keep the previous generation, the copy", self._size)
-            self.written += self._size
+            size = pages.size(self._listing)
+            _require_room("to keep the previous generation, the copy", size)
+            self.written += size
+        self.changed = None
         data = ROOT.decode()
         draft = f"{PLACE}/draft"
         stored.duplicate(data, draft)
@@ -238,14 +266,12 @@ class Build:
         """Sync the received files, and write and return the JSON record that makes them the current
         version. As part of a project's restore point, they are only staged."""
         if self.is_new:
-            self._listing.seek(0)
-            with open(LISTING, "wb") as file:
-                shutil.copyfileobj(self._listing, file)
-                self.written += file.tell()
+            self.written += listing_file.store(LISTING, self._listing)
             with open(UNSURE, "wb") as file:
                 file.writelines(path + b"\0" for path in self.unsure)
             self.sync()
-        record = {**record, "size_bytes": self._size, "generation": self.generation}
+        size = pages.size(self._listing)
+        record = {**record, "size_bytes": size, "generation": self.generation}
         record["written_bytes"] = self.written
         name = on_disk.STAGED_RECORD if "point" in record else on_disk.COPY_RECORD
         on_disk.write(f"{PLACE}/{name}", record)

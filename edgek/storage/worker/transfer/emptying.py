@@ -7,10 +7,12 @@ a database removes its working files when it stops, which may be larger than all
 from __future__ import annotations
 
 import stat
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from edgek.storage.worker import listing
 from edgek.storage.worker.listing import Entry
+from edgek.storage.worker.transfer import pages
+from edgek.storage.worker.transfer.pages import Page
 
 # If fewer bytes are gone, they must also be most of the files' lengths. The files of a small
 # database are mostly holes, so one temporary file may take more room than all of them.
@@ -40,6 +42,16 @@ class _Totals:
             self._linked.add(entry.inode)
         self.length += entry.size
         self.used += used
+
+
+def deciding_counts(before: Sequence[Page], after: Sequence[Page]) -> list[tuple[int, int]]:
+    """Return `counts` that have fallen below half exactly if those of the whole listings have.
+
+    A page without hard links that both have adds the same to each, and so cannot cause a fall."""
+    partial = counts(*pages.differing(before, after, (page for page in after if page.linked)))
+    if all(2 * new >= old for new, old in partial):
+        return partial
+    return counts(pages.entries(before), pages.entries(after))
 
 
 def counts(before: Iterator[Entry], after: Iterator[Entry]) -> list[tuple[int, int]]:

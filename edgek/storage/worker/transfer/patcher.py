@@ -90,8 +90,8 @@ class Patcher:
         self._times.clear()
         if self._build.unsure:
             self._build.branch()
-        for path, unstable in self._build.large.items():
-            if unstable and not last:
+        if not last:
+            for path in self._build.changing:
                 self._sums_of(path, listing.lstat(path))
 
     def _prepare(self, wanted: Entries) -> dict[bytes, Entry]:
@@ -213,7 +213,7 @@ class Patcher:
             if path in self._times:
                 self._times[path] = entry.mtime_ns
             if not attributes.match(status, entry, extended):
-                self._build.branch()
+                self._build.will_change(path)
                 self._set_attributes(path, entry, extended)
         else:
             self._remove(path)
@@ -324,8 +324,8 @@ class Patcher:
 
     def _touch(self, path: bytes) -> None:
         """Prepare for a change at a path, which must never be made without this. It calls
-        `Build.branch`, drops the path's digests, and remembers the time of its directory."""
-        self._build.branch()
+        `Build.will_change`, drops the path's digests, and remembers the time of its directory."""
+        self._build.will_change(path)
         self._sums.pop(path, None)
         parent = path.rpartition(b"/")[0]
         if parent not in self._times:

@@ -18,7 +18,7 @@ from edgek.storage.layout.on_disk import FREE_SPACE
 from edgek.storage.worker import host
 from edgek.storage.worker.host import PLACE
 from edgek.storage.worker.listing import ROOT
-from edgek.storage.worker.transfer import sharing, spare, stored
+from edgek.storage.worker.transfer import sharing, spare, spare_note, stored
 from edgek.storage.worker.transfer.build import Build
 from edgek.storage.worker.transfer.patcher import Patcher
 from edgek.storage.worker.transfer.rsync import BASIS, Rsync
@@ -43,6 +43,7 @@ class Job(NamedTuple):
     version: int  # that of the sender's stream
     basis: str = ""  # the copy in the same directory with which a new one shares unchanged files
     is_inbox: bool = False
+    skips_unchanged: bool = False  # A pass that finds no change does not even write its record.
 
 
 def receive(wire: Wire, job: Job) -> None:
@@ -59,9 +60,9 @@ def receive(wire: Wire, job: Job) -> None:
     previous = _previous(place, job.record)
     replaced = previous["generation"] if previous else 0
     is_resumed = stored.unstage(PLACE) == replaced + 1
-    if job.guarded and replaced:
+    if replaced and (job.guarded or job.pauses):
         spare.renew_if_due(replaced)
-    build = Build(wire, replaced, job.verify, is_seeded or is_resumed)
+    build = Build(wire, replaced, job.verify, is_seeded or is_resumed, job.version)
     fetcher = Patcher(wire, build, bool(job.source)) if job.version > 1 else Rsync(wire, build)
     try:
         taken_at = _copy(wire, build, fetcher, job.pauses)
@@ -71,7 +72,7 @@ def receive(wire: Wire, job: Job) -> None:
             if job.guarded and build.is_new:
                 spare.renew(replaced, build.generation)
             stored.keep_only(PLACE, build.generation, *(spare.NAMES if job.guarded else ()))
-        spare.prune(build.large)
+        spare.prune(build.large())
     except (OSError, Failed) as error:
         if not _is_disk_full(error):
             raise
@@ -116,9 +117,22 @@ def _commit(
     if job.guarded and previous is not None:
         build.guard(previous, record, job.moved, job.is_inbox)
     host.remove(BASIS.decode())  # An older sender's unfinished pass may have left it.
-    record = build.commit({**record, **spec})
+    record |= spec
+    if job.skips_unchanged and previous and not build.is_new and _repeats(previous, record):
+        record = {**previous, **record, "written_bytes": 0, "same_as": previous.get("point", "")}
+    else:
+        record = build.commit(record)
+    if job.guarded and build.is_new and build.changed is not None:
+        spare_note.write(PLACE, build.generation, build.changed)
     record.pop("spec", None)
     return record
+
+
+def _repeats(previous: Mapping[str, Any], record: Mapping[str, Any]) -> bool:
+    """Return whether a record says the same as the stored one, only of a later time."""
+    ignored = {"taken_at", "point", "generation", "size_bytes", "written_bytes"}
+    is_same = all(previous.get(key) == record.get(key) for key in {*previous, *record} - ignored)
+    return is_same and bool(record["taken_at"] >= previous["taken_at"])
 
 
 def _previous(place: str, record: Mapping[str, Any]) -> dict[str, Any] | None:

@@ -44,6 +44,7 @@ class Rsync:
         if not gone.count and not wanted.count:
             return
         self._build.branch()
+        self._build.changed = None
         for entry in gone:
             listing.delete(entry.path)
         new = Entries()

@@ -16,6 +16,7 @@ from edgek.storage.worker import wire as frames
 from edgek.storage.worker.attributes import Extended
 from edgek.storage.worker.blocks import Sums
 from edgek.storage.worker.transfer import rsync
+from edgek.storage.worker.transfer.listing_exchange import Lister
 from edgek.storage.worker.wire import Wire
 
 _REPLACED = FileNotFoundError(errno.ENOENT, "it has become another kind of file")
@@ -31,7 +32,7 @@ def send(wire: Wire, source: str, only: str = "", left_out: Sequence[str] = ()) 
     """Answer the receiver's requests about the volume at `source`, until the stream ends."""
     host.confine(data=source)
     os.chdir(host.SCRATCH)
-    skipped = set(map(listing.path_of, left_out))
+    lister = Lister(wire, os.fsencode(only), set(map(listing.path_of, left_out)))
     taken_at = 0.0
     reader = _Reader(wire)
     while True:
@@ -39,8 +40,7 @@ def send(wire: Wire, source: str, only: str = "", left_out: Sequence[str] = ()) 
         if message["do"] == "list":
             taken_at = time.time()
             reader = _Reader(wire)
-            listing.write(listing.walk(only=os.fsencode(only), left_out=skipped), wire)
-            wire.end()
+            lister.answer(message)
         elif message["do"] == "fetch":
             reader.answer(b"".join(wire.chunks()))
         elif message["do"] == "hold":
@@ -50,6 +50,7 @@ def send(wire: Wire, source: str, only: str = "", left_out: Sequence[str] = ()) 
             rsync.serve(wire, checksum=message["checksum"])
         else:
             wire.send("commit", taken_at=taken_at)
+            lister.stop_watching()
 
 
 class _Reader:

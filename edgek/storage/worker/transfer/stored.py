@@ -6,6 +6,7 @@
     .edgek/copies/NAME/8/             an unfinished pass, which shares unchanged files with 7
     .edgek/copies/NAME/staged.json    says that 8 is whole, and awaits the switch: see `staged.py`
     .edgek/copies/NAME/spare/, versions/    what a replica's next pass starts from: see `spare.py`
+    .edgek/copies/NAME/spare.json     where the spare may differ: see `spare_note.py`
 
 Renaming the record switches from one generation to the next. A replaced generation is removed,
 unless it has a `trash.json`. It then shares no file with its successor, and goes to the trash.
@@ -22,6 +23,7 @@ from typing import Any
 from edgek.storage.layout import on_disk
 from edgek.storage.layout.on_disk import COPIES, COPY_RECORD, STAGED_RECORD
 from edgek.storage.worker import host
+from edgek.storage.worker.transfer import spare_note
 from edgek.storage.worker.wire import Failed
 
 
@@ -55,6 +57,8 @@ def unstage(place: str) -> int:
 def keep_only(place: str, *generations: int | str) -> None:
     """Empty `place`, except for `record.json`, these versions and those bound for the trash."""
     kept = {COPY_RECORD, *map(str, generations), *on_disk.to_trash(place)}
+    if spare_note.NAME not in kept:
+        spare_note.remove(place)
     host.remove(*(f"{place}/{name}" for name in os.listdir(place) if name not in kept))
 
 

@@ -14,7 +14,7 @@ from random import Random
 import pytest
 
 from edgek.storage.copies.node import worker_command
-from edgek.storage.worker import listing
+from edgek.storage.worker import listing, wire
 from tests.integration.storage.copies.copying import MIB, disk, put, tree
 from tests.support import privileges, release
 from tests.support.paths import FIXTURES
@@ -304,9 +304,11 @@ def test_the_workers_of_2026_12_1_take_turns_with_the_new_ones(replica, tmp_path
         renewed(replica)
 
 
-def test_the_recorded_stream_of_version_2_is_understood(replica):
+@pytest.mark.parametrize("version", [2, 3])
+def test_the_recorded_stream_is_understood(replica, version):
     """EDGEK_REWRITE=1 records it anew, which only a new version of the stream may need."""
-    if os.environ.get("EDGEK_REWRITE"):
+    replica.version = version
+    if os.environ.get("EDGEK_REWRITE") and version == wire.VERSION:
         odd_tree(replica.source)
         put(replica.source / "sparse", MIB, b"old" * 1000)
         time.sleep(0.2)
@@ -316,16 +318,16 @@ def test_the_recorded_stream_of_version_2_is_understood(replica):
 
         renewed(replica, changes)
         SAMPLE.mkdir(exist_ok=True)
-        (SAMPLE / "v2-sender").write_bytes(replica.stream)
-        (SAMPLE / "v2-receiver").write_bytes(replica.asked)
-        (SAMPLE / "v2-tree").write_text(ascii(tree(replica.source)) + "\n")
+        (SAMPLE / f"v{version}-sender").write_bytes(replica.stream)
+        (SAMPLE / f"v{version}-receiver").write_bytes(replica.asked)
+        (SAMPLE / f"v{version}-tree").write_text(ascii(tree(replica.source)) + "\n")
         shutil.rmtree(replica.directory)
     one_pass_ahead = (
         "from edgek.storage.worker.transfer import receiver; receiver.PASSES_AHEAD_MAX = 1; main()"
     )
     argv = [each.replace("main()", one_pass_ahead) for each in replica.receiver()]
-    stream = (SAMPLE / "v2-sender").read_bytes()
+    stream = (SAMPLE / f"v{version}-sender").read_bytes()
     said = io.BytesIO(subprocess.run(argv, input=stream, capture_output=True, check=True).stdout)
     asked = [frame for each, frame in frames(said) if each.get("do") not in ("progress", "done")]
-    assert b"".join(asked) == (SAMPLE / "v2-receiver").read_bytes()
-    assert ascii(tree(replica.data())) + "\n" == (SAMPLE / "v2-tree").read_text()
+    assert b"".join(asked) == (SAMPLE / f"v{version}-receiver").read_bytes()
+    assert ascii(tree(replica.data())) + "\n" == (SAMPLE / f"v{version}-tree").read_text()

@@ -1,0 +1,75 @@
+"""Both ends of the request `list`, by which the receiver learns what the volume has now."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Collection, Iterator, Sequence
+
+from edgek.storage.worker import listing
+from edgek.storage.worker.listing import Entry
+from edgek.storage.worker.transfer import pages
+from edgek.storage.worker.transfer.pages import DIGEST_BYTES, Page
+from edgek.storage.worker.watch import Watch
+from edgek.storage.worker.wire import Message, Wire
+
+_PAGED_VERSION = 3
+_KNOWN, _NEW = b"K", b"N"  # A page's frame has its digest, or else its compressed content.
+_GONE = Entry(b"", 0, 0, 0, 0, 0, 0, 0, False, False, 0)  # No file has the mode 0.
+
+
+def ask(wire: Wire, before: Sequence[Page], version: int, *, last: bool) -> list[Page]:
+    """Return the sender's listing. After the first call, `before` must be the previous result."""
+    if version < _PAGED_VERSION:
+        wire.send("list", last=last)
+        return pages.of(listing.decompress(wire.chunks()), before)
+    known = {page.digest: page for page in before}
+    wire.send("list", last=last, paged=True)
+    wire.write_run(b"".join(known))
+    if wire.receive()["do"] == "changes":
+        changed = listing.unpack(wire.chunks())
+        return pages.updated(before, {each.path: each if each.mode else None for each in changed})
+    return [
+        known[frame[1:]] if frame[:1] == _KNOWN else pages.make(pages.inflate(frame[1:]))
+        for frame in wire.chunks()
+    ]
+
+
+class Lister:
+    """The sender's end. It watches from each listing ahead, so that the last one needs no walk."""
+
+    def __init__(self, wire: Wire, only: bytes, left_out: Collection[bytes]) -> None:
+        self._wire = wire
+        self._only = only
+        self._left_out = left_out
+        self._watch = Watch()
+
+    def answer(self, request: Message) -> None:
+        wire = self._wire
+        if not request.get("paged"):
+            listing.write(listing.walk(only=self._only, left_out=self._left_out), wire)
+            wire.end()
+            return
+        digests = b"".join(wire.chunks())
+        if not request["last"]:
+            self._watch.close()
+            self._watch = Watch(only=self._only, left_out=self._left_out)
+            self._send_pages(self._watch.walk(), digests)
+        elif (changes := self._watch.changes()) is None:
+            self._send_pages(listing.walk(only=self._only, left_out=self._left_out), digests)
+        else:
+            changed = (entry or _GONE._replace(path=path) for path, entry in changes.items())
+            wire.send("changes")
+            wire.write_run(b"".join(map(listing.pack, changed)))
+
+    def stop_watching(self) -> None:
+        """End the watches in the background, while the receiver completes its copy."""
+        threading.Thread(target=self._watch.close, daemon=True).start()
+
+    def _send_pages(self, entries: Iterator[Entry], digests: bytes) -> None:
+        known = {digests[at : at + DIGEST_BYTES] for at in range(0, len(digests), DIGEST_BYTES)}
+        self._wire.send("pages")
+        for content in pages.split(entries):
+            digest = pages.digest(content)
+            self._wire.queue(_KNOWN + digest if digest in known else _NEW + pages.deflate(content))
+        self._wire.flush()
+        self._wire.end()
