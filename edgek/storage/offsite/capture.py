@@ -14,7 +14,7 @@ from typing import Any
 from edgek.storage.offsite import layout, saving, set_aside
 from edgek.storage.offsite.restic import Restic
 from edgek.storage.offsite.sizes import Tally
-from edgek.storage.offsite.view import View
+from edgek.storage.offsite.view import View, make_volume_read_only
 from edgek.storage.worker import listing
 from edgek.storage.worker.wire import Failed
 
@@ -29,6 +29,7 @@ class Capture:
         self._program = program
         self._only = only
         self._recorder = set_aside.Recorder(only)
+        self._writable = make_volume_read_only()
 
     def volume(
         self, args: Sequence[str], had_files: bool, watches: bool, may_skip: bool
@@ -50,7 +51,7 @@ class Capture:
         snapshot, gone = self._save(args, recorder.tally, had_files)
         doubtful = recorder.compare_with_draft(watches=watches)
         files = [new for _, new in doubtful if new is not None and stat.S_ISREG(new.mode)]
-        _renew_ctimes([file.path for file in files])
+        _renew_ctimes([os.path.join(self._writable, file.path) for file in files])
         is_same = all(old and new and old.is_same_version(new) for old, new in doubtful)
         return {
             "snapshot": snapshot,

@@ -68,8 +68,7 @@ class View:
         """Mount the recorded entries over the volume. Return False if that is not possible."""
         recorded = {entry.path for entry in self._changed}
         recorded |= {os.path.dirname(e.path) for e in self._changed if not _is_mountable(e)}
-        root = _live(listing.ROOT)
-        mounts = {listing.ROOT: root}
+        mounts = {listing.ROOT: _live(listing.ROOT)}
         made = dict[bytes, tuple[Entry, bytes]]()
         for entry in self.tally.counting(self._recorder.entries()):
             parent, _, name = entry.path.rpartition(b"/")
@@ -91,8 +90,6 @@ class View:
         self._finish_directories(reversed(made.values()))
         self._made = {e.path: listing.entry(e.path, os.lstat(at)) for e, at in made.values()}
         try:
-            kept = os.statvfs(root).f_flag & _LOCKED_FLAGS
-            _mount(b"none", root, _MS_REMOUNT | _MS_BIND | _MS_RDONLY | _MS_NOSYMFOLLOW | kept)
             for path, source in mounts.items():
                 _mount(source, path)
         except OSError:  # A path has been removed or replaced since the thaw.
@@ -175,6 +172,19 @@ class View:
         for entry, place in made:
             if stat.S_ISDIR(entry.mode):
                 attributes.apply(place, entry, self._recorder.extras_of(entry)[1])
+
+
+def make_volume_read_only() -> bytes:
+    """Keep walks from writing the access time of every directory. Return a directory in which the
+    listing's paths stay writable."""
+    root = _live(listing.ROOT)
+    writable = os.path.join(_SCRATCH, b"writable")
+    point = os.path.join(writable, listing.ROOT)
+    os.makedirs(point)
+    _mount(root, point)
+    kept = os.statvfs(root).f_flag & _LOCKED_FLAGS
+    _mount(b"none", root, _MS_REMOUNT | _MS_BIND | _MS_RDONLY | _MS_NOSYMFOLLOW | kept)
+    return writable
 
 
 def _live(path: bytes) -> bytes:

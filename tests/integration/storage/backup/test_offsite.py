@@ -161,11 +161,13 @@ async def test_a_project_is_saved_as_it_was_frozen_whatever_follows_the_thaw(
 
 async def test_a_quiet_project_is_not_frozen_and_an_emptied_volume_is_saved(node, repository):
     (node.source / "table").write_text("row")
+    os.utime(node.source, (1, 1))
     await node.add_volume("inbox")
     await trio.sleep(0.1)  # A file that has just changed counts as being written.
     ids = await node.send_project("pvc-data", "pvc-inbox")
     saved = {each.id: each for each in layout.parse(run(repository, "snapshots", "--json"))}
     assert node.freezes == 0
+    assert node.source.stat().st_atime == 1, "reading it writes nothing"
     assert [layout.EMPTY in saved[id_].tags for id_ in ids.values()] == [False, True]
 
 
