@@ -172,11 +172,10 @@ class Recorder:
 
     def _changes(self, *, is_frozen: bool) -> Changes:
         """Return what may have changed since the last walk, from the watch if that is sure."""
-        assert self._watch is not None
-        changes = self._watch.changes()
+        changes = self._ask_watch()
         if changes is None and self._was_watched and not is_frozen:  # A new one may last.
             (self.compare_with_draft if self.has_draft else self.survey)(watches=True)
-            changes = self._watch.changes()
+            changes = self._ask_watch()
         began = time.monotonic()
         if changes is None:
             pairs = listing.pairs(listing.read(_WALKED), listing.walk(only=self._only))
@@ -187,6 +186,11 @@ class Recorder:
             del changes[listing.ROOT]
         self.walk_s = time.monotonic() - began
         return changes
+
+    def _ask_watch(self) -> Changes | None:
+        """Return the watch's changes, and the files that got a new ctime at the end of a draft."""
+        assert self._watch is not None
+        return self._watch.changes([entry.inode for entry in self._in_walk.values() if entry])
 
     def _is_parent(self, path: bytes) -> bool:
         """Return whether this is a single file's directory, which changes with its other files."""

@@ -92,15 +92,19 @@ class Watch:
             yield entry
         self._is_walked = True
 
-    def changes(self) -> Changes | None:
+    def changes(self, inodes: Collection[int] = ()) -> Changes | None:
         """Return every path that a new walk might list differently than the first one did, and
-        every unstable one. Return None if only a walk can tell."""
+        every unstable one. Return None if only a walk can tell.
+
+        Setting only an access time gives a file a new ctime unheard. All names of the `inodes`
+        are therefore listed again in any case."""
         if not (self._is_walked and self._is_sure and _is_one_local_disk(self._root)):
             return None
         # The open files come first, because one that is closed meanwhile then has its event.
         walker = Walker(self._root, self._only, self._left_out)
         touched, replaced = self._reported()
-        touched.update(compress(self._paths, map(walker.writable.__contains__, self._inodes)))
+        wanted = walker.writable.union(inodes)
+        touched.update(compress(self._paths, map(wanted.__contains__, self._inodes)))
         if not self._is_sure:
             return None
         changes: Changes = {}

@@ -228,7 +228,7 @@ async def test_each_backup_equals_the_frozen_volume(node, monkeypatch, seed):
             library.change()
 
         async with tasks() as nursery:
-            if job["do"] == "volume" or (job["do"] == "view" and is_busy):
+            if job.get("watches") or (job["do"] == "view" and is_busy):
                 nursery.start_soon(change_soon)
             return await ask(worker, start, access, job, show)
 
