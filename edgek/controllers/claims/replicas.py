@@ -55,6 +55,17 @@ def is_newer(one: ReplicaCopy, other: ReplicaCopy | None) -> bool:
     return other is None or (one.epoch, one.time) > (other.epoch, other.time)
 
 
+def confirmed(name: str, node: str, snapshot: Snapshot) -> dict[str, float]:
+    """Return the time that a status gives for a node's copy, by its point, or {}.
+
+    A pass that finds no change keeps the point, and records its time only in the status."""
+    for replica in snapshot.list(VolumeReplica) if name.startswith(PREFIX) else ():
+        copy = replica.status.copy
+        if copy and copy.point and copy.node == node and copy_name(replica, snapshot) == name:
+            return {copy.point: times.to_epoch(copy.time)}
+    return {}
+
+
 def age_s(copy: ReplicaCopy, now: float) -> float:
     """Return the copy's age, which is negative if this node's clock is behind."""
     return now - times.to_epoch(copy.time)

@@ -33,6 +33,7 @@ class Copy:
     written_bytes: int | None = None  # by its latest renewal; 2026.12.1 does not count them
     left_out: tuple[str, ...] = ()  # the volume's sub-folders that it lacks
     point: str = ""  # the id of the pass that made it together with its project's other replicas
+    same_as: str = ""  # If a transfer found no change and staged nothing: the stored copy's point.
 
 
 @frozen
@@ -41,6 +42,7 @@ class Stage:
 
     point: str  # its id
     spec: Mapping[str, Any]  # its RestorePointSpec, which is stored with each part
+    skips_unchanged: bool = False  # A part without a change is not staged, which writes nothing.
 
 
 @frozen

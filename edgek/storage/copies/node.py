@@ -28,7 +28,7 @@ from edgek.network import pacing
 from edgek.storage.context import DIRECTORY, Context
 from edgek.storage.copies import relay
 from edgek.storage.copies.interface import SNAPSHOT_PREFIX, Copy, Located, Pause, Progress, Stage
-from edgek.storage.copies.staged import StagedCopies
+from edgek.storage.copies.staged import StagedCopies, Unchanged
 from edgek.storage.layout import checks, on_disk, records
 from edgek.storage.local import room
 from edgek.storage.local.directories import Directories, directory_of
@@ -104,6 +104,7 @@ class NodeCopies:
             offer["folder"] = folder
         if stage:
             offer |= {"point": stage.point, "spec": stage.spec}
+            offer["skips_unchanged"] = stage.skips_unchanged
         local = node == self._me
         node_pacer = pacing.Pacer() if local else pacing.of_node(self._context.config)
         pacer = node_pacer.limited(bytes_per_s)
@@ -157,10 +158,15 @@ class NodeCopies:
         if scope.cancelled_caught:
             raise Conflict(f"use the copy {name}: it was removed or sent anew")
 
-    async def switch(self, node: str, names: Sequence[str], point: str) -> None:
+    async def switch(
+        self, node: str, names: Sequence[str], point: str, unchanged: Sequence[Copy] = ()
+    ) -> None:
         """Have another node commit the versions of these replicas that are staged for the restore
-        point. If this fails, that node has committed all of them or none."""
-        async with self._connect({"switch": names, "point": point}, node) as receiver:
+        point, after staging those that were `unchanged`. If this fails, that node has committed all
+        of them or none."""
+        skipped = {copy.name: {copy.same_as: copy.taken_at} for copy in unchanged}
+        request = {"switch": names, "point": point, "unchanged": skipped}
+        async with self._connect(request, node) as receiver:
             await relay.await_done(receiver, f"complete the copies on node {node}")
 
     async def _check_source(self, volume: PersistentVolume) -> None:
@@ -207,7 +213,7 @@ class NodeCopies:
         """Return the complete replicas, snapshots and other copies on this node, by name."""
         stored = await self._staged.stored()
         complete = [copy for copies in stored.values() for copy in copies.values() if copy]
-        return sorted(map(_copy, complete), key=lambda copy: copy.name)
+        return sorted(map(self._as_confirmed, complete), key=lambda copy: copy.name)
 
     async def located(self, directory: str = "") -> dict[str, Located]:
         """Return the complete copies by name, of one class directory or else of all."""
@@ -216,11 +222,20 @@ class NodeCopies:
         else:
             stored = await self._staged.stored()
         return {
-            name: Located(_copy(record), f"{home}/{on_disk.COPIES}/{name}/{record['generation']}")
+            name: Located(
+                self._as_confirmed(record), f"{home}/{on_disk.COPIES}/{name}/{record['generation']}"
+            )
             for home, copies in stored.items()
             for name, record in copies.items()
             if record
         }
+
+    def _as_confirmed(self, record: Mapping[str, Any]) -> Copy:
+        """Return a stored copy with the time of the last pass that found it up to date."""
+        return _copy(on_disk.as_confirmed(record, self._confirmed(record["name"])))
+
+    def _confirmed(self, name: str) -> dict[str, float]:
+        return replicas.confirmed(name, self._me, self._context.snapshot)
 
     async def path(self, name: str) -> Path:
         """Return a replica's or snapshot's directory, valid until its renewal. Raises NotFound."""
@@ -292,7 +307,14 @@ class NodeCopies:
                 former = await self._owner_record(copy)
             owner = records.of_copy(former, directory, self._me, copy["epoch"]) | dict(about)
             what = f"move the copy {name} to the trash"
-            await self.run(what, "discard", directory=directory, name=name, owner=owner)
+            await self.run(
+                what,
+                "discard",
+                directory=directory,
+                name=name,
+                owner=owner,
+                confirmed=self._confirmed(name),
+            )
 
     async def _owner_record(self, copy: Mapping[str, Any]) -> Any:
         """Return the metadata of the volume that `copy` was taken from, wherever found, or None."""
@@ -343,7 +365,7 @@ class NodeCopies:
                 await relay.confirm(sender)
                 return
             if "switch" in offer:
-                await self._switch(offer["switch"], offer["point"])
+                await self._switch(offer["switch"], offer["point"], offer.get("unchanged", {}))
                 await relay.confirm(sender)
                 return
             self._refuse_superseded(offer, node)
@@ -356,11 +378,11 @@ class NodeCopies:
 
     # --- the receiving side --------------------------------------------------------------------
 
-    async def _switch(self, names: Sequence[str], point: str) -> None:
+    async def _switch(self, names: Sequence[str], point: str, unchanged: Unchanged) -> None:
         """Commit the staged replicas of a restore point. Raises Conflict if it cannot."""
         if any(replicas.is_being_promoted(name, self._context.snapshot) for name in names):
             raise Conflict("one of the project's copies is being promoted")
-        await self._staged.switch(names, point)
+        await self._staged.switch(names, point, unchanged)
 
     def _refuse_superseded(self, offer: Mapping[str, Any], node: str) -> None:
         """Raise Conflict if the claim has a newer volume than the one that is offered."""
@@ -432,6 +454,8 @@ class NodeCopies:
                     version=offer.get("version", 1),
                     basis=basis,
                     is_inbox=emptied.is_inbox(claim),
+                    skips_unchanged=offer.get("skips_unchanged", False),
+                    confirmed=self._confirmed(name),
                 ) as session:
                     worker = relay.Worker(session)
                     if "point" in offer:  # Templates may have passwords, which argv would show.

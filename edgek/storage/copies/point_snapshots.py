@@ -153,14 +153,16 @@ class Points:
     async def _send(self, taking: _Taking, volume: PersistentVolume, pause: Pause) -> None:
         """Make or renew the snapshot of one volume."""
         uid = volume.claim_uid()
-        basis = await self._basis(volume)
+        basis = taking.copies.get(uid)  # That of an earlier round is renewed in place.
+        if basis is None and (located := await self._basis(volume)):
+            basis = located.copy
         copy = await self._copies.send(
             volume,
             self._context.config.node_name,
             copy_name(uid, taking.name),
             pause=pause,
             progress=partial(taking.advance, uid),
-            basis=basis.copy.name if basis else "",
+            basis=basis.name if basis else "",
             left_out=taking.left_out.get(uid, ()),
         )
         taking.copies[uid] = together.after(taking.copies.get(uid), copy)

@@ -3,11 +3,14 @@
 Each receiver leaves its new generation synced beside the complete one, with a record that is only
 staged. The sender asks for the switch once all are staged. The first record that is renamed decides
 it: after a crash, the next listing renames the others before anything can use or replace them.
+
+A receiver that finds no change stages nothing. If none of a project's does, there is no switch and
+no write. Otherwise the switch first stages their copies as they are.
 """
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Collection
+from collections.abc import AsyncIterator, Collection, Mapping
 from contextlib import asynccontextmanager, suppress
 from typing import Any
 
@@ -18,6 +21,7 @@ from edgek.storage.local.directories import Directories
 
 Stored = dict[str, dict[str, Any]]  # the records by directory and name; None if not complete
 Staged = dict[str, dict[str, str]]  # the ids of the staged copies' points, by directory and name
+Unchanged = Mapping[str, Mapping[str, float]]  # when copies were up to date, by name and point
 
 
 class StagedCopies:
@@ -49,15 +53,19 @@ class StagedCopies:
             if point:
                 self._expected[name] = point
 
-    async def switch(self, names: Collection[str], point: str) -> None:
+    async def switch(self, names: Collection[str], point: str, unchanged: Unchanged) -> None:
         """Commit these replicas' staged versions. Raises Conflict unless all belong to `point`."""
         async with self._lock:
             self._refuse_kept(names)
+            outdated = Conflict("a copy of the pass was removed or sent anew", hint="try again")
+            if any(self._expected.get(name) != point for name in names):
+                raise outdated
+            if unchanged:
+                await self._stage(point, unchanged)
             _, staged = await self._read()
             ready = _of_points(staged, {point})
-            found = {name for copies in ready.values() for name in copies}
-            if found != set(names) or any(self._expected.get(name) != point for name in names):
-                raise Conflict("a copy of the pass was removed or sent anew", hint="try again")
+            if {name for copies in ready.values() for name in copies} != set(names):
+                raise outdated
             await self._switch(ready)
 
     @asynccontextmanager
@@ -75,6 +83,15 @@ class StagedCopies:
         """Raise Conflict if one of the copies is locked by `kept`."""
         if any(name in self._kept for name in names):
             raise Conflict("the project's copies are in use for a recovery", hint="try again")
+
+    async def _stage(self, point: str, unchanged: Unchanged) -> None:
+        """Stage the copies that their receivers have skipped. The caller has the lock."""
+        stored, _ = await self._read()
+        change = self._volumes.disks.change
+        with trio.CancelScope(shield=True):  # The helper must not outlast the lock.
+            for directory, copies in stored.items():
+                if here := {name: unchanged[name] for name in copies if name in unchanged}:
+                    await change("stage_unchanged", directory, point=point, unchanged=here)
 
     async def _switch(self, staged: Staged) -> None:
         """Rename each of these replicas' `staged.json` to commit it. The caller has the lock."""

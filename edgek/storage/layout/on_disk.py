@@ -126,6 +126,23 @@ def copies_and_staged(path: str) -> dict[str, Any]:
     return {"staged": staged, "complete": copies(path)}
 
 
+def as_confirmed(record: Mapping[str, Any], confirmed: Mapping[str, float]) -> dict[str, Any]:
+    """Return a copy's record with the later time that `confirmed` may have for its point."""
+    later = confirmed.get(record.get("point", ""), 0)
+    return {**record, "taken_at": max(record["taken_at"], later)}
+
+
+def stage_unchanged(path: str, point: str, unchanged: Mapping[str, Mapping[str, float]]) -> None:
+    """Stage the current version of each named replica for a new restore point, if it still belongs
+    to the point for which a time is given."""
+    for name, confirmed in unchanged.items():
+        place = f"{path}/{COPIES}/{name}"
+        record = read_copy(place)
+        if record is not None and record.get("point") in confirmed:
+            renewed = {**as_confirmed(record, confirmed), "point": point, "written_bytes": 0}
+            write(f"{place}/{STAGED_RECORD}", renewed)
+
+
 def switch_copies(path: str, points: Mapping[str, str]) -> None:
     """Make each named replica's staged version the current one, if it belongs to that restore
     point. This only renames, so it works on a full disk."""
@@ -481,6 +498,7 @@ VERBS: Mapping[str, Callable[..., Any]] = {
         prepare,
         copies,
         copies_and_staged,
+        stage_unchanged,
         switch_copies,
         is_empty,
         has_files,

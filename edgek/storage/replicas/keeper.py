@@ -1,6 +1,7 @@
 """Manages the replicas' copies on this node: reports their age, and trashes the obsolete ones.
 
 A copy's own record has its time, so this node can report the age after the volume's node has died.
+Only the status has the time of later passes that found no change.
 The state file remembers the volume and the claim of each copy, which a copy in the trash needs when
 those objects are gone. It is written only when they change.
 """

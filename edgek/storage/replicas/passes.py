@@ -102,16 +102,31 @@ class Pass:
             name = replicas.copy_name(only.replica, self._snapshot())
             return [await self._copies.send(only.volume, batch.node, name, pause=self._pause)]
         for _ in range(ROUNDS_MAX):
-            stage = Stage(os.urandom(8).hex(), self._describe())
+            stage = Stage(os.urandom(8).hex(), self._describe(), self._may_skip_unchanged())
             transfers = [partial(self._send, member, stage) for member in batch.members]
             last_passes = partial(self._last_passes, stage, trio.current_time())
             if await together.copy(transfers, last_passes, keeps_fresh=True):
-                made = [self._made[member.uid] for member in batch.members]
-                await self._copies.switch(batch.node, [copy.name for copy in made], stage.point)
-                return made
+                return await self._complete(stage)
             if self._refusal:  # The round has ended, so the next pass resumes from its copies.
                 raise self._refusal
         raise Conflict("the project kept changing its versions", hint="try again")
+
+    def _may_skip_unchanged(self) -> bool:
+        """Return whether the status alone may have the time of a pass without a change. A power cut
+        can lose that, so the time is synced if a promotion depends on it."""
+        is_final = self._freezes is None
+        return not (is_final or any(replica.spec.auto_promote for replica in self._batch.replicas))
+
+    async def _complete(self, stage: Stage) -> list[Copy]:
+        """Switch to the staged copies, unless the node's present point is still up to date."""
+        made = [self._made[member.uid] for member in self._batch.members]
+        present = made[0].same_as
+        if present and all(copy.same_as == present for copy in made):
+            return [evolve(copy, point=present) for copy in made]
+        names = [copy.name for copy in made]
+        unchanged = [copy for copy in made if copy.same_as]
+        await self._copies.switch(self._batch.node, names, stage.point, unchanged)
+        return made
 
     async def _send(self, member: Member, stage: Stage, pause: Pause) -> None:
         """Send one volume to its replica's node, as a staged version that is not yet current."""

@@ -62,6 +62,16 @@ def next_point(node: Node, before: set[str | None]) -> set[str | None]:
     return points(node)
 
 
+def await_passes(node: Node, count: int) -> None:
+    def taken() -> str | None:
+        (replica,) = node.json("get", "vr", "-n", "diary")["items"]
+        return replica.get("status", {}).get("copy", {}).get("time")
+
+    for _ in range(count):
+        before = taken()
+        until(lambda before=before: taken() != before, True, 120)
+
+
 def test_a_failover_on_probation_finds_the_instant_before_the_update(tmp_path: Path) -> None:
     with hosts(2, f"{NAME}r") as (first, second):
         first.edgek("cordon", second.name)
@@ -108,7 +118,7 @@ def test_the_advised_restore_of_an_emptied_folder_needs_no_dismissal(tmp_path: P
         in_web("echo draft >/consume/scan")
         first.edgek("project", "snapshot", "diary")
         in_web("echo page >/consume/scan")  # Only the replica gets this.
-        next_point(first, next_point(first, points(first)))
+        await_passes(first, 2)
         in_web("rm /consume/scan")
         until(lambda: "was removed between" in status(), True, 90)
         fetch = "--at=now", "--file=consume:scan", f"--to={first.projects_dir}"
@@ -118,7 +128,7 @@ def test_the_advised_restore_of_an_emptied_folder_needs_no_dismissal(tmp_path: P
         said = first.run("sh", "-c", f"echo y | script -qec '{advice}' /dev/null").stdout
         assert "To keep this" not in said
         assert in_web("cat /consume/scan") == "page\n"
-        next_point(first, points(first))
+        await_passes(first, 1)
         first.settled()
         assert status().count("the project diary was restored") == 1
         assert first.edgek("volume", "trash").count("not dismissed") == 1
@@ -130,7 +140,7 @@ def test_an_emptied_folder_is_reported_until_it_is_an_inbox(tmp_path: Path) -> N
         def fill_and_empty() -> None:
             for script in ("echo page >/consume/scan", "rm /consume/scan"):
                 first.edgek("exec", "-n", "diary", "deploy/web", "--", "sh", "-c", script)
-                next_point(first, next_point(first, points(first)))
+                await_passes(first, 2)
 
         def status() -> str:
             return first.run("edgek", "status", check=False).stdout
@@ -147,3 +157,30 @@ def test_an_emptied_folder_is_reported_until_it_is_an_inbox(tmp_path: Path) -> N
         fill_and_empty()
         assert len(first.json("volume", "trash")["items"]) == 1
         assert "was removed" not in status()
+
+
+def test_passes_without_a_change_write_nothing_and_their_time_counts(tmp_path: Path) -> None:
+    with hosts(2, f"{NAME}r") as (first, second):
+
+        def written() -> dict[Path, int]:
+            tops = [
+                node.state_dir / part for node in (first, second) for part in ("volumes", "store")
+            ]
+            return {path: path.lstat().st_ctime_ns for top in tops for path in top.rglob("*")}
+
+        first.edgek("cordon", second.name)
+        apply(first, INBOX, "1", "1s", tmp_path)
+        first.edgek("uncordon", second.name)
+        first.edgek("exec", "-n", "diary", "deploy/web", "--", "touch", "/consume/scan")
+        await_passes(first, 5)
+        before = written(), points(first)
+        await_passes(first, 3)
+        assert (written(), points(first)) == before
+
+        (replica,) = second.json("get", "vr", "-n", "diary")["items"]
+        cluster("kill", first.name, name=f"{NAME}r")
+        until(
+            lambda: "node failover" in second.run("edgek", "status", check=False).stdout, True, 60
+        )
+        said = second.edgek("volume", "promote", "consume", "-n", "diary", "--force")
+        assert re.search(r"taken at ([^)]+)", said)[1] >= replica["status"]["copy"]["time"]

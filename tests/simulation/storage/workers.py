@@ -18,7 +18,7 @@ from edgek.storage.layout import on_disk
 from edgek.storage.worker import host, wire
 from edgek.storage.worker.folders import differences, in_place, rewind
 from edgek.storage.worker.main import QUERIES
-from edgek.storage.worker.transfer import stored
+from edgek.storage.worker.transfer import receiver, stored
 from edgek.storage.worker.wire import Failed
 from tests.simulation.storage.drive import WRITE_BYTES, Drive, fill, modified_at, read
 
@@ -178,6 +178,8 @@ class _Worker:
         guarded: bool,
         moved: str,
         is_inbox: bool,
+        skips_unchanged: bool,
+        confirmed: dict[str, float],
         **_: Any,
     ) -> None:
         """As `receiver.receive`."""
@@ -191,6 +193,7 @@ class _Worker:
             raise Failed(f"{place} was taken from a newer volume of the claim", "")
         stored.unstage(place)
         if previous is not None:
+            previous = on_disk.as_confirmed(previous, confirmed)
             stored.keep_only(place, previous["generation"])
             host.remove(f"{place}/{previous['generation']}/{on_disk.TO_TRASH}")
         if pauses:
@@ -204,6 +207,12 @@ class _Worker:
         taken_at = (await self._hear())["taken_at"]
         generation = previous["generation"] + 1 if previous else 1
         os.listdir(place)  # Its disk may have died meanwhile.
+        if skips_unchanged and previous:
+            again = {**record, **spec, "taken_at": taken_at, "atomic": pauses}
+            has_same_files = sorted(read(f"{place}/{generation - 1}/data")) == files["writes"]
+            if has_same_files and receiver._repeats(previous, again):
+                self._say("done", copy={**previous, **again, "same_as": previous["point"]})
+                return
         os.makedirs(data := f"{place}/{generation}/data", exist_ok=True)
         fill(data, files["writes"], files["modified"])
         record = {

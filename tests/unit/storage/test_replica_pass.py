@@ -1,12 +1,15 @@
 """One pass of a project's replicas, beside a project that writes whenever it is not frozen."""
 
+import json
+import shlex
 from contextlib import asynccontextmanager
 from types import SimpleNamespace
 
 import pytest
 import trio
 
-from edgek.api.kinds.volumereplica import FREEZE_LIMIT, VolumeReplica
+from edgek.api.duration import Duration
+from edgek.api.kinds.volumereplica import FREEZE_LIMIT, VolumeReplica, VolumeReplicaSpec
 from edgek.api.meta import ObjectMeta
 from edgek.cluster.cache.index import Index
 from edgek.controllers.claims import replicas
@@ -25,6 +28,7 @@ class Project:
         self.is_frozen = False
         self.switched = []
         self.sent = []
+        self.limit = FREEZE_LIMIT
 
     async def write(self):
         while True:
@@ -35,7 +39,7 @@ class Project:
     async def freeze(self):
         self.freezes += 1
         self.is_frozen = True
-        with trio.move_on_after(FREEZE_LIMIT.seconds) as limit:
+        with trio.move_on_after(self.limit.seconds) as limit:
             yield
         self.is_frozen = False
         if limit.cancelled_caught:
@@ -62,9 +66,12 @@ class Project:
         self.switched.append(names)
 
     async def renew(self, freezes=None):
+        spec = VolumeReplicaSpec(freeze_limit=self.limit)
         metas = (ObjectMeta(namespace="blog", name=name) for name in self.ahead_s)
         members = tuple(
-            SimpleNamespace(replica=VolumeReplica(metadata=meta), volume=meta.name, uid=meta.name)
+            SimpleNamespace(
+                replica=VolumeReplica(metadata=meta, spec=spec), volume=meta.name, uid=meta.name
+            )
             for meta in metas
         )
         return await Pass(Batch("far", members, True), self, Index, self.freeze, freezes).run()
@@ -93,9 +100,14 @@ async def test_a_pass_that_cannot_fit_freezes_nothing(autojump_clock):
     project = Project({"uploads": 145})
     freezes = FreezeHistory()
     for _ in range(2):
-        with pytest.raises(Unavailable, match=r'takes 15 s.*"freezeLimit": "29s"'):
+        with pytest.raises(Unavailable, match="takes 15 s") as refusal:
             await project.renew(freezes)
     assert (project.freezes, project.switched) == (0, [])
+    words = shlex.split(refusal.value.message.split("`")[1])
+    assert words[:3] == ["edgek", "patch", "volumereplica/uploads"]
+    project.limit = Duration.parse(json.loads(words[words.index("-p") + 1])["spec"]["freezeLimit"])
+    await project.renew(freezes)
+    assert project.freezes == 1
 
 
 async def test_an_overrun_is_not_repeated_and_passes_resume_when_they_fit(autojump_clock):

@@ -44,6 +44,7 @@ class Job(NamedTuple):
     basis: str = ""  # the copy in the same directory with which a new one shares unchanged files
     is_inbox: bool = False
     skips_unchanged: bool = False  # A pass that finds no change does not even write its record.
+    confirmed: Mapping[str, float] = {}  # the time of the last such pass, by the copy's point
 
 
 def receive(wire: Wire, job: Job) -> None:
@@ -58,6 +59,8 @@ def receive(wire: Wire, job: Job) -> None:
     is_seeded = _seed(job, place)
     unconfined = _confine(job, place)
     previous = _previous(place, job.record)
+    if previous:
+        previous = on_disk.as_confirmed(previous, job.confirmed)
     replaced = previous["generation"] if previous else 0
     is_resumed = stored.unstage(PLACE) == replaced + 1
     if replaced and (job.guarded or job.pauses):
@@ -87,7 +90,10 @@ def receive(wire: Wire, job: Job) -> None:
 
 
 def _seed(job: Job, place: str) -> bool:
-    """Fill a new snapshot with hard links to the job's basis, and return whether that was done."""
+    """Fill a new snapshot with hard links to the job's basis, and return whether that was done. A
+    snapshot that is its own basis becomes unfinished again, and keeps its files."""
+    if job.basis == job.name:
+        return stored.reopen(place)
     if not job.basis or on_disk.read_copy(place) is not None:
         return False
     host.remove(f"{place}/{on_disk.COPY_RECORD}")  # It must not vouch for the seeded files.
@@ -132,7 +138,11 @@ def _repeats(previous: Mapping[str, Any], record: Mapping[str, Any]) -> bool:
     """Return whether a record says the same as the stored one, only of a later time."""
     ignored = {"taken_at", "point", "generation", "size_bytes", "written_bytes"}
     is_same = all(previous.get(key) == record.get(key) for key in {*previous, *record} - ignored)
-    return is_same and bool(record["taken_at"] >= previous["taken_at"])
+    return (
+        is_same
+        and ("point" in previous) == ("point" in record)
+        and bool(record["taken_at"] >= previous["taken_at"])
+    )
 
 
 def _previous(place: str, record: Mapping[str, Any]) -> dict[str, Any] | None:

@@ -54,6 +54,17 @@ def unstage(place: str) -> int:
     return int(staged["generation"]) if staged else 0
 
 
+def reopen(place: str) -> bool:
+    """Make a new snapshot unfinished again, durably, so that its files may be changed in place.
+    Return whether that was done."""
+    copy = on_disk.read_copy(place)
+    if copy is None or copy["generation"] != 1:
+        return False
+    os.unlink(f"{place}/{COPY_RECORD}")
+    on_disk.sync(place)
+    return True
+
+
 def keep_only(place: str, *generations: int | str) -> None:
     """Empty `place`, except for `record.json`, these versions and those bound for the trash."""
     kept = {COPY_RECORD, *map(str, generations), *on_disk.to_trash(place)}
@@ -67,13 +78,15 @@ def remove(directory: str, name: str) -> None:
     _remove(lock(directory, name))
 
 
-def discard(directory: str, name: str, owner: Mapping[str, Any]) -> None:
+def discard(
+    directory: str, name: str, owner: Mapping[str, Any], confirmed: Mapping[str, float] = {}
+) -> None:
     """Move a replica's or snapshot's complete version to the trash, and delete the rest."""
     place = lock(directory, name)
     copy = on_disk.read_copy(place) or _unfinished_replica(place, name)
     if copy is not None:
         keep_only(place, copy["generation"])
-        on_disk.trash_copy(directory, trash_record(copy, owner))
+        on_disk.trash_copy(directory, trash_record(on_disk.as_confirmed(copy, confirmed), owner))
     _remove(place)
 
 

@@ -151,6 +151,7 @@ async def test_a_freeze_that_does_not_last_is_followed_by_a_stop(project, monkey
     monkeypatch.setattr(point_snapshots, "freeze_project", thawing)
     await project.take("stopped", stops=lambda _: False)
     assert project.was_held
+    assert (await project.path("stopped")).parent.name == "1", "it was renewed in place"
     assert project.tree(await project.path("stopped")) == project.tree(project.live)
 
 

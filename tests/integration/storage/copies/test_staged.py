@@ -6,6 +6,7 @@ from contextlib import nullcontext
 from types import SimpleNamespace
 
 import pytest
+import trio
 from attrs import evolve
 
 from edgek.api.kinds.persistentvolumeclaim import INBOX
@@ -83,6 +84,29 @@ async def test_the_previous_point_stays_until_the_next_is_whole(project):
     assert await project.held() == ["one", "one"]
     await project.renew("three")
     assert await project.held() == ["three", "three"]
+
+
+async def test_an_unchanged_copy_is_only_staged_when_another_has_changed(project):
+    await project.renew("one")
+    await trio.sleep(0.1)  # A file that has just changed is listed differently.
+
+    async def send(name, point, skips):
+        stage = Stage(point, {}, skips)
+        return await project.near.send(
+            project.pair.volume, FAR, name, pause=nullcontext, stage=stage
+        )
+
+    await send(NAMES[0], "two", False)
+    await project.near.switch(FAR, NAMES[:1], "two")
+    skipped = await send(NAMES[0], "three", True)
+    assert skipped.same_as == "two"
+    assert not list(project.copies.glob(f"*/{on_disk.STAGED_RECORD}"))
+    changed = await send(NAMES[1], "three", True)  # It has another spec.
+    with pytest.raises(Conflict):
+        await project.near.switch(FAR, NAMES, "three", [evolve(skipped, same_as="one")])
+    await project.near.switch(FAR, NAMES, "three", [skipped])
+    held = [(copy.point, copy.taken_at) for copy in await project.far.list()]
+    assert held == [("three", skipped.taken_at), ("three", changed.taken_at)]
 
 
 async def test_a_pass_waits_for_a_keeper_that_has_just_booted(project, monkeypatch):
