@@ -14,6 +14,7 @@ from typing import NamedTuple
 from edgek.storage.worker import attributes, host, listing
 from edgek.storage.worker.blocks import LARGE
 from edgek.storage.worker.listing import ROOT, Entry, lstat, path_of
+from edgek.storage.worker.transfer import listing_file, pages
 from edgek.storage.worker.transfer.build import LISTING, read_unsure
 
 
@@ -31,6 +32,15 @@ class Generation:
                 yield entry
             elif status := lstat(self.file(entry.path)):
                 yield listing.entry(entry.path, status, unstable=True)
+
+    def beside(self, other: Generation) -> tuple[Iterator[Entry], Iterator[Entry]]:
+        """Return both listings without most of their common entries. The root stays, and so do the
+        files that are unstable or have several names."""
+        if self._unsure or other._unsure:
+            return self.entries(), other.entries()
+        ours, theirs = (listing_file.load(f"{it._directory}/{LISTING}") for it in (self, other))
+        doubtful = [page for page in ours if page.has_unstable or page.linked]
+        return pages.differing(ours, theirs, [ours[0], *doubtful])
 
     def file(self, path: bytes) -> bytes:
         """Return where the snapshot has its version of a path of the volume."""
@@ -104,7 +114,7 @@ def differing_rows(scope: Scope, target: Generation, saved: Generation) -> Itera
     """Yield those of `rows` that may need a change, for a volume that is as `saved` lists it.
 
     Raises ChangedSinceSaved if the volume's root or one of these paths is not."""
-    for listed, wanted in listing.pairs(saved.entries(), target.entries()):
+    for listed, wanted in listing.pairs(*saved.beside(target)):
         entry = listed or wanted
         assert entry is not None
         path = entry.path

@@ -276,9 +276,13 @@ def test_a_point_from_before_a_disk_was_mounted_does_not_empty_it(live, tmp_path
 def test_a_rewind_just_after_its_snapshot_lists_no_directory_unless_it_finds_an_edit(tmp_path):
     live = tmp_path / "live"
     (live / "photos").mkdir(parents=True)
+    for number in range(900):  # The listings have several pages.
+        (live / f"photos/{number}").touch()
+    time.sleep(SETTLE_S)
     points = []
     for name in ("old", "new"):
-        (live / "db").write_text(name)
+        (live / "photos/500").write_text(name)
+        (live / f"photos/{name}").touch()
         points.append(Point(live, tmp_path / "class", f"snapshot-{name}"))
         points[-1].renew()
     old, new = points
