@@ -28,6 +28,7 @@ from edgek.util import inotify
 
 CHANGES_MAX = 50_000  # With more, a walk is hardly slower.
 _DRAIN_S = 0.01
+_FULL_READ = inotify.READ_BYTES_MAX // 2048  # A read with fewer events has emptied the queue.
 _READS_MAX = 1000  # in a row; more events than that come faster than they can be read
 _WATCH_BYTES = 1300  # A watch keeps its inode in memory.
 # Other file systems can change on a server or in a lower layer, without an event.
@@ -160,8 +161,6 @@ class Watch:
     def _read_events(self) -> bool:
         for _ in range(_READS_MAX):
             events = self._inotify.events_nowait() if self._inotify else []
-            if not events:
-                return len(self._touched) + len(self._replaced) < CHANGES_MAX
             for number, mask, name, _ in events:
                 if mask & (inotify.IN_Q_OVERFLOW | inotify.IN_UNMOUNT):
                     return False
@@ -170,6 +169,8 @@ class Watch:
                     self._touched.add(number)
                 elif not name:  # A directory repeats the events that its files have themselves.
                     self._touched.add(number)
+            if len(events) < _FULL_READ:
+                return len(self._touched) + len(self._replaced) < CHANGES_MAX
         return False
 
     def _reported(self) -> tuple[set[bytes], set[bytes]]:

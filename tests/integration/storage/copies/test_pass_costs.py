@@ -1,0 +1,112 @@
+"""A pass handles what has changed, and its shortcuts survive accidents and older workers."""
+
+import fcntl
+import os
+import shutil
+import subprocess
+import sys
+import time
+from functools import partial
+
+import pytest
+
+from edgek.storage.copies.node import worker_command
+from tests.integration.storage.copies.copying import disk, put, tree
+from tests.site import photos
+from tests.support import privileges, release
+from tests.support.storage.copy_workers import Broken, Replica, mounted
+
+pytestmark = pytest.mark.skipif(bool(privileges.lacking()), reason=privileges.lacking())
+NO_WHOLE_MIRROR = "from edgek.storage.worker.transfer import spare; del spare.link_tree"
+DIES_AT_LINK = "import os; os.link = lambda *_, **__: os._exit(9)"
+
+
+@pytest.fixture
+def replica(tmp_path):
+    with disk(tmp_path / "ext4.img", "ext4", "100M") as place:
+        replica = Replica(place / "source", place / "class")
+        photos.make_library(replica.source, 300)
+        time.sleep(0.1)
+        replica.renew()
+        yield replica
+
+
+def change(replica, number):
+    """Write to one thumbnail, and rename the directory of another."""
+    first, second = sorted(replica.source.glob("thumbs/*/*/*"))[2 * number : 2 * number + 2]
+    put(first, 0, os.urandom(9))
+    second.parent.rename(replica.source / f"moved-{number}")
+
+
+def renew(replica, number, **options):
+    replica.renew(partial(change, replica, number), **options)
+    assert tree(replica.data()) == tree(replica.source)
+
+
+def test_neither_the_listing_nor_the_spare_is_handled_whole(replica):
+    renew(replica, 0, first=NO_WHOLE_MIRROR)
+    assert b'"changes"' in replica.stream
+    assert len(replica.stream) < 8000
+    assert tree(replica.place / "spare/data") == tree(replica.source)
+
+
+def test_a_pass_without_a_change_writes_nothing(replica):
+    def times():
+        return {path: path.lstat().st_ctime_ns for path in replica.directory.rglob("*")}
+
+    def command(do, **job):
+        return worker_command(do, **job | ({"skips_unchanged": True} if do == "receive" else {}))
+
+    replica.command = command
+    before = times()
+    assert "same_as" in replica.renew()
+    assert times() == before
+    renew(replica, 0)
+
+
+@pytest.mark.long
+def test_a_disk_that_is_mounted_inside_is_walked(replica):
+    with disk(replica.source / "inner.img", "ext4", "8M") as inner:
+        replica.renew(lambda: (inner / "new").write_text("new"))
+    assert b'"changes"' not in replica.stream
+    assert (replica.data() / inner.name / "new").read_text() == "new"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_removed", [False, True])
+def test_a_spare_that_was_left_half_made_is_completed(replica, is_removed):
+    if is_removed:
+        shutil.rmtree(replica.place / "spare")
+    with pytest.raises(Broken, match="code 9"):
+        renew(replica, 0, first=DIES_AT_LINK)
+    renew(replica, 1)
+
+
+@pytest.mark.long
+def test_a_spare_whose_catching_up_is_lost_in_a_power_cut_catches_up_again(replica, tmp_path):
+    renew(replica, 0)
+    with (replica.place / "spare.json").open() as file:
+        # EXT4_IOC_SHUTDOWN with NOLOGFLUSH loses all that is not on the disk yet.
+        fcntl.ioctl(file, 0x8004587D, (2).to_bytes(4, sys.byteorder))
+    subprocess.run(["cp", "--sparse=always", "ext4.img", "cut.img"], cwd=tmp_path, check=True)
+    with mounted(tmp_path / "cut.img") as place:
+        renew(Replica(place / "source", place / "class"), 1, first=NO_WHOLE_MIRROR)
+
+
+@pytest.mark.long
+@pytest.mark.skipif(not release.is_available(), reason="the git history is missing")
+def test_the_workers_of_2026_12_4_take_turns_with_the_new_ones(replica, tmp_path):
+    release.export(release.LEVEL_5, tmp_path)
+
+    def command(old, do, **job):
+        *start, code, location, text = worker_command(do, **job)
+        if do == old:
+            code = code.replace("storage.worker.main", "storage.copies.worker")
+            location = str(tmp_path)
+        return [*start, code, location, text]
+
+    for number, old in enumerate(["receive", "", "send", "receive", "send", ""]):
+        replica.command = partial(command, old)
+        replica.version = 2 if old == "send" else 3
+        renew(replica, number)
+        assert (replica.place / "spare.json").exists() == (old != "receive")
