@@ -170,11 +170,11 @@ class _Output:
     async def take(self, data: bytes) -> None:
         """Read the complete lines of the output."""
         *lines, self._rest = (self._rest + data).split(b"\n")
-        for message in map(json.loads, lines):
-            if "total_bytes" in message:
-                await self._show(message["done_bytes"], message["total_bytes"])
+        for report in map(json.loads, lines):
+            if "total_bytes" in report:
+                await self._show(report["done_bytes"], report["total_bytes"])
             else:
-                self.answer = message
+                self.answer = report
 
 
 def _encode(access: Access, job: Mapping[str, Any]) -> bytes:
