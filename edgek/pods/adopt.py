@@ -26,6 +26,7 @@ COUNT_MAX = 1_000_000
 _LEGACY_FENCED = "true"  # the label value of older agents, which fenced only bare pods
 _KINDS = {kind.value: kind for kind in ContainerKind}
 _GONE = "the container no longer exists in Podman"
+_UNKNOWN = "ContainerStatusUnknown"
 
 
 def stub(uid: str, listed: Iterable[Listed]) -> Pod:
@@ -147,14 +148,14 @@ def forgotten(
             attempt, id = start
             lost = ObservedContainer(id=id, name=name, kind=kind, attempt=attempt, removed=True)
             c = known.get(id, lost)
-            if c.phase is Phase.CREATED or c.message == _GONE:
+            if c.phase is Phase.CREATED or c.reason == _UNKNOWN:
                 yield interrupted(c, wall)
 
 
 def lost_before_start(c: ObservedContainer, wall: float) -> ObservedContainer:
     """Mark a container as failed that was removed before it was seen to start. It may have run all
     the same, because a power cut can undo the last change in Podman's database."""
-    return _failed(c, wall, "ContainerStatusUnknown", f"{_GONE}, and may not have started")
+    return _failed(c, wall, _UNKNOWN, f"{_GONE}, and may not have started")
 
 
 def _failed(c: ObservedContainer, wall: float, why: str, message: str) -> ObservedContainer:
@@ -244,7 +245,7 @@ def _ended_unseen(c: ObservedContainer, wall: float, mono: float) -> ObservedCon
     """Mark a running container that Podman no longer lists as exited for an unknown reason."""
     if c.phase is not Phase.RUNNING:
         return c
-    failed = _failed(c, wall, "ContainerStatusUnknown", _GONE)
+    failed = _failed(c, wall, _UNKNOWN, _GONE)
     return evolve(failed, pid=0, since=mono, ran_s=max(0.0, mono - c.since))
 
 

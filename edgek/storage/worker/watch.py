@@ -99,7 +99,7 @@ class Watch:
 
         Setting only an access time gives a file a new ctime unheard. All names of the `inodes`
         are therefore listed again in any case."""
-        if not (self._is_walked and self._is_sure and _is_one_local_disk(self._root)):
+        if not (self._is_walked and self._inotify and _is_one_local_disk(self._root)):
             return None
         # The open files come first, because one that is closed meanwhile then has its event.
         walker = Walker(self._root, self._only, self._left_out)
