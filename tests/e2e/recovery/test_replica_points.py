@@ -171,7 +171,7 @@ def test_passes_without_a_change_write_nothing_and_their_time_counts(tmp_path: P
         first.edgek("cordon", second.name)
         apply(first, INBOX, "1", "1s", tmp_path)
         first.edgek("uncordon", second.name)
-        first.edgek("exec", "-n", "diary", "deploy/web", "--", "touch", "/consume/scan")
+        first.edgek("exec", "-n", "diary", "deploy/web", "--", "sh", "-c", ": >/consume/scan")
         await_passes(first, 5)
         before = written(), points(first)
         await_passes(first, 3)

@@ -9,7 +9,7 @@ import trio
 from edgek.api.kinds.persistentvolume import FROM_COPY, HOLD, REWINDING
 from edgek.controllers.storage import move, switch
 from edgek.errors import BadRequest, Conflict, Unavailable
-from edgek.storage.copies import point_snapshots
+from edgek.storage.copies import node, point_snapshots
 from edgek.storage.copies.snapshots import copy_name
 from edgek.storage.operations.snapshots import Snapshot
 from edgek.storage.volumes import mover
@@ -29,7 +29,7 @@ class Project:
         self.uid = both.volume.claim_uid()
         self.snapshot = self.volumes._context.snapshot
 
-    async def take(self, name, left_out=(), stops=None):
+    async def take(self, name, left_out=(), **options):
         taken = {}
 
         def record(copies):
@@ -38,7 +38,7 @@ class Project:
             return []
 
         await self.volumes.points.take(
-            [self.rig.volume()], name, record, stops=stops, left_out={self.uid: left_out}
+            [self.rig.volume()], name, record, left_out={self.uid: left_out}, **options
         )
         return taken[self.uid]
 
@@ -187,3 +187,17 @@ async def test_an_update_that_freezes_nothing_has_no_limit(project, monkeypatch)
     monkeypatch.setattr(point_snapshots, "FREEZE_S", 0)
     await project.take("slow", stops=lambda _: True)
     assert not project.was_held
+
+
+@pytest.mark.parametrize(("fresh_s", "walks"), [(600, False), (0, True)])
+async def test_only_a_late_rewind_walks(project, monkeypatch, fresh_s, walks):
+    monkeypatch.setattr(point_snapshots, "FRESH_S", fresh_s)
+    await project.take("one")
+    await project.take("present", precedes_rewind=True)
+    no_walk = "; from edgek.storage.worker import listing; del listing.walk; main()"
+    monkeypatch.setattr(node, "_START", node._START.replace("; main()", no_walk))
+    await project.begin_restore("one", "present")
+    if walks:
+        await project.until(lambda volume: "'walk'" in (volume.status.message or ""))
+    else:
+        await project.restored()
