@@ -140,6 +140,7 @@ def _begin_long_probation(world: FailoverWorld) -> None:
     world.operators.apply(world.home.agent, policy)
     last = _point(world)
     world.await_(lambda: _point(world) != last, "no pass is made")
+    world.net.run(1.0)  # A pass without a change shows only by its time, in whole seconds.
     last = _point(world)
     world.apply(world.home.agent, SECOND)
     world.await_running(SECOND)
@@ -161,10 +162,10 @@ def long_probation(world: FailoverWorld) -> None:
     expect(_verdict(world, CLAIMS[0]).state == SETTLED, "the remedy does not help")
 
 
-def _point(world: FailoverWorld) -> set[str]:
-    """Return the passes that made the copies, as a running host knows them."""
+def _point(world: FailoverWorld) -> set[tuple[str, object]]:
+    """Return the points and times of the last passes, as a running host knows them."""
     replicas = world.agents[0].snapshot.list(VolumeReplica) if world.agents else ()
-    return {replica.status.copy.point for replica in replicas}
+    return {(replica.status.copy.point, replica.status.copy.time) for replica in replicas}
 
 
 def _verdict(world: FailoverWorld, name: str) -> Settled:
