@@ -119,8 +119,11 @@ def restore(claim: str, name: str, namespace: str) -> None:
     done = run("POST", "rollback", place, **locate(place, name))
     output.write(
         f"persistentvolumeclaim/{place.name} restored from snapshot {name} of {done['takenAt']} "
-        f"({atomicity(done)})\n{trash_note(place, done)}"
+        f"({atomicity(done)})\n"
     )
+    for span in done.get("alsoLacks", ()):
+        output.write(f"That snapshot followed a restore, so it also lacks any writes {span}.\n")
+    output.write(trash_note(place, done))
 
 
 @click.command(

@@ -160,7 +160,7 @@ def sentence(loss: Loss, snapshot: Snapshot) -> str:
     return f"{loss.cause}, so it lacks any writes {span(loss)}, {_place(loss, snapshot)}"
 
 
-def span(loss: Loss) -> str:
+def span(loss: Gap) -> str:
     """Return the time of the lost writes as a phrase."""
     since, until = times.epoch_to_wire(loss.since), times.epoch_to_wire(loss.until)
     return f"until {until}" if loss.since <= BEGINNING else f"from {since} to {until}"

@@ -117,8 +117,8 @@ async def _freeze(
             raise Unavailable(
                 f"{subject} could not be copied within the {limit_s:g} s for which its "
                 "containers may be frozen",
-                hint="raise its `freezeLimit` or `--freeze-limit`, or try again when less is "
-                "being written",
+                hint="raise the freeze limit: `freezeLimit` of a replica or a schedule, or "
+                "`--freeze-limit` of a command",
             )
 
 

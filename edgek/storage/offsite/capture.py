@@ -66,7 +66,7 @@ class Capture:
         return {"differs": differs, "walk_s": int(self._recorder.walk_s)}
 
     def view(
-        self, args: Sequence[str], had_files: bool, draft: str, instant: float
+        self, args: Sequence[str], had_files: bool, draft: str, instant: float, live: bool = True
     ) -> dict[str, Any]:
         """Save the instant that `record` has kept. `args` make any draft its parent."""
         self._recorder.end_watch()
@@ -74,7 +74,7 @@ class Capture:
         args = [*args, *_of_instant(draft, instant)]
         if draft:
             args += ["--ignore-inode", "--ignore-ctime"]
-        snapshot = self._save_live(view, args, had_files, instant)
+        snapshot = self._save_live(view, args, had_files, instant) if live else ""
         if not (snapshot or draft):
             raise Failed("files that were not set aside have changed since the freeze", "")
         gone = False

@@ -92,6 +92,7 @@ class Sender:
     _check_versions: Callable[[], None] = lambda: None
     _instant: float = 0.0
     _may_skip_drafts: bool = False
+    _tries_live: bool = True  # until files that were not set aside have changed under restic
     _unfinished: Sequence[Part] = ()  # those that the freeze has yet to set aside
 
     async def send(self, *, keeps_drafts: bool) -> None:
@@ -107,6 +108,7 @@ class Sender:
                     return await self._attempt(stack, keeps_drafts)
             except _NeedsDraft as error:
                 log.info("offsite.needs_draft volume=%s error=%s", error, error.__cause__)
+                self._tries_live = False
             except _NotSetAside as error:
                 names = ",".join(part.volume.key.name for part in error.parts)
                 log.warning("offsite.not_set_aside volume=%s error=%s", names, error)
@@ -267,7 +269,8 @@ class Sender:
         results = []
         for part in (part for part in self._by_way(ASIDE) if part.differs):
             with _setting_aside(part, lacks_draft=not part.has_draft):
-                results.append((part, await self._work("view", part, instant=self._instant)))
+                saved = await self._work("view", part, instant=self._instant, live=self._tries_live)
+                results.append((part, saved))
         for part in self._by_way(COPY):
             with _blaming(part):
                 part.source = str(await self._local.copies.path(part.copy_name()))

@@ -17,10 +17,10 @@ from edgek.cluster.cache import claims
 from edgek.cluster.store.api import Document, Write
 from edgek.controllers.claims.folders import entry_name, placed_note
 from edgek.controllers.claims.known_copies import TRASH, KnownCopy
-from edgek.controllers.storage import switch
+from edgek.controllers.storage import losses, switch
 from edgek.controllers.storage.recovery import short_name
 from edgek.errors import BadRequest, Conflict, Unavailable
-from edgek.projects.updates.points import point_requests
+from edgek.projects.updates.points import point_requests, timeline
 from edgek.projects.updates.records import restored_by_hand
 from edgek.storage import archive, programs
 from edgek.storage.copies.interface import Copy, Progress
@@ -166,10 +166,20 @@ class Snapshot:
                     f"the snapshot {self.name} lacks {', '.join(copy.left_out)}",
                     hint=f"`edgek project restore {project} {self.name}` leaves that as it is",
                 )
+            lacks = self._earlier_gaps(copy)
             fill = partial(self.volumes.copies.activate, copy.name, keep=True, trashes=True)
             replace = partial(snapshots.replace_all, [self.volume], fill, self._switch_to)
             await self.reporter.working("Restoring", replace)
-        return {**_described(self.name, copy), **replaced(self.context, self.volume)}
+        return {**_described(self.name, copy), **replaced(self.context, self.volume), **lacks}
+
+    def _earlier_gaps(self, copy: Copy) -> Document:
+        """Name the writes from before a snapshot that it lacks, and that the present data has
+        because a restore was undone."""
+        project, objects = self._point_key(self.name).namespace, self.context.cache.snapshot
+        present = timeline.gaps_at(project, objects)
+        gaps = (g for g in timeline.gaps_at(project, objects, copy.taken_at) if g not in present)
+        spans = [losses.span(losses.Gap("", gap.since, gap.until)) for gap in gaps]
+        return {"alsoLacks": spans} if spans else {}
 
     def _switch_to(self, restored: Sequence[PersistentVolume]) -> Sequence[Write]:
         """Return the commit that switches the claim, and records that in its project's history."""

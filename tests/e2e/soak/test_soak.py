@@ -34,12 +34,14 @@ def test_a_seed(seed: int, tmp_path: Path) -> None:
         ("back-up-bad-version", ""),
         ("empty-folders:backup", "replica"),
         ("try-old-tag", ""),
+        ("try-old-tag snapshot undo-restore restore", ""),
         ("retry-after-down", ""),
         ("confirm-restore", ""),
     ],
 )
 def test_going_back_lands_where_the_owner_meant(step: str, shape: str, tmp_path: Path) -> None:
-    plan = Plan(replay=[actions.parse(step)], shape=frozenset(shape.split()), strict=True)
+    steps = [actions.parse(word) for word in step.split()]
+    plan = Plan(replay=steps, shape=frozenset(shape.split()), strict=True)
     result = play(plan, tmp_path / "log")
     assert not result.failure, str(result)
     assert result.taken == plan.replay
