@@ -78,8 +78,11 @@ def restore_removed_folder(owner: Owner) -> None:
     shutil.rmtree(folder.rename(folder.with_name("removed")))  # The application writes to it.
     owner.hosts.sync(owner.home)
     point = _usable(owner)[-1]
+    removed_at = int(time.time())
     go_to(owner, point, point.name)
     owner.before_restore = None  # That point lacks the database.
+    if len(owner.claims()) == 1:  # The project then had no file to save.
+        owner.empty_spans.append(Span(removed_at, time.time()))
 
 
 @step(20, _can_undo_restore, cut_share=CUT_SHARE)
