@@ -175,7 +175,9 @@ def _native(method: str, path: str, verb: str, rest: tuple[str, ...]) -> Route:
             return Route(verb, KINDS.by_name["Pod"], namespace, pod, "exec", rest=(action,))
         case ("images",) if path == IMAGES:
             _allow(method, ("GET", "HEAD", "POST", "DELETE"))
-        case ("rebalance",) | ("notify" | "drain", *_) | ("updates", "check" | "take"):
+        case ("rebalance",) | ("notify" | "drain", *_):
+            _allow(method, ("POST",))
+        case ("updates", "check" | "take" | "versions"):
             _allow(method, ("POST",))
         case ("devices" | "data" | "updates",) | ("inspect" | "plan" | "autoscaling", *_):
             _allow(method, ("GET",))

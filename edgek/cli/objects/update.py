@@ -11,6 +11,7 @@ from click.core import ParameterSource
 from edgek.api.document import Doc
 from edgek.cli import options
 from edgek.cli.console import Terminal
+from edgek.cli.objects import newer_versions
 from edgek.cli.objects.probation_wait import ProbationWait
 from edgek.cli.objects.rollout import undo_open
 from edgek.cli.output import formats as output
@@ -62,10 +63,12 @@ def update(
     names = [f"{it.kind.name}/{it.name}" for it in targets.named(args)] if args else []
     client, scope = Client(), namespace if is_named or namespace != "default" else ""
 
-    def ask(verb: str = "", where: str = scope) -> list[Doc]:
+    def path(verb: str, where: str) -> str:
         query = {"namespace": where, "workload": names, "dryRun": ["All"] * dry_run}
-        path = f"{cluster.BASE}/updates{verb}?{urlencode(query, doseq=True, errors='replace')}"
-        return list(client.request("POST" if verb else "GET", path).json()["items"])
+        return f"{cluster.BASE}/updates{verb}?{urlencode(query, doseq=True, errors='replace')}"
+
+    def ask(verb: str = "", where: str = scope) -> list[Doc]:
+        return list(client.request("POST" if verb else "GET", path(verb, where)).json()["items"])
 
     def say(text: str) -> None:
         click.echo(printable(text), err=form != "text")
@@ -86,8 +89,14 @@ def update(
             deadline = Deadline(timeout_s)
             wait = ProbationWait(client, where, deadline, undo_open)
             faults += _take(lambda verb, at=where: ask(verb, at), say, deadline, wait)
+    # This comes last, so that it uses up no request that an update needs.
+    newer = [] if faults else newer_versions.ask(client, path("/versions", scope), say)
     if form != "text":
-        reports.show({"items": ask() if due and not dry_run else items}, form)
+        reports.show(
+            {"items": ask() if due and not dry_run else items, "newerVersions": newer}, form
+        )
+    elif lines := newer_versions.lines(newer, items, _at):
+        say("\n".join(lines))
     if faults:
         raise Failure("; ".join(faults))
 

@@ -32,6 +32,7 @@ from edgek.host.runtime import image_names
 from edgek.host.runtime.credentials import Credentials, credentials_for
 from edgek.images.architectures import OWN
 from edgek.images.tags.registry import Registries, Tag
+from edgek.images.tags.version_search import Newer, Question, VersionSearch
 from edgek.projects.updates import probation
 from edgek.projects.updates.triggers import followed_tags
 
@@ -64,6 +65,7 @@ class Checker:
         self._imported = imported
         self.cache, self.node, self.wall = cache, node, wall
         self._store, self._registries = store, registries
+        self._search = VersionSearch(registries)
 
     async def check(self, workloads: Iterable[Workload]) -> dict[tuple[ObjectKey, str], EdgekError]:
         """Record the offers, and return the problems by workload and image. Raises EdgekError."""
@@ -86,7 +88,7 @@ class Checker:
         for use in (use for use in uses if use.old):
             name = image_names.full(use.image)
             tags = by_registry.setdefault(name.partition("/")[0], {})
-            tags.setdefault((name, _logins(use, snapshot)), []).append(use)
+            tags.setdefault((name, _logins(use.workload, use.image, snapshot)), []).append(use)
         async with trio.open_nursery() as nursery:
             for tags in by_registry.values():
                 nursery.start_soon(self._ask_registry, tags, now)
@@ -97,6 +99,21 @@ class Checker:
                 writes += followed_tags.record(workload, entries, self.node)
         await self.commit(writes)
         return uses
+
+    async def newer_versions(
+        self, workloads: Iterable[Workload]
+    ) -> dict[tuple[ObjectKey, str], Newer]:
+        """Return the findings by workload and image. A tag counts even if a digest follows it."""
+        snapshot, imported = self.cache.snapshot, set(self._imported())
+        questions: dict[tuple[ObjectKey, str], Question] = {}
+        for workload in workloads:
+            containers = digests.with_stand_ins(workload).spec.every_container
+            for image in (c.image for c in containers if c.image_pull_policy != "Never"):
+                if image and not _is_own(image, snapshot, imported):
+                    name = image_names.full(image.partition("@")[0])
+                    questions[workload.key, image] = name, _logins(workload, image, snapshot)
+        found = await self._search.find(questions.values())
+        return {use: found[question] for use, question in questions.items() if question in found}
 
     async def digest_of(self, image: str, logins: Sequence[Credentials]) -> str:
         """Return the digest that the image's tag names in its registry. Raises EdgekError."""
@@ -137,14 +154,18 @@ class Checker:
 
 
 def _uses(workload: Workload, snapshot: Snapshot, imported: set[str]) -> list[Use]:
-    """An imported or built image is left out, because no pull would ask a registry for it."""
     pinned, found = digests.every(workload), []
     for image in digests.pullable(digests.with_stand_ins(workload)):
-        is_own = image.startswith(image_names.LOCAL) or imported & {*image_names.meanings(image)}
-        if not (is_own or snapshot.indexed(Image, "reference", image)):
+        if not _is_own(image, snapshot, imported):
             old = pinned.get(image) or _pulled(workload, image, snapshot)
             found.append(Use(workload, image, old))
     return found
+
+
+def _is_own(image: str, snapshot: Snapshot, imported: set[str]) -> bool:
+    """Return whether it was imported or built, so that no pull would ask a registry for it."""
+    is_local = image.startswith(image_names.LOCAL) or imported & {*image_names.meanings(image)}
+    return bool(is_local or snapshot.indexed(Image, "reference", image))
 
 
 def _pulled(workload: Workload, image: str, snapshot: Snapshot) -> list[str]:
@@ -159,11 +180,11 @@ def _pulled(workload: Workload, image: str, snapshot: Snapshot) -> list[str]:
     return []
 
 
-def _logins(use: Use, snapshot: Snapshot) -> tuple[Credentials, ...]:
-    meta = use.workload.metadata
-    names = pull_secret_names(Pod(metadata=meta, spec=use.workload.template().spec), snapshot)
+def _logins(workload: Workload, image: str, snapshot: Snapshot) -> tuple[Credentials, ...]:
+    meta = workload.metadata
+    names = pull_secret_names(Pod(metadata=meta, spec=workload.template().spec), snapshot)
     secrets = (snapshot.get(Secret, meta.namespace or "", name) for name in names)
-    return credentials_for(use.image, filter(None, secrets))
+    return credentials_for(image, filter(None, secrets))
 
 
 def _entry(use: Use, workload: Workload, scheduled: bool) -> Offer:

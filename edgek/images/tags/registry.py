@@ -1,4 +1,4 @@
-"""Asks a registry where a tag points, at the hosts and with the credentials of a pull.
+"""Asks a registry about its tags, at the hosts and with the credentials of a pull.
 
 Messages never quote an answer, and their words stay the same while a problem lasts.
 
@@ -28,12 +28,14 @@ from edgek.controllers.scheduling.images import runs
 from edgek.errors import EdgekError
 from edgek.host.runtime import image_names
 from edgek.host.runtime.credentials import Credentials
+from edgek.images.tags import versions
 from edgek.images.tags.mirrors import Place, places
 from edgek.util.http_client import HTTPError, Response, fetch
 
 TIMEOUT_S = 15.0  # of one request
 BYTES_MAX = 4 << 20  # of one answer, as Podman allows for a manifest
 REDIRECTS_MAX = 3
+PAGE_TAGS = 1000  # the most that Amazon's registry allows
 WAIT_S, WAIT_MAX_S = 600.0, 86400.0  # after a 429 that names no time, and the longest obeyed
 _ACCEPT = (
     "application/vnd.oci.image.index.v1+json, application/vnd.oci.image.manifest.v1+json, "
@@ -42,9 +44,11 @@ _ACCEPT = (
 )
 _DIGEST = re.compile("sha256:[0-9a-f]{64}")
 _BEARER = re.compile(r'(?:^|,) *(bearer (?:[ ,]*\w+=(?:"[^"]*"|[^ ,]*))+)', re.IGNORECASE)
+_NEXT = re.compile(r'<([^<>\s]*)>[^<]*\brel *= *"?next\b', re.IGNORECASE)
 _MALFORMED = (ValueError, LookupError, TypeError, AttributeError)
 
 Platforms = dict[str, list[str]]  # by architecture, the digests that a host would choose from
+Page = tuple[list[str], str]  # some tags, and the query for the next page, or "" at the end
 
 
 class Passing(EdgekError):
@@ -67,15 +71,22 @@ class Registries:
 
     async def look(self, name: str, logins: Sequence[Credentials], down: dict[str, str]) -> Tag:
         """`down` collects the outages of one check, by host. Raises EdgekError."""
+        tags = await self.candidates(name, logins, down)
+        for tag in tags[:-1]:
+            with suppress(EdgekError):
+                return await tag.resolve()
+        return await tags[-1].resolve()
+
+    async def candidates(
+        self, name: str, logins: Sequence[Credentials], down: dict[str, str]
+    ) -> list[Tag]:
+        """Return the tag at each place and with each login, in a pull's order. Raises Forbidden."""
         found = await trio.to_thread.run_sync(places, name, self._own)
         own, tags = name.partition("/")[0], []
         for place in found:
             tried: Sequence[Credentials | None] = logins if place.host == own else ()
             tags += [Tag(self, place, login, down) for login in tried or [None]]
-        for tag in tags[:-1]:
-            with suppress(EdgekError):
-                return await tag.resolve()
-        return await tags[-1].resolve()
+        return tags
 
 
 class Tag:
@@ -109,6 +120,45 @@ class Tag:
                 names = {it["architecture"][:20] for it in found if it["os"] == "linux"}
                 built[self.digest] = [name for name in names if name.isalnum()][:20]
         return built.get(self.digest, [])
+
+    async def source(self) -> str:
+        """Return the link to the image's source, or "". Raises EdgekError."""
+        with suppress(*_MALFORMED):
+            manifest = await self._get("manifests", self.digest)
+            if "manifests" in manifest and not versions.source(manifest.get("annotations")):
+                images = [it for it in manifest["manifests"] if it["platform"]["os"] == "linux"]
+                manifest = await self._get("manifests", images[0]["digest"])
+            if link := versions.source(manifest.get("annotations")):
+                return link
+            config = await self._get("blobs", manifest["config"]["digest"])
+            return versions.source(config["config"]["Labels"])
+        return ""
+
+    async def first_page(self) -> Page:
+        """Begin to list the repository's tags. Raises EdgekError."""
+        try:
+            return await self.page(f"n={PAGE_TAGS}")
+        except Passing:
+            raise
+        except EdgekError:  # A registry may refuse that size.
+            return await self.page("")
+
+    async def page(self, query: str) -> Page:
+        """Only the query of a link is used, so no link leads to another host. Raises EdgekError."""
+        try:
+            answer = await self._ask("GET", f"tags/list?{query}")
+            names = orjson.loads(answer.body)["tags"] or []
+            if not (isinstance(names, list) and all(isinstance(name, str) for name in names)):
+                raise TypeError
+            if link := _NEXT.search(answer.headers.get("link", "")):
+                return names, urlsplit(link[1]).query
+        except Passing:
+            raise
+        except (EdgekError, *_MALFORMED):
+            raise EdgekError(f"{self._host} gives no list of this image's tags") from None
+        if len(names) == PAGE_TAGS:  # After a full page, the link is optional.
+            return names, urlencode({"n": PAGE_TAGS, "last": names[-1]})
+        return names, ""
 
     async def compare(self, old: Sequence[str], ids: set[str], hosts: Collection[str]) -> Offer:
         """Describe the tag's image for a workload whose own has the digests `old` and one of these

@@ -2,6 +2,7 @@
 
 GET                       lists what the last checks have found
 POST .../check            first asks the registries, for the workloads that the client may change
+POST .../versions         asks the registries for newer versions of those workloads' tags
 POST .../take[?dryRun=]   takes the offers of one namespace, and then lists
 """
 
@@ -10,12 +11,15 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from edgek.api.core import Namespace
+from edgek.api.document import Document
 from edgek.api.meta import ObjectKey
+from edgek.api.stored import digests
 from edgek.api.workload import Workload
 from edgek.controllers.access import powers
 from edgek.controllers.access.authorizer import Access
 from edgek.controllers.runtime.events import event_document, put_event
 from edgek.errors import BadRequest, Conflict, NotFound
+from edgek.projects import wording
 from edgek.projects.project import Project, updatable
 from edgek.projects.updates import probation
 from edgek.projects.updates.triggers import start_update
@@ -28,6 +32,8 @@ from edgek.status.reports.newer_images import Problems, item
 
 async def serve(context: Context, route: Route, request: Request) -> Reply:
     await caught_up(context)
+    if route.rest == ("versions",):
+        return Reply.json({"newerVersions": await _newer_versions(context, request)})
     problems: Problems | None = None
     checked: list[Workload] = []
     if route.rest == ("check",):
@@ -44,6 +50,29 @@ async def serve(context: Context, route: Route, request: Request) -> Reply:
         for w in sorted(_chosen(context, request), key=lambda w: (w.key.namespace, w.key.name))
     ]
     return Reply.json({"items": items})
+
+
+async def _newer_versions(context: Context, request: Request) -> list[Document]:
+    """It uses the workloads' pull Secrets, and so needs the same right as a check."""
+    chosen = {w.key: w for w in _chosen(context, request) if context.may("patch", w.key)}
+    found = await context.tags().newer_versions(chosen.values()) if chosen and context.tags else {}
+    entries: list[Document] = []
+    for (key, image), newer in sorted(found.items()):
+        if newer.tags or newer.problem:
+            containers = digests.with_stand_ins(chosen[key]).spec.every_container
+            container = [each.name for each in containers if each.image == image][-1]
+            entry: Document = {
+                "namespace": key.namespace,
+                "kind": key.kind,
+                "name": key.name,
+                "service": wording.service_of(chosen[key], context.cache.snapshot, container),
+                "image": image,
+                "tags": newer.tags,
+                "source": newer.source,
+                "problem": newer.problem,
+            }
+            entries.append(entry)
+    return entries
 
 
 def _chosen(context: Context, request: Request) -> list[Workload]:

@@ -33,7 +33,11 @@ async def edgek(tmp_path):
             for each in workloads
         }
 
-    async with serving(tags=lambda: SimpleNamespace(check=check)) as world:
+    async def newer_versions(_workloads):
+        return {}
+
+    checker = SimpleNamespace(check=check, newer_versions=newer_versions)
+    async with serving(tags=lambda: checker) as world:
         yield Edgek(world, tmp_path)
 
 

@@ -57,6 +57,19 @@ async def test_a_viewer_sees_the_last_check_and_an_editor_checks_only_its_namesp
         assert await it.code("", "GET", f"{PATH}?namespace=shpo") == 404
 
 
+async def test_a_search_for_newer_versions_needs_the_right_of_a_check():
+    async def newer_versions(workloads):
+        asked.extend(each.key.namespace for each in workloads)
+        return {}
+
+    asked = []
+    async with cluster(tags=lambda: SimpleNamespace(newer_versions=newer_versions)) as it:
+        await it.put(service("web"), service("web", "bank"))
+        for user, namespaces in ("vera", []), ("ed", ["shop"]):
+            assert await it.code(user, "POST", f"{PATH}/versions") == 200
+            assert asked == namespaces
+
+
 async def test_an_update_needs_the_rights_to_every_member_and_its_files():
     async with cluster() as it:
         role = doc("Role", "deploy", rules=[rule("get list patch", "deployments", "apps")])

@@ -8,6 +8,7 @@ import pytest
 
 from edgek.cli.objects import probation_wait, update
 from edgek.cli.root import run
+from edgek.client.failure import Failure
 
 
 class Agent:
@@ -18,6 +19,8 @@ class Agent:
 
     def request(self, _method, target):
         path, _, text = target.partition("?")
+        if path.endswith("/versions"):
+            raise Failure("the agent is restarting")  # That must change no exit code.
         query = parse_qs(text)
         names = query.get("namespace", self.states)
         if path.endswith("/take") and "dryRun" not in query:
