@@ -43,6 +43,20 @@ def split_hint(message: str) -> tuple[str, str]:
     return text, hint.removesuffix(")")
 
 
+def pull_error(message: str) -> str:
+    """Return what the registry or Podman has said, from the message of a failed pull."""
+    return re.sub(r'^Back-off pulling image "[^"]*":? ?', "", split_hint(message)[0])
+
+
+def backup_problem(problem: str) -> tuple[str, str, str]:
+    """Split a BackupSchedule's problem into the failure, its advice and restic's own words."""
+    text, hint = split_hint(problem)
+    text, _, output = text.partition(" (restic: ")
+    if found := re.fullmatch(r"(.*the repository .*); ([^;]*)", text):
+        text, hint = found[1], hint or found[2]
+    return text, hint, output.removesuffix(")")
+
+
 def message_and_hint(status: Mapping[str, Any]) -> tuple[str, str]:
     """Return a Status's message and `details.hint`, or else the hint at the end of its message."""
     message = str(status["message"])

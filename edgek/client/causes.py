@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from itertools import groupby
 from typing import Any
 
+from edgek.api.answers import messages
 from edgek.client import kinds, targets
 from edgek.client.failure import one_line
 from edgek.util.humanize import ago
@@ -32,6 +33,13 @@ def cause_lines(causes: Sequence[Entry], *, every: bool = False) -> list[str]:
         if len(same) > len(shown):
             out.append(f"{state:<9}  ... and {len(same) - len(shown)} more: edgek status --all")
     return out
+
+
+def message_lines(cause: Entry, *, with_choices: bool = False) -> list[str]:
+    """Tell a cause in the words of its Compose project, if the agent has sent those."""
+    if "message" not in cause:
+        return cause_lines([cause])
+    return list(map(one_line, messages.lines(cause["message"], with_choices=with_choices)))
 
 
 def headline(cause: Entry) -> str:

@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from datetime import datetime
 from hashlib import blake2s
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from edgek.api.core import Namespace
 from edgek.api.machinery import times
@@ -26,6 +26,9 @@ from edgek.controllers.findings import evidence, findings_of
 from edgek.controllers.lifecycle.gc import gone_owners
 from edgek.controllers.lifecycle.namespace import REMAINING
 from edgek.util.classes import evolve, field, frozen
+
+if TYPE_CHECKING:
+    from edgek.api.answers.messages import Message
 
 SETTLED, SETTLING, UNSETTLED = "Settled", "Settling", "Unsettled"
 WARNING = "Warning"  # the state of a Cause only
@@ -82,6 +85,8 @@ class Cause:
     recurring: bool = False  # It is an oscillation.
     topic: str = ""  # what tells it from every other cause
     successor: ObjectKey | None = None  # as in Caution
+    # What a notification says in place of the reason, if it is about a Compose project.
+    message: Message | None = field(default=None, kw_only=True, eq=False)
 
     @property
     def id(self) -> str:

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from edgek.api.advice import RETRY_UP, command
+from edgek.api.apps import Deployment
 from edgek.api.kinds.gitsource import CREATOR
+from edgek.api.kinds.job import Job
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.pod import Pod
 from edgek.api.meta import Object, ObjectKey
@@ -11,6 +13,13 @@ from edgek.api.podspec.options import COMPOSE_PROJECT, COMPOSE_SERVICE, listed
 from edgek.cluster.cache.snapshot import Snapshot, workload_of
 
 EDIT_FILE = "edit the Compose file"
+
+
+def has_compose(snapshot: Snapshot, namespace: str | None = None) -> bool:
+    """Return whether a Compose project has a service or data in the namespace, or in any."""
+    kinds: tuple[type[Object], ...] = (Deployment, Job, PersistentVolumeClaim)
+    objects = (obj for cls in kinds for obj in snapshot.list(cls, namespace))
+    return any(COMPOSE_PROJECT in obj.metadata.labels for obj in objects)
 
 
 def service_of(obj: Object, snapshot: Snapshot, container: str = "") -> str:

@@ -2,6 +2,7 @@
 
 behaviours/     each kind's verdict, columns and description, and the list of its controllers
 explain/        the causes and remedies that verdicts share, `why`, and dry runs
+words/          causes as the owner of a Compose project reads them
 reports/        the answers about projects, failovers, starts and newer images
 settledness/    records the transitions that verdicts remember, and follows the cluster's verdict
 printers/       tables and `describe`

@@ -110,7 +110,7 @@ def test_a_pool_is_unsettled_without_its_grant_and_keeps_its_owners_with_it(host
     said = told(host, "cannot write to /mnt/pool")
     grant = re.search(r"`(sudo edgek host folder [^`]*)`", said)[1]
     assert "bindfs" in host.run(f"script -qec '{grant}' /dev/null", "y\n")
-    host.run(re.search(r"restart it: (edgek delete \S+ -n pool)", said)[1])
+    host.run(re.search(r"restart it: `([^`]+)`", said)[1])
     host.settle()
 
     inside(host, "pool", "cd /pool/films; echo new >> old; mkdir d; touch d/a; ln d/a b")
@@ -125,7 +125,7 @@ def test_a_pool_is_unsettled_without_its_grant_and_keeps_its_owners_with_it(host
     assert "not supported" in host.attempt(f'python3 -c "{read}" {view}').stderr
 
     host.run("systemctl kill --signal=KILL /mnt/pool; systemctl restart /mnt/pool")
-    host.run(re.search(r"restart it: (edgek delete \S+ -n pool)", told(host, "has lost /pool"))[1])
+    host.run(re.search(r"restart it: `([^`]+)`", told(host, "has lost /pool"))[1])
     host.settle()
     assert inside(host, "pool", "cat /pool/films/old") == "old\nnew\n"
 
@@ -282,7 +282,7 @@ def test_services_wait_for_their_disks_and_start_when_those_come(host):
     host.reboot()
     for point in (f"{APPS}/db/data", "/mnt/nas", "/mnt/usb"):
         said = told(host, f"needs the disk at {point}, which is not mounted")
-    told(host, "make its disk available on node mounts")
+    told(host, "make its disk available on host mounts")
     assert not any(running(host, name) for name in ("db", "films", "stick"))
     assert host.attempt("edgek project snapshot db --timeout 30s").returncode != 0
     assert "/etc/fstab" in host.attempt("edgek host forget-disk /mnt/nas").stderr

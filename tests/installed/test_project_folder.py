@@ -165,7 +165,7 @@ def test_a_failover_reports_the_lost_rows_and_a_move_brings_the_data_home(site):
     began = time.time()
     pi.run("echo edited > /srv/shop/motd.txt")
     move = "edgek project move shop pi"
-    assert f"`{move}`" in attic.attempt("edgek status").stdout
+    assert f"`{move}`" in attic.attempt("edgek why shop").stdout
     pi.run(f"{move} --yes")  # Another host would need SSH to reach the folder.
     assert pi.run("cat /srv/shop/motd.txt") == "hi\n"
     assert "changed meanwhile ('motd.txt')" in pi.attempt("edgek status").stdout

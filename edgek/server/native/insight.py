@@ -34,6 +34,7 @@ from edgek.controllers.settled import (
     Summary,
     summarise,
 )
+from edgek.projects.wording import has_compose
 from edgek.server.context import Context, not_found
 from edgek.server.http.messages import Query, Request
 from edgek.server.native import conflicts
@@ -58,17 +59,12 @@ OWN_REMEDY = "; `edgek status --all` shows what it means for your objects"
 def status(context: Context, *, every: bool = False) -> dict[str, Any]:
     """The document of `GET status`; keys of the status source win. `every` lifts UNSETTLED_MAX."""
     now = context.now()
-    whole = summary(context.cache.snapshot, now)
-    if context.rights is not None:
-        whole = _visible(context, whole)
+    whole = _summary(context)
     listed = whole.objects if every else whole.objects[:UNSETTLED_MAX]
     entries = [_entry(key, verdict, now) for key, verdict in listed]
     for entry, (key, verdict) in zip(entries, listed, strict=True):
         if verdict.state == UNSETTLED and _has_failed_for_good(context, key):
             entry["failedForGood"] = True
-    causes = sorted(
-        (*whole.causes, *conflicts.warnings(context)), key=lambda c: c.state == SETTLING
-    )
     node = context.config.node_name
     return {
         "node": node,
@@ -76,12 +72,23 @@ def status(context: Context, *, every: bool = False) -> dict[str, Any]:
         "settled": {"state": whole.state, "reason": whole.reason},
         "unsettled": entries,
         "unsettledCount": len(whole.objects),
-        "causes": [_cause(cause) for cause in causes],
+        "causes": causes(context, whole),
         **_part_time(context, whole),
         **_probation(context),
         **_data(context),
         **_host_status(context),
     }
+
+
+def causes(context: Context, whole: Summary | None = None) -> list[dict[str, Any]]:
+    """The causes that the client may see, with the changes in progress last."""
+    every = (*(whole or _summary(context)).causes, *conflicts.warnings(context))
+    return [_cause(context, cause) for cause in sorted(every, key=lambda c: c.state == SETTLING)]
+
+
+def _summary(context: Context) -> Summary:
+    whole = summary(context.cache.snapshot, context.now())
+    return whole if context.rights is None else _visible(context, whole)
 
 
 def _has_failed_for_good(context: Context, key: ObjectKey) -> bool:
@@ -196,7 +203,8 @@ def why(context: Context, kind: Kind, key: ObjectKey) -> dict[str, Any]:
     entry = _entry(key, settled(obj, snapshot, now), now)
     named = {field: entry.pop(field) for field in ("kind", "namespace", "name")}
     around = summary_around(obj, snapshot, now).causes if entry["state"] == UNSETTLED else ()
-    causes = [_cause(c) for c in _covered(context, (c for c in around if c.state == UNSETTLED))]
+    covered = _covered(context, (cause for cause in around if cause.state == UNSETTLED))
+    causes = [_cause(context, cause) for cause in covered]
     lines = list(explain(obj, snapshot, now))
     return {**named, "settled": entry, "causes": causes, "lines": lines}
 
@@ -253,7 +261,12 @@ def _entry(key: ObjectKey, verdict: Settled, now: float) -> dict[str, Any]:
     }
 
 
-def _cause(cause: Cause) -> dict[str, Any]:
+def _cause(context: Context, cause: Cause) -> dict[str, Any]:
+    message = None
+    if has_compose(context.cache.snapshot):
+        from edgek.status.words import translate  # Other agents do not need its memory.
+
+        message = translate.message_of(cause, context.cache.snapshot, context.now(), context.may)
     return {
         "id": cause.id,
         **cause.key._asdict(),
@@ -266,6 +279,7 @@ def _cause(cause: Cause) -> dict[str, Any]:
         "recurring": cause.recurring,
         # Clients recognise an older agent's answer by the absence of this key.
         "successor": cause.successor._asdict() if cause.successor else None,
+        **({"message": message} if message else {}),
     }
 
 

@@ -253,7 +253,7 @@ def _warnings(node: Node, snapshot: Snapshot) -> Iterator[Caution]:
         from edgek.status.explain import links  # An idle agent does not need its memory.
 
         yield links.warning(link)
-    yield from _displaced_projects(node, snapshot)
+    yield from displaced_projects(node, snapshot)
     yield from _label_warnings(node)
     yield from _part_time_warnings(node, snapshot)
 
@@ -290,7 +290,7 @@ def _part_time_warnings(node: Node, snapshot: Snapshot) -> Iterator[Caution]:
         )
 
 
-def _displaced_projects(node: Node, snapshot: Snapshot) -> Iterator[Caution]:
+def displaced_projects(node: Node, snapshot: Snapshot) -> Iterator[Caution]:
     if node.spec.unschedulable or len(snapshot.list(Node)) < 2:
         return
     marks = (claim.metadata.annotations for claim in snapshot.list(PersistentVolumeClaim))

@@ -37,13 +37,13 @@ def remedy(condition: Condition, node: str, snapshot: Snapshot) -> str:
     if condition.type == "PIDPressure":
         return "stop the pod or program that starts so many processes"
     if not snapshot.has(RestorePoint):
-        return _of_disk(condition)
+        return of_disk(condition)
     from edgek.projects.updates.points import retention  # An idle agent does not need its memory.
 
-    return "; ".join((_of_disk(condition), *retention.dismissal_advice(node, snapshot)))
+    return "; ".join((of_disk(condition), *retention.dismissal_advice(node, snapshot)))
 
 
-def _of_disk(condition: Condition) -> str:
+def of_disk(condition: Condition) -> str:
     facts = condition.facts
     if PATH not in facts:  # An older member has reported it.
         return FREE_SPACE

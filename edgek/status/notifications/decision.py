@@ -236,11 +236,13 @@ class Decider:
                 if was and was.resolved_at is not None and abs(wall - was.resolved_at) < RELAPSE_S:
                     relapses = min(was.relapses + 1, len(CALM_S) - 1)
                 size = REASON_BYTES_MAX if cause.state == UPDATED else REASON_CHARS_MAX
+                happened = cause.message["happened"] if cause.message else ""
                 causes[id_] = Told(
                     warning=cause.state == WARNING,
                     update=cause.state == UPDATED,
                     key=tuple(cause.key),
                     reason=cause.reason[:size].encode(errors="replace").decode(),
+                    happened=happened[:size].encode(errors="replace").decode(),
                     recurring=cause.recurring,
                     relapses=relapses,
                     resolved_at=None if id_ in self._present else wall,
@@ -277,5 +279,6 @@ def _bounded(causes: dict[str, Told], wall: float) -> dict[str, Told]:
             if expired or (resolved > RESOLVED_MAX and told.resolved_at != wall):
                 continue
         described += bool(told.key)
-        kept[id_] = told if described <= DESCRIBED_MAX else evolve(told, key=(), reason="")
+        bare = evolve(told, key=(), reason="", happened="")
+        kept[id_] = told if described <= DESCRIBED_MAX else bare
     return {id_: kept[id_] for id_ in causes if id_ in kept}

@@ -12,6 +12,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 import orjson
 
+from edgek.api.answers import messages as in_words
 from edgek.api.kinds.notifier import NotifierSpec, NtfyReceiver
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
@@ -96,10 +97,18 @@ def _entries(message: Message, state: str) -> list[dict[str, object]]:
             "new": cause.id in message.new,
             "reason": _line(cause.reason),
             "remedy": _line(cause.remedy),
+            **({"message": _bounded(cause.message)} if cause.message else {}),
         }
         for cause in sorted(message.causes, key=lambda cause: cause.id not in message.new)
         if cause.state == state
     ]
+
+
+def _bounded(parts: Mapping[str, object]) -> dict[str, object]:
+    return {
+        name: list(map(_line, part)) if isinstance(part, list) else _line(str(part))
+        for name, part in parts.items()
+    }
 
 
 def title_of(spec: NotifierSpec, message: Message) -> str:
@@ -125,7 +134,7 @@ def text_of(message: Message) -> str:
             break
     if message.state == TEST:
         lines = ["This Notifier can deliver messages."]
-    return "\n".join([*lines, f"Sent by node {message.node}, {times.epoch_to_wire(message.at)}"])
+    return "\n".join([*lines, f"Sent by host {message.node}, {times.epoch_to_wire(message.at)}"])
 
 
 def _listed(message: Message, size: int) -> Iterator[str]:
@@ -133,10 +142,10 @@ def _listed(message: Message, size: int) -> Iterator[str]:
     details = size > LINE_BYTES[-1]
     new = [cause for cause in message.causes if cause.id in message.new]
     known = [cause for cause in message.causes if cause.id not in message.new]
-    resolved = map(str, message.resolved.values())
+    resolved = (told.happened or str(told) for told in message.resolved.values())
     sections = {
         "New:": [_item(cause, size, details) for cause in new],
-        "Updated:": [f"- {_line(_update(told), size)}" for told in message.updated],
+        "Updated:": [f"- {_line(_update(told, 'project'), size)}" for told in message.updated],
         "Resolved:": [f"- {_line(text, size)}" for text in resolved if text],
         "Still open:": [_item(cause, size, details and message.is_reminder) for cause in known],
     }
@@ -149,12 +158,16 @@ def _listed(message: Message, size: int) -> Iterator[str]:
         yield f"- and {more} more; see edgek status"
 
 
-def _update(told: Told) -> str:
-    return f"namespace {ObjectKey(*told.key).namespace}: {told.reason}" if told.key else "a project"
+def _update(told: Told, noun: str = "namespace") -> str:
+    return f"{noun} {ObjectKey(*told.key).namespace}: {told.reason}" if told.key else "a project"
 
 
 def _item(cause: Cause, size: int, details: bool) -> str:
     mark = "warning: " if cause.state == WARNING else ""
+    if cause.message:
+        first, *rest = in_words.lines(cause.message)
+        shown = (f"- {mark}{first}", *(f"  {line}" for line in rest if details))
+        return "\n".join(_line(line, size) for line in shown)
     lines = [f"- {_line(f'{cause.key}: {mark}{cause.reason}', size)}"]
     if details and cause.remedy:
         lines.append(f"  Remedy: {_line(cause.remedy, size)}")

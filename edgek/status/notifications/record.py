@@ -34,6 +34,7 @@ class Told:
     warning: bool = False
     key: tuple[str, ...] = ()  # kind, namespace and name
     reason: str = ""
+    happened: str = ""  # the same in the words of its Compose project
     recurring: bool = False  # It is an oscillation, which only a history shows.
     update: bool = False  # It is no problem, and counts as resolved from the start.
     relapses: int = 0  # how often in a row it soon came back

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 
 import trio
-from attrs import define, field
+from attrs import define, evolve, field
 
 from edgek.api.core import Secret
 from edgek.api.kinds.notifier import Notifier, NotifierSpec
@@ -22,8 +22,9 @@ from edgek.api.stored import offers
 from edgek.api.workload import Workload
 from edgek.cluster.cache.cache import Cache
 from edgek.cluster.store.api import Store
-from edgek.controllers.settled import Summary
+from edgek.controllers.settled import SETTLING, Summary
 from edgek.errors import EdgekError
+from edgek.projects.wording import has_compose
 from edgek.status.explain.causes import Cause
 from edgek.status.notifications import messages, record, sending, status
 from edgek.status.notifications.decision import Decider, Moment
@@ -129,7 +130,7 @@ class Sender:
         now = trio.current_time()
         summary = self._summary()
         rest_s = REST_FACTOR * (trio.current_time() - now)
-        causes = (*summary.causes, *self._news())
+        causes = list(map(self._with_message, (*summary.causes, *self._news())))
         wake_at = min(
             self._attend(notifier, self._entries[uid], causes, nursery)
             for uid, notifier in notifiers.items()
@@ -141,6 +142,14 @@ class Sender:
         if self._announced and any(each.spec.namespaces for each in notifiers.values()):
             return min(wake_at, now + SPREAD_S)
         return wake_at
+
+    def _with_message(self, cause: Cause) -> Cause:
+        snapshot = self._cache.snapshot
+        if cause.state in (SETTLING, record.UPDATED) or not has_compose(snapshot):
+            return cause
+        from edgek.status.words import translate  # Other agents do not need its memory.
+
+        return evolve(cause, message=translate.message_of(cause, snapshot, self._clock()))
 
     def _news(self) -> Iterable[Cause]:
         if not any(each.follows_tags() for each in self._cache.snapshot.list(WorkloadPolicy)):

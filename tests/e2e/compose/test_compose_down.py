@@ -1,6 +1,7 @@
 """`edgek compose down`, `stop` and `kill` on real hosts, in what Docker has no equal for."""
 
 import json
+import re
 import shlex
 
 import pytest
@@ -86,7 +87,7 @@ def test_a_killed_service_stays_down_until_up(pair):
     project.compose("kill", "app")
     cluster("restart", project.host.name, name=CLUSTER)
     project.host.edgek("compose", "restart", "db", cwd=project.folder)
-    assert "service app was killed" in project.host.edgek("status", check=False)
+    assert re.search(r"Service app of \S+ was killed", project.host.edgek("status", check=False))
     project.up()
     assert project.log() == ["opens", "opens", "db", "opens", "opens"]
 

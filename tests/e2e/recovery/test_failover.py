@@ -112,7 +112,7 @@ def test_the_survivor_takes_over_the_projects_and_all_that_the_dead_host_led() -
         until(lambda: has_restarted(two), True, 180)
         status = two.run("edgek", "status", check=False).stdout
         assert "Unsettled: 1 problem" in status
-        assert "it has the data of blog, wiki" in status
+        assert "It has the data of blog, wiki" in status
         assert "`edgek node failover node1`" in status
         assert "edgek compose -p blog logs" not in status
         assert "home node back" not in status

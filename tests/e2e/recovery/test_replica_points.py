@@ -150,7 +150,9 @@ def test_an_emptied_folder_is_reported_until_it_is_an_inbox(tmp_path: Path) -> N
         first.edgek("uncordon", second.name)
         fill_and_empty()
         until(lambda: "was removed between" in status(), True, 90)
-        said = status() + first.edgek("volume", "recover", "diary/consume")
+        said = first.edgek("why", "diary", check=False) + first.edgek(
+            "volume", "recover", "diary/consume"
+        )
         assert "1970" not in said
         first.run(*shlex.split(re.search(r"`(edgek project dismiss [^`]*--inbox[^`]*)`", said)[1]))
         first.edgek("apply", "-f", str(first.projects_dir / "diary"))

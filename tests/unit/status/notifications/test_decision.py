@@ -539,4 +539,4 @@ def test_an_update_is_told_once_and_is_never_resolved(others, said):
     world.run(600, step_s=10)
     (message,) = world.messages[before:]
     assert (message.state, message.is_reminder) == (said, False)
-    assert text_of(message).startswith("Updated:\n- namespace default: web (1 to 2)\n")
+    assert text_of(message).startswith("Updated:\n- project default: web (1 to 2)\n")

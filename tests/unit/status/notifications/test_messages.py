@@ -41,7 +41,7 @@ def test_the_json_document():
         "time": "1970-01-01T00:00:00Z",
         "title": "Cluster barn is Unsettled",
         "text": 'New:\n- Pod shop/web: it said "no"\n  Remedy: fix it\n'
-        "Sent by node n1, 1970-01-01T00:00:00Z",
+        "Sent by host n1, 1970-01-01T00:00:00Z",
         "reasons": [{**WEB._asdict(), "reason": 'it said "no"', "remedy": "fix it", **news}],
         "reasonCount": 1,
         "reminder": False,

@@ -1,0 +1,1 @@
+"""Tells causes in the words of a Compose project's owner. It is pure; see `translate.py`."""
