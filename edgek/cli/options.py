@@ -28,6 +28,12 @@ namespace_option = click.option(
 )
 
 
+def is_typed(parameter: str) -> bool:
+    """Return whether the running command got this parameter on its command line."""
+    source = click.get_current_context().get_parameter_source(parameter)
+    return source is click.core.ParameterSource.COMMANDLINE
+
+
 def _project(_ctx: click.Context, _param: click.Parameter, name: str | None) -> str:
     if name == "":  # An unset shell variable must not choose all projects.
         raise click.BadParameter("the value is empty")

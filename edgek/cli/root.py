@@ -39,7 +39,6 @@ _IGNORE_NAMESPACE = frozenset(
         "explain",
         "help",
         "members",
-        "status",
         "taint",
         "uncordon",
         "version",

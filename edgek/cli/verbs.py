@@ -57,7 +57,7 @@ SECTIONS = {
     },
     "Inspect and debug": {
         "ps": ("plain.ps:ps", "List the containers of all Compose projects"),
-        "why": ("inspect.why:why", "Explain the state of an object"),
+        "why": ("inspect.why:why", "Explain the state of a project or an object"),
         "loops": ("inspect.loops:loops", "List what each control loop wants, sees and did"),
         "notify": ("inspect.notify:notify", "Send a test message through a Notifier"),
         "dismiss": ("inspect.dismiss:dismiss", "Say that you have fixed an oscillation"),

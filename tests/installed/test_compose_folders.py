@@ -74,7 +74,7 @@ def test_apply_then_grant(boot):
     assert host.run("edgek exec -n blog deploy/web -- cat /var/www/html/page") == "kept\n"
     assert host.run("edgek exec -n blog deploy/web -- cat /linked/file") == "followed\n"
     assert "nodeName" not in host.get("deploy/db -n blog")["spec"]["template"]["spec"]
-    assert "/home/pi/blog/site.conf (claim folder-site-conf)" in host.run("edgek data -n blog")
+    assert "/home/pi/blog/site.conf  " in host.run("edgek data -n blog")
 
     said = as_pi("cp -d ../blog/{compose.yaml,linked} .; edgek apply -f .", "copy")
     assert "the files here are not used" in said
@@ -91,7 +91,7 @@ def test_apply_then_grant(boot):
     as_pi(f"sudo find . -mindepth 1 ! -name linked -delete; {move} --yes", "moved")
     assert "not used" not in as_pi("edgek apply -f . --wait", "moved")
     assert sql("select * from t") == "42\n"
-    assert "/home/pi/moved/data (claim folder-data)" in host.run("edgek data -n blog")
+    assert "/home/pi/moved/data  " in host.run("edgek data -n blog")
     assert host.exists("/home/pi/blog/data/PG_VERSION")
 
     said = as_pi(f"echo '{NOTES}' > compose.yaml; edgek compose up -d || echo refused", "notes")

@@ -124,7 +124,9 @@ def test_a_corrected_mount_names_the_volume_that_has_the_data(host):
     up(host, "pg", image="localhost/db:18", volumes=["kept:/db/data"])
     inside(host, "pg", "echo row > /db/rows")
     said = up(host, "pg", image="localhost/db:18", volumes=["kept:/db"])
-    host.run(re.search("`(edgek volume export pg/hub-db .*?)`", " ".join(said.split()))[1])
+    assert "`edgek why pg`" in " ".join(said.split())
+    host.run(re.search("`(edgek volume export pg/hub-db .*?)`", host.run("edgek why pg"))[1])
+    host.run("edgek project dismiss pg")
     eventually(lambda: inside(host, "pg", "cat /db/rows") == (0, "row\n"), "the rows")
     assert "taken its place" not in host.attempt("edgek status").stdout
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import closing, suppress
+from pathlib import Path
 from urllib.parse import quote
 
 from edgek.api.document import Doc
@@ -28,13 +29,24 @@ def ask(client: Client, node: str) -> Doc:
     return found
 
 
-def of_this_host() -> list[str]:
-    """Return the claims whose volumes are on this host, as far as its agent says."""
+def of_this_host(below: Path | None = None) -> list[str]:
+    """Return the claims whose volumes are on this host, as far as its agent says.
+
+    With `below`, leave out those whose data lies outside that folder."""
     with suppress(Failure), closing(Client()) as client:
         node = cluster.get(client, "cluster")["node"]
         volumes = cluster.get(client, f"removals/{node}")["volumes"]
+        if below:
+            docs = client.get("/api/v1/persistentvolumes")["items"]
+            outside = {doc["metadata"]["name"] for doc in docs if _is_outside(doc, below)}
+            volumes = [volume for volume in volumes if volume["name"] not in outside]
         return [_claim(volume) for volume in volumes if volume["claim"]]
     return []
+
+
+def _is_outside(volume: Doc, folder: Path) -> bool:
+    source = volume["spec"].get("hostPath") or volume["spec"].get("local")
+    return bool(source) and not Path(source["path"]).resolve().is_relative_to(folder.resolve())
 
 
 def lines(found: Doc) -> Iterator[str]:

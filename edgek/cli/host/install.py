@@ -143,9 +143,9 @@ def uninstall(purge: bool, yes: bool, volumes_to: Path | None) -> None:
             raise Failure(f"{warning} Nothing was removed.", "To go on without asking, add --yes.")
         from edgek.cli.cluster import stranded
 
-        if claims := stranded.of_this_host():
-            warning += f" This host has the data of the claims {', '.join(claims)}."
-        if not _confirm(f"{warning} Go on?"):
+        if claims := stranded.of_this_host(below=STATE):
+            warning += f" That includes the volumes {', '.join(claims)}."
+        if not _confirm(f"{warning} Folders elsewhere stay. Go on?"):
             raise Failure("Nothing was removed.")
     linked = STATE.resolve() if STATE.is_symlink() else None
     terminal = Terminal(asks_on_stdout=True)

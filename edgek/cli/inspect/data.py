@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import os
+from contextlib import suppress
 from pathlib import PurePosixPath
 from urllib.parse import urlencode
 
 import click
 
 from edgek.api.document import Doc
-from edgek.cli import options
+from edgek.cli import naming, options
 from edgek.cli.output import formats as output
 from edgek.cli.output import reports
 from edgek.client import cluster, left_out, projects
@@ -22,11 +23,12 @@ POLICY = "unprotected"  # the WorkloadPolicy that --waive writes
 @click.command(
     epilog=options.examples("""
 edgek data -A
-edgek data -n blog -o json
-edgek data -n blog --waive /mnt/media
-edgek data -n blog --leave-out ./data/library
+edgek data blog -o json
+edgek data blog --waive /mnt/media
+edgek data blog --leave-out ./data/library
 """)
 )
+@click.argument("project", required=False, shell_complete=naming.complete_projects)
 @click.option(
     "--waive",
     "waived",
@@ -46,6 +48,7 @@ edgek data -n blog --leave-out ./data/library
 @options.all_namespaces_option
 @reports.form_option
 def data(
+    project: str | None,
     waived: tuple[str, ...],
     leave_out: tuple[str, ...],
     once: bool,
@@ -57,7 +60,8 @@ def data(
     """List every place where workloads keep data, and what protects it.
 
     The last columns have the age of its newest snapshot, replica and off-site backup. Backup files
-    are not counted. See `edgek help protecting-data`.
+    are not counted. In a Compose project's folder, you can leave its name out. See `edgek help
+    protecting-data`.
     """
     changes = [places for places in (waived, leave_out, include) if places]
     if len(changes) > 1:
@@ -66,6 +70,13 @@ def data(
         raise click.UsageError("--once needs --leave-out")
     if changes and everywhere:
         raise Failure("a waiver belongs to one namespace", "name it with -n instead of -A")
+    if project is not None:
+        if everywhere:
+            raise click.UsageError("give either PROJECT or -A")
+        typed = namespace if options.is_typed("namespace") else None
+        namespace = naming.project(Client(), project, typed)
+    elif not everywhere and not _is_chosen(namespace):
+        namespace = _implied(Client(), is_change=bool(changes))
     if waived:
         _waive(Client(), namespace, waived)
         return
@@ -86,6 +97,26 @@ def data(
     else:
         where = "" if everywhere else f" in namespace {namespace}; -A lists all namespaces"
         click.echo(f"No data found{where}.", err=True)
+
+
+def _is_chosen(namespace: str) -> bool:
+    """Return whether -n, the environment or the context names the namespace."""
+    is_stated = options.is_typed("namespace") or bool(os.environ.get("EDGEK_NAMESPACE"))
+    return is_stated or namespace != "default"
+
+
+def _implied(client: Client, *, is_change: bool) -> str:
+    """Return the project of the current folder, or else the default namespace.
+
+    Remedies for that namespace have no -n, and must never waive another project's data."""
+    with suppress(Failure, OSError):
+        name = naming.project(client, None, None)
+        present = {project["name"] for project in projects.listed(client)}
+        if name in present - {"default"}:
+            if not (is_change and "default" in present):
+                return name
+            click.echo(f"This changes the namespace default. For {name}, add -n {name}.", err=True)
+    return "default"
 
 
 def _leave_out(

@@ -1,4 +1,4 @@
-"""`edgek status`: prints the cluster's state with its causes, and the agent's health."""
+"""`edgek status`: prints the projects, the cluster's state, and the agent's health."""
 
 from __future__ import annotations
 
@@ -8,10 +8,12 @@ import sys
 
 import click
 
-from edgek.cli import options
+from edgek.api.document import Doc
+from edgek.cli import complete, options
 from edgek.cli.output import formats as output
-from edgek.cli.output import reports
+from edgek.cli.output import project_page, reports
 from edgek.cli.output.status_page import lines
+from edgek.client.causes import object_lines
 from edgek.client.failure import printable
 from edgek.client.http import Client
 
@@ -21,6 +23,7 @@ PATH = "/apis/edgek.dev/v1/status"
 @click.command(
     epilog=options.examples("""
 edgek status
+edgek status -n blog       only this Compose project
 edgek status --all         also every object that has not settled
 edgek status -w            keep it up to date
 edgek status -o json
@@ -28,23 +31,51 @@ edgek status -o json
 )
 @click.option("--all", "every", is_flag=True, help="Also list each object that is not Settled.")
 @click.option("-w", "--watch", is_flag=True, help="Keep printing changes.")
+@click.option(
+    "-n",
+    "--namespace",
+    "project",
+    metavar="PROJECT",
+    default="",
+    shell_complete=complete.namespaces,
+    help="Show only this Compose project. JSON and YAML stay whole.",
+)
 @reports.form_option
-def status(every: bool, watch: bool, form: str) -> None:
-    """Show the cluster's state, each cause with its remedy, and the agent's health."""
+def status(every: bool, watch: bool, project: str, form: str) -> None:
+    """Show the projects and what needs doing, the cluster's state, and the agent's health."""
     client = Client()
     path = f"{PATH}?all={str(every or form != 'text').lower()}"
+    if form == "text":
+        path += "&projects=true"
     if watch:
-        _watch(client, f"{path}&watch=true", form, every)
+        _watch(client, f"{path}&watch=true", form, project, every)
         return
     report = client.get(path)
     if form == "text":
         width = shutil.get_terminal_size().columns if options.on_terminal(sys.stdout) else None
-        output.write(printable("\n".join(lines(report, every=every, width=width)) + "\n"))
+        output.write(printable("\n".join(_page(report, project, every, width)) + "\n"))
     else:
         reports.show(report, form)
 
 
-def _watch(client: Client, path: str, form: str, every: bool) -> None:
+def _page(report: Doc, project: str, every: bool, width: int | None = None) -> list[str]:
+    """An older agent names no projects, so its page is always whole."""
+    if not project or not report.get("projects"):
+        return lines(report, every=every, width=width)
+    from edgek.cli.naming import given_namespace
+
+    name = given_namespace(project)
+    found = next((it for it in report["projects"] if it["name"] == name), None)
+    if found is None:
+        note = f"{project} is not among the Compose projects, so everything is shown."
+        return [note, "", *lines(report, every=every, width=width)]
+    out = project_page.of_one(found, report)
+    if every and (objects := [it for it in report["unsettled"] if it["namespace"] == name]):
+        out += ["", *object_lines(objects)]
+    return out
+
+
+def _watch(client: Client, path: str, form: str, project: str, every: bool) -> None:
     from edgek.cli.output.live import Live
 
     live = Live()
@@ -56,4 +87,4 @@ def _watch(client: Client, path: str, form: str, every: bool) -> None:
         elif form == "yaml":
             output.write("---\n" + output.yaml_text(report))
         else:
-            live.show(lines(report, every=every))
+            live.show(_page(report, project, every))

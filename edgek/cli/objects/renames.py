@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from edgek.api import released_texts
 from edgek.api.document import Doc
-from edgek.client.causes import cause_lines
+from edgek.client.causes import message_lines
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 
@@ -27,7 +27,8 @@ def lines(client: Client, claims: Sequence[Doc]) -> list[str]:
         causes = client.get("/apis/edgek.dev/v1/status").get("causes", ())
     except Failure:  # The objects are stored, so the command has succeeded.
         return []
-    return cause_lines([it for it in causes if any(_is_successor(new, it) for new in claims)])
+    warnings = (it for it in causes if any(_is_successor(new, it) for new in claims))
+    return [line for warning in warnings for line in message_lines(warning)]
 
 
 def _is_successor(claim: Doc, cause: Doc) -> bool:

@@ -6,7 +6,6 @@ from collections.abc import Callable, Sequence
 from urllib.parse import urlencode
 
 import click
-from click.core import ParameterSource
 
 from edgek.api.document import Doc
 from edgek.cli import options
@@ -31,7 +30,8 @@ Ask = Callable[..., list[Doc]]
     epilog=options.examples("""
 edgek update                        list what has a newer image
 edgek update -n blog deploy/web     update one service
-edgek update -n blog                update a project
+edgek update -n blog                update a project; a terminal is asked first
+edgek update -n blog --all          the same, without that question
 edgek update --all                  update every project, one at a time
 """)
 )
@@ -55,8 +55,7 @@ def update(
     wait shows its log, and the keys a, e and u accept, extend and undo it. The
     timeout counts for each project. See `edgek help updates`.
     """
-    source = click.get_current_context().get_parameter_source("namespace")
-    is_named = bool(args) or source is ParameterSource.COMMANDLINE
+    is_named = bool(args) or options.is_typed("namespace")
     if len(args) == 1 and "/" not in args[0]:
         hint = f"for a project, write -n {args[0]}; for a service, deploy/{args[0]}"
         raise Failure(f"specify what {args[0]} is", hint)
@@ -83,7 +82,9 @@ def update(
         if dry_run:
             ask("/take", where)
             say(f"would update {', '.join(_at(it) for it in due if it['namespace'] == where)}")
-        elif _is_declined(client, where, names):
+        elif not (args or everything or _is_meant(where, due)) or _is_declined(
+            client, where, names
+        ):
             faults.append(f"{where} was not updated")
         else:
             deadline = Deadline(timeout_s)
@@ -99,6 +100,14 @@ def update(
         say("\n".join(lines))
     if faults:
         raise Failure("; ".join(faults))
+
+
+def _is_meant(project: str, due: Sequence[Doc]) -> bool:
+    """Ask a person, who may have given -n only to narrow the listing. Scripts are not asked."""
+    terminal = Terminal()
+    if terminal.can_ask and any(it["state"] == "Offered" for it in due):
+        return terminal.confirm(f"Update {project} now?")
+    return True
 
 
 def _is_declined(client: Client, project: str, workloads: Sequence[str]) -> bool:

@@ -1,7 +1,8 @@
 """Formats the agent's status document for `edgek status`.
 
-The state and its causes come first, and then the agent's parts. A healthy part takes one line, and
-each problem adds a line. Unknown parts are printed generically.
+Compose projects and their causes come first, then the state and the other causes, and then the
+agent's parts. A healthy part takes one line, and each problem adds a line. Unknown parts are
+printed generically.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Any
 
+from edgek.cli.output import project_page
 from edgek.client.causes import SHOWN_MAX, cause_lines, named, object_lines
 from edgek.util.humanize import binary_size, counted
 
@@ -23,6 +25,7 @@ _SHOWN = (
     "unsettled",
     "unsettledCount",
     "causes",
+    "projects",
     "cache",
     "featureLevel",
 )
@@ -35,14 +38,21 @@ _NOUNS = {"Unsettled": "problem", "Warning": "warning", "Settling": "change"}
 def lines(report: dict[str, Any], *, every: bool = False, width: int | None = None) -> list[str]:
     """`every` leaves nothing out. Otherwise the line of a change is cut to `width`."""
     version = f" (edgek {report['version']})" if report.get("version") else ""
-    out = [_row("node", f"{report['node']}{version}"), _row("state", _state(report))]
-    causes = cause_lines(report.get("causes", ()), every=every)
+    projects = report.get("projects")
+    above = [cause for cause in report.get("causes", ()) if projects and "message" in cause]
+    below = [cause for cause in report.get("causes", ()) if not (above and "message" in cause)]
+    out = [*project_page.of_all(projects, above, every=every), ""] if projects else []
+    where = "below"
+    if above:
+        where = "above and below" if below or _idle(report.get("filedrop")) else "above"
+    out += [_row("node", f"{report['node']}{version}"), _row("state", _state(report, where))]
+    causes = cause_lines(below, every=every)
     if causes:
         out += ["", *(line if every else _fitted(line, width) for line in causes), ""]
     for name, part in report.items():
         if name not in _SHOWN:
             text, *more = _PARTS.get(name, _plain)(part)
-            if more or every or not causes or name not in _ROUTINE:
+            if more or every or not (above or below) or name not in _ROUTINE:
                 out += [_row(name, text), *(" " * HEAD_WIDTH + " " + line for line in more)]
     unsettled = report["unsettled"]
     if unsettled and (every or "causes" not in report):  # An older agent finds no causes.
@@ -52,7 +62,7 @@ def lines(report: dict[str, Any], *, every: bool = False, width: int | None = No
     return out
 
 
-def _state(report: dict[str, Any]) -> str:
+def _state(report: dict[str, Any], where: str) -> str:
     settled, count = report["settled"], report.get("unsettledCount", len(report["unsettled"]))
     states = Counter(cause["state"] for cause in report.get("causes", ()))
     parts = [
@@ -63,7 +73,7 @@ def _state(report: dict[str, Any]) -> str:
     if idle := _idle(report.get("filedrop")):
         parts.append(f"{counted(idle, 'file')} not applied")
     listed = " and ".join(filter(None, (", ".join(parts[:-1]), *parts[-1:])))
-    reason = f"{listed}, listed below" if listed else settled.get("reason")
+    reason = f"{listed}, listed {where}" if listed else settled.get("reason")
     return ": ".join(filter(None, (settled["state"], reason)))
 
 
@@ -99,7 +109,10 @@ def _health(part: Part) -> list[str]:
 
 def _data(part: Part) -> list[str]:
     bare = part["unscheduled"]
-    saved = f"{bare} without scheduled backups" if bare else "all with scheduled backups"
+    faults = [f"{bare} without scheduled backups"] if bare else []
+    if part.get("failingSchedules"):
+        faults.append("a scheduled backup has not succeeded")
+    saved = ", and ".join(faults) or "all with scheduled backups"
     command = "edgek protect" if bare else "edgek data -A"
     return [f"{counted(part['places'], 'place')}, {saved}; see `{command}`"]
 

@@ -12,10 +12,10 @@ import click
 
 from edgek.api.answers.projects import History, Point
 from edgek.api.document import Doc
-from edgek.cli import options
+from edgek.cli import naming, options
 from edgek.cli.output import formats as output
 from edgek.cli.output import reports
-from edgek.cli.projects import common, naming
+from edgek.cli.projects import common
 from edgek.cli.volumes.places import size, warn_of_silent
 from edgek.client import cluster, projects
 from edgek.client.console import Console, say_lines

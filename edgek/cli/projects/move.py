@@ -6,9 +6,9 @@ from contextlib import ExitStack
 
 import click
 
-from edgek.cli import options
+from edgek.cli import naming, options
 from edgek.cli.output import reports
-from edgek.cli.projects import common, move_back, naming
+from edgek.cli.projects import common, move_back
 from edgek.client.console import require_consent
 from edgek.client.failure import Failure
 from edgek.client.http import Client

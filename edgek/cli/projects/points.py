@@ -5,13 +5,13 @@ from __future__ import annotations
 import click
 
 from edgek.api.answers.projects import History, Point
-from edgek.cli import options
-from edgek.cli.inspect.dismiss import accept_losses
+from edgek.cli import naming, options
+from edgek.cli.inspect.dismiss import accept_losses, end_reports
 from edgek.cli.output import reports
-from edgek.cli.projects import common, naming
+from edgek.cli.projects import common
 from edgek.client import kinds, projects
 from edgek.client.console import require_consent
-from edgek.client.failure import Failure
+from edgek.client.failure import Failure, one_line
 from edgek.client.http import Client
 from edgek.client.losses import lost_spans
 from edgek.client.watching import Deadline
@@ -128,7 +128,7 @@ edgek project dismiss paperless --inbox consume    this folder may become empty 
     "inboxes",
     metavar="CLAIM",
     multiple=True,
-    help="Never again report that this claim has lost its files. `edgek data` lists the claims.",
+    help="Never again report that this claim has lost its files. `edgek status` prints its name.",
 )
 @common.dry_run_option
 @reports.form_option
@@ -143,6 +143,8 @@ def dismiss(
     """Accept that writes were rewound, lost or removed.
 
     `edgek status` no longer reports them, and the point that has them may give way to newer ones.
+    It also ends the warning about a volume that nothing uses, and the report of a crash loop or
+    another oscillation, which comes back if that goes on.
     """
     if others and (inboxes or form != "text"):
         raise click.UsageError("--inbox and -o take only one project")
@@ -167,9 +169,11 @@ def _dismiss(
         for inbox in inboxes:
             _mark_inbox(client, kind.path(project, inbox))
         spans = {name: accept_losses(client, kind.path(project, name)) for name in names}
+    ended = end_reports(client, project, dry_run=dry_run)
     if form != "text":
         items = [{"claim": name, "losses": spans[name]} for name in names]
         marked = {"inboxes": list(inboxes)} if inboxes else {}
+        marked |= {"causes": [cause["id"] for cause in ended]} if ended else {}
         reports.show({"project": project, "items": items, **marked}, form)
         return
     verb = "would accept" if dry_run else "accepted"
@@ -178,7 +182,11 @@ def _dismiss(
         common.say(f"{start} {span}" for span in spans[claim])
     verb = "would be" if dry_run else "is now"
     common.say(f"{inbox} {verb} an inbox, which may become empty" for inbox in inboxes)
-    if not (names or inboxes):
+    verb = "Would dismiss" if dry_run else "Dismissed"
+    for cause in ended:
+        text = cause["message"]["happened"] if "message" in cause else cause["reason"]
+        common.say([f"{verb}: {one_line(text)}"])
+    if not (ended or names or inboxes):
         common.say([f"{project} lacks no writes, so there is nothing to dismiss."])
 
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import click
 
-from edgek.cli import options
+from edgek.cli import naming, options
 from edgek.cli.output import reports
-from edgek.cli.projects import common, naming
+from edgek.cli.projects import common
 from edgek.client.console import require_consent
 from edgek.client.failure import Failure
 from edgek.client.http import Client

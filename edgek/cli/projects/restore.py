@@ -8,9 +8,9 @@ from pathlib import Path
 
 import click
 
-from edgek.cli import options
+from edgek.cli import naming, options
 from edgek.cli.output import reports
-from edgek.cli.projects import common, listing, move, naming
+from edgek.cli.projects import common, listing, move
 from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.client.http import Client

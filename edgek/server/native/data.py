@@ -25,7 +25,8 @@ from edgek.api.meta import ObjectKey
 from edgek.controllers.claims.folders import target_of
 from edgek.controllers.storage.places import CLAIM, FOLDER, IMAGE, SHARE, STATIC, Place, inclusion
 from edgek.errors import Conflict, EdgekError
-from edgek.projects.project import Project
+from edgek.projects import wording
+from edgek.projects.project import Project, compose_name
 from edgek.projects.updates.attempts import coverage
 from edgek.server.context import Context, caught_up
 from edgek.server.http.messages import Answer, Call, Query, Reply, Request
@@ -43,6 +44,7 @@ from edgek.util.humanize import binary_size
 
 ANSWER_BYTES_MAX = 4 << 20
 _HEAD = ("NAMESPACE", "KIND", "PLACE", "USED BY", "NODE", "SIZE", "SNAPSHOT", "REPLICA", "BACKUP")
+_COMPOSE_HEAD = tuple({"NAMESPACE": "PROJECT", "NODE": "HOST"}.get(it, it) for it in _HEAD)
 
 
 async def serve(context: Context, route: Route, request: Request) -> Answer:
@@ -60,7 +62,8 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
     items = [
         _item(context, place, taken, parts, is_known=is_read and not unread) for place in found
     ]
-    rows = [_HEAD, *(_row(item, context.now()) for item in items)] if items else []
+    head = _COMPOSE_HEAD if all(_is_of_compose(context, place) for place in found) else _HEAD
+    rows = [head, *map(partial(_row, context), found, items)] if items else []
     table = [row[bool(namespace) :] for row in rows]
     notes = [*silent, *unread, *_advice(items)]
     return Reply.json(DataListing(items=items, warnings=silent + unread, table=table, notes=notes))
@@ -169,10 +172,10 @@ def _left_out(context: Context, place: Place) -> list[str]:
     return sorted(name for name in names if place.name in (name, name.partition("/")[0]))
 
 
-def _row(item: DataPlace, now: float) -> tuple[str, ...]:
+def _row(context: Context, place: Place, item: DataPlace) -> tuple[str, ...]:
     def age(copy: str | None, otherwise: str = "none") -> str:
         time = copy and datetime.fromisoformat(copy).timestamp()
-        return human(max(0, int(now - time))) if time else otherwise
+        return human(max(0, int(context.now() - time))) if time else otherwise
 
     awaited = "not yet" if item["lastBackupKnown"] else "scheduled"
     backup = age(item["lastBackup"], awaited if item["scheduled"] else "none")
@@ -182,20 +185,37 @@ def _row(item: DataPlace, now: float) -> tuple[str, ...]:
         backup += " (not crash-consistent)"
     size = "-" if item["sizeBytes"] is None else binary_size(item["sizeBytes"])
     kind, name = item["kind"], item["name"]
-    if kind == STATIC:
+    is_compose = _is_of_compose(context, place)
+    if kind == STATIC and is_compose and item["path"]:
+        kind, name = FOLDER, item["path"]
+    elif kind == STATIC:
         kind, name = FOLDER, f"{item['path']} (claim {name})".lstrip()
+    elif kind == CLAIM and is_compose:
+        kind = "volume"
     kind += ", read-only" * item["readOnly"] + ", waived" * item["waived"]
     return (
         item["namespace"],
         kind,
         name,
-        ",".join(item["usedBy"]) or "-",
+        ",".join(_user_name(context, key) for key in place.users) or "-",
         item["node"] or "-",
         size,
         age(item["lastSnapshot"]),
         age(item["lastReplica"]),
         backup,
     )
+
+
+def _is_of_compose(context: Context, place: Place) -> bool:
+    objects = [place.claim] if place.claim else map(context.cache.snapshot.find, place.users)
+    return any(obj and compose_name(obj) for obj in objects)
+
+
+def _user_name(context: Context, key: ObjectKey) -> str:
+    """Return the name of a Compose service, or else KIND/NAME."""
+    user = context.cache.snapshot.find(key)
+    service = wording.service_of(user, context.cache.snapshot) if user else ""
+    return service or f"{key.kind.lower()}/{key.name}"
 
 
 def _advice(items: Sequence[DataPlace]) -> Iterator[str]:
@@ -206,13 +226,13 @@ def _advice(items: Sequence[DataPlace]) -> Iterator[str]:
         if item["awaitedFolder"]:
             why = f"edgek why pvc/{item['name']} -n {item['namespace']}"
             yield (
-                f"The data of the claim {item['namespace']}/{item['name']} waits to be put at "
-                f"{item['awaitedFolder']} on node {item['node']}: see `{why}`."
+                f"The data of {item['namespace']}/{item['name']} waits to be put at "
+                f"{item['awaitedFolder']} on {item['node']}: see `{why}`."
             )
         for old in item["staleFolders"]:
             yield (
-                f"The folder {old['path']} on node {old['node']} is stale: the data of the claim "
-                f"{item['namespace']}/{item['name']} is now on node {item['node']}."
+                f"The folder {old['path']} on {old['node']} is stale: the data of "
+                f"{item['namespace']}/{item['name']} is now on {item['node']}."
             )
     bare = [item for item in items if not item["scheduled"] and not item["waived"]]
     for command in sorted({item["toInclude"] for item in bare} - {""}):

@@ -29,6 +29,7 @@ from edgek.controllers.admission import gate
 from edgek.controllers.admission.batch import Batch
 from edgek.controllers.admission.request import NamespaceNotFound, field_errors
 from edgek.errors import BadRequest, EdgekError, FieldError, Invalid, UnknownRoute
+from edgek.projects.wording import has_compose
 from edgek.server.context import Context, admission, caught_up, named, not_found, shown
 from edgek.server.http.messages import TEXT, Answer, Reply, Request, Send, Stream
 from edgek.server.native import conflicts, insight
@@ -302,6 +303,11 @@ def _status(context: Context, request: Request) -> Answer:
 
     def document() -> dict[str, Any]:
         whole = insight.status(context, every=every)
+        # Released commands would print this part raw, so it has to be asked for.
+        if request.query.flag("projects") and has_compose(context.cache.snapshot):
+            from edgek.server.native.projects import compose_overviews
+
+            whole["projects"] = compose_overviews(context)
         if request.query.flag("limits"):
             from edgek.pods.options.container import highest_limits
 

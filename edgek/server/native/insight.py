@@ -152,6 +152,11 @@ def _probation(context: Context) -> Document:
 def _data(context: Context) -> Document:
     found = visible_places(context)
     counts = {"places": len(found), "unscheduled": sum(not place.schedules for place in found)}
+    snapshot = context.cache.snapshot
+    keys = {ObjectKey("BackupSchedule", "", name) for place in found for name in place.schedules}
+    schedules = filter(None, map(snapshot.find, keys))
+    if failing := sum(settled(it, snapshot, context.now()).state == UNSETTLED for it in schedules):
+        counts["failingSchedules"] = failing
     return {"data": counts} if found else {}
 
 

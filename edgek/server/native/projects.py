@@ -49,6 +49,7 @@ from edgek.projects.updates import history
 from edgek.projects.updates.attempts import project_attempts
 from edgek.projects.updates.points import point_requests, restore_plan
 from edgek.projects.updates.records import versions
+from edgek.projects.wording import has_compose
 from edgek.server.context import Context, caught_up, commit, dry_run
 from edgek.server.http.messages import Answer, Query, Reply, Request, Send, Stream
 from edgek.server.http.slow_answer import slow_answer
@@ -151,13 +152,25 @@ async def _send_starts(context: Context, project: str, send: Send) -> None:
 def _list(context: Context) -> list[answers.ListedProject]:
     """Return the visible projects. Only an administrator gets the folders of their last applies."""
     items = list[answers.ListedProject]()
-    for name in reports.names(context.cache.snapshot):
-        if all(context.may("list", ObjectKey(kind, name, "")) for kind in _SHOWN_KINDS):
-            project = Project(name, context.cache.snapshot)
-            record = project.own_files() if is_administrator(context) else None
-            folder = record.folder if record and record.by_administrator else ""
-            items.append({**reports.overview(project, context.now()), "folder": folder})
+    for project in _visible(context):
+        record = project.own_files() if is_administrator(context) else None
+        folder = record.folder if record and record.by_administrator else ""
+        items.append({**reports.overview(project, context.now()), "folder": folder})
     return items
+
+
+def compose_overviews(context: Context) -> list[answers.Overview]:
+    """Return the projects with which `edgek status` opens."""
+    shown = (it for it in _visible(context) if has_compose(it.snapshot, it.name))
+    return [reports.overview(project, context.now()) for project in shown]
+
+
+def _visible(context: Context) -> list[Project]:
+    return [
+        Project(name, context.cache.snapshot)
+        for name in reports.names(context.cache.snapshot)
+        if all(context.may("list", ObjectKey(kind, name, "")) for kind in _SHOWN_KINDS)
+    ]
 
 
 def _project(context: Context, name: str, *, may_be_deleted: bool = False) -> Project:

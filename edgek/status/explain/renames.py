@@ -17,7 +17,7 @@ from edgek.api.kinds.cronjob import CronJob
 from edgek.api.kinds.persistentvolumeclaim import IMAGE_VOLUME, PersistentVolumeClaim
 from edgek.api.kinds.pod_state import created_at
 from edgek.api.machinery import times
-from edgek.api.meta import DISMISSED
+from edgek.api.meta import DISMISSED, ObjectKey
 from edgek.api.podspec.spec import PodSpec
 from edgek.api.workload import WORKLOADS
 from edgek.cluster.cache import claims
@@ -38,9 +38,9 @@ def cautions(old: PersistentVolumeClaim, snapshot: Snapshot) -> Iterator[Caution
             continue
         came_later = new in corrected or created_at(new) > created_at(old)
         if came_later and _dismissed_at(old) < created_at(new) - times.SKEW_S:
-            source, target = ("/".join(each.key[1:]) for each in (old, new))
+            target = "/".join(new.key[1:])
             done = command("dismiss", old.key)
-            copy = f"edgek volume export {source} - | edgek volume import {target} - --replace"
+            copy = copy_command(old.key, new.key)
             if new in at_its_mounts:
                 finding = "has taken its place"
                 condition = "that should have this data"
@@ -53,6 +53,11 @@ def cautions(old: PersistentVolumeClaim, snapshot: Snapshot) -> Iterator[Caution
                 f"or leave both as they are: `{done}`",
                 successor=new.key,
             )
+
+
+def copy_command(old: ObjectKey, new: ObjectKey) -> str:
+    source, target = (f"{key.namespace}/{key.name}" for key in (old, new))
+    return f"edgek volume export {source} - | edgek volume import {target} - --replace"
 
 
 def _is_same_place(*pair: PersistentVolumeClaim) -> bool:

@@ -40,6 +40,7 @@ from edgek.controllers.storage import losses, move
 from edgek.projects import state, wording
 from edgek.projects.project import Project, every_project, updatable
 from edgek.projects.recovery.fetched_points import LOCAL, REPLICA, OtherPoint
+from edgek.projects.start_report import Stage
 from edgek.projects.updates import history
 from edgek.projects.updates.attempts import coverage, group_waits, project_attempts
 from edgek.projects.updates.attempts.group_waits import Wait
@@ -47,9 +48,17 @@ from edgek.projects.updates.points import new_points, restore_plan, timeline
 from edgek.projects.updates.points.point_requests import RequestState, state_of
 from edgek.projects.updates.records import saved_config, versions
 from edgek.status.behaviours.registry import behaviour_of, settled
+from edgek.status.reports import starts
 
 DOWN = "Down"  # the state of a project that has data or a history, and no workload
 UNREACHABLE = "Unreachable"  # the state of one that is meant to run, while all its hosts are away
+# The state of a Compose project that has a service at this stage. The first one counts.
+_NOT_RUNNING = {
+    Stage.FAILED: "Failing",
+    Stage.UNHEALTHY: "Failing",
+    Stage.UPDATING: "Updating",
+    Stage.STARTING: "Starting",
+}
 ROUTES: tuple[type[host_names.Named], ...] = (Ingress, HTTPRoute, IngressRoute)
 
 
@@ -74,7 +83,7 @@ def overview(project: Project, now: float) -> answers.Overview:
     points = points_of(project)
     return {
         "name": project.name,
-        "state": _state(project, hosts),
+        "state": _state(project, hosts, now),
         "settled": summarise([*of_workloads, *of_claims]).state,
         "workloadsSettled": summarise(of_workloads).state,
         "nodes": hosts,
@@ -86,14 +95,18 @@ def overview(project: Project, now: float) -> answers.Overview:
     }
 
 
-def _state(project: Project, hosts: list[str]) -> str:
+def _state(project: Project, hosts: list[str], now: float) -> str:
     """Return the state of a project whose pods and data are on these hosts."""
     states = [state.of_workload(each, project.pods(each)) for each in project.workloads()]
     if not states:
         return DOWN
     intended = state.of_project(states)
-    are_away = bool(hosts) and all(host in project.snapshot.presence.away for host in hosts)
-    return UNREACHABLE if intended == state.RUNNING and are_away else intended
+    if intended != state.RUNNING:
+        return intended
+    if hosts and all(host in project.snapshot.presence.away for host in hosts):
+        return UNREACHABLE
+    stages = starts.stages(project.name, project.snapshot, now)
+    return next((word for stage, word in _NOT_RUNNING.items() if stage in stages), intended)
 
 
 def _addresses(project: Project, pods: Iterable[Pod]) -> Iterator[str]:

@@ -51,6 +51,11 @@ def reports(project: str, snapshot: Snapshot, now: float) -> list[Report]:
     return [_report(workload, snapshot, now) for workload in _services(project, snapshot)]
 
 
+def stages(project: str, snapshot: Snapshot, now: float) -> set[Stage]:
+    """Return the stages that the services of a Compose project are at."""
+    return {start_of(workload, snapshot, now).stage for workload in _services(project, snapshot)}
+
+
 def has_failed_for_good(obj: Object | None, snapshot: Snapshot, now: float) -> bool:
     """Return whether an Unsettled object stays so until a person acts."""
     if isinstance(obj, PersistentVolumeClaim):

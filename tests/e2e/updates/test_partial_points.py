@@ -225,8 +225,8 @@ def test_edgek_update_asks_about_places_and_room_at_once(pair, tmp_path):
         project = Project(host, "moved", outside=("papers",), settings=POLICY, image=image)
         project.fill("library/film")
         publish("second")
-        project.in_terminal(("update", "-n", "moved"), "n", code=1)
-        assert "is updated" in project.in_terminal(("update", "-n", "moved"), "o")
+        project.in_terminal(("update", "-n", "moved", "--all"), "n", code=1)
+        assert "is updated" in project.in_terminal(("update", "-n", "moved", "--all"), "o")
     assert project.log() == ["first", "second"]
 
 

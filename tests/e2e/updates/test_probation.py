@@ -228,7 +228,9 @@ def test_the_keys_extend_undo_and_accept(forge: Forge) -> None:
     forge.begin()
     forge.publish("dead", "latest")
     answers = {"| starting dead": "e", "more to become ready": "u", "[y/N]": "y\n"}
-    code, shown = in_terminal(forge.host, ("update", "-n", forge.name, "--timeout=2m"), answers)
+    code, shown = in_terminal(
+        forge.host, ("update", "-n", forge.name, "--all", "--timeout=2m"), answers
+    )
     assert (code, "was undone" in shown, forge.versions()) == (1, True, {"good"})
     forge.apply("slow")
     status = ("rollout", "status", *forge.service, "--timeout=2m")

@@ -118,4 +118,4 @@ async def test_data_that_waits_for_its_folder_names_it():
             key = ObjectKey(doc["kind"], meta.get("namespace", ""), meta["name"])
             await world.store.commit([Create(key, {**doc, "metadata": meta})])
         answer = (await (await world.client()).ask("GET", "/apis/edgek.dev/v1/data")).json()
-    assert "default/data waits to be put at /srv/app/a.conf on node old" in answer["notes"][0]
+    assert "default/data waits to be put at /srv/app/a.conf on old" in answer["notes"][0]

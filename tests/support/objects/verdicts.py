@@ -65,7 +65,7 @@ def container(
         ),
         last_state=ContainerState(terminated=ended),
     )
-    pod = bench.snapshot.get(Pod, "default", pod.metadata.name)
+    pod = bench.snapshot.get(Pod, pod.metadata.namespace, pod.metadata.name)
     changed = attrs.evolve(pod.status, container_statuses=(status,), phase="Running")
     bench.commit(PutStatus(pod.key, unstructure_part(changed)))
     bench.settle()

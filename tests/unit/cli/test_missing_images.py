@@ -7,7 +7,8 @@ from urllib.parse import parse_qsl, urlsplit
 import pytest
 from click.testing import CliRunner
 
-from edgek.cli.projects import naming, restore
+from edgek.cli import naming
+from edgek.cli.projects import restore
 from edgek.client import projects
 from edgek.client.failure import Failure
 from edgek.procedures.restore import own_files, planning

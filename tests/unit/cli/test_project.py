@@ -5,7 +5,8 @@ from datetime import datetime
 
 import pytest
 
-from edgek.cli.projects import listing, naming
+from edgek.cli import naming
+from edgek.cli.projects import listing
 from edgek.client.failure import Failure
 from edgek.procedures import local_time
 from edgek.procedures.move import report

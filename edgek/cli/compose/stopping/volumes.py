@@ -90,7 +90,8 @@ def trash(context: Context, claims: Sequence[Doc]) -> None:
     bound = [_name(claim) for claim in claims if claim["spec"].get("volumeName")]
     if bound and not context.dry_run:
         lines = [
-            "The data and its snapshots stay in the trash for a day, and leave the restore points.",
+            "The data and its snapshots stay in the trash for a day.",
+            "No restore point has these volumes any more.",
             "A cluster administrator can get the data back. Before the next `up`:",
         ]
         lines += [f"  edgek volume undelete {name} -n {namespace}" for name in bound]

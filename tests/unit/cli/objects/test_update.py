@@ -1,5 +1,6 @@
 """`edgek update` against an agent whose workloads go through given states."""
 
+import io
 from types import SimpleNamespace
 from urllib.parse import parse_qs
 
@@ -84,3 +85,20 @@ def test_an_update_that_needs_a_person_is_not_waited_for(agent):
 def test_a_failed_check_fails_an_update(agent):
     agent.states["shop"], agent.problem = ["Current"], "the registry limits requests"
     assert run(["update", "-n", "shop"]) == 1
+
+
+@pytest.mark.parametrize(
+    ("words", "typed", "taken"),
+    [
+        ([], "\n", []),
+        ([], "y\n", ["shop"]),
+        (["--all"], "", ["shop"]),
+        (["deploy/web"], "", ["shop"]),
+    ],
+)
+def test_a_terminal_is_asked_if_only_a_project_is_named(agent, monkeypatch, words, typed, taken):
+    monkeypatch.setattr(update.Terminal, "can_ask", True)
+    monkeypatch.setattr(update.point_question, "before_update", lambda *_: None)
+    monkeypatch.setattr("sys.stdin", io.StringIO(typed))
+    agent.states["shop"] = ["Offered", "Current"]
+    assert (run(["update", "-n", "shop", *words]), agent.taken) == (0 if taken else 1, taken)

@@ -53,7 +53,7 @@ def project(client: Client, name: str | None, namespace: str | None) -> str:
     if "" in given or len(given) > 1:  # An unset shell variable must not choose another project.
         raise Failure("expected one name for the project", "give either PROJECT or -n PROJECT")
     if given:
-        return _given_namespace(given.pop())
+        return given_namespace(given.pop())
     if from_variable := os.environ.get("COMPOSE_PROJECT_NAME"):
         return _namespace_for(from_variable)
     implied = of_folder(Path.cwd(), projects.listed(client))
@@ -67,7 +67,7 @@ def project_and_points(client: Client, words: Sequence[str], namespace: str | No
     """Split the arguments `[PROJECT] POINT...`. Raises Failure."""
     if not words:
         return Named(project(client, None, namespace), ())
-    if _given_namespace(words[0]) not in (item["name"] for item in projects.listed(client)):
+    if given_namespace(words[0]) not in (item["name"] for item in projects.listed(client)):
         with suppress(Failure):  # Without an implied project, the first word must be one.
             return Named(project(client, None, namespace), words)
     return Named(project(client, words[0], namespace), words[1:])
@@ -108,7 +108,7 @@ def _name_in_files(folder: Path) -> str:
     return _namespace_for(names[-1])
 
 
-def _given_namespace(word: str) -> str:
+def given_namespace(word: str) -> str:
     """Return the namespace for a word that is its name, or a Compose project's, as `my_shop`."""
     return dns_name(word) if "_" in word and word == project_name(word) else word
 

@@ -1,0 +1,137 @@
+"""`status`, `why`, `data` and `project dismiss` on a site with Compose projects."""
+
+import json
+import re
+import time
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+import pytest
+import trio
+
+from edgek.api.apps import Deployment
+from edgek.api.kinds.backupschedule import BackupSchedule
+from edgek.api.pod import Pod
+from edgek.api.podspec.options import COMPOSE_PROJECT, COMPOSE_SERVICE
+from edgek.cli.cluster import stranded
+from edgek.cli.output import project_page, status_page
+from edgek.cluster.store.api import PutStatus
+from edgek.controllers.storage.stranded import by_removal
+from tests.support.benches import controllerkit
+from tests.support.objects import storagekit as kit
+from tests.support.objects.verdicts import container
+from tests.support.server.command import Edgek
+from tests.support.server.serverkit import serving
+from tests.unit.status.behaviours.delivered.case import applied
+from tests.unit.status.behaviours.delivered.cases_protection import app, schedule
+
+pytestmark = pytest.mark.slow
+STATUS = "/apis/edgek.dev/v1/status"
+
+
+@pytest.fixture
+def site(monkeypatch):
+    # A dismissal has the real time, which must be later than the volumes.
+    monkeypatch.setattr(controllerkit, "START", time.time() - 3600)
+    cluster = kit.three_nodes()
+    for name in ("blog", "wiki"):
+        meta = {"namespace": name, "labels": {COMPOSE_PROJECT: name, COMPOSE_SERVICE: "web"}}
+        cluster.advance(5)
+        docs = kit.manifest("Namespace", name), kit.claim_yaml("db", meta), app("db", meta=meta)
+        applied(*docs)(cluster)
+        cluster.run_pod(*cluster.snapshot.list(Pod, name))
+    cluster.settle()
+    return cluster
+
+
+@asynccontextmanager
+async def commands(site, home):
+    async with serving(store=site.store, now=lambda: site.now) as world:
+        yield Edgek(world, home)
+
+
+async def get(edgek, path):
+    return (await (await edgek.world.client()).ask("GET", path)).json()
+
+
+def break_blog(site):
+    (pod,) = site.snapshot.list(Pod, "blog")
+    site.run_pod(pod, ready=False)
+    container(site, pod, waiting="ImagePullBackOff", message="not found")
+
+
+async def test_status_opens_with_the_projects_and_can_show_one(site, tmp_path):
+    break_blog(site)
+    async with commands(site, tmp_path) as edgek:
+        top, _, figures = (await edgek("status")).partition("\nNode:")
+        rows = [line.split()[:2] for line in top.splitlines()[:3]]
+        assert rows == [["PROJECT", "STATE"], ["blog", "Failing"], ["wiki", "Running"]]
+        assert top.count("Next: ") == 1
+        assert "1 problem, listed above" in figures
+        assert "remedy" not in figures
+        wiki = await edgek("status", "-n", "wiki")
+        assert "blog" not in wiki
+        assert "1 problem elsewhere" in wiki
+        assert "everything is shown" in await edgek("status", "-n", "nope")
+
+
+async def test_released_commands_and_agents_keep_their_page(site, tmp_path):
+    break_blog(site)
+    async with commands(site, tmp_path) as edgek:
+        report = await get(edgek, STATUS)
+        blog, _ = (await get(edgek, "/apis/edgek.dev/v1/projects"))["items"]
+    assert "projects" not in report
+    del report["causes"][0]["message"]
+    page = status_page.lines(report)
+    assert page[3].startswith("Unsettled  deployment.apps/web -n blog")
+    assert page[3] in project_page.of_one(blog, report, with_choices=True)
+
+
+async def test_why_and_data_find_the_project_of_the_folder(site, tmp_path, monkeypatch):
+    (tmp_path / "blog").mkdir()
+    (tmp_path / "blog/compose.yaml").touch()
+    applied(kit.claim_yaml("db"))(site)
+    async with commands(site, tmp_path) as edgek:
+        monkeypatch.chdir(tmp_path)
+        assert "name a project" in await edgek("why", code=2)
+        monkeypatch.chdir("blog")
+        assert "Nothing needs doing for blog" in await edgek("why")
+        assert (await edgek("data")).splitlines()[1].split()[:3] == ["volume", "db", "web"]
+        (place,) = json.loads(await edgek("data", "wiki", "-o", "json"))["items"]
+        assert place["namespace"] == "wiki"
+        assert "add -n blog" in await edgek("data", "--waive", "db")
+        assert not site.store.list("WorkloadPolicy", "blog").docs
+
+
+async def test_the_next_step_after_a_guessed_rename_overwrites_nothing(site, tmp_path):
+    site.delete(Deployment, "web", "blog")
+    site.serve()
+    async with commands(site, tmp_path) as edgek:
+        page = await edgek("status")
+        assert "--replace" not in page
+        assert "volume import wiki/db - --replace" in await edgek("why", "blog")
+        step = re.search("Next: .*?`edgek (.*?)`", page)[1].split()
+        assert "Would dismiss" in await edgek(*step, "--dry-run")
+        assert "Dismissed: Nothing uses the volume db of blog" in await edgek(*step)
+        assert "renamed" not in await edgek("status")
+
+
+async def test_a_failed_backup_is_not_called_scheduled(site, tmp_path):
+    applied(schedule())(site)
+    async with commands(site, tmp_path) as edgek:
+        assert "all with scheduled backups" in str(status_page.lines(await get(edgek, STATUS)))
+        (nightly,) = site.snapshot.list(BackupSchedule)
+        failed = {"problems": ["it is full"], "observedGeneration": nightly.metadata.generation}
+        await site.store.commit([PutStatus(nightly.key, failed)])
+        await edgek.world.cache.wait_revision(site.store.revision())
+        assert "has not succeeded" in str(status_page.lines(await get(edgek, STATUS)))
+
+
+async def test_a_purge_names_only_the_data_that_it_deletes(site, tmp_path, monkeypatch):
+    volume = kit.volumes(site)[0]
+    answer = {"node": volume.node(), **by_removal(volume.node(), site.snapshot)}
+    monkeypatch.setattr(stranded.cluster, "get", lambda *_: answer)
+    async with commands(site, tmp_path) as edgek:
+        monkeypatch.setenv("EDGEK_SOCKET", str(edgek.world.config.socket))
+        assert await trio.to_thread.run_sync(stranded.of_this_host, Path(volume.path()).parent)
+        assert not await trio.to_thread.run_sync(stranded.of_this_host, tmp_path)
