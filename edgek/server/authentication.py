@@ -6,20 +6,16 @@ reaches connections that are already open.
 
 from __future__ import annotations
 
-from edgek.api.kinds.user import RESERVED, User
-from edgek.api.machinery import times
-from edgek.api.meta import ObjectKey
 from edgek.cluster.security.api_certificates import read_user
-from edgek.cluster.store.api import Document
 from edgek.controllers.access import tokens
-from edgek.controllers.access.principal import AUTHENTICATED, SESSION_PREFIX, Principal
+from edgek.controllers.access.principal import SESSION_PREFIX, Principal
 from edgek.errors import Unauthorized
 from edgek.server.context import Context
 from edgek.server.http.messages import Request
+from edgek.server.known_users import HINT, principal_of
 
 ANONYMOUS = Principal("system:anonymous", ("system:unauthenticated",))
 PUBLIC_PATHS = frozenset({"/healthz", "/livez", "/readyz", "/version"})
-_HINT = "an administrator gets a new kubeconfig with: edgek user create NAME --role ROLE"
 
 
 def authenticate(context: Context, request: Request) -> Principal:
@@ -28,11 +24,11 @@ def authenticate(context: Context, request: Request) -> Principal:
     if _is_before_login(request):
         return ANONYMOUS
     if SESSION_PREFIX in request.header("authorization") + request.header("sec-websocket-protocol"):
-        from edgek.server.dashboard.login import refuse_other_origins, sessions_of
+        from edgek.server.dashboard.login import refuse_other_origins, user_of_session
         from edgek.server.dashboard.sessions import token_of
 
         refuse_other_origins(request)
-        return sessions_of(context).user_of(token_of(request.headers))
+        return user_of_session(context, token_of(request.headers))
     if request.peer.certificate:
         if _may_be_browser(request):
             from edgek.server.dashboard.login import refuse_other_sites
@@ -44,7 +40,7 @@ def authenticate(context: Context, request: Request) -> Principal:
         return tokens.authenticate(token.strip(), context.store, context.now)
     if request.method in ("GET", "HEAD") and request.path.removesuffix("/") in PUBLIC_PATHS:
         return ANONYMOUS
-    raise Unauthorized("the request has no client certificate and no token", hint=_HINT)
+    raise Unauthorized("the request has no client certificate and no token", hint=HINT)
 
 
 def _may_be_browser(request: Request) -> bool:
@@ -69,43 +65,5 @@ def _is_before_login(request: Request) -> bool:
 def _of_certificate(context: Context, certificate: bytes) -> Principal:
     claimed = read_user(certificate)
     if claimed is None:
-        raise Unauthorized("the client certificate is not that of a user", hint=_HINT)
-    user = _pinned(context, *claimed)
-    groups = tuple(user["spec"].get("groups", ()))
-
-    def valid() -> bool:
-        try:
-            return set(groups) <= set(_pinned(context, *claimed)["spec"].get("groups", ()))
-        except Unauthorized:
-            return False
-
-    allowed = (group for group in groups if not group.startswith(RESERVED))
-    return Principal(claimed[0], (*allowed, AUTHENTICATED), user["metadata"]["uid"], valid)
-
-
-def _pinned(context: Context, name: str, fingerprint: str) -> Document:
-    """The User that pins this key and has not expired. Raises Unauthorized."""
-    user = context.store.get(ObjectKey(User.KIND, "", name))
-    if (
-        user is None
-        or user["spec"].get("keyFingerprint") != fingerprint
-        or user["metadata"].get("deletionTimestamp")
-    ):
-        raise Unauthorized(
-            f'the certificate of user "{name}" is revoked, or this node does not know it yet',
-            hint=_HINT,
-        )
-    if is_expired(context, user):
-        raise Unauthorized(f'user "{name}" expired at {user["spec"]["expires"]}', hint=_HINT)
-    return user
-
-
-def is_expired(context: Context, user: Document) -> bool:
-    expires = user["spec"].get("expires")
-    if not expires:
-        return False
-    now = context.now()
-    if now < times.from_wire(user["metadata"]["creationTimestamp"]).timestamp():
-        # The clock is wrong, as on a board that booted in 1970. The newest write is a better guess.
-        now += context.store.statistics().clock_behind_s
-    return now >= times.from_wire(expires).timestamp()
+        raise Unauthorized("the client certificate is not that of a user", hint=HINT)
+    return principal_of(context, *claimed)

@@ -13,6 +13,7 @@ from edgek.cluster.security.trust import Trust
 from edgek.host.facts.health import HealthRegistry, PartHealth
 
 if TYPE_CHECKING:
+    from edgek.server.dashboard.login_files import LoginFiles
     from edgek.server.dashboard.sessions import Sessions
 
 log = logging.getLogger(__name__)
@@ -30,26 +31,37 @@ class Port:
         self.problem = ""
         self.counts: Callable[[], dict[str, int]] = dict  # Of the connections and requests.
         self.sessions: Sessions | None = None  # Those of the live page, once somebody logs in.
+        self.logins_folder = trust.folder / "logins"
+        self.logins: LoginFiles | None = None  # The lasting ones, once they have been read.
         self.fingerprint: Callable[[], str] = str  # The SHA-256 of the open port's certificate.
         self._health = health
         self._held_until = -math.inf
-        self._held_longer = trio.Event()
+        self._logins_until = -math.inf
+        self._hold_changed = trio.Event()
         self.tried = trio.Event()  # It is set once the port is open or has failed to open.
 
     def hold(self, seconds: float) -> None:
         """Keep the port open for this long, even if no user or pod needs it."""
         self._held_until = max(self._held_until, trio.current_time() + seconds)
-        self._held_longer.set()
+        self._hold_changed.set()
+
+    def hold_for_logins(self, seconds: float) -> None:
+        """Like `hold`, but it replaces its earlier time, because a login can be revoked."""
+        self._logins_until = trio.current_time() + seconds
+        self._hold_changed.set()
+
+    def _end_of_hold(self) -> float:
+        return max(self._held_until, self._logins_until)
 
     def is_held(self) -> bool:
-        return trio.current_time() < self._held_until
+        return trio.current_time() < self._end_of_hold()
 
     async def wait_held(self, is_held: bool) -> None:
         """Wait until `is_held()` gives this value."""
         while self.is_held() != is_held:
-            self._held_longer = trio.Event()
-            with trio.move_on_at(math.inf if is_held else self._held_until):
-                await self._held_longer.wait()
+            self._hold_changed = trio.Event()
+            with trio.move_on_at(math.inf if is_held else self._end_of_hold()):
+                await self._hold_changed.wait()
 
     def report(self, problem: str) -> None:
         if problem and problem != self.problem:

@@ -49,6 +49,10 @@ async def run(
 
 async def _open_while_needed(port: Port, context: Context) -> None:
     port.report("")
+    if any(port.logins_folder.glob("*.json")):
+        from edgek.server.dashboard import lasting
+
+        lasting.reconcile(context)
     with context.cache.changes((User, ServiceAccount, Pod)) as changes:
         while True:
             while not _is_needed(port, context):

@@ -19,7 +19,7 @@ import trio
 from attrs import evolve
 
 from edgek.cluster.accounts import api_address
-from edgek.cluster.security import api_certificates
+from edgek.cluster.security import port_certificate
 from edgek.cluster.security.trust import Trust
 from edgek.config import Config
 from edgek.errors import EdgekError, TooManyRequests, Unauthorized
@@ -146,14 +146,12 @@ class TLSListener:
         return not scope.cancel_called
 
     def _tls_context(self) -> ssl.SSLContext:
-        """The key is only in memory. The certificate is issued again when an address changes."""
+        """The certificate is issued again when the host gets a new address."""
         addresses = self._addresses()
         if self._tls is None or self._tls[0] != addresses:
             ca = self._trust.authority
-            key, public = api_certificates.make_key()
-            certificate = api_certificates.for_server(
-                ca, public, *server_names(self._context.config, addresses)
-            )
+            names = server_names(self._context.config, addresses)
+            certificate, key = port_certificate.ensure(self._trust, *names)
             made = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
             made.set_alpn_protocols(["http/1.1"])
             made.num_tickets = 0

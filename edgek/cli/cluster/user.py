@@ -1,4 +1,4 @@
-"""`edgek user`: creates, lists and revokes the users of the API's TLS port."""
+"""`edgek user`: creates, lists and revokes the users of the API's TLS port, and their logins."""
 
 from __future__ import annotations
 
@@ -19,6 +19,8 @@ from edgek.cli.output import reports
 from edgek.client import cluster
 from edgek.client.http import Client
 
+LOGIN = "login/"
+
 
 @click.group(
     epilog=options.examples("""
@@ -26,6 +28,7 @@ edgek user create alice --role admin > alice.kubeconfig
 edgek user create ci --role edit --namespace shop --ttl 30d > ci.kubeconfig
 edgek user list
 edgek user revoke alice
+edgek user revoke login/node1-3fa9c2d17b
 """)
 )
 def user() -> None:
@@ -136,7 +139,7 @@ def _encoded(data: bytes) -> str:
 @user.command("list")
 @reports.form_option
 def list_(form: str) -> None:
-    """List the users and the roles that are bound to their names."""
+    """List the users with their roles, and the dashboard's lasting logins."""
     response = cluster.get(Client(), "credentials")
     if form != "text":
         reports.show(response, form)
@@ -147,13 +150,32 @@ def list_(form: str) -> None:
         expires = (row["expires"] or "never") + " (expired)" * row["expired"]
         rows.append((row["name"], ", ".join(roles) or "-", ",".join(row["groups"]) or "-", expires))
     output.write(output.table(rows) if len(rows) > 1 else "There are no users.\n")
+    if logins := response.get("logins"):  # An older agent sends none.
+        table = [("LOGIN", "USER", "FROM", "SINCE", "EXPIRES")]
+        table += [
+            (LOGIN + row["name"], row["user"], row["address"], row["created"], row["expires"])
+            for row in logins
+        ]
+        output.write(f"\n{output.table(table)}")
+    for node in response.get("silentNodes", ()):
+        sys.stderr.write(f"Warning: {node} does not answer, so its logins are not listed.\n")
 
 
 @user.command()
 @click.argument("name")
 def revoke(name: str) -> None:
-    """Revoke a user on every node, and remove it from all role bindings."""
-    path = f"{cluster.BASE}/credentials/{quote(name, safe='', errors='replace')}"
-    bindings = Client().request("DELETE", path).json()["bindings"]
+    """Revoke a user on every node, or one lasting login of the dashboard.
+
+    A user loses its logins, and is removed from all role bindings. Name a login as edgek user list
+    does, with login/ in front.
+    """
+    quoted = quote(name.removeprefix(LOGIN), safe="", errors="replace")
+    if name.startswith(LOGIN):
+        if not quoted:  # The path would then name a user.
+            raise click.BadParameter("the login's name is empty", param_hint="NAME")
+        login = Client().request("DELETE", f"{cluster.BASE}/credentials/logins/{quoted}").json()
+        output.write(f"{name} of {login['user']} revoked\n")
+        return
+    bindings = Client().request("DELETE", f"{cluster.BASE}/credentials/{quoted}").json()["bindings"]
     removed = f" and removed from {', '.join(bindings)}" if bindings else ""
     output.write(f"user {name} revoked{removed}\n")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 import sys
 from collections.abc import Iterator
@@ -13,14 +14,20 @@ from edgek.cli import options
 from edgek.cli.console import Terminal
 from edgek.client.failure import Failure, one_line
 from edgek.client.http import Client
+from edgek.util.humanize import counted
 
 LINK_PATH = "/apis/edgek.dev/v1/dashboard/link"
+
+
+def _whole_seconds(ctx: click.Context, param: click.Parameter, text: str | None) -> int | None:
+    return None if text is None else math.ceil(options.duration(ctx, param, text))
 
 
 @click.command(
     epilog=options.examples("""
 edgek dashboard
 sudo edgek dashboard --remote
+sudo edgek dashboard --ttl 30d
 edgek dashboard --no-open --port 8002
 edgek --kubeconfig alice.kubeconfig dashboard --remote
 """)
@@ -37,14 +44,23 @@ edgek --kubeconfig alice.kubeconfig dashboard --remote
     is_flag=True,
     help="Print a link to the node's TLS port, for a laptop or a phone, and exit.",
 )
-def dashboard(port: int, no_open: bool, remote: bool) -> None:
+@click.option(
+    "--ttl",
+    "ttl_s",
+    metavar="TIME",
+    callback=_whole_seconds,
+    help="Like --remote, but the browser stays logged in for this long, at most 30d.",
+)
+def dashboard(port: int, no_open: bool, remote: bool, ttl_s: int | None) -> None:
     """Open the live page in a browser, and serve it on 127.0.0.1 until interrupted.
 
     The login link works once, within two minutes. Press Enter for another one. On a node
     without a screen, the command offers a link for another device instead, as --remote gives.
     """
+    flag = "--remote" if remote else "--ttl"
+    remote = remote or ttl_s is not None
     if remote and port:
-        raise click.UsageError("--port and --remote cannot be used together")
+        raise click.UsageError(f"--port and {flag} cannot be used together")
     client = Client()
     try:
         client.request("GET", "/ui/").body()
@@ -54,7 +70,7 @@ def dashboard(port: int, no_open: bool, remote: bool) -> None:
         raise Failure(f"the agent on {client.path} has no dashboard", "upgrade it") from failure
     is_screenless = not (client.remote or port or no_open or _has_browser())
     if remote or (is_screenless and _wants_remote_link()):
-        _print_remote_link(client)
+        _print_remote_link(client, ttl_s)
         return
     client.request("GET", "/api").body()  # Fail now if the user is revoked.
     client.close()
@@ -88,13 +104,15 @@ def _wants_remote_link() -> bool:
     return Terminal().confirm(question, default=True)
 
 
-def _print_remote_link(client: Client) -> None:
+def _print_remote_link(client: Client, ttl_s: int | None) -> None:
     """Print the link alone on standard output, and what to expect on standard error."""
+    query = "open=true" if ttl_s is None else f"open=true&ttlSeconds={ttl_s}"
+    link = client.request("POST", f"{LINK_PATH}?{query}", b"").json()
+    if ttl_s is not None and not link.get("lasting"):
+        raise Failure(f"the agent on {client.path} has no lasting logins", "upgrade it")
     if client.remote:
-        link = client.request("POST", LINK_PATH, b"").json()
         origins = [client.path.rstrip("/")]
     else:
-        link = client.request("POST", f"{LINK_PATH}?open=true", b"").json()
         hosts = (f"[{each}]" if ":" in each else each for each in link["addresses"])
         origins = [f"https://{host}:{link['port']}" for host in hosts]
     click.echo(f"{origins[0]}/ui/#login={link['code']}")
@@ -104,10 +122,20 @@ def _print_remote_link(client: Client) -> None:
             click.echo(line, err=True)
 
 
+def _lifetime(seconds: int) -> str:
+    for unit, unit_s in (("day", 86_400), ("hour", 3600), ("minute", 60)):
+        if seconds % unit_s == 0:
+            return counted(seconds // unit_s, unit)
+    return counted(seconds, "second")
+
+
 def _explanation(link: Doc, other_origins: list[str]) -> Iterator[str]:
     rights = ", an administrator," if "port" in link else ""
-    hours = link["sessionSeconds"] // 3600
-    yield f"Whoever opens it acts as {one_line(link['user'])}{rights} for up to {hours} hours."
+    lifetime = _lifetime(link["sessionSeconds"])
+    yield f"Whoever opens it acts as {one_line(link['user'])}{rights} for up to {lifetime}."
+    if link.get("lasting"):
+        yield "That browser stays logged in, also when the host restarts, so bookmark the page."
+        yield "An administrator finds the login with `edgek user list`, and can revoke it."
     if other_origins:
         yield f"This host is also at {' and '.join(other_origins)}."
     yield ""

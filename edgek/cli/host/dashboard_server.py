@@ -28,7 +28,14 @@ from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.controllers.access.principal import Principal
 from edgek.errors import BadRequest, EdgekError, Forbidden, Unavailable
-from edgek.server.dashboard.sessions import CODE_S, LOGIN_BYTES_MAX, LOGIN_PATH, Sessions, token_of
+from edgek.server.dashboard.sessions import (
+    CODE_S,
+    LOGIN_BYTES_MAX,
+    LOGIN_PATH,
+    RELAYED_HEADER,
+    Sessions,
+    token_of,
+)
 
 HEAD_TIMEOUT_S = 10.0
 READ_BYTES = 65_536
@@ -132,6 +139,7 @@ class Gateway:
         """The request for the agent, with the command's credential in place of the session's."""
         sent = {n: headers[n] for n in (_FOR_FILES if is_file else _FOR_API) if n in headers}
         sent |= {"host": "edgek", "connection": "upgrade, close" if "upgrade" in sent else "close"}
+        sent[RELAYED_HEADER] = "1"
         if "upgrade" in sent:
             offered = map(str.strip, headers.get("sec-websocket-protocol", "").split(","))
             sent["sec-websocket-protocol"] = ", ".join(p for p in offered if p != token_of(headers))

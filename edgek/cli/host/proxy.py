@@ -13,9 +13,9 @@ import re
 import click
 
 from edgek.cli import options
-from edgek.cli.host import local_users
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.host.facts import local_users
 
 HEAD_BYTES_MAX = 65_536
 HEAD_TIMEOUT_S = 30.0

@@ -12,6 +12,8 @@ CA is loaded on first use, so a node without peers never creates one and starts 
     state_dir/cluster/member.json  this node's admission record; absent on the cluster's first node
     state_dir/cluster/address.json the address that a join chose instead of the default route's
     state_dir/cluster/node.crt     this node's certificate, renewed at half of its lifetime
+    state_dir/cluster/api.*        the certificate and key of the API's TLS port
+    state_dir/cluster/logins/      the dashboard's lasting logins on this node
 """
 
 from __future__ import annotations

@@ -7,12 +7,13 @@ import re
 
 from attrs import evolve
 
-from edgek.controllers.access.principal import MASTERS
+from edgek.api.document import Doc
+from edgek.controllers.access.principal import MASTERS, Principal
 from edgek.errors import BadRequest, Forbidden
 from edgek.server import audit
 from edgek.server.context import Context
-from edgek.server.dashboard import link_port
-from edgek.server.dashboard.sessions import CODE_S, Sessions, token_of
+from edgek.server.dashboard import lasting, link_port
+from edgek.server.dashboard.sessions import CODE_S, RELAYED_HEADER, Sessions, token_of
 from edgek.server.http.messages import Reply, Request
 from edgek.server.port import Port
 from edgek.server.routes import Route
@@ -29,10 +30,16 @@ def sessions_of(context: Context) -> Sessions:
     return context.port.sessions
 
 
+def user_of_session(context: Context, token: str) -> Principal:
+    """Raises Unauthorized and Unavailable."""
+    return lasting.user_of(context, token) or sessions_of(context).user_of(token)
+
+
 async def serve(context: Context, route: Route, request: Request) -> Reply:
     """`link` makes a code for the client's own identity, and `login` redeems it.
 
-    With `?open=true`, a client of the socket gets a code too, and the port is opened for it."""
+    With `?open=true`, a client of the socket gets a code too, and the port is opened for it.
+    With `?ttlSeconds=N`, the login is stored, and lasts that long."""
     is_login = route.rest == ("login",)
     opens_port = request.peer.uid >= 0 and request.query.flag("open") and not is_login
     if not (request.peer.address or opens_port):
@@ -46,33 +53,41 @@ async def serve(context: Context, route: Route, request: Request) -> Reply:
     if is_login:
         return Reply.json(_log_in(context, port, request), headers=_NOT_STORED)
     # Such a session could outlive the credential or the permission that it came from.
-    if token_of(request.headers) or request.header("impersonate-user"):
+    is_session = token_of(request.headers) or request.header(RELAYED_HEADER)
+    if is_session or request.header("impersonate-user"):
         raise Forbidden("make login link: it needs the user's own certificate or token")
-    user = request.user
-    access = {}
+    user, ttl_s = request.user, request.query.integer("ttlSeconds")
     if opens_port:
-        access = await link_port.open_for(port, context.config, CODE_S)
         # A User's name has no "@", so neither can pass for the other in the audit log.
-        user = evolve(user, name=f"{user_of(request)}@{context.config.node_name}")
+        name = f"{user_of(request)}@{context.config.node_name}"
+        user = evolve(user, name=name, uid=str(request.peer.uid))
+    if ttl_s is not None:
+        lasting.check_link(context, user, ttl_s)
+    access = await link_port.open_for(port, context.config, CODE_S) if opens_port else {}
     link = {
-        "code": sessions_of(context).new_code(user),
+        "code": sessions_of(context).new_code(user, ttl_s),
         "expiresSeconds": CODE_S,
-        "sessionSeconds": SESSION_S,
+        "sessionSeconds": ttl_s or SESSION_S,
+        "lasting": bool(ttl_s),
         "user": user.name,
         "fingerprint": port.fingerprint(),
     }
     return Reply.json(link | access, headers=_NOT_STORED)
 
 
-def _log_in(context: Context, port: Port, request: Request) -> dict[str, str]:
-    """Redeem a code, and log who did. Raises BadRequest and Unauthorized."""
+def _log_in(context: Context, port: Port, request: Request) -> Doc:
+    """Redeem a code, and log who did. Raises BadRequest, Unauthorized and StoreUnavailable."""
     sessions = sessions_of(context)
-    answer = sessions.login(request.body)
-    user = sessions.user_of(answer["token"])
-    if MASTERS in user.groups:  # The link came from the socket, so no User keeps the port open.
-        port.hold(SESSION_S)
-    audit.log.info("login: user=%r from=%s", user.name, request.peer.address)
-    return answer
+    user, _, ttl_s = sessions.redeem(request.body)
+    if ttl_s:
+        token = lasting.begin(context, user, ttl_s, request.peer.address)
+    else:
+        token = sessions.new_token(user)
+        if MASTERS in user.groups:  # The link came from the socket, so no User keeps the port open.
+            port.hold(SESSION_S)
+    what = user.name, request.peer.address, ttl_s or SESSION_S
+    audit.log.info("login: user=%r from=%s seconds=%d", *what)
+    return {"token": token, "lasting": bool(ttl_s)}
 
 
 def refuse_other_sites(context: Context, request: Request) -> None:

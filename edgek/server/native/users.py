@@ -1,9 +1,10 @@
 """Creates, lists and revokes users together with their role bindings.
 
-    GET    credentials        every User, with the roles that are bound to its name
+    GET    credentials        every User, with the roles that are bound to its name, and the logins
     POST   credentials        {"name", "publicKey", "role", "namespace", "groups", "ttlSeconds",
                               "keepBindings"}; answers with all of a kubeconfig but the private key
     DELETE credentials/NAME   deletes the User and removes its name from every binding
+    DELETE credentials/logins/NAME   ends a lasting login of the dashboard
 
 The client makes the key pair, so no agent ever sees a private key.
 """
@@ -23,10 +24,11 @@ from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
 from edgek.cluster.security import api_certificates
 from edgek.cluster.store.api import Create, Delete, Document, Replace, Write, key_in
-from edgek.errors import AlreadyExists, BadRequest, Conflict, Unavailable
-from edgek.server.authentication import is_expired
+from edgek.errors import AlreadyExists, BadRequest, Conflict, NotFound, Unavailable
+from edgek.server import logins
 from edgek.server.context import Context, admission, not_found
 from edgek.server.http.messages import Reply, Request
+from edgek.server.known_users import CLOCK_MIN_S, is_expired
 from edgek.server.port import Port
 from edgek.server.rest.bodies import read_fields, read_flag, read_number, read_text
 from edgek.server.routes import not_allowed
@@ -35,7 +37,6 @@ from edgek.server.statuses import warning_headers
 ROLES = ("admin", "edit", "view")
 LABEL = "edgek.dev/user"  # It marks the binding that was created with this user.
 TTL_S_MAX = 100 * 365 * 86_400
-CLOCK_MIN_S = 1_767_225_600  # 2026-01-01; an earlier clock has not been set.
 OPEN_WAIT_S = 5.0
 
 
@@ -44,11 +45,14 @@ async def serve(context: Context, method: str, rest: tuple[str, ...], request: R
         case "GET", ():
             users = context.store.list(User.KIND).docs
             bindings = _bindings(context)
-            return Reply.json({"users": [_row(context, user, bindings) for user in users]})
+            rows = [_row(context, user, bindings) for user in users]
+            return Reply.json({"users": rows, **await logins.listing(context, request)})
         case "POST", ():
             return await _create(context, await read_fields(request))
         case "DELETE", (name,):
             return await _revoke(context, name)
+        case "DELETE", ("logins", name):
+            return await logins.revoke(context, request, name)
     raise not_allowed(method)
 
 
@@ -137,6 +141,11 @@ def _without_old_bindings(context: Context, name: str, *, keep: bool) -> list[Wr
 
 
 async def _revoke(context: Context, name: str) -> Reply:
+    if "@" in name:
+        raise NotFound(
+            f'user "{name:.300}" not found: an account of a host has only logins to revoke',
+            hint="list them with: edgek user list",
+        )
     user = context.store.get(ObjectKey(User.KIND, "", name))
     bindings = [binding for binding in _bindings(context) if _names(binding, name)]
     if user_kind.name_problem(name) or (user is None and not bindings):

@@ -13,10 +13,10 @@ import pytest
 import trio
 import yaml
 
-from edgek.cli.host import local_users
 from edgek.client import destination, kubeconfig
 from edgek.client.failure import Failure
 from edgek.cluster.security import api_certificates, authority
+from edgek.host.facts import local_users
 from edgek.procedures.hosts import local_files
 from tests.integration.cli.helpers import create, forwarded
 from tests.support.clients import needs_busybox

@@ -12,7 +12,7 @@ import trio.testing
 from edgek.client import kubeconfig
 from edgek.cluster.security import api_certificates, authority, certificates
 from edgek.errors import PeerRefused, TooManyRequests
-from edgek.server import authentication, task, tls_listener
+from edgek.server import authentication, known_users, task, tls_listener
 from edgek.server.http.messages import Peer
 from tests.support.cluster.peerkit import until
 from tests.support.server.accesskit import CREDENTIALS, serving_tls
@@ -146,7 +146,7 @@ def test_a_node_that_booted_in_1970_goes_by_its_newest_write(newest_write_s, exp
         "spec": {"expires": "2026-02-01T00:00:00Z"},
     }
     context = SimpleNamespace(now=lambda: 60.0, store=store)
-    assert authentication.is_expired(context, user) is expired
+    assert known_users.is_expired(context, user) is expired
 
 
 @pytest.mark.slow

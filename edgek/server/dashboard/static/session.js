@@ -1,9 +1,12 @@
 // Logs in with the code of a link, and sends requests with the session's token.
-// The token is in sessionStorage, which only this tab and this origin can read. Without a token,
-// the browser's client certificate may identify the user.
+// The token is in sessionStorage, which only this tab and this origin can read. That of a lasting
+// login is in localStorage. Without a token, the browser's client certificate may identify the user.
 
 const KEY = "edgek.session";
 const LINK = "#login=";
+
+// It is read once, so that a login in another tab never changes whom this page acts as.
+let token = sessionStorage.getItem(KEY) ?? localStorage.getItem(KEY);
 
 /** Why the link did not work, or "". */
 export let loginProblem = "";
@@ -15,7 +18,10 @@ async function logIn() {
   try {
     const body = JSON.stringify({ code });
     const answer = await fetch("/apis/edgek.dev/v1/dashboard/login", { method: "POST", body });
-    sessionStorage.setItem(KEY, (await (await checked(answer)).json()).token);
+    const login = await (await checked(answer)).json();
+    token = login.token;
+    sessionStorage.removeItem(KEY);
+    (login.lasting ? localStorage : sessionStorage).setItem(KEY, token);
   } catch (error) {
     loginProblem = error.message;
   }
@@ -26,11 +32,12 @@ const loggedIn = logIn();
 // A link that is pasted into an open tab changes only the fragment.
 addEventListener("hashchange", () => location.hash.startsWith(LINK) && location.reload());
 
-/** Drops a token that no longer works. Returns whether there was one. */
+/** Drops a token that no longer works, but not a newer one from another tab. */
 export function forgetToken() {
-  const had = Boolean(sessionStorage.getItem(KEY));
-  sessionStorage.removeItem(KEY);
-  return had;
+  for (const storage of [sessionStorage, localStorage]) {
+    if (storage.getItem(KEY) === token) storage.removeItem(KEY);
+  }
+  token = null;
 }
 
 async function checked(answer) {
@@ -47,7 +54,6 @@ async function checked(answer) {
 /** Like fetch. It throws an Error with the message, `status` and `reason` of a refusal. */
 export async function response(path, options = {}) {
   await loggedIn;
-  const token = sessionStorage.getItem(KEY);
   const headers = { ...options.headers, ...(token && { authorization: `Bearer ${token}` }) };
   return checked(await fetch(path, { ...options, headers, cache: "no-store" }));
 }
@@ -76,7 +82,6 @@ export async function stream(path, onText, signal) {
 
 /** Opens a WebSocket. Its messages are ArrayBuffers. */
 export function socket(path, protocols = []) {
-  const token = sessionStorage.getItem(KEY);
   const url = location.origin.replace(/^http/, "ws") + path;
   const opened = new WebSocket(url, [protocols, token ?? []].flat());
   opened.binaryType = "arraybuffer";
