@@ -24,7 +24,7 @@
     /apis/metrics.k8s.io/v1beta1/{nodes,pods}           current resource usage
     /apis/authorization.k8s.io/v1/...                   access reviews
     /apis/edgek.dev/v1/dashboard/{link,login,watch}     the live page's sessions and watches
-    /apis/edgek.dev/v1/dashboard/projects               the projects, for the live page
+    /apis/edgek.dev/v1/dashboard/projects[/...]         the projects, for the live page
     /ui/...                                             the live page's files
     /metrics[/cadvisor]                                 Prometheus metrics
 
@@ -158,9 +158,9 @@ def _native(method: str, path: str, verb: str, rest: tuple[str, ...]) -> Route:
         case ("dashboard", "link" | "login" | "watch" as part):
             _allow(method, ("GET",) if part == "watch" else ("POST",))
             return Route("watches" if part == "watch" else "login", rest=rest)
-        case ("dashboard", "projects"):
+        case ("dashboard", "projects") | ("dashboard", "projects", _, "files" | "dismissal"):
             _allow(method, ("GET",))
-            return Route("projects")
+            return Route("projects", rest=rest[1:])
         case ("projects", _, "move"):
             _allow(method, ("GET", "POST", "DELETE"))
             return Route("project-move", rest=rest[:1])

@@ -36,13 +36,29 @@ _TO_REPLICATE = "sudo edgek protect --replicas"
 _TO_REVIEW = "sudo edgek protect"
 
 
-def of(context: Context, project: Project) -> Doc | None:
+def in_brief(context: Context, project: Project, every_place: Sequence[Place]) -> Doc:
+    """Return the state of the project's backup, and the hosts that it can fail over from."""
+    places = [place for place in every_place if not place.read_only]
+    counted = [place for place in places if not place.waived]
+    backup = None
+    if counted and _may_see(context, project):
+        row = _backup(context, counted)
+        last = _last_success(_schedules(context, counted))
+        has_run = last and row["state"] != "Not yet"
+        time = times.epoch_to_wire(last) if has_run else None
+        backup = {"state": row["state"], "tone": row["tone"], "time": time}
+    lost = _lost_nodes(project, places) if is_administrator(context) else []
+    points = {node: replica_points.best(project.name, project.snapshot, node) for node in lost}
+    hosts = [node for node, point in points.items() if point and point.is_usable]
+    return {"backup": backup, "failOverFrom": hosts}
+
+
+def of(context: Context, project: Project, every_place: Sequence[Place]) -> Doc | None:
     """Return the page's facts on a project's data, or None if the client may not see them."""
-    kinds = (RestorePoint.KIND, VolumeReplica.KIND, *DATA_KINDS)
-    if not all(context.may("list", ObjectKey(kind, project.name, "")) for kind in kinds):
+    if not _may_see(context, project):
         return None
     rights = context.rights
-    places = [place for place in project.places() if not place.read_only]
+    places = [place for place in every_place if not place.read_only]
     counted = [place for place in places if not place.waived]
     protection = [_replica(context, project, counted), _backup(context, counted)] if counted else []
     may_snapshot = _allows(partial(project_rights.require_snapshot, project.name, rights))
@@ -59,6 +75,11 @@ def of(context: Context, project: Project) -> Doc | None:
         ],
         "isAdministrator": is_administrator(context),
     }
+
+
+def _may_see(context: Context, project: Project) -> bool:
+    kinds = (RestorePoint.KIND, VolumeReplica.KIND, *DATA_KINDS)
+    return all(context.may("list", ObjectKey(kind, project.name, "")) for kind in kinds)
 
 
 def _allows(require: Callable[[], None]) -> bool:
@@ -119,12 +140,10 @@ def _backup(context: Context, places: Sequence[Place]) -> Doc:
     """Only an administrator learns why a run failed, because that can name the repository."""
     snapshot = context.cache.snapshot
     row = partial(_row, "Backup")
-    names = {name for place in places for name in place.schedules}
-    schedules = [each for each in snapshot.list(BackupSchedule) if each.key.name in names]
+    schedules = _schedules(context, places)
     if not schedules:
         return row("None", "No backup is scheduled for this data.", _TO_BACK_UP)
-    successes = (each.status.last_success_time for each in schedules)
-    last = max(map(times.to_epoch, filter(None, successes)), default=0.0)
+    last = _last_success(schedules)
     text = "It is scheduled, and no run has succeeded yet."
     if last:
         text = f"The last successful run was at {times.epoch_to_wire(last)}."
@@ -145,6 +164,16 @@ def _backup(context: Context, places: Sequence[Place]) -> Doc:
     if unsaved or live:
         return row("Partial", text, _TO_REVIEW)
     return row("Not yet" if newer or not last else "Protected", text)
+
+
+def _schedules(context: Context, places: Sequence[Place]) -> list[BackupSchedule]:
+    names = {name for place in places for name in place.schedules}
+    return [each for each in context.cache.snapshot.list(BackupSchedule) if each.key.name in names]
+
+
+def _last_success(schedules: Sequence[BackupSchedule]) -> float:
+    successes = (each.status.last_success_time for each in schedules)
+    return max(map(times.to_epoch, filter(None, successes)), default=0.0)
 
 
 def _notes(places: Sequence[Place]) -> Iterator[str]:

@@ -1,4 +1,8 @@
-"""Lists the projects for the page: GET /apis/edgek.dev/v1/dashboard/projects[?namespace=].
+"""Tells the page about the projects, below /apis/edgek.dev/v1/dashboard/projects.
+
+GET [?namespace=]      the projects
+GET /NAME/files        the Compose files of the last apply, for administrators
+GET /NAME/dismissal    what a dismissal accepts, and its requests
 
 A project and each of its workloads have a state, and the steps that would stop and start them. The
 page sends the requests of those steps itself. The answer has only what the client may list. With a
@@ -7,31 +11,62 @@ namespace, it also has the facts of `project_data.py`.
 
 from __future__ import annotations
 
+import posixpath
 from collections.abc import Iterable, Iterator, Sequence
 
 from edgek.api.codec import unstructure
 from edgek.api.document import Doc, Document
 from edgek.api.meta import ObjectKey
 from edgek.api.stored import running_images
+from edgek.controllers.access.authorizer import ADMINISTER
+from edgek.controllers.storage import places
 from edgek.projects import state, stopping
 from edgek.projects.project import AnyWorkload, Project, compose_name
+from edgek.projects.updates.records import versions
 from edgek.server.context import Context, caught_up
-from edgek.server.dashboard import project_data
+from edgek.server.dashboard import dismissal, project_data
 from edgek.server.http.messages import Reply, Request
 from edgek.server.routes import Route
 from edgek.status.reports import project_reports as reports
+from edgek.util.classes import evolve
 
 
-async def serve(context: Context, _route: Route, request: Request) -> Reply:
+async def serve(context: Context, route: Route, request: Request) -> Reply:
     await caught_up(context)
-    snapshot = context.cache.snapshot
-    name = request.query.get("namespace")
+    match route.rest:
+        case (name, "files"):
+            answer = _compose_files(context, Project(name, context.cache.snapshot))
+        case (name, "dismissal"):
+            answer = dismissal.plan(context, Project(name, context.cache.snapshot))
+        case _:
+            answer = {"items": list(_items(context, request.query.get("namespace")))}
+    return evolve(Reply.json(answer), headers=(("cache-control", "no-store"),))
+
+
+def _compose_files(context: Context, project: Project) -> Doc:
+    """Return the recorded Compose files as they were written, and never an env file."""
+    if context.rights is not None:
+        context.rights.require(ADMINISTER)
+    record = project.own_files()
+    if record is None:
+        return {"items": []}
     items = []
-    for each in reports.names(snapshot):
-        project = Project(each, snapshot)
-        if name in ("", each) and (item := _visible_item(context, project)):
-            items.append({**item, "data": project_data.of(context, project)} if name else item)
-    return Reply.json({"items": items})
+    for name in record.options.get("filename", ()):
+        content = record.files.get(name)
+        text = None if content is None else content.decode("utf-8-sig", errors="replace")
+        items.append({"path": posixpath.join(record.trusted_folder(), name), "text": text})
+    return {"items": items}
+
+
+def _items(context: Context, only: str) -> Iterator[Doc]:
+    snapshot = context.cache.snapshot
+    every_place = places.of(snapshot)
+    for name in reports.names(snapshot):
+        project = Project(name, snapshot)
+        if only in ("", name) and (item := _visible_item(context, project)):
+            own = [place for place in every_place if place.namespace == name]
+            item |= project_data.in_brief(context, project, own)
+            yield {**item, "data": project_data.of(context, project, own)} if only else item
 
 
 def _visible_item(context: Context, project: Project) -> Doc | None:
@@ -44,17 +79,13 @@ def _visible_item(context: Context, project: Project) -> Doc | None:
         return None
     shows_pods = context.may("list", ObjectKey("Pod", project.name, ""))
     item = _project_item(project, visible, shows_pods=shows_pods)
+    # The overview judges every workload, which takes time, and adds nothing in other cases.
+    needs_overview = item["compose"] or project.snapshot.presence.away
     if is_down:
         item["state"] = reports.DOWN
-    elif shows_pods and _is_unreachable(project, context.now()):
-        item["state"] = reports.UNREACHABLE
+    elif needs_overview and shows_pods and len(visible) == len(workloads):
+        item["state"] = reports.overview(project, context.now())["state"]
     return item
-
-
-def _is_unreachable(project: Project, now: float) -> bool:
-    if not project.snapshot.presence.away:  # The overview judges every workload, which takes time.
-        return False
-    return bool(reports.overview(project, now)["state"] == reports.UNREACHABLE)
 
 
 def _project_item(project: Project, workloads: Sequence[AnyWorkload], *, shows_pods: bool) -> Doc:
@@ -63,6 +94,10 @@ def _project_item(project: Project, workloads: Sequence[AnyWorkload], *, shows_p
     uids = {workload.metadata.uid for workload in project.stoppable()}
     stoppable = [doc for doc in docs if doc["metadata"]["uid"] in uids]
     pods = {w.metadata.uid: project.pods(w) if shows_pods else [] for w in workloads}
+    labels = {
+        key: {image.image: image.version for image in version.images if image.version}
+        for key, version in versions.present(project.name, project.snapshot).items()
+    }
 
     def pod_documents(workload: Document) -> Iterator[Document]:
         return map(unstructure, pods[workload["metadata"]["uid"]])
@@ -79,6 +114,7 @@ def _project_item(project: Project, workloads: Sequence[AnyWorkload], *, shows_p
             "state": state.of_workload(workload, pods[workload.metadata.uid]),
             "pods": [pod.key.name for pod in pods[workload.metadata.uid]],
             "runningImages": running_images.of(doc),
+            "versions": labels.get(workload.key, {}),
             **plans([doc] if workload.metadata.uid in uids else [], by_name=True),
         }
         for workload, doc in zip(workloads, docs, strict=True)

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import os
 import re
+from pathlib import Path
 from urllib.parse import urlsplit
 
 from playwright.sync_api import Browser, BrowserContext, Locator, Page, expect
 
 PATIENCE_MS = 60_000
+PHONE = {"width": 390, "height": 844}
 MARKUP = "<img src=x onerror=alert(1)><b>bold"
 expect.set_options(timeout=PATIENCE_MS)
 
@@ -49,3 +52,29 @@ def visit(page: Page, route: str) -> None:
 
 def region(page: Page, name: str) -> Locator:
     return page.get_by_role("region", name=name)
+
+
+def link_of(node, *flags):
+    return node.edgek(*flags, "dashboard", "--remote").strip()
+
+
+def link_as(role, node, tmp_path):
+    kubeconfig = tmp_path / role
+    name = f"{role}-{os.urandom(3).hex()}"
+    kubeconfig.write_text(node.edgek("user", "create", name, "--role", role))
+    return link_of(node, "--kubeconfig", str(kubeconfig))
+
+
+def press(scope, name):
+    scope.get_by_role("button", name=name, exact=True).click()
+
+
+def look(page, name):
+    """Asserts that the page and its dialog fit a phone, and that no text has become markup."""
+    if folder := os.environ.get("EDGEK_SCREENSHOTS"):
+        is_whole = not page.get_by_role("dialog").count()
+        page.screenshot(path=Path(folder, f"{name}.png"), full_page=is_whole)
+    # One script finds and measures them, because a closed dialog is removed a moment later.
+    overflows = "(parts) => parts.map((it) => it.scrollWidth - it.clientWidth)"
+    assert max(page.locator("html, dialog").evaluate_all(overflows)) <= 0
+    assert page.locator("img, b").count() == 0

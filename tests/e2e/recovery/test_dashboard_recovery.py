@@ -18,13 +18,22 @@ import pytest
 from playwright.sync_api import expect
 
 from tests.e2e.conftest import cluster, hosts
-from tests.e2e.harness.dashboard import MARKUP, Observer, region, visit
+from tests.e2e.harness.dashboard import (
+    MARKUP,
+    PHONE,
+    Observer,
+    link_as,
+    link_of,
+    look,
+    press,
+    region,
+    visit,
+)
 from tests.e2e.harness.three_hosts import until
 from tests.support.browser import CHROMIUM, chromium
 from tests.support.pods import archives
 
 NAME = "dashphon"
-PHONE = {"width": 390, "height": 844}
 COMPOSE = f"""\
 services:
   web:
@@ -44,6 +53,15 @@ services:
     command: [sleep, "9999"]
     volumes: ["data:/data"]
 volumes: {data: {}}
+"""
+CRASHING = f"""\
+name: wiki
+services:
+  web: {{image: "localhost/edgek-hello:1", ports: ["8099:8080"], stop_grace_period: 0s}}
+  db:
+    image: localhost/edgek-hello:1
+    restart: always
+    entrypoint: [sh, -c, "echo 'FATAL: {MARKUP}'; exit 1"]
 """
 FIREWALL = """
 add table inet owner
@@ -105,23 +123,12 @@ def phone(observer):
     assert problems == []
 
 
-def link_of(node, *flags):
-    return node.edgek(*flags, "dashboard", "--remote").strip()
-
-
-def link_as(role, node, tmp_path):
-    kubeconfig = tmp_path / role
-    name = f"{role}-{os.urandom(3).hex()}"
-    kubeconfig.write_text(node.edgek("user", "create", name, "--role", role))
-    return link_of(node, "--kubeconfig", str(kubeconfig))
+def card(page, project):
+    return page.get_by_role("article", name=f"Project {project}")
 
 
 def in_web(node, script):
     return node.edgek("exec", "-n", "diary", "deploy/web", "--", "sh", "-c", script).strip()
-
-
-def press(scope, name):
-    scope.get_by_role("button", name=name, exact=True).click()
 
 
 def status_of(page, method, path):
@@ -129,17 +136,6 @@ def status_of(page, method, path):
     script = """([method, path]) => import("./session.js")
       .then(({ request }) => request(method, path)).then(() => 200, (error) => error.status)"""
     return page.evaluate(script, [method, f"/apis/edgek.dev/v1/{path}"])
-
-
-def look(page, name):
-    """Asserts that the page and its dialog fit a phone, and that no text has become markup."""
-    if folder := os.environ.get("EDGEK_SCREENSHOTS"):
-        is_whole = not page.get_by_role("dialog").count()
-        page.screenshot(path=Path(folder, f"{name}.png"), full_page=is_whole)
-    # One script finds and measures them, because a closed dialog is removed a moment later.
-    overflows = "(parts) => parts.map((it) => it.scrollWidth - it.clientWidth)"
-    assert max(page.locator("html, dialog").evaluate_all(overflows)) <= 0
-    assert page.locator("img, b").count() == 0
 
 
 def test_a_firewall_is_named_and_its_remedy_lets_the_link_through(two, phone):
@@ -199,6 +195,51 @@ def test_a_snapshot_is_restored_and_the_restore_is_undone(two, phone):
     assert "the project diary was restored" in two[0].run("edgek", "status", check=False).stdout
     look(page, "rewound")
     two[0].edgek("project", "dismiss", "diary")
+
+
+def test_the_first_page_tells_of_a_crash_and_has_its_log(two, phone):
+    two[0].apply(CRASHING)
+    try:
+        page = phone(link_of(two[1]))
+        visit(page, "")
+        crashing, diary = (card(page, name) for name in ("wiki", "diary"))
+        expect(diary).to_contain_text(re.compile("Running.*edgek-hello:1.*Last backupNone"))
+        expect(crashing).to_contain_text("edgek compose -p wiki logs db")
+        expect(crashing.get_by_role("link", name=":8099")).to_be_visible()
+        assert crashing.bounding_box()["y"] < diary.bounding_box()["y"]
+        look(page, "first-page")
+        text = page.get_by_role("main").inner_text()
+        assert not re.search(r"(?i)\bpods?\b|claim|deployment|cordon|drain", text)
+        press(crashing, "Logs")
+        expect(page.get_by_role("log")).to_contain_text(f"FATAL: {MARKUP}")
+        look(page, "crash-log")
+        press(page.get_by_role("dialog"), "Close")
+        crashing.get_by_role("link", name="wiki").click()
+        expect(region(page, "Services")).to_be_visible()
+        expect(page.get_by_role("main")).to_contain_text("edgek compose -p wiki logs db")
+        look(page, "crash")
+    finally:
+        two[0].edgek("delete", "namespace", "wiki")
+
+
+def test_only_an_administrator_dismisses_a_folders_rewind_and_reads_the_file(two, phone, tmp_path):
+    point = re.search(r"point-[\w-]+", two[0].edgek("project", "snapshot", "diary"))[0]
+    two[0].edgek("project", "restore", "diary", point, "--yes")
+    page, editor = phone(link_of(two[1])), phone(link_as("edit", two[1], tmp_path))
+    press(page, "Show the file as last applied")
+    expect(region(page, "Compose file")).to_contain_text(COMPOSE)
+    look(page, "compose-file")
+    expect(editor.get_by_role("main")).to_contain_text("edgek project dismiss diary")
+    expect(editor.get_by_role("button", name=re.compile("Dismiss|the file"))).to_have_count(0)
+
+    visit(page, "")
+    press(card(page, "diary"), "Dismiss")
+    expect(page.get_by_role("dialog")).to_contain_text(f"{MARKUP} lacks any writes from")
+    look(page, "dismiss")
+    press(page.get_by_role("dialog"), "Dismiss")
+    expect(card(page, "diary").locator(".bad")).to_have_count(0)
+    two[0].settled()
+    two[0].edgek("project", "delete-point", "diary", point, "--yes")
 
 
 def test_every_page_shows_the_image_that_runs_after_an_undo(two, phone, tmp_path):
@@ -277,6 +318,8 @@ def test_the_printed_commands_protect_the_project(two, phone, repository, tmp_pa
     look(page, "protected")
     page.set_viewport_size({"width": 1280, "height": 800})
     look(page, "protected-laptop")
+    visit(page, "")
+    expect(page.get_by_role("article", name="Project diary")).to_contain_text("ago Protected")
 
 
 @pytest.mark.parametrize("store", ["replica", "backup"])
@@ -314,6 +357,13 @@ def test_only_an_administrator_fails_over_after_saying_that_the_host_is_off(two,
     press(dialog, "Cancel")
 
     press(page, "Fail over")
+    expect(dialog).to_contain_text("Fail over from node1")
+    press(dialog, "Cancel")
+    expect(editor.get_by_role("button", name="Fail over")).to_have_count(0)
+    visit(page, "")
+    expect(page.get_by_role("button", name="Fail over from node1")).to_be_visible()
+    look(page, "first-page-unreachable")
+    press(page, "Fail over from node1")
     expect(dialog).to_contain_text(f"{MARKUP}: what was written since then is lost")
     expect(dialog.get_by_role("button", name="Fail over")).to_be_disabled()
     dialog.get_by_label("node1 is switched off").check()

@@ -109,11 +109,11 @@ services:
 """
 # Each view's address, and a text that it shows once it has its data.
 VIEWS = {
-    "": "3 of 3 ready",
+    "overview": "3 of 3 ready",
     "workloads": "localhost/edgek-hello:1",
     "object/deployments/default/hello": "ScalingReplicaSet",
     "object/deployments/default/writer?tab=yaml": "kind: Deployment",
-    "projects": "writer",
+    "": "writer",
     "loops": "1 to 1 allowed",
     "services": "on node",
     "volumes": "Browse files",
@@ -159,8 +159,8 @@ def tab(three: Trio, observer: Observer, link: str) -> Page:
 
 @pytest.fixture
 def page(tab: Page, observer: Observer, three: Trio) -> Iterator[Page]:
-    """The shared tab, on the first screen."""
-    visit(tab, "")
+    """The shared tab, on the view of the hosts."""
+    visit(tab, "overview")
     yield tab
     if tab.get_by_role("dialog").count():
         tab.keyboard.press("Escape")
@@ -220,7 +220,7 @@ def test_the_login_link_works_once(page: Page, observer: Observer, link: str) ->
         expect(second.get_by_role("article")).to_have_count(0)
 
 
-def test_the_first_screen_shows_the_verdict_and_what_runs_where(page: Page, three: Trio) -> None:
+def test_the_hosts_view_shows_the_verdict_and_what_runs_where(page: Page, three: Trio) -> None:
     expect(page.get_by_role("heading", name="Settled", exact=True)).to_be_visible()
     for node in three:
         expect(host(page, node.name)).to_contain_text("Ready")
@@ -272,7 +272,7 @@ def test_every_view_shows_the_servers_verdict_and_no_other(page: Page) -> None:
 
         socket.connect_to_server().on_message(relay)
 
-    with another_tab(page, "") as other:
+    with another_tab(page, "overview") as other:
         other.route_web_socket(re.compile("/watch$"), replace_status)
         other.reload()
         main = other.get_by_role("main")
@@ -290,7 +290,7 @@ def test_every_view_shows_the_servers_verdict_and_no_other(page: Page) -> None:
             "edgek edit x"
         )
         expect(other.get_by_role("list", name="1 change in progress")).to_contain_text("1 of 2")
-        for route in ("", "services", "volumes", "loops", "workloads"):
+        for route in ("overview", "services", "volumes", "loops", "workloads"):
             visit(other, route)
             expect(main).to_contain_text(VIEWS[route])
             expect(main).to_contain_text("Not listed")
@@ -393,7 +393,7 @@ def test_an_object_has_its_tree_why_events_timeline_and_yaml(page: Page, three: 
 def test_logs_are_followed_and_markup_stays_text(page: Page, three: Trio) -> None:
     visit(page, "object/deployments/default/writer?tab=yaml")
     assert_stays_text(region(page, "YAML"))
-    follow(page, "Overview")
+    follow(page, "Hosts")
     host(page, "node1").get_by_role("link", name="writer-").click()
     follow(page, "Logs")
     assert_stays_text(page.get_by_role("log"))
@@ -462,7 +462,7 @@ def test_a_secrets_values_reach_the_browser_only_on_request(page: Page) -> None:
 
 
 def test_no_view_polls(page: Page, observer: Observer) -> None:
-    tabs = {route: another_tab(page, route) for route in VIEWS if route}
+    tabs = {route: another_tab(page, route) for route in VIEWS if route != "overview"}
 
     def is_quiet() -> bool:
         before = len(observer.requests)
@@ -619,9 +619,9 @@ def test_a_compose_project_is_shown_stopped_and_started(page: Page, three: Trio)
     expect(route).to_have_attribute("href", "http://blog.example.org/")
     expect(port).to_have_attribute("href", re.compile(r"^http://[\d.]+:8099/$"))
     whole = page.get_by_role("group", name="Actions on blog")
-    expect(act(whole, page, "Stop", "edgek stop --all -n blog")).to_be_hidden()
+    expect(act(whole, page, "Stop", "edgek compose -p blog stop")).to_be_hidden()
     expect(page.locator(".object-head .badge")).to_have_text(["Stopped"])
-    expect(act(row("web"), page, "Start", "edgek start deployment/web -n blog")).to_be_hidden()
+    expect(act(row("web"), page, "Start", "edgek compose -p blog start web")).to_be_hidden()
     expect(row("db")).to_contain_text("2 of 2 ready")
     expect(row("web")).to_contain_text("1 of 1 ready")
     expect(row("sick")).to_contain_text("Stopped")

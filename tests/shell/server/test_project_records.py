@@ -175,3 +175,22 @@ async def test_a_namespace_is_restored_with_its_own_record_unless_a_member_is_ol
         await admit.check(made, it.world.cache.snapshot, it.world.config)
         secrets = (structure_lenient(w.doc) for w in made.writes if w.key.kind == "Secret")
         assert list(map(project_record.read, secrets)) == expected
+
+
+@pytest.mark.slow
+async def test_the_dashboard_gives_only_the_compose_files_and_only_to_administrators():
+    target = f"{NATIVE}/dashboard/projects/shop/files"
+    async with cluster() as it:
+        assert (await it.ask("", "GET", target)).json() == {"items": []}
+        files = {"a.yaml": b"password: x", ".env": b"KEY=y"}
+        options = {"filename": ("a.yaml", "large.yaml")}
+        await apply(it, "", files=files, options=options, folder="/srv/shop")
+        answer = await it.ask("", "GET", target)
+        assert answer.headers["cache-control"] == "no-store"
+        assert answer.json()["items"] == [
+            {"path": "/srv/shop/a.yaml", "text": "password: x"},
+            {"path": "/srv/shop/large.yaml", "text": None},
+        ]
+        await it.put(binding("eve", "edit", namespace=""))
+        for user in ("vera", "ed", "ada", "eve"):
+            assert await it.code(user, "GET", target) == 403

@@ -2,7 +2,7 @@
 import { useConnection } from "./api.js";
 import { Badge, ErrorNote, Loading, html, render, useEffect, useErrorBoundary, useRef, useState } from "./lib.js";
 
-const TABS = { overview: "Overview", projects: "Projects", workloads: "Workloads", loops: "Loops", services: "Services",
+const TABS = { projects: "Projects", overview: "Hosts", workloads: "Workloads", loops: "Loops", services: "Services",
   volumes: "Volumes", data: "Data", events: "Events", conflicts: "Conflicts" };
 
 /** "#/object/pods/default/web?tab=logs" gives the view "object", three `params` and a `query`. */
@@ -11,7 +11,7 @@ function currentRoute() {
   const query = new URLSearchParams(search);
   try {
     const [view, ...params] = path.split("/").map(decodeURIComponent);
-    return { path, view: view || "overview", params, query };
+    return { path, view: view || "projects", params, query };
   } catch {
     return { path, view: "", params: [], query };
   }
@@ -42,7 +42,7 @@ function View({ view, params, query }) {
   const missed = openedOffline && module?.error;
   useEffect(() => void (missed && connected && location.reload()), [missed, connected]);
   if (missed) return html`<${Loading} />`;
-  if (!known) return html`<h1>No such page</h1><p><a href="#/">Go to the overview</a></p>`;
+  if (!known) return html`<h1>No such page</h1><p><a href="#/">Go to the projects</a></p>`;
   const error = crash ?? module?.error;
   if (error) {
     return html`<h1>This view failed</h1><${ErrorNote} error=${error} />
@@ -91,7 +91,7 @@ function App() {
     <header class="top">
       <a class="brand" href="#/">edgek</a>
       <nav aria-label="Views">${Object.entries(TABS).map(([view, label]) => html`
-        <a href="#/${view === "overview" ? "" : view}" aria-current=${view === route.view ? "page" : undefined}>${label}</a>`)}
+        <a href="#/${view === "projects" ? "" : view}" aria-current=${view === route.view ? "page" : undefined}>${label}</a>`)}
       </nav>
       ${connection.connected && html`<span class="session">${connection.user} on ${connection.node} <${Badge} tone="ok">Live<//></span>`}
     </header>

@@ -7,7 +7,7 @@ const FIRST_AFFECTED = 4;
 const NOUNS = { Unsettled: ["problem"], Warning: ["warning"], Settling: ["change in progress", "changes in progress"] };
 
 /** The namespace is left out if it is `within`. */
-const Named = ({ of: { kind, namespace, name }, within }) => html`<${ObjectLink} kind=${kind} namespace=${namespace} name=${name}>
+export const Named = ({ of: { kind, namespace, name }, within }) => html`<${ObjectLink} kind=${kind} namespace=${namespace} name=${name}>
   ${kind} ${namespace && namespace !== within && `${namespace}/`}${name}<//>`;
 
 /** Returns the first items, and a button for the others. */

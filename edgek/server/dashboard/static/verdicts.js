@@ -50,5 +50,5 @@ export function Prose({ text }) {
 // A command after a colon has no backticks. It lasts until the end of its clause. "edgek removes it" is a sentence.
 const BARE_COMMAND = /(?<=: )edgek (?!cannot |does |ignores |removes )(?:'[^'`]*'|[^'`])+?(?=[;,] |$)/g;
 
-export const Remedy = ({ text }) => text && html`<p class="remedy"><span class="label">Remedy</span>
+export const Remedy = ({ text, label = "Remedy" }) => text && html`<p class="remedy"><span class="label">${label}</span>
   <span><${Prose} text=${text.replace(BARE_COMMAND, "`$&`")} /></span></p>`;

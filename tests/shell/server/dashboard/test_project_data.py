@@ -3,9 +3,10 @@
 import pytest
 
 from edgek.api.meta import ObjectKey
-from edgek.cluster.store.api import PutStatus
+from edgek.cluster.store.api import PutStatus, Replace
+from edgek.controllers.storage.losses import Loss, marks
 from tests.shell.server.documents import projects
-from tests.support.server.rolekit import SIZE, binding, cluster, doc, rule
+from tests.support.server.rolekit import NATIVE, SIZE, binding, cluster, doc, rule
 
 pytestmark = pytest.mark.slow
 CLAIM = "PersistentVolumeClaim"
@@ -47,6 +48,7 @@ async def test_a_backup_counts_only_for_what_a_successful_run_has_saved():
         assert "The next run is the first to save db." in (await backup_row(it))["text"]
         await report(lastSuccessTime="2099-01-01T00:00:00Z")
         assert (await backup_row(it))["state"] == "Protected"
+        assert (await projects(it, "vera"))["shop"]["backup"]["time"] == "2099-01-01T00:00:00Z"
 
         await it.put(doc(CLAIM, "uploads", spec=SIZE))
         row = await backup_row(it)
@@ -55,3 +57,32 @@ async def test_a_backup_counts_only_for_what_a_successful_run_has_saved():
         assert "/mnt/private is full" in (await backup_row(it))["text"]
         row = await backup_row(it, "vera")
         assert (row["state"], "private" in row["text"]) == ("Failing", False)
+
+
+async def test_a_dismissal_accepts_only_the_losses_of_its_plan():
+    async def lose(since):
+        key = ObjectKey(CLAIM, "shop", "db")
+        old = it.world.store.get(key)
+        notes = old["metadata"].get("annotations", {}) | marks(Loss("any", since, since + 60))
+        metadata = {**old["metadata"], "annotations": notes}
+        await it.world.store.commit([Replace(key, {**old, "metadata": metadata})])
+
+    async def plan(user):
+        return (await it.ask(user, "GET", f"{NATIVE}/dashboard/projects/shop/dismissal")).json()
+
+    async def send(planned):
+        (request,) = planned["requests"]
+        merge = {"content-type": "application/merge-patch+json"}
+        return await it.code("ed", "PATCH", request["path"], request["patch"], **merge)
+
+    async with cluster() as it:
+        await it.put(doc(CLAIM, "db", spec=SIZE))
+        await lose(1.7e9)
+        assert await plan("vera") == {"lines": [], "requests": []}
+        outdated = await plan("ed")
+        await lose(1.71e9)
+        assert await send(outdated) == 409
+        current = await plan("ed")
+        assert len(current["lines"]) == 2
+        assert await send(current) == 200
+        assert await plan("ed") == {"lines": [], "requests": []}

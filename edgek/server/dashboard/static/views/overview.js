@@ -1,4 +1,4 @@
-// The first screen: whether the cluster has settled, and what runs on which host.
+// Whether the cluster has settled, and what runs on which host.
 import { useList, useLive, useMay, useStatus } from "../api.js";
 import { Causes } from "../causes.js";
 import { HostCard, Pods, hostState } from "../host-card.js";

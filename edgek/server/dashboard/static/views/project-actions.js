@@ -1,11 +1,17 @@
-// Restart, Stop and Start for a project's workloads. The agent plans the steps, in projects/stopping.py.
-import { ActionDialog, pathOf } from "../action-dialog.js";
+// What needs doing in a project, and the buttons that act on it. The agent words the problems and plans the requests.
+import { ActionDialog, Modal, pathOf } from "../action-dialog.js";
 import { merge, restart } from "../actions.js";
-import { request, useMay } from "../api.js";
-import { html, useState } from "../lib.js";
+import { request, useLive, useMay } from "../api.js";
+import { Named } from "../causes.js";
+import { count, harmless, html, useRef, useState } from "../lib.js";
 import { collection } from "../namespaces.js";
 import { podTemplate } from "../pods.js";
+import { Prose, Remedy } from "../verdicts.js";
+import { Logs } from "./object-logs.js";
+import { FailOver, Lines } from "./project-recovery.js";
 
+export const PROJECTS = "/apis/edgek.dev/v1/dashboard/projects";
+export const inState = (causes, state) => causes.filter((cause) => cause.state === state);
 export const serviceOf = ({ metadata }) => metadata.labels?.["edgek.dev/compose-service"];
 
 /** The names of the Compose services that a workload runs, or else its own name. */
@@ -50,7 +56,58 @@ export function ProjectActions({ project, one }) {
     ${Object.entries(actions).map(([label, { steps }]) => (steps.length > 0 || label === verb) && html`
       <button key=${label} aria-haspopup="dialog" onClick=${() => setVerb(label)}>${label}</button>`)}
     ${action && html`<${ActionDialog} key="dialog" title="${verb} ${title}" verb=${verb} act=${act} tone="warn"
-      command=${[...action.command, "-n", name]} onClose=${() => setVerb()}>
+      command=${project.compose ? ["compose", "-p", name, verb.toLowerCase(), ...(one ? servicesOf(one) : [])] : [...action.command, "-n", name]} onClose=${() => setVerb()}>
       <p>${action.text} ${action.steps.flatMap(({ workload }) => servicesOf(workload)).join(", ")}.</p><//>`}
   </div>`;
+}
+
+function Dismiss({ project: { name }, subject, onClose }) {
+  const [lines, setLines] = useState(subject); // Only what the user has seen is accepted.
+  async function act() {
+    const plan = await request("GET", `${PROJECTS}/${name}/dismissal`);
+    setLines(plan.lines);
+    if (plan.lines.some((line) => !lines.includes(line))) throw new Error("The list has changed, so nothing was accepted. Read it again.");
+    for (const { path, patch } of plan.requests) await merge(path, patch);
+  }
+  return html`<${ActionDialog} title="Dismiss the reports of ${name}" verb="Dismiss" danger act=${act} command=${["project", "dismiss", name]} onClose=${onClose}>
+    <${Lines} lines=${lines} /><p>This is no longer reported, and a restore point with lost writes may give way to newer ones.</p><//>`;
+}
+
+export const ProjectLogs = ({ project }) => html`<${Logs} object=${{ metadata: { name: project.name, namespace: project.name } }} project=${project} />`;
+
+function ServiceLogs({ project, subject, onClose }) {
+  const dialog = useRef();
+  const workloads = project.workloads.filter((workload) => servicesOf(workload).includes(subject));
+  return html`<${Modal} dialog=${dialog} title="Logs of ${subject}" wide onClose=${onClose}>
+    ${workloads.length > 0 && html`<${ProjectLogs} project=${{ ...project, workloads }} />`}
+    <button onClick=${() => dialog.current.close()}>Close</button><//>`;
+}
+
+/** What happened, what is true now, and the next step. Only a cause in a Compose project has a `message`. */
+export function Notice({ cause, children }) {
+  const { happened, log = [], now, next, choices = [] } = cause.message ?? { happened: cause.reason, next: cause.remedy };
+  return html`<div class="notice fault todo ${{ Unsettled: "bad", Warning: "warn" }[cause.state] ?? ""}">
+    <p class="mark">${!cause.message && cause.kind && html`<${Named} of=${cause} />: `}<${Prose} text=${happened} /></p>
+    ${log.length > 0 && html`<pre>${harmless(log.join("\n"))}</pre>`}
+    ${now && html`<p><${Prose} text=${now} /></p>`}
+    <${Remedy} label="Next" text=${next} />${children}
+    ${choices.length > 0 && html`<details><summary>Other choices</summary><${Lines} lines=${choices} /></details>`}
+  </div>`;
+}
+
+/** A project's causes, each with its button. A dialog outlasts its cause. */
+export function Todo({ project, causes = project.causes, onCard }) {
+  const [dialog, setDialog] = useState();
+  const isDismissable = ({ message, recurring }) => recurring || message?.action === "dismiss";
+  const plan = useLive(causes.some(isDismissable) && `${PROJECTS}/${project.name}/dismissal`, [causes.map(({ reason }) => reason).join()]).data;
+  const mayReadLogs = useMay("get", "", "pods/log", project.name);
+  const button = (label, Dialog, subject) => html`<button aria-haspopup="dialog" onClick=${() => setDialog({ Dialog, subject })}>${label}</button>`;
+  const notices = (state) => inState(causes, state).map((cause) => html`<${Notice} key=${cause.id} cause=${cause}><div class="row">
+    ${cause.message?.action === "logs" && cause.message.service && mayReadLogs && button("Logs", ServiceLogs, cause.message.service)}
+    ${isDismissable(cause) && plan?.requests.length > 0 && button("Dismiss", Dismiss, plan.lines)}</div><//>`);
+  const warnings = notices("Warning");
+  return html`${notices("Unsettled")}${notices("Settling")}
+    ${onCard && warnings.length > 0 ? html`<details class="fault"><summary>${count(warnings.length, "warning")}</summary>${warnings}</details>` : warnings}
+    ${onCard && project.failOverFrom.map((node) => html`<p>${button(`Fail over from ${node}`, FailOver, node)}</p>`)}
+    ${dialog && html`<${dialog.Dialog} key="dialog" project=${project} subject=${dialog.subject} onClose=${() => setDialog()} />`}`;
 }

@@ -10,8 +10,8 @@ const SHOWN_AT_FIRST = 8;
 const STORES = { local: "Snapshot", replica: "Replica", backup: "Backup" };
 
 /** The live lists after whose changes the agent is asked again about a project's data. */
-export const useDataLists = (name) => [...["restorepoints", "projecthistories", "volumereplicas"].map((plural) => collection(NATIVE, plural, name)),
-  `${NATIVE}/backupschedules`].map((path) => useList(name && path));
+export const useDataLists = (name) => [...["restorepoints", "projecthistories", "volumereplicas"].map((plural) => name && collection(NATIVE, plural, name)),
+  `${NATIVE}/backupschedules`].map((path) => useList(path));
 
 function Point({ point, onRestore }) {
   const { name, takenAt, store = "local", nodes, sizeBytes, lacks, problem } = point;

@@ -23,9 +23,9 @@ export const cautionsOf = ({ foreign, partial, standing, partTimes = {} }) => [S
   partial && "That backup is incomplete.",
   ...Object.entries(partTimes).map(([claim, time]) => `Its part ${claim} is of ${time}.`)];
 
-const placeOf = (claim) => claim.folder || `claim ${claim.name}`;
+const placeOf = (claim) => claim.folder || `volume ${claim.name}`;
 const unreadyLines = (unready) => unready.map(({ workload, reason }) => `${workload} is not ready: ${reason}`);
-const Lines = ({ lines }) => html`<ul>${lines.filter(Boolean).map((line) => html`<li><${Prose} text=${line} /></li>`)}</ul>`;
+export const Lines = ({ lines }) => html`<ul>${lines.filter(Boolean).map((line) => html`<li><${Prose} text=${line} /></li>`)}</ul>`;
 
 /** A slow answer has already begun with the status 200 when its work fails. */
 async function post(path) {

@@ -1,32 +1,32 @@
-// Projects: a card for each, and for one its services, addresses, restore points and logs.
-import { useConnection, useList, useLive } from "../api.js";
-import { Badge, Empty, ErrorNote, Loading, ObjectLink, Section, Table, html } from "../lib.js";
+// The first screen: a card for each project, and for one its services, addresses, restore points and logs.
+import { useConnection, useList, useLive, useStatus } from "../api.js";
+import { Age, Badge, Empty, ErrorNote, Loading, ObjectLink, Section, Table, count, harmless, html, useState } from "../lib.js";
 import { collection } from "../namespaces.js";
-import { imagesOf } from "../images.js";
-import { isFinished, podState, progress, restarts } from "../pods.js";
-import { Prose, Remedy, useVerdicts } from "../verdicts.js";
-import { Logs } from "./object-logs.js";
-import { ProjectActions, serviceOf, servicesOf } from "./project-actions.js";
+import { imageOf } from "../images.js";
+import { isFinished, podState, podTemplate, progress, restarts } from "../pods.js";
+import { useVerdicts } from "../verdicts.js";
+import { Notice, PROJECTS, ProjectActions, ProjectLogs, Todo, inState, serviceOf, servicesOf } from "./project-actions.js";
 import { ProjectData, useDataLists } from "./project-data.js";
 import { Updates } from "./updates.js";
 
 const WORKLOADS = { "/apis/apps/v1": ["deployments", "statefulsets", "daemonsets", "replicasets"],
   "/apis/batch/v1": ["jobs", "cronjobs"], "/api/v1": ["replicationcontrollers"] };
-const WORST_FIRST = ["Unsettled", "Settling", "Not listed", "Settled", ""];
+const TONES = { Running: "ok", Failing: "bad", Unreachable: "bad", Starting: "warn", Updating: "warn", Stopping: "warn" };
+const projectsOf = (cause) => cause.message?.projects ?? [...new Set([cause, ...cause.affects].flatMap(({ namespace }) => namespace || []))];
 const podsOf = (workload, { pods, memberOf }) => pods.filter(({ metadata }) => memberOf(workload).pods.includes(metadata.name));
 const bracketed = (host) => (host.includes(":") ? `[${host}]` : host);
 
 /**
  * { projects, error }. The agent says what a project consists of, and is asked again when an object changes.
- * Each of its entries gets the live `workloads`, `pods`, `routes` and `claims`, and `memberOf` for a workload's entry.
+ * Each of its entries gets the live `workloads`, `pods`, `routes` and `causes`, and `memberOf` for a workload's entry.
  */
-function useProjects(namespace = "", dataLists) {
+function useProjects(namespace = "", dataLists, causes) {
   const list = (base, plural) => useList(collection(base, plural, namespace));
   const lists = [list("/api/v1", "pods"), list("/apis/networking.k8s.io/v1", "ingresses"), list("/api/v1", "persistentvolumeclaims"),
     ...Object.entries(WORKLOADS).flatMap(([base, plurals]) => plurals.map((plural) => list(base, plural)))];
-  const path = `/apis/edgek.dev/v1/dashboard/projects?namespace=${encodeURIComponent(namespace)}`;
-  const { data, error } = useLive(path, [...lists, ...dataLists, useList("/api/v1/nodes")]);
-  const [pods, routes, claims, ...workloads] = lists.map(({ items }) => items);
+  const path = `${PROJECTS}?namespace=${encodeURIComponent(namespace)}`;
+  const { data, error } = useLive(path, [...lists, ...dataLists, useList("/api/v1/nodes"), causes.map(({ id, state }) => id + state).join()]);
+  const [pods, routes, , ...workloads] = lists.map(({ items }) => items);
   if (!data || !workloads.some(Boolean) || lists.some((each) => !each.items && !each.forbidden)) {
     return { error: error ?? lists.find((each) => each.error)?.error };
   }
@@ -35,32 +35,31 @@ function useProjects(namespace = "", dataLists) {
     const own = (objects = []) => objects.filter(({ metadata }) => metadata.namespace === entry.name);
     const members = new Map(entry.members.map((member) => [member.uid, member]));
     return { ...entry, workloads: entry.members.flatMap(({ uid }) => byUid.get(uid) ?? []), pods: own(pods), routes: own(routes),
-      claims: own(claims), memberOf: ({ metadata }) => members.get(metadata.uid) };
+      causes: causes.filter((cause) => projectsOf(cause).includes(entry.name)), memberOf: ({ metadata }) => members.get(metadata.uid) };
   });
   return { projects };
 }
 
-/** What a badge shows for a state and a verdict. What runs or has a fault shows its verdict. */
-function badgeOf(state, verdict) {
-  if (state === "Unreachable") return { state, tone: "bad" };
+/** { state, tone } of a workload. What runs or has a fault shows its verdict. */
+function stateOf(workload, { memberOf }, verdictOf) {
+  const { state } = memberOf(workload), verdict = verdictOf(workload.kind, workload.metadata);
   if (state === "Running" || verdict.state === "Unsettled") return verdict;
   if (state === "Ended") return verdict.state === "Settled" ? { state: "Completed" } : verdict;
-  return { state, tone: state === "Stopping" ? "warn" : undefined };
+  return { state, tone: TONES[state] };
 }
 
-const stateOf = (workload, { memberOf }, verdictOf) => badgeOf(memberOf(workload).state, verdictOf(workload.kind, workload.metadata));
-
-/** The project's state, or the worst verdict among its workloads, routes and claims. */
-function ProjectState({ project }) {
-  const verdictOf = useVerdicts();
-  const verdicts = [...project.workloads.map(({ kind, metadata }) => verdictOf(kind, metadata)),
-    ...[...project.routes, ...project.claims].map(({ kind, metadata }) => verdictOf(kind, metadata)).filter(({ state }) => state === "Unsettled")];
-  const [worst = {}] = verdicts.toSorted((a, b) => WORST_FIRST.indexOf(a.state) - WORST_FIRST.indexOf(b.state));
-  const { state, tone } = badgeOf(project.state, worst);
-  const stopped = project.members.filter((each) => each.state === "Stopped").length;
-  const hidesDown = project.state === "Down" && state !== "Down";
-  return html`${hidesDown && html`<${Badge}>Down<//>`}${state && html`<${Badge} tone=${tone}>${state}<//>`}${state !== "Stopped" && stopped > 0 && html`<${Badge}>${stopped} stopped<//>`}`;
+function ProjectState({ project: { state, members, causes } }) {
+  const stopped = inState(members, "Stopped").length, problems = inState(causes, "Unsettled").length;
+  return html`<${Badge} tone=${TONES[state]}>${state}<//>${state !== "Stopped" && stopped > 0 && html`<${Badge}>${stopped} stopped<//>`}
+    ${problems > 0 && html`<${Badge} tone="bad">${count(problems, "problem")}<//>`}`;
 }
+
+/** The images that a workload runs, each with its version label unless the tag has that. */
+const versionsOf = (workload, { memberOf }) => podTemplate(workload).spec.containers.map((container) => {
+  const { runningImages, versions } = memberOf(workload);
+  const image = imageOf(container, runningImages), version = Object.hasOwn(versions, image) ? versions[image] : "";
+  return html`<div title=${image}>${image.split("@")[0].split("/").pop()}${!image.includes(version) && ` (${harmless(version)})`}</div>`;
+});
 
 const serves = (pod) => pod.status?.hostIP && !isFinished(pod) && podState(pod) !== "Unknown";
 
@@ -92,18 +91,32 @@ function Addresses({ pods, routes }) {
     <div key=${text}>${url ? html`<a href=${url} target="_blank" rel="noreferrer">${text}</a>` : text}</div>`);
 }
 
-function Card({ project }) {
+function Card({ project, shared }) {
   const verdictOf = useVerdicts();
-  return html`<article class="card service" aria-label="Project ${project.name}">
+  const { backup, causes } = project;
+  return html`<article class="card project ${inState(causes, "Unsettled").length ? "first" : ""}" aria-label="Project ${project.name}">
     <div class="row"><h2><a href="#/projects/${project.name}">${project.name}</a></h2><span class="push" /><${ProjectState} project=${project} /></div>
+    <div><${Addresses} ...${project} /></div>
     <dl class="pairs">${project.workloads.map((workload) => {
       const { state, tone = "muted" } = stateOf(workload, project, verdictOf);
       return html`<dt><span class="mark ${tone}" role="img" aria-label=${state} />${servicesOf(workload).join(", ")}</dt>
-        <dd>${state === "Completed" ? state : progress(workload)}</dd>`;
-    })}</dl>
-    <div class="addresses"><${Addresses} ...${project} /></div>
+        <dd>${versionsOf(workload, project)}</dd>`;
+    })}${backup && html`<dt>Last backup</dt>
+      <dd>${backup.time && html`<${Age} time=${backup.time} /> ago `}<${Badge} tone=${backup.tone}>${backup.state}<//></dd>`}</dl>
+    <${Todo} project=${project} causes=${causes.filter((cause) => !shared.includes(cause))} onCard />
     <${ProjectActions} project=${project} />
   </article>`;
+}
+
+/** The files can have passwords, so they are fetched only on request. */
+function ComposeFiles({ project: { name, data: changed } }) {
+  const [shown, setShown] = useState(false);
+  const { data, error } = useLive(shown && `${PROJECTS}/${name}/files`, [changed]);
+  return html`<${Section} title="Compose file">
+    <p><button onClick=${() => setShown(!shown)}>${shown ? "Hide" : "Show"} the file as last applied</button></p><${ErrorNote} error=${error} />
+    ${data?.items.length === 0 && html`<p class="muted">No file is recorded.</p>`}
+    ${data?.items.map(({ path, text }) => html`<h3>${harmless(path)}</h3>
+      <pre class="preview fault">${harmless(text?.replaceAll("\r\n", "\n") ?? "This file is not recorded.")}</pre>`)}<//>`;
 }
 
 function Project({ project, dataLists }) {
@@ -113,36 +126,41 @@ function Project({ project, dataLists }) {
   const columns = [
     ["Service", (w) => html`<${ObjectLink} object=${w}>${servicesOf(w).join(", ")}<//>`],
     ["State", (w) => states.get(w).state && html`<${Badge} tone=${states.get(w).tone}>${states.get(w).state}<//>`],
-    ["Pods", (w) => (["Stopped", "Completed"].includes(states.get(w).state) ? "" : progress(w))],
+    [project.compose ? "Containers" : "Pods", (w) => (["Stopped", "Completed"].includes(states.get(w).state) ? "" : progress(w))],
     ["Host", (w) => [...new Set(pods(w).map(({ spec }) => spec.nodeName))].join(", ")],
     ["Restarts", (w) => pods(w).reduce((sum, pod) => sum + restarts(pod), 0)],
-    ["Image", (w) => imagesOf(w, project.memberOf(w).runningImages)],
+    ["Image", (w) => versionsOf(w, project)],
     ["Addresses", (w) => html`<${Addresses} pods=${pods(w)} routes=${project.routes.filter((r) => servicesOf(w).includes(serviceOf(r)))} />`],
     ["", (w) => html`<${ProjectActions} project=${project} one=${w} />`],
   ];
-  const faults = [...project.workloads, ...project.routes, ...project.claims].map((object) => [object, verdictOf(object.kind, object.metadata)])
-    .filter(([, { state }]) => state === "Unsettled")
-    .filter(([{ kind }, { reason }], n, all) => kind !== "PersistentVolumeClaim" || all.findIndex(([, other]) => other.reason === reason) === n);
-  const notices = faults.map(([object, { reason, remedy }]) => html`<div class="notice bad fault">
-    <p><${ObjectLink} object=${object} />: <${Prose} text=${reason} /></p><${Remedy} text=${remedy} /></div>`);
-  const followLostHost = project.data?.lostHosts.length > 0 && faults.length > 0; // That has a notice of its own.
+  const notices = html`<${Todo} project=${project} />`;
+  const followLostHost = project.data?.lostHosts.length > 0 && project.causes.length > 0; // That has a notice of its own.
   const services = html`
-    ${followLostHost ? html`<details class="fault"><summary>Other problems (${faults.length})</summary>${notices}</details>` : notices}
+    ${followLostHost ? html`<details class="fault"><summary>Other problems (${project.causes.length})</summary>${notices}</details>` : notices}
     <${Section} title="Services">${project.workloads.length ? html`<${Table} label="Services" rows=${project.workloads} columns=${columns} />`
       : html`<p class="muted">It has no services now. To run them, use <code>edgek compose up -d</code> in its folder.</p>`}<//>`;
   return html`<p class="muted object-kind">${project.compose ? "Compose project" : "Project"}</p>
     <div class="row object-head"><h1>${project.name}</h1><${ProjectState} project=${project} /><${ProjectActions} project=${project} /></div>
     ${project.data ? html`<${ProjectData} project=${project} lists=${dataLists}>${services}<//>` : services}
+    ${project.data?.isAdministrator && (project.compose || project.state === "Down") && html`<${ComposeFiles} project=${project} />`}
     ${project.workloads.length > 0 && html`<${Updates} key=${project.name} namespace=${project.name} workloads=${project.workloads} />
-      <${Section} title="Logs"><${Logs} object=${{ metadata: { name: project.name, namespace: project.name } }} project=${project} /><//>`}`;
+      <${Section} title="Logs"><${ProjectLogs} project=${project} /><//>`}`;
 }
 
 export default function Projects({ params: [name] }) {
   const dataLists = useDataLists(name);
-  const { projects, error } = useProjects(name, dataLists);
-  if (name && projects?.length) return html`<${Project} project=${projects[0]} dataLists=${dataLists} />`;
-  return html`<h1>${name || "Projects"}</h1>${!projects ? (error ? html`<${ErrorNote} error=${error} />` : html`<${Loading} />`)
-    : projects.length ? html`<div class="grid">${projects.map((project) => html`<${Card} key=${project.name} project=${project} />`)}</div>
-      <div style=${{ marginTop: "var(--gap)" }}><${Updates} workloads=${projects.flatMap(({ workloads }) => workloads)} /></div>`
-    : html`<${Empty}>${name ? "There is no such project." : "There are no projects."} To run one: <code>edgek apply -f compose.yaml</code><//>`}`;
+  const { causes = [] } = useStatus() ?? {};
+  const { projects, error } = useProjects(name, dataLists, causes);
+  if (!projects) return error ? html`<${ErrorNote} error=${error} />` : html`<${Loading} />`;
+  if (name) return projects.length ? html`<${Project} project=${projects[0]} dataLists=${dataLists} />` : html`<${Empty}>There is no project ${name}.<//>`;
+  // A problem of several projects is told once.
+  const shared = inState(causes, "Unsettled").filter((cause) => projectsOf(cause).length > 1);
+  const others = causes.filter((cause) => cause.state !== "Settling" && !projects.some((project) => project.causes.includes(cause)));
+  const problems = inState(others, "Unsettled").length;
+  return html`<h1>Projects</h1>${shared.map((cause) => html`<${Notice} key=${cause.id} cause=${cause} />`)}
+    ${others.length > 0 && html`<p class="notice ${problems ? "bad" : "warn"}">
+      <a href="#/overview">${problems ? count(problems, "problem") : count(others.length, "warning")} outside the projects</a></p>`}
+    ${projects.length ? html`<section class="grid">${projects.map((project) => html`<${Card} key=${project.name} project=${project} shared=${shared} />`)}</section>
+      <${Updates} workloads=${projects.flatMap(({ workloads }) => workloads)} />`
+    : html`<${Empty}>There are no projects. To run one, use <code>edgek compose up -d</code> in its folder.<//>`}`;
 }

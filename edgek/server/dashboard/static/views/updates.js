@@ -32,7 +32,7 @@ export function Updates({ namespace = "", workloads }) {
   const problems = new Set(found?.flatMap(({ images }) => images.filter((each) => each.problem).map((each) => `${each.image}: ${each.problem}`)));
   const column = (key) => ({ images }) => images.filter((each) => each.offered).map((each) => html`<div>${each[key].replace(" ", "\u00a0")}</div>`);
   const columns = [
-    ["Workload", (item) => html`<${ObjectLink} kind=${item.kind} namespace=${item.namespace} name=${item.name}>${namespace ? "" : `${item.namespace}/`}${item.name}<//>`],
+    ["Service", (item) => html`<${ObjectLink} kind=${item.kind} namespace=${item.namespace} name=${item.name}>${namespace ? "" : `${item.namespace}/`}${item.name}<//>`],
     ...["Image", "Running", "Offered", "Age", "Size"].map((heading) => [heading, column(heading.toLowerCase())]),
     ["State", ({ state, message, notes }) => html`<${Badge} tone=${TONES[state]}>${state}<//>
       ${[message, ...notes].filter(Boolean).map((text) => html`<div class="muted"><${Prose} text=${text} /></div>`)}`],
