@@ -151,6 +151,31 @@ def is_undone_by_hand(fault: str) -> bool:
     return fault == UNDONE
 
 
+_SERVICE = r"(?:service|container) (?P<service>\S+)"
+_EXIT = r"exit code (?P<code>\d+)(?:, signal \d+)?"
+_LAST_EXIT = rf"last {_EXIT} \((?P<reason>Error|Completed|OOMKilled|no reason)\)"
+_FAULTS = {
+    "Undone": f"{UNDONE}|its new template was withdrawn",
+    "ExitedTwice": f"{_SERVICE} exited soon after a restart, {_LAST_EXIT}",
+    "KeptExiting": rf"{_SERVICE} (?:keeps crashing|restarted \d+ times), {_LAST_EXIT}",
+    "Exited": rf"{_SERVICE} ended with {_EXIT}(?: \((?P<reason>OOMKilled)\))?",
+    "Migration": f"the {_SERVICE}, which it waits for, failed: (?P<text>exit code .*)",
+    "Deadline": r"a pod missed its deadline of (?P<seconds>\d+)s: (?P<text>.*)",
+}
+
+
+def facts_of_fault(fault: str) -> tuple[dict[str, str], tuple[str, ...]]:
+    """Return the facts in the `fault` of an update's record, and the lines of its log."""
+    text, _, log = fault.partition("; the log ends: ")
+    lines = tuple(log.split(" | ")) if log else ()
+    facts = {"cause": "", "service": _capture(r"^service (\S+) failed: ", text)}
+    text = re.sub(r"^(service \S+ failed: )?(on node \S+, )?", "", text)
+    for cause, pattern in _FAULTS.items():
+        if match := re.match(pattern, text):
+            return {**facts, "cause": cause, **match.groupdict("")}, lines
+    return {**facts, "text": text}, lines
+
+
 def volume_problem_reason(problem: str) -> str:
     """Return the reason of a volume's problem that a node reports without `problemReason`."""
     if FOLDER_MISSING in problem:

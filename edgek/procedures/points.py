@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from datetime import datetime
 from typing import NamedTuple
 
-from edgek.api.answers.projects import Change, History, Image, Point
+from edgek.api.answers.projects import Change, History, Image, Point, Unready
 from edgek.client import projects
 from edgek.client.console import Console
 from edgek.client.failure import Failure, one_line
@@ -99,6 +99,11 @@ def outcome_lines(project: str, point: Point) -> list[str]:
     return lines
 
 
+def workload_title(item: Change | Unready) -> str:
+    """Return "service web" for a Compose service, or else a name such as "deployment/web"."""
+    return f"service {item['service']}" if item.get("service") else item["workload"]
+
+
 def change_line(change: Change) -> str:
     """Say how a restore changes one workload."""
     before = versions(change["from"])
@@ -106,7 +111,7 @@ def change_line(change: Change) -> str:
     text = (
         "the same image, with its earlier settings" if before == after else f"{before} -> {after}"
     )
-    return f"{change['workload']}: {text}"
+    return f"{workload_title(change)}: {text}"
 
 
 def lacked(point: Point) -> str:

@@ -11,6 +11,7 @@ from edgek.client.console import Console
 from edgek.client.failure import Failure, one_line
 from edgek.client.http import Client
 from edgek.client.watching import Deadline
+from edgek.procedures.points import workload_title
 
 STALLED_S = 15.0  # The agent may not have taken up the switch or a grant yet.
 FAILING_S = 120.0  # A service may fail for a while, until the database beside it has started.
@@ -54,5 +55,5 @@ def await_services(
 def require_ready(done: str, unready: Sequence[Unready]) -> None:
     """Raise Failure if a service is not ready. `done` says what has succeeded before."""
     if unready:
-        reasons = "".join(f"\n  {s['workload']}: {one_line(s['reason'])}" for s in unready)
+        reasons = "".join(f"\n  {workload_title(s)}: {one_line(s['reason'])}" for s in unready)
         raise Failure(f"{done}, but it is not ready{reasons}", "see: edgek status")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from edgek.api.advice import RETRY_UP, command
+from edgek.api.advice import RETRY_UP, command, namespace_flag
 from edgek.api.apps import Deployment
 from edgek.api.kinds.gitsource import CREATOR
 from edgek.api.kinds.job import Job
@@ -99,6 +99,15 @@ def retry(workload: Object) -> str:
     meta = workload.metadata
     has_up = COMPOSE_SERVICE in meta.labels and CREATOR not in {*meta.annotations, *meta.labels}
     return RETRY_UP if has_up else command("rollout retry", workload.key)
+
+
+def update(*workloads: Object) -> str:
+    """Return the command that updates only these workloads, which are of one project."""
+    key = workloads[0].key
+    if all(COMPOSE_SERVICE in it.metadata.labels for it in workloads):
+        return f"edgek update -n {key.namespace} {' '.join(it.key.name for it in workloads)}"
+    names = " ".join(f"{it.KIND.lower()}/{it.key.name}" for it in workloads)
+    return f"edgek update {names}{namespace_flag(key)}"
 
 
 def start(workload: Object, snapshot: Snapshot) -> str:

@@ -130,7 +130,7 @@ def test_a_damaging_update_is_undone_in_place_across_a_power_cut(site):
     assert not lost(attic)
     print(f"\nupdate: 0 of {len(acknowledged(attic))} rows lost, {longest_pause(attic, began)} s")
     assert pi.run(OWNERS) == owners
-    assert "rolled back" in pi.attempt("edgek status").stdout
+    assert "The upgrade of shop failed" in pi.attempt("edgek status").stdout
     points = pi.get("restorepoints -n shop")["items"]
     (saved,) = (point for point in points if point["spec"]["reason"] == "BeforeRestore")
     pi.run(f"edgek volume clone {CLAIMS[0]} shop/damaged --snapshot {saved['metadata']['name']}")

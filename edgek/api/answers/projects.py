@@ -38,6 +38,7 @@ class Unready(TypedDict):
     workload: str
     reason: str
     failing: bool
+    service: NotRequired[str]  # its name in a Compose file, or ""
 
 
 class Activity(TypedDict):
@@ -106,7 +107,9 @@ class RestoredClaim(TypedDict):
     folder: str
 
 
-Change = TypedDict("Change", {"workload": str, "from": list[Image], "to": list[Image]})
+Change = TypedDict(
+    "Change", {"workload": str, "from": list[Image], "to": list[Image], "service": NotRequired[str]}
+)
 
 
 class StuckRestore(TypedDict):

@@ -34,6 +34,7 @@ class Container(NamedTuple):
     container: str  # its name in the pod
     pod: Doc
     is_out_of_date: bool = False  # It was alive when its host became unreachable.
+    has_image_check: bool = False  # Its image's own HEALTHCHECK is known to be used.
 
     @property
     def pod_name(self) -> str:

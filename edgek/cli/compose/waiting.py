@@ -16,7 +16,8 @@ from edgek.cli.compose import progress, services
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.inspect import logs
 from edgek.cli.output.formats import warn
-from edgek.client import kinds, watching
+from edgek.client import kinds, problems, watching
+from edgek.client.causes import message_lines
 from edgek.client.failure import Failure, printable, tolerating
 from edgek.client.http import MERGE_PATCH, Client
 from edgek.client.targets import Target
@@ -119,16 +120,31 @@ class StartWait:
         for name, report in self._reports.items():
             is_meant = any(container in self._earlier for container in report.containers)
             differs = report.differs_from_file and not is_meant
-            if report.undone and (differs or name in self._tried):
+            if not report.undone:
+                continue
+            told = "".join("\n".join(message_lines(it)) for it in self._causes(report)[:1])
+            if differs or name in self._tried:
                 message = f"service {name} runs its earlier version: {report.undone}"
-                raise Failure(message, report.undone_remedy)
-            if report.undone:
-                warn(printable(f"{name}: {report.undone}\n  {report.undone_remedy}"))
+                raise Failure(told) if told else Failure(message, report.undone_remedy)
+            told = told or printable(f"{name}: {report.undone}\n  {report.undone_remedy}")
+            if told not in self._printed:
+                self._printed.add(told)
+                warn(told)
         ways_back = {report.way_back for report in self._reports.values()} - {""}
         if self._has_updated and ways_back:
             click.echo(f"The new version runs. To go back: {min(ways_back)}", err=True)
             if caveat := max(report.caveat for report in self._reports.values()):
                 click.echo(caveat, err=True)
+
+    def show_rewind(self) -> None:
+        """Name the step that is left once the file no longer asks for what was undone."""
+        for cause in problems.of_project(self._context.client, self._context.namespace):
+            if cause["kind"] == "PersistentVolumeClaim" and cause["message"]["action"] == "dismiss":
+                click.echo("\n".join(message_lines(cause)), err=True)
+
+    def _causes(self, report: Report) -> list[Doc]:
+        context = self._context
+        return problems.of_service(context.client, context.namespace, report.kind, report.name)
 
     def _note(self, reports: Sequence[Report]) -> None:
         """Keep the reports on the awaited services, and the time of each change of stage."""
@@ -246,7 +262,14 @@ class StartWait:
 
     def _failure(self, name: str) -> Failure:
         """Return the error for a service, with the cause and the end of the log."""
-        start = self._reports[name].start
+        report = self._reports[name]
+        start = report.start
+        remedy = start.remedy
+        for cause in self._causes(report) if remedy else ():
+            if cause["remedy"] == start.remedy and cause["message"]["next"]:
+                if report.phase:
+                    return Failure("\n".join(message_lines(cause)))
+                remedy = message_lines(cause)[-1]
         culprit = self._names.get(start.dependency or start.container, start.dependency or name)
         lines = [f"service {culprit} failed: {start.reason}"]
         if start.dependency:
@@ -255,7 +278,7 @@ class StartWait:
             if pod := start.pod and self._pod(start.pod):
                 container = services.Container(culprit, culprit, start.container, pod)
                 lines += (f"  {culprit} | {it}" for it in logs.last_lines(self._context, container))
-        return Failure("\n".join(lines), start.remedy)
+        return Failure("\n".join(lines), remedy)
 
     def _timed_out(self) -> Failure:
         late = ", ".join(name for name in self._reports if not self._is_done(name))

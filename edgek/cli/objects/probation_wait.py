@@ -64,9 +64,10 @@ class ProbationWait:
                 doc = self._client.get(target.kind.path(self._namespace, target.name))
                 if is_on_probation(doc):
                     tried[target] = doc
-                    self._offer_choices(target)
+                    self._offer_choices()
                     self._show_logs(target, doc)
-                    self._show_trouble(target)
+                    if target.name not in self._services:  # Their commands say it at the end.
+                        self._show_trouble(target)
         if not (tried and _has_keyboard()):
             time.sleep(for_s)
             return
@@ -82,18 +83,14 @@ class ProbationWait:
         service = self._services.get(target.name)
         return f"service {service}" if service else str(target)
 
-    def _offer_choices(self, target: Target) -> None:
-        """Say once how a person can decide."""
+    def _offer_choices(self) -> None:
+        """Say once what is going on, and how a person at a terminal can decide."""
         if self._has_offered:
             return
         self._has_offered = True
         _say("edgek watches the new version before it accepts it, and shows its log meanwhile.")
         if _has_keyboard():
             _say("Press a to accept the update, e to extend its deadline, or u to undo it.")
-        else:
-            _say(f"To decide on {self._title(target)} yourself, run one of these:")
-            for verb in ("accept", "extend", "undo"):
-                _say(f"  edgek rollout {verb} {target.at(self._namespace)}")
 
     def _decide(self, key: bytes, target: Target, doc: Doc) -> None:
         """Carry out what the key asks for, or print why not. An undo ends the wait with Failure."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from urllib.parse import urlencode
 
 import click
@@ -15,11 +16,13 @@ from edgek.cli.objects.probation_wait import ProbationWait
 from edgek.cli.objects.rollout import undo_open
 from edgek.cli.output import formats as output
 from edgek.cli.output import reports
-from edgek.client import cluster, targets
+from edgek.client import cluster, kinds, problems, targets
+from edgek.client.causes import message_lines
 from edgek.client.failure import Failure, printable, tolerating
 from edgek.client.http import Client
 from edgek.client.watching import Deadline, timed_out
 from edgek.procedures import point_question
+from edgek.projects.compose.names import dns_name
 
 _HEAD = ("NAMESPACE", "WORKLOAD", "IMAGE", "RUNNING", "OFFERED", "AGE", "SIZE", "STATE")
 _COLUMNS = ("image", "running", "offered", "age", "size")
@@ -29,13 +32,13 @@ Ask = Callable[..., list[Doc]]
 @click.command(
     epilog=options.examples("""
 edgek update                        list what has a newer image
-edgek update -n blog deploy/web     update one service
+edgek update -n blog web            update one service
 edgek update -n blog                update a project; a terminal is asked first
 edgek update -n blog --all          the same, without that question
 edgek update --all                  update every project, one at a time
 """)
 )
-@options.objects_argument("[KIND/NAME...]")
+@options.objects_argument("[SERVICE | KIND/NAME]...")
 @click.option("--all", "everything", is_flag=True, help="Update all that has a newer image.")
 @click.option("--dry-run", is_flag=True, help="Only say what would be updated.")
 @options.namespace_option
@@ -56,8 +59,10 @@ def update(
     timeout counts for each project. See `edgek help updates`.
     """
     is_named = bool(args) or options.is_typed("namespace")
+    if options.is_typed("namespace") and not _begins_with_kind(args):
+        args = tuple(word if "/" in word else f"deploy/{dns_name(word)}" for word in args)
     if len(args) == 1 and "/" not in args[0]:
-        hint = f"for a project, write -n {args[0]}; for a service, deploy/{args[0]}"
+        hint = f"for a project, write -n {args[0]}; for a service, -n PROJECT {args[0]}"
         raise Failure(f"specify what {args[0]} is", hint)
     names = [f"{it.kind.name}/{it.name}" for it in targets.named(args)] if args else []
     client, scope = Client(), namespace if is_named or namespace != "default" else ""
@@ -74,7 +79,7 @@ def update(
 
     items, takes = ask("/check"), is_named or everything
     if form == "text":
-        say(_listing(items, takes=takes))
+        say(_listing(client, items, takes=takes))
     faults = [f"{_at(it)} was not checked" for it in items if takes and _is_unchecked(it)]
     faults += [f"{_at(it)} was skipped" for it in items if args and it["state"] == "Skipped"]
     due = [it for it in items if takes and it["state"] in ("Offered", "Updating", "Waiting")]
@@ -88,8 +93,13 @@ def update(
             faults.append(f"{where} was not updated")
         else:
             deadline = Deadline(timeout_s)
-            wait = ProbationWait(client, where, deadline, undo_open)
-            faults += _take(lambda verb, at=where: ask(verb, at), say, deadline, wait)
+            services = {
+                it["name"]: it["service"]
+                for it in due
+                if it["namespace"] == where and it.get("service")
+            }
+            wait = ProbationWait(client, where, deadline, undo_open, services)
+            faults += _take(client, lambda verb, at=where: ask(verb, at), say, deadline, wait)
     # This comes last, so that it uses up no request that an update needs.
     newer = [] if faults else newer_versions.ask(client, path("/versions", scope), say)
     if form != "text":
@@ -110,6 +120,13 @@ def _is_meant(project: str, due: Sequence[Doc]) -> bool:
     return True
 
 
+def _begins_with_kind(args: Sequence[str]) -> bool:
+    """Return whether the arguments have the form `deployment web`, and are no services' names."""
+    with suppress(Failure):
+        return len(args) > 1 and all(kinds.find(it).revisioned for it in args[0].split(","))
+    return False
+
+
 def _is_declined(client: Client, project: str, workloads: Sequence[str]) -> bool:
     """Ask about what the project's restore point would lack. Return whether the answer is no."""
     with tolerating(point_question.DECLINED):
@@ -119,7 +136,7 @@ def _is_declined(client: Client, project: str, workloads: Sequence[str]) -> bool
 
 
 def _take(
-    ask: Ask, say: Callable[[str], None], deadline: Deadline, wait: ProbationWait
+    client: Client, ask: Ask, say: Callable[[str], None], deadline: Deadline, wait: ProbationWait
 ) -> list[str]:
     """Follow what is under way in a namespace, and take its offers. Return what has failed."""
     items, followed, said = ask(""), set[str](), dict[str, str]()
@@ -128,7 +145,7 @@ def _take(
         busy = [it for it in items if it["state"] in ("Updating", "Waiting")]
         followed |= set(map(_at, busy))
         for it in (it for it in busy if said.get(_at(it)) != it["message"]):
-            say(f"{_at(it)}: {it['message']}")
+            say(_problem(client, it) or f"{_at(it)}: {it['message']}")
             said[_at(it)] = it["message"]
         if waiting := [it for it in busy if it["state"] == "Waiting"]:
             return [f"the update of {_at(waiting[0])} waits, and goes on by itself once it can"]
@@ -144,24 +161,35 @@ def _take(
             except Failure as failure:
                 if failure.reason not in ("Conflict", "Forbidden"):
                     raise
-                return [f"namespace {items[0]['namespace']}: {failure.message}"]
+                return [f"{items[0]['namespace']}: {failure.message}"]
         else:
             break
     ended = [it for it in items if _at(it) in followed]
-    for it in ended:
-        say("\n".join(_remarks(it)) if it["state"] == "RolledBack" else f"{_at(it)} is updated")
+    outcomes = (
+        "\n".join(_remarks(client, it)) if it["state"] == "RolledBack" else f"{_at(it)} is updated"
+        for it in ended
+    )
+    for outcome in dict.fromkeys(outcomes):
+        say(outcome)
     return [f"{_at(it)} was rolled back" for it in ended if it["state"] == "RolledBack"]
 
 
-def _listing(items: Sequence[Doc], *, takes: bool) -> str:
+def _listing(client: Client, items: Sequence[Doc], *, takes: bool) -> str:
     rows = [
-        (it["namespace"], _name(it), *(image[c] or "-" for c in _COLUMNS), it["state"])
+        (
+            it["namespace"],
+            it.get("service") or _name(it),
+            *(image[c] or "-" for c in _COLUMNS),
+            it["state"],
+        )
         for it in items
         for image in it["images"]
         if "offered" in image
     ]
-    lines = [output.table([_HEAD, *rows]).rstrip("\n") if rows else "No newer image is known."]
-    lines += [line for it in items for line in _remarks(it)]
+    has_objects = any("/" in row[1] for row in rows)
+    head = _HEAD if has_objects else ("PROJECT", "SERVICE", *_HEAD[2:])
+    lines = [output.table([head, *rows]).rstrip("\n") if rows else "No newer image is known."]
+    lines += dict.fromkeys(line for it in items for line in _remarks(client, it))
     if not all(it["checked"] for it in items):
         lines.append("The registries were not asked about the workloads that you may not change.")
     if not takes and (offered := [it for it in items if it["state"] == "Offered"]):
@@ -170,7 +198,17 @@ def _listing(items: Sequence[Doc], *, takes: bool) -> str:
     return "\n".join(lines)
 
 
-def _remarks(item: Doc) -> list[str]:
+def _problem(client: Client, item: Doc) -> str:
+    """Return the agent's message about a service whose update has failed or waits, or ""."""
+    if not item.get("service") or item["state"] not in ("RolledBack", "Waiting"):
+        return ""
+    causes = problems.of_service(client, item["namespace"], item["kind"], item["name"])
+    return "\n".join(message_lines(causes[0])) if causes else ""
+
+
+def _remarks(client: Client, item: Doc) -> list[str]:
+    if not _is_unchecked(item) and (problem := _problem(client, item)):
+        return [problem]
     return [f"{_at(item)}: {text}" for text in (item["message"], *item["notes"]) if text]
 
 
@@ -183,4 +221,6 @@ def _name(item: Doc) -> str:
 
 
 def _at(item: Doc) -> str:
+    if item.get("service"):
+        return f"service {item['service']} of {item['namespace']}"
     return _name(item) + targets.namespace_flag(item["namespace"])

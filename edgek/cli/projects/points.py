@@ -140,7 +140,7 @@ def dismiss(
     dry_run: bool,
     form: str,
 ) -> None:
-    """Accept that writes were rewound, lost or removed.
+    """Accept that writes were rewound, lost or removed, or that a newer image failed.
 
     `edgek status` no longer reports them, and the point that has them may give way to newer ones.
     It also ends the warning about a volume that nothing uses, and the report of a crash loop or
@@ -159,12 +159,15 @@ def dismiss(
 def _dismiss(
     client: Client, project: str, inboxes: tuple[str, ...], form: str, *, dry_run: bool
 ) -> None:
+    from edgek.cli.projects import failed_images
+
     kind = kinds.find("PersistentVolumeClaim")
     for inbox in inboxes:
         _mark_inbox(client, kind.path(project, inbox) + "?dryRun=All")
     claims = filter(lost_spans, client.get(kind.path(project))["items"])
     names = [claim["metadata"]["name"] for claim in claims]
     spans = {name: accept_losses(client, kind.path(project, name), dry_run=True) for name in names}
+    services = failed_images.give_up(client, project, dry_run=dry_run)
     if not dry_run:
         for inbox in inboxes:
             _mark_inbox(client, kind.path(project, inbox))
@@ -176,17 +179,20 @@ def _dismiss(
         marked |= {"causes": [cause["id"] for cause in ended]} if ended else {}
         reports.show({"project": project, "items": items, **marked}, form)
         return
+    verb = "would stay" if dry_run else "stays"
+    common.say(
+        f"Service {name} {verb} on its version until a newer one appears." for name in services
+    )
     verb = "would accept" if dry_run else "accepted"
-    for claim in names:
-        start = f"{project}/{claim}: {verb} the loss of any writes"
-        common.say(f"{start} {span}" for span in spans[claim])
+    distinct = dict.fromkeys(span for claim in names for span in spans[claim])
+    common.say(f"{project}: {verb} the loss of any writes {span}" for span in distinct)
     verb = "would be" if dry_run else "is now"
     common.say(f"{inbox} {verb} an inbox, which may become empty" for inbox in inboxes)
     verb = "Would dismiss" if dry_run else "Dismissed"
     for cause in ended:
         text = cause["message"]["happened"] if "message" in cause else cause["reason"]
         common.say([f"{verb}: {one_line(text)}"])
-    if not (ended or names or inboxes):
+    if not (ended or names or inboxes or services):
         common.say([f"{project} lacks no writes, so there is nothing to dismiss."])
 
 

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from edgek.api.answers.failovers import Failover, ProjectFailover
 from edgek.client.failure import Failure, one_line
 from edgek.procedures import addresses, local_time
+from edgek.procedures.points import workload_title
 
 
 def plan_lines(planned: Failover) -> Iterator[str]:
@@ -35,7 +36,7 @@ def project_lines(item: ProjectFailover) -> Iterator[str]:
         taken = _taken(item)
         yield f"{name} goes on from its replica on {item['node']}, taken {taken}:"
         for claim in item["claims"]:
-            place = claim["folder"] or f"claim {claim['name']}"
+            place = claim["folder"] or f"volume {claim['name']}"
             if item["final"]:
                 yield f"  {place}: nothing is lost"
             elif claim["readOnly"]:
@@ -70,17 +71,20 @@ def result_lines(result: Failover) -> Iterator[str]:
         yield from (f"  {note}" for note in item.get("notes", ()))
         if home := item.get("home"):
             yield f"  To change it, edit it there and run: {home['command']}"
-        if not item["final"]:
-            yield f"  To accept the loss of later writes, run: edgek project dismiss {name}"
         if item["command"]:
             yield f"  To give it a folder there, run: {item['command']}"
     yield from addresses.change_lines(result.get("addresses", ()), is_done=True)
     node = result["node"]
     if others := " or ".join(result.get("routesAt", ())):
         yield f"If your routes' host names or port forwards lead to {node}, point them at {others}."
+    yield ""
     yield f"The cluster goes on without {node}."
     if result.get("displaced") or result.get("addresses"):
         yield f"When {node} has returned, run there: edgek project move --back {node}"
+    moved = (item for item in result["projects"] if item["state"] != "Stays")
+    if names := " ".join(item["project"] for item in moved if not item["final"]):
+        yield ""
+        yield f"Next: accept the loss of later writes with `edgek project dismiss {names}`."
 
 
 def require_done(result: Failover) -> None:
@@ -92,7 +96,8 @@ def require_done(result: Failover) -> None:
         if item.get("homeProblem"):
             problems.append(f"{item['project']} is not in its folder: {item['homeProblem']}")
         for each in item["unready"]:
-            problems.append(f"{item['project']}: {each['workload']} is not ready: {each['reason']}")
+            title = workload_title(each)
+            problems.append(f"{item['project']}: {title} is not ready: {each['reason']}")
     if problems:
         raise Failure("\n".join(map(one_line, problems)), "see: edgek status")
 

@@ -60,7 +60,7 @@ def _withdrawn(
     name, node = item["project"], item["node"]
     found = {nodes.get(f"{name}/{claim['name']}") for claim in item["claims"]}
     if item["problem"] or found != {node}:
-        why = f"{lost} has returned" if found == {lost} else "its claims have changed"
+        why = f"{lost} has returned" if found == {lost} else "its volumes have changed"
         return {**item, "state": "Stays", "problem": item["problem"] or f"{why} meanwhile"}
     lacks_folder = not has_home and any(claim["folder"] for claim in item["claims"])
     return {

@@ -182,7 +182,14 @@ def _survey(reader: Reader, node: str, project: str, *, pulls: bool) -> Host:
 
     if project not in reader.hosts:
         console, unneeded = reader.console if pulls else None, reader.unneeded_images
-        host = survey.host(Client(), node, project, pulls=console, unneeded=unneeded)
+        host = survey.host(
+            Client(),
+            node,
+            project,
+            pulls=console,
+            unneeded=unneeded,
+            unpulled=reader.unpulled_images,
+        )
         reader.hosts[project] = host
     return reader.hosts[project]
 

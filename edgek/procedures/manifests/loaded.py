@@ -14,6 +14,8 @@ if TYPE_CHECKING:
     from edgek.api.machinery.places import Place
     from edgek.errors import FieldError
 
+_COMPOSE_KEYS = {"spec.loadBalancerIP": "x-edgek.address"}  # by the field that each one becomes
+
 
 class Loaded(NamedTuple):
     """One object of a file, as it is sent on."""
@@ -56,4 +58,6 @@ def placed(loaded: Sequence[Loaded], field: str, message: str, other_field: str 
     spot = it.place.find(path)
     file = getattr(spot, "file", it.file)  # In an overlay, each field has its own file.
     place = f"{file}:{spot[0]}:{spot[1]}: " if spot[0] else f"{file}: "
+    if it.project:
+        path = _COMPOSE_KEYS.get(path, path)
     return f"{place}{path}: {message}" if path else f"{place}{message}"

@@ -38,6 +38,7 @@ class Reader:
         self.namespaces: list[str] = []  # of all projects in the files
         self.trees: dict[tuple[str, ...], CachedTree] = {}  # by the folder and the named files
         self.unneeded_images: set[str] = set()  # of services that are read, but not applied
+        self.unpulled_images: set[str] | None = None  # If set, the caller warns of them.
         self.hosts: dict[str, Host] = {}
         self.ungranted: dict[str, Ungranted] = {}
         self.records: dict[str, dict[str, str]] = {}  # of a project's own files, encoded

@@ -28,15 +28,17 @@ def host(
     *,
     pulls: Console | None,
     unneeded: Collection[str] = (),
+    unpulled: set[str] | None = None,
 ) -> Host:
     """Return the state of a project. `node` is the one whose files this command sees, or "".
 
     Missing images are pulled if `pulls` is a console to report that on, except the `unneeded` ones.
-    Raises Failure."""
+    One that cannot be pulled is added to `unpulled`, or else gets a warning. Raises Failure."""
 
     @cache
     def volumes_of(image: str, may_pull: bool) -> list[str] | None:
-        return _volumes(client, image, pulls if may_pull and image not in unneeded else None)
+        console = pulls if may_pull and image not in unneeded else None
+        return _volumes(client, image, console, unpulled)
 
     def ports_of(image: str, may_pull: bool) -> list[int] | None:
         volumes_of(image, may_pull)  # It pulls the image.
@@ -69,7 +71,9 @@ def _gives_grants() -> bool:
     return system.has_systemd() and record.FILE.parent.is_dir()
 
 
-def _volumes(client: Client, image: str, pulls: Console | None) -> list[str] | None:
+def _volumes(
+    client: Client, image: str, pulls: Console | None, unpulled: set[str] | None
+) -> list[str] | None:
     """Return None if the image cannot be had. Its pod will then say why."""
     path = f"/apis/edgek.dev/v1/images?{urlencode({'volumes': image})}"
     try:
@@ -80,7 +84,10 @@ def _volumes(client: Client, image: str, pulls: Console | None) -> list[str] | N
     except Failure:
         return None
     if pulls and answer.get("volumes", ()) is None:
-        pulls.note(f"Warning: {unknown_volumes_warning(image)}")
+        if unpulled is None:
+            pulls.note(f"Warning: {unknown_volumes_warning(image)}")
+        else:
+            unpulled.add(image)
     return answer.get("volumes")
 
 

@@ -11,6 +11,7 @@ from edgek.api.document import Doc
 from edgek.api.grant import host_command
 from edgek.client.failure import one_line
 from edgek.procedures import addresses
+from edgek.procedures.points import workload_title
 from edgek.util.humanize import binary_size
 
 
@@ -79,7 +80,7 @@ def _source(plan: MovePlan) -> str:
 
 
 def _claim_line(claim: MovedClaim) -> str:
-    what = claim["oldFolder"] or f"claim {claim['name']}"
+    what = claim["oldFolder"] or f"volume {claim['name']}"
     line = f"{what} on {claim['node']} ({binary_size(claim['sizeBytes'])})"
     if claim["folder"]:
         return f"{line} -> {claim['folder']}"
@@ -100,7 +101,7 @@ def _staying_line(place: StayingPlace, node: str) -> str:
 
 def waiting_line(project: str, service: Unready) -> str:
     """Name a service that is not ready after the move, with the reason if it is failing."""
-    line = f"{project}: waiting for {service['workload']}"
+    line = f"{project}: waiting for {workload_title(service)}"
     return f"{line}: {one_line(service['reason'])}" if service["failing"] else line
 
 

@@ -55,5 +55,6 @@ def gather(client: Client) -> Doc:
 def title_of(place: DataPlace) -> str:
     """Return the project and the path of a place of `edgek data`, or a volume's name."""
     if place["kind"] == "claim" or not place["path"]:
-        return f"{place['namespace']}: the {place['kind']} {place['name']}"
+        kind = "volume" if place["kind"] == "claim" else place["kind"]
+        return f"{place['namespace']}: the {kind} {place['name']}"
     return f"{place['namespace']}: {place['path']}"

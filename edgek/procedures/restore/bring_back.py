@@ -177,10 +177,10 @@ def _plan_lines(plan: BringBackPlan) -> Iterator[str]:
         yield f"{what} of {project} on {' and '.join(plan['lostNodes'])} is out of reach."
     yield f"This brings it back on {plan['node']} from {points.title(point)}:"
     for claim in plan["claims"]:
-        place = claim["folder"] or f"claim {claim['name']}"
+        place = claim["folder"] or f"volume {claim['name']}"
         yield f"  {place}: everything written since then is lost"
     for name in plan["intactClaims"]:
-        yield f"  claim {name}: it is intact, and keeps its present data, which is newer"
+        yield f"  volume {name}: it is intact, and keeps its present data, which is newer"
     yield from (f"  {points.change_line(change)}" for change in plan["changes"])
     yield from (f"  {note}" for note in plan["notes"])
     if not plan["intactClaims"]:

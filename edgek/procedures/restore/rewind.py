@@ -14,6 +14,7 @@ from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.client.watching import Deadline
 from edgek.procedures import local_time, points, readiness
+from edgek.procedures.points import workload_title
 from edgek.procedures.restore import missing_images, own_files
 from edgek.procedures.restore.options import RestoreOptions
 from edgek.util.humanize import binary_size
@@ -118,7 +119,7 @@ def await_ready(client: Client, restored: Restored, console: Console) -> None:
         raise Failure(f"{project} is restored, but an image is missing", "see: edgek status")
     unready = readiness.await_services(
         lambda: projects.request_progress(client, project, restored.request)["unready"],
-        lambda service: f"{project}: waiting for {service['workload']}",
+        lambda service: f"{project}: waiting for {workload_title(service)}",
         console,
         restored.deadline,
     )
@@ -148,7 +149,7 @@ def _plan_lines(plan: RewindPlan, *, discards: bool) -> Iterator[str]:
         yield f"The last restore went to this point too, and {earlier} has what it rewound."
     yield f"This stops {plan['project']} and puts it back to {points.title(point)}:"
     for claim in plan["claims"]:
-        place = claim["folder"] or f"claim {claim['name']}"
+        place = claim["folder"] or f"volume {claim['name']}"
         yield f"  {place}: everything written since then is rewound"
     yield from (f"  {points.change_line(change)}" for change in plan["changes"])
     if all(points.versions(c["from"]) == points.versions(c["to"]) for c in plan["changes"]):
@@ -197,10 +198,11 @@ def result_lines(result: Result) -> Iterator[str]:
     for path in result["missingFiles"]:
         fetch = _command(project, f"{result['point']['name']} --file {shlex.quote(path)}")
         yield f"{path} is missing. To get it back, run: {fetch}"
-    if not result["confirmed"]:
-        yield f"To keep this, run: edgek project dismiss {project}"
     if result["undoCommand"]:
         yield f"To undo this, run: {result['undoCommand']}"
+    if not result["confirmed"]:
+        yield ""
+        yield f"Next: accept the loss of later writes with `edgek project dismiss {project}`."
 
 
 def _command(project: str, argument: str) -> str:

@@ -88,6 +88,7 @@ from edgek.util.humanize import abridged, counted
 
 # A container is in a crash loop from this exit on, which is when its restarts begin to back off.
 EXITS_SUSPECT = 2
+STOP_CODES = (0, 137, 143)  # A container that is stopped from outside ends with one of these.
 RESTART_QUIET_S = 600.0  # The loop is over once the container has run for this long.
 EARLY_QUIET_S = 20.0  # Before its third crash, this or twice its last run is enough.
 STATUS_LAG_S = 5.0  # A container's start can be this much older than the status that reports it.
@@ -441,6 +442,10 @@ def _crash_loops(pod: Pod, snapshot: Snapshot, now: float) -> Iterator[Finding]:
             continue
         quiet_s = RESTART_QUIET_S
         crashes = snapshot.history.of(pod.key).series.get(CRASHES)
+        was_stopped = ended.exit_code in STOP_CODES and ended.reason != "OOMKilled"
+        is_unproven = exits < CYCLES and (crashes is None or crashes.count < EXITS_SUSPECT)
+        if container.ready and was_stopped and is_unproven:  # as after a reinstallation
+            continue
         if crashes is None or not crashes.oscillates:  # It may only have waited for a service.
             quiet_s = min(max(2 * ran_s, EARLY_QUIET_S), RESTART_QUIET_S)
         up_s = seconds_since(state.running.started_at, now) if state.running else 0.0

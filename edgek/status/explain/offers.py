@@ -6,6 +6,7 @@ from attrs import evolve
 
 from edgek.api.advice import namespace_flag
 from edgek.api.kinds.workloadpolicy import TELL
+from edgek.api.meta import ObjectKey
 from edgek.api.stored import digests, offers
 from edgek.api.stored.update_record import as_run
 from edgek.api.workload import Workload
@@ -18,12 +19,7 @@ from edgek.projects.updates.triggers import followed_tags
 def settled(workload: Workload, snapshot: Snapshot, verdict: Settled) -> Settled:
     warnings = []
     for key, followers in followed_tags.by_policy(snapshot, workload.key.namespace).items():
-        waiting = [
-            (member.key, image, offer)
-            for member, rule in followers
-            for image, offer in offers.of(member).items()
-            if rule.follow == TELL or (offer.refusal and not offer.state)
-        ]
+        waiting = untaken(followers)
         if any(member == workload.key for member, _, _ in waiting):
             names = " ".join(dict.fromkeys(f"{k.kind.lower()}/{k.name}" for k, _, _ in waiting))
             text = f"newer images are offered: {followed_tags.describe(it[1:] for it in waiting)}"
@@ -39,6 +35,16 @@ def settled(workload: Workload, snapshot: Snapshot, verdict: Settled) -> Settled
             remedy = f"what runs is not affected; to check again now, run `{again}`"
             warnings.append(Caution(f"its tags cannot be checked: {problems}", remedy, key))
     return evolve(verdict, warnings=(*verdict.warnings, *warnings))
+
+
+def untaken(followers: list[followed_tags.Follower]) -> list[tuple[ObjectKey, str, offers.Offer]]:
+    """Return the offers that wait for a person, each with its workload and image."""
+    return [
+        (member.key, image, offer)
+        for member, rule in followers
+        for image, offer in offers.of(member).items()
+        if rule.follow == TELL or (offer.refusal and not offer.state)
+    ]
 
 
 def undone(workload: Workload, snapshot: Snapshot) -> str:

@@ -23,7 +23,7 @@ WARNING_S = 24 * 3600  # how long a confirmed restore is a warning
 def of_claim(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled | None:
     """Return the verdict that all rewound claims share, unless this claim has other losses."""
     project = claim.key.namespace
-    rewinds = _rewinds(project, snapshot)
+    rewinds = unaccepted(project, snapshot)
     if not rewinds or not all(map(Loss.is_rewind, losses.pending(claim))):
         return None
     spans = list(dict.fromkeys(map(_span, rewinds)))
@@ -65,7 +65,7 @@ def with_confirmed(
 
 def remedy(project: str, snapshot: Snapshot) -> str:
     """Say how to accept or undo the project's last rewind, or return "" if that is dismissed."""
-    rewinds = _rewinds(project, snapshot)
+    rewinds = unaccepted(project, snapshot)
     if not rewinds:
         return ""
     accept = f"accept the rewind with `edgek project dismiss {project}`"
@@ -117,7 +117,7 @@ def caution(workload: Workload) -> Caution:
     )
 
 
-def _rewinds(project: str, snapshot: Snapshot) -> list[Loss]:
+def unaccepted(project: str, snapshot: Snapshot) -> list[Loss]:
     """Return the losses from going back to restore points, the latest last, if one is pending. Of
     one rewind, those whose writes are in a point come last."""
     if not snapshot.has(ProjectHistory, project):

@@ -12,20 +12,23 @@ from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import HEALTHCHECK
 from edgek.api.stored import digests, offers, running_images
+from edgek.api.stored.group_record import PROBATION
 from edgek.api.stored.update_record import ROLLED_BACK, as_run, update_of
 from edgek.api.workload import Workload
 from edgek.cluster.accounts import pull_secret_names
 from edgek.cluster.cache.snapshot import Snapshot
-from edgek.controllers.settled import SETTLED
+from edgek.controllers.settled import SETTLED, UNSETTLED
 from edgek.controllers.storage import places
 from edgek.controllers.workloads import snapshots
 from edgek.errors import EdgekError
 from edgek.host.runtime import image_names
+from edgek.projects import wording
 from edgek.projects.updates import port_check, probation
 from edgek.projects.updates.attempts import group_state, migrations
 from edgek.projects.updates.triggers import start_update
 from edgek.status.behaviours.registry import settled
 from edgek.status.printers.ages import human
+from edgek.status.words.terms import reworded
 from edgek.util.humanize import binary_size
 
 RETURN_S = 120.0  # For this long, a rollback counts as under way until an old pod is ready.
@@ -74,11 +77,12 @@ def item(
                 "sizeBytes": offer.size,
             }
         images.append(entry)
+    service = wording.service_of(workload, snapshot)
     state, message = _progress(workload, snapshot, now)
     update = update_of(workload)
     if not state and newer:
         if not due:
-            retry = command("update", key)
+            retry = wording.update(workload)
             message = f"that image was rolled back; to try it again, run `{retry}`"
         message = message or ("" if named else start_update.why_only_by_name(workload))
         message = message or start_update.why_unsafe(workload, snapshot)
@@ -89,14 +93,19 @@ def item(
         notes += (f"it has run this {image} before, and went back" for image in again)
     elif not state and update and update.state == ROLLED_BACK and digests.is_taken(workload):
         state, message = "RolledBack", f"it was rolled back: {update.fault}"
-        retry = command("rollout retry", key)
+        if update.group and update.group.is_undone_by_hand:
+            message = "its update was undone"
+        retry = wording.retry(workload)
         notes.append(f"that image is not tried again until its tag moves, or you run `{retry}`")
-        if update.data or (update.group and update.group.claims):
+        if not service and (update.data or (update.group and update.group.claims)):
             notes.append(f"`{command('why', key)}` says what became of the data")
+    if service:
+        notes = [reworded(note, key.namespace, snapshot) for note in notes]
     return {
         "namespace": key.namespace,
         "kind": key.kind,
         "name": key.name,
+        "service": service,
         "state": state or "Current",
         "message": message,
         "notes": notes,
@@ -124,6 +133,11 @@ def _progress(workload: Workload, snapshot: Snapshot, now: float) -> tuple[str, 
             return "Updating", f"the update has failed, and is undone: {group.awaited or state}"
         verdict = settled(workload, snapshot, now)
         told = verdict.reason if verdict.state != SETTLED else ""
+        if wording.service_of(workload, snapshot):
+            why = f"it does not work so far; see `edgek why {workload.key.namespace}`"
+            told = why if verdict.state == UNSETTLED else ""
+            if group and group.phase != PROBATION:
+                told = "its new version is being prepared"
         return "Updating", (group and group.awaited) or told or state
     if update and update.state == ROLLED_BACK and now < update.since + RETURN_S:
         old = probation.pods_of(workload, snapshot)[1]

@@ -25,6 +25,7 @@ from edgek.api.kinds.service import held_addresses
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
+from edgek.api.podspec.options import COMPOSE_SERVICE
 from edgek.api.registry import KINDS
 from edgek.api.stored import group_record, offers
 from edgek.api.stored.point_requests import DONE, PointRequest, open_requests, requests_of
@@ -49,6 +50,7 @@ from edgek.projects.updates.points.point_requests import RequestState, state_of
 from edgek.projects.updates.records import saved_config, versions
 from edgek.status.behaviours.registry import behaviour_of, settled
 from edgek.status.reports import starts
+from edgek.status.words.terms import reworded
 
 DOWN = "Down"  # the state of a project that has data or a history, and no workload
 UNREACHABLE = "Unreachable"  # the state of one that is meant to run, while all its hosts are away
@@ -381,6 +383,7 @@ def change(key: ObjectKey, present: WorkloadVersion, earlier: WorkloadVersion) -
     """Describe how a restore changes a workload's images."""
     return {
         "workload": _title(key),
+        "service": present.template.metadata.labels.get(COMPOSE_SERVICE, ""),
         "from": list(map(_image_item, present.images)),
         "to": list(map(_image_item, earlier.images)),
     }
@@ -440,9 +443,12 @@ def unready(project: Project, now: float) -> Iterator[answers.Unready]:
         pods = filter(podstate.is_active, project.pods(workload))
         serving = [pod for pod in pods if podstate.is_ready(pod) or podstate.is_completed(pod)]
         if len(serving) < workload.desired():
+            service = wording.service_of(workload, project.snapshot)
+            reason = "its pods are starting" if verdict.state == SETTLED else verdict.reason
             yield {
                 "workload": _title(workload.key),
-                "reason": "its pods are starting" if verdict.state == SETTLED else verdict.reason,
+                "service": service,
+                "reason": reworded(reason, project.name, project.snapshot) if service else reason,
                 "failing": verdict.state == UNSETTLED,
             }
 

@@ -17,7 +17,7 @@ from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.settled import Cause
 from edgek.projects.project import compose_name
 from edgek.projects.wording import has_compose
-from edgek.status.words import backups, data, general, hosts, renames, services, terms
+from edgek.status.words import backups, data, general, hosts, renames, services, terms, upgrades
 from edgek.status.words.draft import Draft
 from edgek.status.words.hosts import May
 from edgek.util.classes import evolve
@@ -25,6 +25,7 @@ from edgek.util.classes import evolve
 # For a cause in a project, the first that returns a draft counts.
 _WRITERS: tuple[Callable[[Cause, Snapshot, float], Draft | None], ...] = (
     renames.draft,
+    upgrades.draft,
     services.draft,
     data.draft,
 )

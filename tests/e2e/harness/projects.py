@@ -60,12 +60,13 @@ class Project:
         assert done.returncode == code, done.stderr
         return done
 
-    def load(self, tag: str, version: str, then: str) -> dict:
+    def load(self, tag: str, version: str, then: str, **config: object) -> dict:
         """Import an image that adds its version to the data, and return its service."""
         name = f"localhost/{self.folder.name}:{tag}"
         root = root_archive()
         about = json.loads(archives.config(root, version))
         about["config"] = {"Cmd": ["sh", "-c", f"echo {version} >>/data/versions; {then}"]}
+        about["config"] |= config
         manifest = [{"Config": "app.json", "Layers": ["app.tar"], "RepoTags": [name]}]
         files = {"manifest.json": json.dumps(manifest), "app.json": json.dumps(about)}
         parts = {file: text.encode() for file, text in files.items()} | {"app.tar": root}

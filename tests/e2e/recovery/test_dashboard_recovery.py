@@ -192,7 +192,7 @@ def test_a_snapshot_is_restored_and_the_restore_is_undone(two, phone):
     assert in_web(two[0], "cat /data/page") == "second"
     expect(dialog).not_to_contain_text("edgek project dismiss diary")
     press(dialog, "Close")
-    assert "the project diary was restored" in two[0].run("edgek", "status", check=False).stdout
+    assert "The project diary was restored" in two[0].run("edgek", "status", check=False).stdout
     look(page, "rewound")
     two[0].edgek("project", "dismiss", "diary")
 

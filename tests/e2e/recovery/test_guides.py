@@ -224,7 +224,7 @@ def go_back(owner: Owner) -> None:
     owner.write("spoilt")
     owner.follow('edgek project restore blog --at "yesterday 18:00"')
     owner.has(4, "second")
-    assert "the project blog was restored" in owner.run("edgek status")
+    assert "The project blog was restored" in owner.run("edgek status")
 
 
 def fail_over(owner: Owner) -> None:

@@ -126,11 +126,11 @@ def test_the_advised_restore_of_an_emptied_folder_needs_no_dismissal(tmp_path: P
         assert (first.projects_dir / "scan").read_text() == "page\n"
         advice = re.search(r"`(edgek project restore [^`]*)`", status())[1]
         said = first.run("sh", "-c", f"echo y | script -qec '{advice}' /dev/null").stdout
-        assert "To keep this" not in said
+        assert "project dismiss" not in said
         assert in_web("cat /consume/scan") == "page\n"
         await_passes(first, 1)
         first.settled()
-        assert status().count("the project diary was restored") == 1
+        assert status().count("The project diary was restored") == 1
         assert first.edgek("volume", "trash").count("not dismissed") == 1
 
 

@@ -129,8 +129,8 @@ def test_a_bad_image_is_undone_with_every_row(two: tuple[Node, ...], tmp_path: P
             publish("2.0")
             before, listed = requests(), second.edgek("update")
             print(f"\n$ edgek update\n{listed}requests: {dict(requests() - before)}")
-            assert re.search(r"deployment/app .* 2\.0", listed)
-            assert "deployment/db" not in listed
+            assert re.search(r"notes +app .* 2\.0", listed)
+            assert not re.search("notes +db", listed)
             assert update("2.0")[1] < BEYOND_S
 
             publish("3.0", "alter table notes drop column note")
@@ -141,7 +141,7 @@ def test_a_bad_image_is_undone_with_every_row(two: tuple[Node, ...], tmp_path: P
 
             pods = first.json("get", "pods", "-n", "notes")["items"]
             said, _ = update("2.0")
-            assert "edgek rollout retry deployment/app -n notes" in said
+            assert "edgek project dismiss notes" in said
             after = first.json("get", "pods", "-n", "notes")["items"]
             assert [p["metadata"]["uid"] for p in after] == [p["metadata"]["uid"] for p in pods]
 
@@ -162,7 +162,7 @@ def test_a_bad_image_is_undone_with_every_row(two: tuple[Node, ...], tmp_path: P
             saved = first.json("project", "history", "notes")["items"][-1]
             assert saved["reason"] == "BeforeRestore"
             assert "3.1" in {version["version"] for version in saved["versions"]}
-            status = first.run("edgek", "status", check=False).stdout
+            status = first.run("edgek", "why", "notes", check=False).stdout
             print(done.stderr, done.stdout, status, sep="\n")
-            assert "the project notes was rewound" in status
+            assert "The project notes went back" in status
             assert f"edgek project restore notes {saved['name']}" in status

@@ -175,7 +175,7 @@ def test_edgek_update_undoes_what_is_dead_under_s6(forge: Forge) -> None:
         done = forge.host.run("edgek", "update", "-n", forge.name, check=False)
         print(done.stdout, done.stderr)
         assert done.returncode == 1
-        assert re.search(f"rolled back: .*{fault}", done.stdout)
+        assert re.search(f"The upgrade of .* failed: .*{fault}", done.stdout)
         assert f"forge | starting {version}" in done.stderr
         assert forge.versions() == {"good"}
 

@@ -82,7 +82,7 @@ def test_an_edited_tag_is_undone_with_its_data(node: Node, tmp_path: Path) -> No
         assert "compose.yaml:3: image is localhost/diary:2, and was localhost/diary:1" in printed
         assert ".env:1: PASSWORD differs" in printed
         assert "secret-" not in printed
-        undo = printed.rpartition("To undo this, run: ")[2].strip()
+        undo = printed.rpartition("To undo this, run: ")[2].splitlines()[0]
         (remedy,) = remedies()
         assert "edgek project dismiss diary" in remedy
         assert undo in remedy

@@ -130,11 +130,11 @@ def test_a_project_is_updated_and_undone_with_one_message_each(tmp_path: Path) -
         until(lambda: messages("Updated:"), "the update is told", 150)
         assert marks() == {"2"}
         publish("bad", "2")
-        until(lambda: messages("rolled back"), "the rollback is told", 180)
+        until(lambda: messages("was taken back"), "the rollback is told", 180)
         until(lambda: marks() == {"2"}, "the good image runs again", 60)
         until(lambda: "Undid" in first.edgek("events", "-n", "shop"), "an Event", 30)
         print(first.edgek("events", "-n", "shop", "--for", "workloadpolicy/images"))
-        assert f"newer image than {REGISTRY}/app" in messages("rolled back")[0]
+        assert "edgek project dismiss shop" in messages("was taken back")[0]
         assert len(messages("Updated:")) == 1
-        assert [text.count("rolled back") for text in messages("rolled back")] == [1]
+        assert [text.count("was taken back") for text in messages("was taken back")] == [1]
         assert len({host for host, _, _ in checks()}) == 1

@@ -74,7 +74,7 @@ async def test_what_is_spared_or_has_failed_is_updated_only_by_name(edgek, folde
     await apply(edgek, folder, f"image: a, {keys}", failed=failed)
     said = await edgek("update", "--all", "--dry-run")
     assert ("Skipped" in said, "would update" in said) == (True, False)
-    assert "would update deployment/web" in await edgek(*commands(said)[0], "--dry-run")
+    assert "would update service web of blog" in await edgek(*commands(said)[0], "--dry-run")
 
 
 async def test_a_retry_takes_a_failed_image_after_an_undo(edgek, folder):

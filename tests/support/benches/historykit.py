@@ -59,12 +59,14 @@ class HistoryBench(Bench):
         self.cache.present(NodeLiveness(away, cut_off=since, stalls=stalls))
         self.transitions.absences.look(self.now)
 
-    def start_again(self, pod, restarts, *, ran_s=3, reason="Error", waiting=None, timed=True):
+    def start_again(
+        self, pod, restarts, *, ran_s=3, reason="Error", waiting=None, timed=True, code=3
+    ):
         """The pod's container has just exited, and runs again unless it is `waiting`."""
         at = times.from_epoch(self.now)
         started = times.from_epoch(self.now - ran_s)
         ended = ContainerStateTerminated(
-            exit_code=3, reason=reason, started_at=started, finished_at=at if timed else None
+            exit_code=code, reason=reason, started_at=started, finished_at=at if timed else None
         )
         state = ContainerState(running=ContainerStateRunning(started_at=at))
         status = ContainerStatus(

@@ -13,6 +13,7 @@ SHORT_ID = 12
 LASTING_ID = 7  # So many digits of an ID are the same for all containers of a service.
 _COMMAND_CHARS = 20
 _HEALTHY = "edgek.dev/Healthy"  # as in `api/kinds/pod.py`
+_HEALTHCHECK = "edgek.dev/healthcheck"  # as in `api/podspec/options.py`
 _NETWORK = "network.edgek.dev/"  # as in `compose/networks.py`
 _USUAL_WAITS = ("ContainerCreating", "WaitingForClient")  # as in `api/kinds/pod_state.py`
 _UNITS_S = {"month": 30 * 86400, "week": 7 * 86400, "day": 86400, "hour": 3600, "minute": 60}
@@ -124,12 +125,23 @@ def _status(container: Container, now: float) -> str:
     return f"{container.state.title()} ({end['exitCode']}) {_age(end.get('finishedAt'), now)} ago"
 
 
+def may_pass_image_check(container: Container) -> bool:
+    """Return whether it is ready, and its file neither replaces nor disables the image's check."""
+    entries = container.pod["metadata"].get("annotations", {}).get(_HEALTHCHECK, "").split(",")
+    is_allowed = any(entry.startswith(f"{container.container}=") for entry in entries)
+    return (
+        is_allowed
+        and bool(container.status.get("ready"))
+        and "readinessProbe" not in container.spec
+    )
+
+
 def _health(container: Container) -> str:
     """Return healthy, unhealthy or starting, or "" if the container is not known to be checked."""
     if container.state != "running":
         return ""
     if container.status.get("ready"):
-        return "healthy" if "readinessProbe" in container.spec else ""
+        return "healthy" if container.has_image_check or "readinessProbe" in container.spec else ""
     conditions = {it["type"]: it["status"] for it in container.pod["status"].get("conditions", ())}
     return "unhealthy" if conditions.get(_HEALTHY) == "False" else "starting"
 

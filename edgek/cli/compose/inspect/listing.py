@@ -7,6 +7,8 @@ import sys
 import time
 from collections import Counter
 from collections.abc import Iterable, Sequence
+from functools import cache
+from urllib.parse import urlencode
 
 import click
 
@@ -89,6 +91,7 @@ def ps(
     elif only_services:
         _print_distinct(container.service for container in containers)
     else:
+        containers = _mark_image_checks(context, containers)
         rows = [describing.row(it, context.name, time.time(), whole=no_trunc) for it in containers]
         for container, row in zip(containers, rows, strict=True):
             if form == "table" and not describing.command_of(container):
@@ -218,6 +221,7 @@ def version(short: bool, form: str | None) -> None:
 def every_container(context: Context) -> list[Container]:
     """Fetch the containers that `ps --all` lists."""
     containers = _containers(context, (), with_one_offs=True)
+    containers = _mark_image_checks(context, containers)
     return _mark_unreachable(context, containers) if containers else []
 
 
@@ -238,6 +242,27 @@ def _mark_unreachable(context: Context, containers: Sequence[Container]) -> list
     away = services.warn_of_unreachable(context)
     return [
         it._replace(is_out_of_date=it.state in ALIVE and it.pod["spec"].get("nodeName") in away)
+        for it in containers
+    ]
+
+
+def _mark_image_checks(context: Context, containers: Sequence[Container]) -> list[Container]:
+    """Return the containers, with a mark on those that pass their image's own health check."""
+
+    @cache
+    def has_check(image: str) -> bool:
+        try:
+            answer = context.client.get(
+                f"/apis/edgek.dev/v1/images?{urlencode({'hasCheck': image})}"
+            )
+        except Failure:
+            return False
+        return bool(answer.get("hasCheck"))
+
+    return [
+        it._replace(
+            has_image_check=describing.may_pass_image_check(it) and has_check(it.spec["image"])
+        )
         for it in containers
     ]
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
 from datetime import UTC, datetime
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple, cast
@@ -27,6 +28,7 @@ from edgek.procedures.manifests.prerequisites import lack_lines
 from edgek.projects import stopping
 from edgek.projects.compose import changes
 from edgek.projects.compose.dependencies import with_dependencies
+from edgek.projects.compose.host import unknown_volumes_warning
 from edgek.projects.compose.names import dns_name
 from edgek.projects.compose.project import Project
 from edgek.projects.membership import service_of
@@ -90,6 +92,8 @@ class ServiceApply:
         """Apply the services, and return those that were running and stay as they are."""
         context = self._context
         own_folder.require(context, self.project)
+        if not self._data_for:
+            context.reader.unpulled_images = set()
         stated = self._prepare_host()
         reports = waiting.current(context)
         self._before = {name: report for report in reports for name in report.containers}
@@ -132,6 +136,11 @@ class ServiceApply:
         lacks = [lack for lack in lacks if not lacking_grants.is_for_file(lack)]
         sys.stderr.writelines(f"{line}\n" for line in lack_lines(lacks))
         return self._report(changed)
+
+    @property
+    def follows_rollback(self) -> bool:
+        """Whether a service was rolled back when the apply began."""
+        return any(report.undone for report in self._before.values())
 
     def _agree_on_versions(self, request: apply_request.Request) -> Doc:
         """Ask about undone images and a rewind, and return the preview of what was agreed."""
@@ -196,6 +205,15 @@ class ServiceApply:
             image = self.project.doc["services"][name]["image"]
             if is_down and host.volumes_of(image, False) is None:  # It is not on this host.
                 pull.require(self._context, self.project, name)
+            if image in (self._context.reader.unpulled_images or ()):
+                self._warn_of_unknown_volumes(name, image)
+
+    def _warn_of_unknown_volumes(self, name: str, image: str) -> None:
+        """Warn of an image that only another host has. One that none has fails the command."""
+        with suppress(Failure):
+            if not (self._flags.no_start or pull.is_present(self._context, self.project, name)):
+                return
+        self._context.reader.warn([unknown_volumes_warning(image)])
 
     def _choose(self, stated: Sequence[Loaded]) -> list[Loaded]:
         """Return the objects to apply."""

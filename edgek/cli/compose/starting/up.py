@@ -150,6 +150,8 @@ def up(context: Context, /, names: tuple[str, ...], **given: Any) -> None:
         )
         attachment = Attachment(context, chosen.names, wait, ending)
         raise click.exceptions.Exit(attachment.run(shown, names or shown, style, began))
+    if chosen.follows_rollback and not given["retry"]:
+        wait.show_rewind()
 
 
 @click.command(epilog=options.examples("edgek compose create && edgek compose start db"))

@@ -78,6 +78,20 @@ def without_undone_images(workload: Workload, snapshot: Snapshot, me: str) -> Wo
     return digests.with_record(workload, evolve(new, count=old.count + 1, template=""), me)
 
 
+def good_stamp(workload: Workload) -> str | None:
+    """Return the stamp of the digests that run, if a rollback has undone only newer digests.
+
+    No edit of its file takes those back. Asking for this stamp does, and restarts nothing."""
+    update = update_of(workload)
+    if not (update and update.good and update.state == ROLLED_BACK):
+        return None
+    if not probation.is_current(update, workload) or (update.group and not update.group.is_over):
+        return None
+    stamp = update.good.metadata.annotations.get(digests.STAMP, "")
+    back = digests.undone(workload, stamp, "", {})
+    return stamp if back is not workload and probation.is_same(wanted(back), update.good) else None
+
+
 def retry(workload: Workload, snapshot: Snapshot, me: str) -> tuple[Write, ...]:
     """Return the writes that allow the undone images of the workload and of those that update with
     it again, if a person has asked for a retry."""

@@ -110,7 +110,7 @@ def warnings(
         if keeps_images and stays_undone(service, snapshot):
             yield (
                 f"{service.key.name}: what this file asks for was undone, so the earlier image and "
-                "settings keep running; edit the service, or try the file again with "
+                "settings keep running; to try the file again, run "
                 f"`{wording.retry(service)}`"
             )
         for container in service.template().spec.every_container:
@@ -121,8 +121,8 @@ def warnings(
             if not is_updated and history.is_undone(own, ImageVersion(image=name)):
                 yield (
                     f"{container.name}: the file names {name}, which was undone, so {runs} runs, "
-                    "and further edits apply to it; put that back, or try the undone one again "
-                    f"with `{wording.retry(service)}`"
+                    "and further edits apply to it; to try the undone one again, "
+                    f"run `{wording.retry(service)}`"
                 )
                 continue
             if runs in unstarted:  # The data is still that of the good version.

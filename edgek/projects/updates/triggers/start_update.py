@@ -25,6 +25,7 @@ from edgek.cluster.store.api import Write
 from edgek.controllers.runtime.types import Notice
 from edgek.controllers.runtime.writes import edit
 from edgek.controllers.workloads import snapshots
+from edgek.projects import wording
 from edgek.projects.project import Project, group_policy
 from edgek.projects.updates import history, probation
 from edgek.projects.updates.attempts import group_state, migrations
@@ -132,13 +133,13 @@ def why_only_by_name(workload: Workload) -> str:
     reason = workload.metadata.annotations.get(offers.SPARED)
     if not reason:
         return ""
-    return f"it has {reason}; to update it anyway, run `{command('update', workload.key)}`"
+    return f"it has {reason}; to update it anyway, run `{wording.update(workload)}`"
 
 
 def why_unsafe(workload: Workload, snapshot: Snapshot) -> str:
     """Return why an update of this workload could not be judged or undone, with the remedy."""
     if workload.SCALES and not workload.desired():
-        return f"it is stopped; run `{command('start', workload.key)}` first"
+        return f"it is stopped; run `{wording.start(workload, snapshot)}` first"
     if isinstance(workload, Deployment) and workload.spec.paused:
         return f"it is paused; run `{command('rollout resume', workload.key)}` first"
     if job := _unrepeatable_migration(workload, snapshot):

@@ -12,6 +12,11 @@ from edgek.projects.membership import SERVICE
 from edgek.projects.start_report import Report, Stage, Start
 
 
+@pytest.fixture(autouse=True)
+def _agent_without_messages(monkeypatch):
+    monkeypatch.setattr(StartWait, "_causes", lambda *_: [])
+
+
 def doc(kind, name, service="", **spec):
     labels = {SERVICE: service} if service else {}
     return {"kind": kind, "metadata": {"name": name, "labels": labels}, "spec": spec}

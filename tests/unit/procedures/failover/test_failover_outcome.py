@@ -31,8 +31,8 @@ def outcome(monkeypatch, nodes, homes=()):
     ("nodes", "why"),
     [
         ({"shop/data": "n2"}, "n2 has returned"),
-        ({"shop/data": "n3"}, "its claims have changed"),
-        ({"blog/data": "n1"}, "its claims have changed"),
+        ({"shop/data": "n3"}, "its volumes have changed"),
+        ({"blog/data": "n1"}, "its volumes have changed"),
     ],
 )
 def test_a_project_that_was_not_switched_has_not_failed_over(monkeypatch, nodes, why):

@@ -121,6 +121,15 @@ def test_a_crash_loop_is_unsettled_during_its_third_attempt_even_for_a_new_agent
     assert bench.summary().state == SETTLED
 
 
+def test_a_stop_after_a_reboot_is_no_crash_loop_until_it_recurs(bench):
+    pod = bench.live()[0]
+    bench.start_again(pod, 2, code=143)
+    bench.boot()
+    assert bench.verdict(pod).state == SETTLED
+    bench.start_again(pod, 3, code=143)
+    assert bench.verdict(pod).state == UNSETTLED
+
+
 def test_a_container_is_said_to_keep_crashing_only_from_its_third_exit(bench):
     pod = bench.live()[0]
     bench.start_again(pod, 1, waiting="CrashLoopBackOff")

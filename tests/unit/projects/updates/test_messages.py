@@ -1,0 +1,82 @@
+"""What the owner reads about an upgrade, and where its next step leads."""
+
+import re
+
+import pytest
+import yaml
+
+from edgek.api import released_texts
+from edgek.api.answers.messages import lines
+from edgek.api.podspec.options import COMPOSE_SERVICE
+from edgek.status.words.translate import message_of
+from tests.unit.projects.updates.versions import (
+    CLOSED,
+    Updated,
+    VersionedProject,
+    service,
+)
+
+pytestmark = pytest.mark.slow
+
+
+def web(number, value="a"):
+    secret, doc = yaml.safe_load_all(service("web", number, value))
+    for meta in (doc["metadata"], doc["spec"]["template"]["metadata"]):
+        meta["labels"][COMPOSE_SERVICE] = "web"
+    return yaml.safe_dump_all([secret, doc])
+
+
+def told(site):
+    causes = (it for it in site.summary().causes if it.state == "Unsettled")
+    text = "\n".join(
+        line for it in causes for line in lines(message_of(it, site.snapshot, site.now))
+    )
+    assert not re.search(r"(?i)\b(deploy|pod|claim|rollout|group|template)", text)
+    assert text.count("Next:") == bool(text)
+    return text
+
+
+def test_a_failed_tag_is_put_back_also_after_an_edit():
+    site = VersionedProject(web(1))
+    site.up(web(2))
+    site.fail()
+    happened, *_, state, step = told(site).splitlines()
+    assert happened.startswith("The upgrade of default failed: service web exited twice with code")
+    assert state == "web:1 runs again. No data was taken back."
+    assert step.startswith("Next: put web:1 back into the Compose file")
+    site.up(web(2, "b"))
+    assert "names web:2, which was undone" in told(site)
+    site.up(web(1, "b"))
+    assert not told(site)
+
+
+def test_a_failed_setting_is_taken_back():
+    site = VersionedProject(web(1), ruled=True)
+    site.up(web(1, "b"))
+    site.fail()
+    assert "Next: take back the last change of service web" in told(site)
+    site.up(web(1))
+    assert not told(site)
+
+
+def test_a_version_that_does_not_listen_has_one_way_back(monkeypatch):
+    monkeypatch.setattr("tests.unit.projects.updates.versions.web", web)
+    site = Updated()
+    site.advance(700)
+    assert CLOSED in told(site)
+    assert "Next: go back with `edgek project restore default --before-update`" in told(site)
+
+
+@pytest.mark.parametrize(
+    ("fault", "cause"),
+    [
+        ("service db keeps crashing, last exit code 137, signal 9 (OOMKilled): it", "KeptExiting"),
+        ("service db ended with exit code 3, and its", "Exited"),
+        ("a pod missed its deadline of 15s: nothing listens on port 80", "Deadline"),
+        ("service db keeps crashing, last exit code 128 (StartError): no such file", ""),
+    ],
+)
+def test_a_stored_fault_is_read_whatever_its_log_says(fault, cause):
+    stored = f"service db failed: on node n1, {fault}; the log ends: {released_texts.UNDONE} | b"
+    facts, log = released_texts.facts_of_fault(stored)
+    assert (facts["cause"], facts["service"], log) == (cause, "db", (released_texts.UNDONE, "b"))
