@@ -26,6 +26,7 @@ from edgek.projects.compose.names import dns_name
 
 _HEAD = ("NAMESPACE", "WORKLOAD", "IMAGE", "RUNNING", "OFFERED", "AGE", "SIZE", "STATE")
 _COLUMNS = ("image", "running", "offered", "age", "size")
+_NOTHING_NEWER = "No newer image is known for the tags in use."
 Ask = Callable[..., list[Doc]]
 
 
@@ -188,7 +189,7 @@ def _listing(client: Client, items: Sequence[Doc], *, takes: bool) -> str:
     ]
     has_objects = any("/" in row[1] for row in rows)
     head = _HEAD if has_objects else ("PROJECT", "SERVICE", *_HEAD[2:])
-    lines = [output.table([head, *rows]).rstrip("\n") if rows else "No newer image is known."]
+    lines = [output.table([head, *rows]).rstrip("\n") if rows else _NOTHING_NEWER]
     lines += dict.fromkeys(line for it in items for line in _remarks(client, it))
     if not all(it["checked"] for it in items):
         lines.append("The registries were not asked about the workloads that you may not change.")

@@ -87,7 +87,7 @@ async def test_a_newer_version_is_told_and_never_taken(registry, tmp_path):
         before = world.store.revision()
 
         print(said := await edgek("update"))
-        assert f"{image} -> 1.25.5, 1.26.0 ({LINK})\n" in said
+        assert f"service web of blog: {image} -> 1.25.5, 1.26.0 ({LINK})\n" in said
         assert "gives no list of this image's tags" in said
         assert "without the old digest, into the Compose file" in said
         answer = json.loads(await edgek("update", "--all", "-o", "json"))
