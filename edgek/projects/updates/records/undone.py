@@ -81,11 +81,12 @@ def without_undone_images(workload: Workload, snapshot: Snapshot, me: str) -> Wo
 def good_stamp(workload: Workload) -> str | None:
     """Return the stamp of the digests that run, if a rollback has undone only newer digests.
 
-    No edit of its file takes those back. Asking for this stamp does, and restarts nothing."""
+    No edit of its file takes those back. Asking for this stamp does, and restarts nothing.
+    It compares no hashes, because a client's copy of the workload has defaults."""
     update = update_of(workload)
     if not (update and update.good and update.state == ROLLED_BACK):
         return None
-    if not probation.is_current(update, workload) or (update.group and not update.group.is_over):
+    if _is_retried(workload) or (update.group and not update.group.is_over):
         return None
     stamp = update.good.metadata.annotations.get(digests.STAMP, "")
     back = digests.undone(workload, stamp, "", {})
