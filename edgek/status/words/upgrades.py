@@ -5,6 +5,7 @@ A warning has no code, so it is recognised by asking the function that gives it.
 
 from __future__ import annotations
 
+from edgek.api import released_texts
 from edgek.api.advice import command
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.stored.group_record import PROBATION, RESTORE, REVERTING
@@ -125,12 +126,13 @@ def _waiting(workload: Workload, state: GroupState, snapshot: Snapshot) -> Draft
         errors = map(next_images.unanswered, Project(project, snapshot).pods(member))
         if error := next((it for it in errors if it and it in state.awaited), ""):
             service = wording.service_of(member, snapshot)
+            said, hint = released_texts.split_hint(error)
             return Draft(
                 f"{subject}: the image of service {service} could not be pulled.",
                 "The earlier version stays, and edgek keeps trying.",
                 f"correct the image in the Compose file, and {rollbacks.applying(member)}",
-                ("If the name is right, wait for its registry.",),
-                log=(error,),
+                (hint or "If the name is right, wait for its registry.",),
+                log=(said,),
                 service=service,
             )
     step, *choices = reworded(state.remedy, project, snapshot).split("; or, ")

@@ -113,8 +113,8 @@ class Owner:
 
     def way_back(self) -> list[str]:
         """Return the arguments of the restore that status offers beside `up`, if it does."""
-        status = self.node.run("edgek", "status", check=False).stdout
-        found = re.search(f"compose up -d`.*`edgek (project restore {self.name} .*?)`", status)
+        status = self.node.run("edgek", "why", self.name, check=False).stdout
+        found = re.search(f"(?s)compose up -d`.*?`edgek (project restore {self.name} .*?)`", status)
         return found[1].split() if found else []
 
     def update(self, starts: str, *flags: str) -> None:

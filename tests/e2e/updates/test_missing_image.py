@@ -87,7 +87,8 @@ def test_a_restore_stops_no_service_whose_image_is_gone(node: Node, tmp_path: Pa
         return done.stdout + done.stderr
 
     def status() -> str:
-        print(said := node.edgek("status", check=False))
+        causes = json.loads(node.edgek("status", "-o", "json", check=False))["causes"]
+        print(said := "\n".join(cause["remedy"] for cause in causes))
         return said
 
     folder = node.projects_dir / "shop"
