@@ -17,9 +17,16 @@ EDIT_FILE = "edit the Compose file"
 
 def has_compose(snapshot: Snapshot, namespace: str | None = None) -> bool:
     """Return whether a Compose project has a service or data in the namespace, or in any."""
-    kinds: tuple[type[Object], ...] = (Deployment, Job, PersistentVolumeClaim)
+    kinds: tuple[type[Object], ...] = (Deployment, Job, PersistentVolumeClaim, Pod)
     objects = (obj for cls in kinds for obj in snapshot.list(cls, namespace))
-    return any(COMPOSE_PROJECT in obj.metadata.labels for obj in objects)
+    return any(map(is_of_compose, objects))
+
+
+def is_of_compose(obj: Object) -> bool:
+    """Return whether a Compose file has made the object. An ending pod may outlive its service."""
+    labels = obj.metadata.labels
+    is_ending = isinstance(obj, Pod) and obj.metadata.deletion_timestamp is not None
+    return COMPOSE_PROJECT in labels or (is_ending and COMPOSE_SERVICE in labels)
 
 
 def service_of(obj: Object, snapshot: Snapshot, container: str = "") -> str:
@@ -94,11 +101,15 @@ def edit(workload: Object, snapshot: Snapshot) -> str:
     return EDIT_FILE if service_of(workload, snapshot) else command("edit", workload.key)
 
 
-def retry(workload: Object) -> str:
-    """Return the command that tries an undone version again. A project from git has no `up`."""
+def has_up(workload: Object) -> bool:
+    """Return whether `edgek compose up` applies the workload. A project from git has no `up`."""
     meta = workload.metadata
-    has_up = COMPOSE_SERVICE in meta.labels and CREATOR not in {*meta.annotations, *meta.labels}
-    return RETRY_UP if has_up else command("rollout retry", workload.key)
+    return COMPOSE_SERVICE in meta.labels and CREATOR not in {*meta.annotations, *meta.labels}
+
+
+def retry(workload: Object) -> str:
+    """Return the command that tries an undone version again."""
+    return RETRY_UP if has_up(workload) else command("rollout retry", workload.key)
 
 
 def update(*workloads: Object) -> str:

@@ -83,7 +83,7 @@ def status(context: Context, *, every: bool = False) -> dict[str, Any]:
 def causes(context: Context, whole: Summary | None = None) -> list[dict[str, Any]]:
     """The causes that the client may see, with the changes in progress last."""
     every = (*(whole or _summary(context)).causes, *conflicts.warnings(context))
-    return [_cause(context, cause) for cause in sorted(every, key=lambda c: c.state == SETTLING)]
+    return _with_messages(context, sorted(every, key=lambda cause: cause.state == SETTLING))
 
 
 def _summary(context: Context) -> Summary:
@@ -209,7 +209,7 @@ def why(context: Context, kind: Kind, key: ObjectKey) -> dict[str, Any]:
     named = {field: entry.pop(field) for field in ("kind", "namespace", "name")}
     around = summary_around(obj, snapshot, now).causes if entry["state"] == UNSETTLED else ()
     covered = _covered(context, (cause for cause in around if cause.state == UNSETTLED))
-    causes = [_cause(context, cause) for cause in covered]
+    causes = _with_messages(context, list(covered))
     lines = list(explain(obj, snapshot, now))
     return {**named, "settled": entry, "causes": causes, "lines": lines}
 
@@ -266,12 +266,18 @@ def _entry(key: ObjectKey, verdict: Settled, now: float) -> dict[str, Any]:
     }
 
 
-def _cause(context: Context, cause: Cause) -> dict[str, Any]:
-    message = None
-    if has_compose(context.cache.snapshot):
+def _with_messages(context: Context, causes: list[Cause]) -> list[dict[str, Any]]:
+    snapshot, entries = context.cache.snapshot, list(map(_cause, causes))
+    if causes and has_compose(snapshot):
         from edgek.status.words import translate  # Other agents do not need its memory.
 
-        message = translate.message_of(cause, context.cache.snapshot, context.now(), context.may)
+        for cause, entry in zip(causes, entries, strict=True):
+            if message := translate.message_of(cause, snapshot, context.now(), context.may):
+                entry["message"] = message
+    return entries
+
+
+def _cause(cause: Cause) -> dict[str, Any]:
     return {
         "id": cause.id,
         **cause.key._asdict(),
@@ -284,7 +290,6 @@ def _cause(context: Context, cause: Cause) -> dict[str, Any]:
         "recurring": cause.recurring,
         # Clients recognise an older agent's answer by the absence of this key.
         "successor": cause.successor._asdict() if cause.successor else None,
-        **({"message": message} if message else {}),
     }
 
 

@@ -130,7 +130,9 @@ class Sender:
         now = trio.current_time()
         summary = self._summary()
         rest_s = REST_FACTOR * (trio.current_time() - now)
-        causes = list(map(self._with_message, (*summary.causes, *self._news())))
+        causes = [*summary.causes, *self._news()]
+        if causes and has_compose(self._cache.snapshot):
+            causes = list(map(self._with_message, causes))
         wake_at = min(
             self._attend(notifier, self._entries[uid], causes, nursery)
             for uid, notifier in notifiers.items()
@@ -145,7 +147,7 @@ class Sender:
 
     def _with_message(self, cause: Cause) -> Cause:
         snapshot = self._cache.snapshot
-        if cause.state in (SETTLING, record.UPDATED) or not has_compose(snapshot):
+        if cause.state in (SETTLING, record.UPDATED):
             return cause
         from edgek.status.words import translate  # Other agents do not need its memory.
 

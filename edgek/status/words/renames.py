@@ -18,7 +18,8 @@ def draft(cause: Cause, snapshot: Snapshot, _now: float) -> Draft | None:
         return None
     project, other = cause.source.namespace, cause.successor.namespace
     old = wording.claim_title(project, cause.source.name, snapshot)
-    new = wording.claim_title(other, cause.successor.name, snapshot)
+    # In another project, which the reader may not see, the successor has the same name.
+    new = wording.claim_title(project, cause.successor.name, snapshot)
     if other == project:
         finding = f"{new} has taken its place"
         condition = "you do not need the old data there"

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from edgek.api import released_texts
-from edgek.api.advice import RETRY_UP
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.stored import digests
 from edgek.api.stored.update_record import ROLLED_BACK, Update, as_run, update_of
@@ -119,9 +118,7 @@ def put_back(images: Iterable[str], workload: Workload) -> str:
 
 def applying(workload: Workload) -> str:
     """Say how an edit of the file reaches the service."""
-    return (
-        "run `edgek compose up -d`" if wording.retry(workload) == RETRY_UP else "push that to git"
-    )
+    return "run `edgek compose up -d`" if wording.has_up(workload) else "push that to git"
 
 
 def _retry(workload: Workload) -> str:

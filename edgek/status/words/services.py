@@ -4,10 +4,13 @@ from __future__ import annotations
 
 from edgek.api import released_texts
 from edgek.api.kinds import pod_state as podstate
+from edgek.api.kinds.job import Job
 from edgek.api.kinds.pod import FOLDERS_WRITABLE, PORTS_FREE
 from edgek.api.pod import ContainerStateTerminated, ContainerStatus, Pod
+from edgek.api.podspec.options import COMPOSE_SERVICE
 from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot
+from edgek.controllers.jobs.records import JobRecord
 from edgek.controllers.settled import SETTLING, UNSETTLED, Cause
 from edgek.controllers.workloads import next_images
 from edgek.projects import wording
@@ -24,13 +27,21 @@ LOG_LINES_MAX = 3
 
 def draft(cause: Cause, snapshot: Snapshot, now: float) -> Draft | None:
     source = snapshot.find(cause.source)
-    if not isinstance(source, Pod | Workload) or not wording.service_of(source, snapshot):
+    if not isinstance(source, Pod | Workload) or COMPOSE_SERVICE not in source.metadata.labels:
         return None
     plain = general.draft(cause, snapshot)
+    plain = evolve(plain, service=plain.service or source.metadata.labels[COMPOSE_SERVICE])
     if cause.state == SETTLING:
         return _changing(source, plain, snapshot)
     if cause.state != UNSETTLED:
         return plain
+    if isinstance(source, Job) and (end := JobRecord.of(source).verdict) and not end.succeeded:
+        return evolve(
+            plain,
+            happened=f"{_title(source, plain)} has failed",
+            now="It does not start again by itself.",
+            step=f"read why: `{wording.compose_command('logs', source, snapshot)}`",
+        )
     if isinstance(source, Workload):
         return _without_next_image(cause, source, plain, snapshot)
     for container in source.status.container_statuses:

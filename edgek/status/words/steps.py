@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
-from edgek.api.advice import RETRY_UP, command, namespace_flag
+from edgek.api.advice import command, namespace_flag
 from edgek.api.apps import Deployment
 from edgek.api.core import Service
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
@@ -17,7 +17,7 @@ from edgek.projects import wording
 from edgek.projects.project import Project, compose_name
 from edgek.status.words.terms import Terms
 
-_ALTERNATIVE = r"[,;] or |; otherwise |; else |; (?=(?:if|to|for|a) )"
+_ALTERNATIVE = r"[,;] or |; otherwise |; else |; (?=(?:if|to|for|a) |`)"
 _COMMAND = r"`[^`]*`|(?:^|(?<=: ))(?P<bare>(?:sudo )?edgek (?:'[^']*'|[^;,'`])+)"
 _IN_FILE = " in the Compose file{apply}"
 _CHECK_NAME = f"correct the image's name{_IN_FILE}"
@@ -49,8 +49,9 @@ def of(cause: Cause, terms: Terms, snapshot: Snapshot) -> list[str]:
     text = re.sub(_COMMAND, lambda it: f"`{it[0]}`" if it["bare"] else it[0], cause.remedy)
     for old, new in _commands(project, snapshot) if project else ():
         text = text.replace(f"`{old}`", new)
+    apply = _how_to_apply(project, snapshot)
     for pattern, advice in _ADVICE.items():
-        text = re.sub(pattern, advice.format(apply=_how_to_apply(project, snapshot)), text)
+        text = re.sub(pattern, advice.format(apply=apply), text)
     shown = f"the command that `{command('why', cause.key)}` shows"
     text = re.sub("`edgek patch [^`]*`", shown, text)
     return list(dict.fromkeys(map(terms.reworded, filter(None, terms.split(text, _ALTERNATIVE)))))
@@ -59,7 +60,7 @@ def of(cause: Cause, terms: Terms, snapshot: Snapshot) -> list[str]:
 def _how_to_apply(project: str, snapshot: Snapshot) -> str:
     """Return what follows an edit of the Compose file. A project from git has no `up`."""
     services = filter(compose_name, Project(project, snapshot).workloads() if project else ())
-    has_up = all(wording.retry(service) == RETRY_UP for service in services)
+    has_up = all(map(wording.has_up, services))
     return ", and run `edgek compose up -d`" if has_up else ", and push it"
 
 

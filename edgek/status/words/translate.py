@@ -15,8 +15,7 @@ from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.meta import Object, ObjectKey
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.settled import Cause
-from edgek.projects.project import compose_name
-from edgek.projects.wording import has_compose
+from edgek.projects.wording import has_compose, is_of_compose
 from edgek.status.words import backups, data, general, hosts, renames, services, terms, upgrades
 from edgek.status.words.draft import Draft
 from edgek.status.words.hosts import May
@@ -62,7 +61,7 @@ def _namespaces(cause: Cause, snapshot: Snapshot, may: May) -> set[str]:
 
     def is_part(key: ObjectKey) -> bool:
         obj = snapshot.find(key)
-        return key.kind in _KEPT_BY_EDGEK or bool(obj and compose_name(obj))
+        return key.kind in _KEPT_BY_EDGEK or bool(obj and is_of_compose(obj))
 
     if cause.source.namespace:
         return {key.namespace for key in (cause.key, cause.source) if is_part(key)}

@@ -5,9 +5,11 @@ import ssl
 
 import pytest
 
+from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.status.notifications import sending, task
 from edgek.util import http_client
 from tests.shell.status.notifications.sender import _quick, agent, until
+from tests.support.server.rolekit import SIZE, doc
 from tests.support.services.webhook import (
     PATH,
     Webhook,
@@ -243,3 +245,13 @@ async def test_a_failed_check_ends_with_a_message_or_when_the_server_is_up(by, m
             await getattr(a, by)()
         await until(lambda: a.status()["conditions"][0]["status"] == "True")
         assert by == "itself" or a.hook.checks == 1
+
+
+async def test_a_compose_project_is_told_of_in_its_own_words():
+    labels = {COMPOSE_PROJECT: "default"}
+    claim = doc("PersistentVolumeClaim", "rows", "default", {"labels": labels})
+    async with agent() as a:
+        await a.apply(secret(url=a.url), notifier())
+        await a.apply(claim | {"spec": SIZE | {"storageClassName": "absent"}})
+        await a.delivered("Unsettled")
+        assert "New:\n- The volume rows of default: " in json.loads(a.hook.requests[0][1])["text"]

@@ -2,11 +2,13 @@
 
 import json
 import re
+from types import SimpleNamespace
 
 import pytest
 from attrs import evolve
 
 from edgek.api.answers.messages import lines
+from edgek.api.apps import Deployment
 from edgek.api.codec import structure_lenient
 from edgek.api.core import Node
 from edgek.api.kinds.backupschedule import BackupSchedule
@@ -19,6 +21,7 @@ from edgek.client.causes import message_lines
 from edgek.cluster.store.api import PutStatus
 from edgek.controllers.storage import losses
 from edgek.images.advice import advice
+from edgek.server.native import insight
 from edgek.status.behaviours.registry import summary
 from edgek.status.notifications import record
 from edgek.status.notifications.decision import Decider, Moment
@@ -210,6 +213,37 @@ def test_names_and_output_stay(text):
     crash(cluster, "no pods on node n2")
     said = reworded(f"its pods on node n2: {text}", "default", cluster.snapshot)
     assert said == f"its containers on host n2: {text}"
+
+
+def test_a_removed_service_is_named_until_it_has_stopped():
+    cluster = site("db")
+    cluster.delete(Deployment, "db")
+    cluster.settle()
+    every = summary(cluster.snapshot, cluster.now).causes
+    (message,) = (message_of(c, cluster.snapshot, 0) for c in every if c.key.kind == "Pod")
+    assert lines(message) == ["Service db of default is stopping."]
+
+
+def test_a_failed_migration_points_to_its_log():
+    cluster = kit.three_nodes()
+    needs = {"init": {"condition": "service_completed_successfully"}}
+    file = {"services": {"init": {"image": "a"}, "web": {"image": "a", "depends_on": needs}}}
+    docs = Result(json.dumps(file | {"name": "default"})).docs.values()
+    cluster.apply(*(json.dumps(doc) for doc in docs if doc["kind"] == "Job"))
+    cluster.serve()
+    cluster.fail_pod(*cluster.live())
+    cluster.advance(5)
+    assert told(cluster)["command"] == "edgek compose -p default logs init"
+
+
+def test_a_hidden_cause_names_only_the_readers_project():
+    cluster = site()
+    cluster.away("n2")
+    context = SimpleNamespace(may=lambda _, key: key.namespace == "default")
+    (hidden,) = insight._covered(context, causes(cluster))
+    message = message_of(hidden, cluster.snapshot, cluster.now, context.may)
+    assert message["next"] == "ask a cluster administrator to run `edgek status`."
+    assert "n2" not in str(message)
 
 
 def test_a_plain_manifest_beside_a_project_keeps_its_words():
