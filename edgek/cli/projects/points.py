@@ -140,7 +140,7 @@ def dismiss(
     dry_run: bool,
     form: str,
 ) -> None:
-    """Accept that writes were rewound, lost or removed, or that a newer image failed.
+    """Accept rewound, lost or removed writes, or a failed image.
 
     `edgek status` no longer reports them, and the point that has them may give way to newer ones.
     It also ends the warning about a volume that nothing uses, and the report of a crash loop or
