@@ -70,7 +70,7 @@ function Dismiss({ project: { name }, subject, onClose }) {
     for (const { path, patch } of plan.requests) await merge(path, patch);
   }
   return html`<${ActionDialog} title="Dismiss the reports of ${name}" verb="Dismiss" danger act=${act} command=${["project", "dismiss", name]} onClose=${onClose}>
-    <${Lines} lines=${lines} /><p>This is no longer reported, and a restore point with lost writes may give way to newer ones.</p><//>`;
+    <${Lines} lines=${lines} /><p>Once you accept this, it is no longer reported, and a restore point with lost writes may give way to newer ones.</p><//>`;
 }
 
 export const ProjectLogs = ({ project }) => html`<${Logs} object=${{ metadata: { name: project.name, namespace: project.name } }} project=${project} />`;

@@ -55,10 +55,10 @@ function ProjectState({ project: { state, members, causes } }) {
 }
 
 /** The images that a workload runs, each with its version label unless the tag has that. */
-const versionsOf = (workload, { memberOf }) => podTemplate(workload).spec.containers.map((container) => {
+const versionsOf = (workload, { memberOf }) => podTemplate(workload).spec.containers.map((container, n) => {
   const { runningImages, versions } = memberOf(workload);
   const image = imageOf(container, runningImages), version = Object.hasOwn(versions, image) ? versions[image] : "";
-  return html`<div title=${image}>${image.split("@")[0].split("/").pop()}${!image.includes(version) && ` (${harmless(version)})`}</div>`;
+  return html`${n > 0 && ", "}<span title=${image}>${image.split("@")[0].split("/").pop()}${!image.includes(version) && ` (${harmless(version)})`}</span>`;
 });
 
 const serves = (pod) => pod.status?.hostIP && !isFinished(pod) && podState(pod) !== "Unknown";
