@@ -89,6 +89,7 @@ class Owner:
     listed: dict[str, dict[str, Any]] = field(default_factory=dict)  # all at the last check
     before_update: str = ""  # the one of those that undoes the last update
     point_files: dict[str, Files] = field(default_factory=dict)  # as first seen, by point
+    snapshot_lacks: frozenset[int] = frozenset()  # the rows that the data lacked already
     empty_spans: list[Span] = field(default_factory=list)  # when the owner had no files
     wiped_points: set[str] = field(default_factory=set)  # Their host was replaced.
 

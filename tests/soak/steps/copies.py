@@ -8,10 +8,10 @@ from contextlib import contextmanager
 from tests.soak import sources
 from tests.soak.observations import Span
 from tests.soak.owner import Copy, Owner
-from tests.soak.rules import Violation
+from tests.soak.rules import Violation, excused
 from tests.soak.steps import lifecycle
 from tests.soak.steps.catalog import step
-from tests.soak.terminal import seconds
+from tests.soak.terminal import LOSS, seconds
 
 SCHEDULE = "backupschedule/offsite"
 
@@ -27,6 +27,7 @@ def snapshot(owner: Owner) -> None:
     # The database comes first, so that the uploads' snapshot has all that its rows name.
     if all(owner.should(f"volume snapshot {claim} {name}").ok for claim in owner.claims()):
         owner.snapshot = Copy(name, Span(owner.began, time.time()), owner.live_version())
+        owner.snapshot_lacks = frozenset(owner.written_off)
 
 
 @step(15, lambda owner: _fits(owner, owner.snapshot))
@@ -100,7 +101,11 @@ def _put_back(owner: Owner, copy: Copy, commands: list[str]) -> None:
     if owner.on_level_4() and owner.data_node() == owner.home:
         owner.note("folder written by the release")
     with _as_one(owner):
-        if owner.edgek(f"volume {commands[0]}").ok:
+        done = owner.edgek(f"volume {commands[0]}")
+        if done.ok:
+            if copy is owner.snapshot:  # An undone restore may have brought those rows back.
+                told = [Span(seconds(a), seconds(b)) for a, b in LOSS.findall(done.out)]
+                owner.written_off |= owner.snapshot_lacks & excused(owner.client.writes, told, 0)
             for command in commands[1:]:
                 owner.must(f"volume {command}")
             owner.goes_back_to(copy.taken)
