@@ -44,7 +44,7 @@ def in_brief(context: Context, project: Project, every_place: Sequence[Place]) -
     if counted and _may_see(context, project):
         row = _backup(context, counted)
         last = _last_success(_schedules(context, counted))
-        has_run = last and row["state"] != "Not yet"
+        has_run = last and not _newer(counted, last)
         time = times.epoch_to_wire(last) if has_run else None
         backup = {"state": row["state"], "tone": row["tone"], "time": time}
     lost = _lost_nodes(project, places) if is_administrator(context) else []
@@ -154,7 +154,7 @@ def _backup(context: Context, places: Sequence[Place]) -> Doc:
     live = [place for place in saved if not any(map(place.is_copied_by, schedules))]
     if live:
         text += f" It reads {_names(live)} during writes, which is not safe for a database."
-    newer = [place for place in saved if place.claim and 0 < last < created_at(place.claim)]
+    newer = _newer(places, last)
     if newer:
         text += f" The next run is the first to save {_names(newer)}."
     verdicts = (settled(schedule, snapshot, context.now()) for schedule in schedules)
@@ -164,6 +164,12 @@ def _backup(context: Context, places: Sequence[Place]) -> Doc:
     if unsaved or live:
         return row("Partial", text, _TO_REVIEW)
     return row("Not yet" if newer or not last else "Protected", text)
+
+
+def _newer(places: Sequence[Place], last: float) -> list[Place]:
+    """Return the places with a schedule that came after the last successful run."""
+    saved = (place for place in places if place.schedules)
+    return [place for place in saved if place.claim and 0 < last < created_at(place.claim)]
 
 
 def _schedules(context: Context, places: Sequence[Place]) -> list[BackupSchedule]:
