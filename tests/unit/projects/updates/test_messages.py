@@ -1,16 +1,25 @@
 """What the owner reads about an upgrade, and where its next step leads."""
 
 import re
+from types import SimpleNamespace
 
 import pytest
 import yaml
 
 from edgek.api import released_texts
 from edgek.api.answers.messages import lines
+from edgek.api.codec import unstructure
 from edgek.api.podspec.options import COMPOSE_SERVICE
+from edgek.api.stored import digests
+from edgek.cli.projects import failed_images
+from edgek.controllers.runtime.writes import edit
+from edgek.projects.project import Project
+from edgek.server.dashboard import dismissal
 from edgek.status.words.translate import message_of
+from tests.support.benches.controllerkit import NODE
 from tests.unit.projects.updates.versions import (
     CLOSED,
+    MOVED,
     Updated,
     VersionedProject,
     service,
@@ -48,6 +57,19 @@ def test_a_failed_tag_is_put_back_also_after_an_edit():
     assert "names web:2, which was undone" in told(site)
     site.up(web(1, "b"))
     assert not told(site)
+
+
+def test_the_dashboard_gives_up_a_failed_image_as_the_command_does():
+    site = VersionedProject(web(1))
+    site.up(web(1))
+    old = site.deployment("web")
+    site.commit(*edit(old, digests.taken(old, {"web:1": MOVED}, NODE)))
+    site.work()
+    site.fail()
+    assert "edgek project dismiss default" in told(site)
+    context = SimpleNamespace(rights=None, now=lambda: site.now)
+    (request,) = dismissal.plan(context, Project("default", site.snapshot))["requests"]
+    assert request["patch"] == failed_images.patch_of(unstructure(site.deployment("web")))
 
 
 def test_a_failed_setting_is_taken_back():

@@ -107,7 +107,7 @@ export function Todo({ project, causes = project.causes, onCard }) {
     ${isDismissable(cause) && plan?.requests.length > 0 && button("Dismiss", Dismiss, plan.lines)}</div><//>`);
   const warnings = notices("Warning");
   return html`${notices("Unsettled")}${notices("Settling")}
-    ${onCard && warnings.length > 0 ? html`<details class="fault"><summary>${count(warnings.length, "warning")}</summary>${warnings}</details>` : warnings}
     ${onCard && project.failOverFrom.map((node) => html`<p>${button(`Fail over from ${node}`, FailOver, node)}</p>`)}
+    ${onCard && warnings.length > 0 ? html`<details class="fault"><summary>${count(warnings.length, "warning")}</summary>${warnings}</details>` : warnings}
     ${dialog && html`<${dialog.Dialog} key="dialog" project=${project} subject=${dialog.subject} onClose=${() => setDialog()} />`}`;
 }
