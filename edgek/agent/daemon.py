@@ -108,7 +108,7 @@ if TYPE_CHECKING:
     from edgek.images.peers.transfers import Transfers
     from edgek.images.store import ImageStore
     from edgek.images.tags.checks import Checker
-    from edgek.status.notifications.task import Sender
+    from edgek.status.notifier_task import Sender
     from edgek.storage.volumes.volumes import NodeVolumes
 
 log = logging.getLogger(__name__)
@@ -471,7 +471,7 @@ class _Agent:
         await sender.run()
 
     def _build_sender(self, store: LmdbStore, started: float) -> Sender:
-        from edgek.status.notifications.task import Sender
+        from edgek.status.notifier_task import Sender
 
         return Sender(
             self.cache,

@@ -64,7 +64,7 @@ def test_an_agent_with_pods_and_a_notifier_leaves_out_what_its_libraries_never_u
     code = """
 import sys, edgek.util.memory
 edgek.util.memory.prepare()
-import edgek.agent.daemon, edgek.status.notifications.task, pyroute2.iproute
+import edgek.agent.daemon, edgek.status.notifier_task, pyroute2.iproute
 edgek.host.runtime.podman.client._session("http+unix://nowhere").close()
 print(*sys.modules)
 """

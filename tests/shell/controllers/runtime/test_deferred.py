@@ -78,7 +78,7 @@ UNUSED = (
     "edgek.sources.gitsource",
     "edgek.images.peers",
     "edgek.host.mounts.staleness",
-    "edgek.status.notifications.task",
+    "edgek.status.notifier_task",
     "edgek.storage.offsite",
     "edgek.storage.operations",
     "edgek.storage.programs",

@@ -10,8 +10,9 @@ import pytest
 import trio
 
 from edgek.controllers.runtime import task as runtime
+from edgek.status import notifier_task as task
 from edgek.status.behaviours import registry as behaviours
-from edgek.status.notifications import decision, status, task
+from edgek.status.notifications import decision, status
 from edgek.status.settledness import monitor
 from tests.support.server.serverkit import serving
 from tests.support.services.webhook import Webhook

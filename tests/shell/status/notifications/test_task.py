@@ -6,7 +6,8 @@ import ssl
 import pytest
 
 from edgek.api.podspec.options import COMPOSE_PROJECT
-from edgek.status.notifications import sending, task
+from edgek.status import notifier_task as task
+from edgek.status.notifications import sending
 from edgek.util import http_client
 from tests.shell.status.notifications.sender import _quick, agent, until
 from tests.support.server.rolekit import SIZE, doc
