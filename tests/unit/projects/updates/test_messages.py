@@ -11,12 +11,16 @@ from edgek.api.answers.messages import lines
 from edgek.api.codec import unstructure
 from edgek.api.podspec.options import COMPOSE_SERVICE
 from edgek.api.stored import digests
+from edgek.api.stored.offers import Offer
 from edgek.cli.projects import failed_images
 from edgek.controllers.runtime.writes import edit
 from edgek.projects.project import Project
+from edgek.projects.updates.triggers import followed_tags
 from edgek.server.dashboard import dismissal
+from edgek.status.words import upgrades
 from edgek.status.words.translate import message_of
 from tests.support.benches.controllerkit import NODE
+from tests.support.benches.groupkit import group_policy
 from tests.unit.projects.updates.versions import (
     CLOSED,
     MOVED,
@@ -102,3 +106,28 @@ def test_a_stored_fault_is_read_whatever_its_log_says(fault, cause):
     stored = f"service db failed: on node n1, {fault}; the log ends: {released_texts.UNDONE} | b"
     facts, log = released_texts.facts_of_fault(stored)
     assert (facts["cause"], facts["service"], log) == (cause, "db", (released_texts.UNDONE, "b"))
+
+
+def test_an_open_upgrade_and_its_rollback_say_how_far_they_are(monkeypatch):
+    def happened():
+        causes = site.summary().causes
+        messages = filter(None, (message_of(it, site.snapshot, site.now) for it in causes))
+        return " ".join(it["happened"] for it in messages)
+
+    monkeypatch.setattr("tests.unit.projects.updates.versions.web", web)
+    monkeypatch.setattr("tests.support.benches.groupkit.DEADLINE_S", 600)
+    site = Updated(ruled=True)
+    site.advance(40)
+    assert "The upgrade of default is under way" in happened()
+    assert "service web of default has not come up yet" in happened()
+    site.keep_crashing()
+    assert "failed: service web kept exiting with code 3" in happened()
+
+
+def test_an_offer_names_the_service_to_upgrade():
+    site = VersionedProject(web(1))
+    site.up(web(1), group_policy(images={"follow": "Tell"}))
+    offer = Offer(digest=MOVED, over=site.digest(), is_new=True)
+    site.commit(*followed_tags.record(site.deployment("web"), {"web:1": offer}, "n1"))
+    (cause,) = (it for it in site.summary().causes if it.key.kind == "WorkloadPolicy")
+    assert "`edgek update -n default web`" in upgrades.draft(cause, site.snapshot, site.now).step
