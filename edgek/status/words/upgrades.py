@@ -113,6 +113,10 @@ def _under_way(workload: Workload, update: Update, state: GroupState, snapshot: 
         return Draft(
             f"Service {service} waits until the upgrade of {project} is undone.", service=service
         )
+    if update.group and update.group.is_led and update.new is None:
+        return Draft(
+            f"Service {service} keeps its version while {project} is upgraded.", service=service
+        )
     if state.phase == PROBATION:
         doing = f"Service {service} is on probation."
     return Draft(f"The upgrade of {project} is under way.", doing, service=service)
