@@ -48,8 +48,21 @@ def _of_named(client: Client, args: tuple[str, ...], namespace: str) -> list[str
         if is_no_pod and not options.is_typed("namespace"):
             with suppress(Failure):
                 return _of_project(client, args[0])
+            if failure.reason == "NotFound" and _means_project(failure):
+                raise _no_project(args[0]) from None
         raise
     return explain(client, target, namespace)
+
+
+def _means_project(missing_pod: Failure) -> bool:
+    """Return whether the site has Compose projects, and nothing else has the missing name."""
+    from edgek.cli.plain import names
+
+    return missing_pod.hint == names.LIST_THEM
+
+
+def _no_project(name: str) -> Failure:
+    return Failure(f'there is no project "{name}"', "`edgek project list` lists them")
 
 
 def _of_implied(client: Client, namespace: str) -> list[str]:
@@ -71,7 +84,7 @@ def _of_project(client: Client, name: str) -> list[str]:
     for project in projects.listed(client):
         if project["name"] == naming.given_namespace(name):
             return project_page.of_one(project, client.get(PATH), with_choices=True)
-    raise Failure(f'there is no project "{name}"', "`edgek project list` lists them")
+    raise _no_project(name)
 
 
 def explain(client: Client, target: Target, namespace: str) -> list[str]:

@@ -135,3 +135,13 @@ async def test_a_purge_names_only_the_data_that_it_deletes(site, tmp_path, monke
         monkeypatch.setenv("EDGEK_SOCKET", str(edgek.world.config.socket))
         assert await trio.to_thread.run_sync(stranded.of_this_host, Path(volume.path()).parent)
         assert not await trio.to_thread.run_sync(stranded.of_this_host, tmp_path)
+
+
+async def test_why_takes_an_unknown_name_for_a_project(site, tmp_path):
+    (web,) = site.snapshot.list(Deployment, "blog")
+    meta = {"namespace": "blog", "labels": dict(web.metadata.labels)}
+    applied(kit.manifest("Service", "web", meta=meta, spec={"ports": [{"port": 80}]}))(site)
+    async with commands(site, tmp_path) as edgek:
+        assert 'there is no project "blgo"' in await edgek("why", "blgo", code=1)
+        assert "blog" in await edgek("project", "list")
+        assert 'pods "blgo" not found' in await edgek("why", "blgo", "-n", "blog", code=1)
