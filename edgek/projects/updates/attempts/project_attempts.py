@@ -152,8 +152,8 @@ def _volume_wait(
         return Wait(problem, _remedy(name, volume, attempt))
     claim = wording.claim_title(attempt.namespace, name, snapshot)
     if group.phase == STOPPING:
-        is_saved = groups.is_saved(volume, group)
-        return None if is_saved else Wait(f"{claim} is being saved", "")
+        doing = "prepared for the restore" if group.discards else "saved"
+        return None if groups.is_saved(volume, group) else Wait(f"{claim} is being {doing}", "")
     state, is_stalled = move.state(volume, snapshot)
     if is_stalled:
         remedy = f"see `edgek why pvc/{name} -n {attempt.namespace}`"

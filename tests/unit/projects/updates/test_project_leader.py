@@ -12,6 +12,7 @@ from edgek.api.stored.point_requests import DONE, REFUSED
 from edgek.cluster.cache.node_liveness import Away, NodeLiveness
 from edgek.controllers.runtime.writes import create
 from edgek.projects.updates import history
+from edgek.projects.updates.attempts import project_attempts
 from edgek.projects.updates.points import new_points, point_requests, restore_plan
 from tests.support.benches.controllerkit import NODE
 from tests.support.benches.groupkit import group_policy, member
@@ -235,3 +236,15 @@ def test_a_host_that_has_started_without_its_replicas_host_says_what_it_waits_fo
     for told in (request, bench.state(), restore_plan.named("default", point, bench.snapshot)):
         assert "edgek node remove other" in told.remedy
     assert (bench.running(), bench.points()) == (OLD, [point])
+
+
+@pytest.mark.parametrize("discards", [False, True])
+def test_a_restore_says_that_it_saves_the_present_only_if_it_does(discards):
+    bench = WithHistory()
+    point = bench.take()
+    record = history.of("default", bench.snapshot)
+    bench.commit(*point_requests.ask_restore(record, "1", bench.now, point, discards=discards))
+    bench.settle()
+    attempt = project_attempts.under_way("default", bench.snapshot)
+    (wait,) = project_attempts.waits(attempt, bench.snapshot)
+    assert ("is being saved" in str(wait)) != discards
