@@ -14,6 +14,7 @@ from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.settled import SETTLING, UNSETTLED, Caution, Settled
 from edgek.controllers.storage import losses
+from edgek.projects import wording
 from edgek.projects.updates.attempts import group_state, groups, partial_points
 from edgek.status.explain import rewinds
 
@@ -70,7 +71,8 @@ def _lack_warnings(workload: Workload, update: Update, snapshot: Snapshot) -> It
     if not group or group.fault or workload.metadata.uid not in (group.judged or group.members)[:1]:
         return
     if names := partial_points.unaccepted_omissions(namespace, group, snapshot):
-        text = f"the last update of {namespace} went ahead with no copy of {', '.join(names)}"
+        places = ", ".join(wording.place_name(namespace, name, snapshot) for name in names)
+        text = f"the last update of {namespace} went ahead with no copy of {places}"
         if group.why_without:
             text += f" ({group.why_without})"
         remedy = "see `edgek help updates`"

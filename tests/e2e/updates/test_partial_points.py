@@ -179,7 +179,7 @@ def test_a_library_that_does_not_fit_is_left_out_and_a_restore_spares_it(pair, n
         assert "data/library (60 MiB)" in project.in_terminal(project.edit("app:two"), "")
     else:
         assert "lacks room" in pair[0].run("edgek", *project.edit("app:two")).stderr
-        project.says("no copy of folder-data/library", "status")
+        project.says("no copy of ./data/library", "status")
     project.passes("one", "two")
     assert project.points()[0]["claims"][0]["leftOut"] == ["library"]
     renamed = film.rename(film.with_name("renamed"))
