@@ -63,6 +63,18 @@ def project(client: Client, name: str | None, namespace: str | None) -> str:
     return implied
 
 
+def existing(client: Client, name: str) -> ListedProject:
+    """Fetch the project of this name. Raises Failure if the user sees none."""
+    for item in projects.listed(client):
+        if item["name"] == given_namespace(name):
+            return item
+    raise missing(name)
+
+
+def missing(name: str) -> Failure:
+    return Failure(f'there is no project "{name}"', "`edgek project list` lists them")
+
+
 def project_and_points(client: Client, words: Sequence[str], namespace: str | None) -> Named:
     """Split the arguments `[PROJECT] POINT...`. Raises Failure."""
     if not words:

@@ -74,7 +74,7 @@ def data(
         if everywhere:
             raise click.UsageError("give either PROJECT or -A")
         typed = namespace if options.is_typed("namespace") else None
-        namespace = naming.project(Client(), project, typed)
+        namespace = naming.existing(Client(), naming.project(Client(), project, typed))["name"]
     elif not everywhere and not _is_chosen(namespace):
         namespace = _implied(Client(), is_change=bool(changes))
     if waived:
@@ -95,7 +95,7 @@ def data(
         below = "".join(f"\n{note}" for note in notes) + "\n" * bool(notes)
         output.write(printable(output.table(table) + below))
     else:
-        where = "" if everywhere else f" in namespace {namespace}; -A lists all namespaces"
+        where = "" if everywhere else f" in {namespace}. `edgek data -A` lists that of all projects"
         click.echo(f"No data found{where}.", err=True)
 
 

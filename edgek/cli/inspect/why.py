@@ -13,6 +13,7 @@ from edgek.cli import options, pod_arguments
 from edgek.cli.inspect.status import PATH
 from edgek.cli.output import formats as output
 from edgek.cli.output import project_page
+from edgek.client import kinds
 from edgek.client.causes import age, named
 from edgek.client.failure import Failure, one_line, printable
 from edgek.client.http import Client
@@ -33,7 +34,7 @@ def why(args: tuple[str, ...], namespace: str) -> None:
     """Explain the state of a project or an object, with all that you can do about it.
 
     In a Compose project's folder, you can leave its name out. If a pod has the name of a project,
-    that name means the pod, and -n names the project.
+    that name means the pod, and -n names the project. A service stands for its project.
     """
     client = Client()
     lines = _of_named(client, args, namespace) if args else _of_implied(client, namespace)
@@ -44,25 +45,32 @@ def _of_named(client: Client, args: tuple[str, ...], namespace: str) -> list[str
     try:
         target = pod_arguments.target(client, namespace, *args)
     except Failure as failure:
+        from edgek.cli import naming
+        from edgek.cli.plain import names
+
+        typed = namespace if options.is_typed("namespace") else None
         is_no_pod = len(args) == 1 and failure.reason in ("NotFound", "Forbidden")
-        if is_no_pod and not options.is_typed("namespace"):
+        if is_no_pod and not typed:
             with suppress(Failure):
                 return _of_project(client, args[0])
-            if failure.reason == "NotFound" and _means_project(failure):
-                raise _no_project(args[0]) from None
+        if is_no_pod or len(args) == 2:
+            with suppress(Failure, OSError):
+                project = naming.project(client, None if is_no_pod else args[0], typed)
+                if _has_service(client, project, args[-1]):
+                    return _of_project(client, project)
+        # With this hint, the site has Compose projects, and nothing else has the name.
+        if not typed and failure.hint == names.LIST_THEM:
+            raise naming.missing(args[0]) from None
         raise
     return explain(client, target, namespace)
 
 
-def _means_project(missing_pod: Failure) -> bool:
-    """Return whether the site has Compose projects, and nothing else has the missing name."""
-    from edgek.cli.plain import names
+def _has_service(client: Client, project: str, name: str) -> bool:
+    from edgek.projects.compose.names import dns_name
+    from edgek.projects.membership import SERVICE
 
-    return missing_pod.hint == names.LIST_THEM
-
-
-def _no_project(name: str) -> Failure:
-    return Failure(f'there is no project "{name}"', "`edgek project list` lists them")
+    found = client.get(f"{kinds.find('services').path(project)}?labelSelector={SERVICE}")
+    return any(doc["metadata"]["name"] == dns_name(name) for doc in found["items"])
 
 
 def _of_implied(client: Client, namespace: str) -> list[str]:
@@ -79,12 +87,9 @@ def _of_implied(client: Client, namespace: str) -> list[str]:
 
 def _of_project(client: Client, name: str) -> list[str]:
     from edgek.cli import naming
-    from edgek.client import projects
 
-    for project in projects.listed(client):
-        if project["name"] == naming.given_namespace(name):
-            return project_page.of_one(project, client.get(PATH), with_choices=True)
-    raise _no_project(name)
+    project = naming.existing(client, name)
+    return project_page.of_one(project, client.get(PATH), with_choices=True)
 
 
 def explain(client: Client, target: Target, namespace: str) -> list[str]:

@@ -193,7 +193,7 @@ def _dismiss(
         text = cause["message"]["happened"] if "message" in cause else cause["reason"]
         common.say([f"{verb}: {one_line(text)}"])
     if not (ended or names or inboxes or services):
-        common.say([f"{project} lacks no writes, so there is nothing to dismiss."])
+        common.say([f"{project} has nothing to dismiss. `edgek why {project}` shows its state."])
 
 
 def _mark_inbox(client: Client, path: str) -> None:

@@ -137,7 +137,7 @@ async def test_a_purge_names_only_the_data_that_it_deletes(site, tmp_path, monke
         assert not await trio.to_thread.run_sync(stranded.of_this_host, tmp_path)
 
 
-async def test_why_takes_an_unknown_name_for_a_project(site, tmp_path):
+async def test_why_knows_a_service_and_a_mistyped_project(site, tmp_path, monkeypatch):
     (web,) = site.snapshot.list(Deployment, "blog")
     meta = {"namespace": "blog", "labels": dict(web.metadata.labels)}
     applied(kit.manifest("Service", "web", meta=meta, spec={"ports": [{"port": 80}]}))(site)
@@ -145,3 +145,16 @@ async def test_why_takes_an_unknown_name_for_a_project(site, tmp_path):
         assert 'there is no project "blgo"' in await edgek("why", "blgo", code=1)
         assert "blog" in await edgek("project", "list")
         assert 'pods "blgo" not found' in await edgek("why", "blgo", "-n", "blog", code=1)
+        assert "Nothing needs doing for blog" in await edgek("why", "blog", "web")
+        assert "Nothing needs doing for blog" in await edgek("why", "web", "-n", "blog")
+        (tmp_path / "compose.yaml").write_text("name: blog")
+        monkeypatch.chdir(tmp_path)
+        assert "Nothing needs doing for blog" in await edgek("why", "web")
+
+
+async def test_data_and_dismiss_say_when_they_find_nothing(site, tmp_path):
+    async with commands(site, tmp_path) as edgek:
+        assert 'there is no project "blgo"' in await edgek("data", "blgo", code=1)
+        for words in (["data"], ["project", "dismiss", "blog"]):
+            step = re.search("`edgek (.*?)`", await edgek(*words))[1]
+            assert "blog" in await edgek(*step.split())
