@@ -14,6 +14,7 @@ from edgek.api.core import Namespace
 from edgek.api.document import Document
 from edgek.api.meta import ObjectKey
 from edgek.api.stored import digests
+from edgek.api.stored.update_record import as_run
 from edgek.api.workload import Workload
 from edgek.controllers.access import powers
 from edgek.controllers.access.authorizer import Access
@@ -54,7 +55,7 @@ async def serve(context: Context, route: Route, request: Request) -> Reply:
 
 async def _newer_versions(context: Context, request: Request) -> list[Document]:
     """It uses the workloads' pull Secrets, and so needs the same right as a check."""
-    chosen = {w.key: w for w in _chosen(context, request) if context.may("patch", w.key)}
+    chosen = {w.key: as_run(w) for w in _chosen(context, request) if context.may("patch", w.key)}
     found = await context.tags().newer_versions(chosen.values()) if chosen and context.tags else {}
     entries: list[Document] = []
     for (key, image), newer in sorted(found.items()):

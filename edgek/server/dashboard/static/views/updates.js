@@ -39,7 +39,7 @@ export function Updates({ namespace = "", workloads }) {
   ];
   return html`<${Section} title="Newer images">
     ${items.length ? html`<${Table} label="Newer images" rows=${items} columns=${columns} rowKey=${(item) => `${item.namespace}/${item.kind}/${item.name}`} />`
-      : html`<p class="muted" role="status">${found && !problems.size ? "The registries have no newer image." : "No newer image is known."}</p>`}
+      : html`<p class="muted" role="status">${found && !problems.size ? "The registries have no newer image." : "No newer image is known for the tags in use."}</p>`}
     ${[error, ...problems].map((text) => html`<${ErrorNote} error=${text} />`)}
     <div class="row actions">${mayCheck && html`<button disabled=${Boolean(busy)} onClick=${check}>${busy ? "Checking…" : "Check now"}</button>`}
       ${[...new Set(items.map((item) => item.namespace))].map((name) => html`<${Take} key=${name} namespace=${name} items=${items} />`)}</div>
