@@ -278,7 +278,10 @@ class StartWait:
             if pod := start.pod and self._pod(start.pod):
                 container = services.Container(culprit, culprit, start.container, pod)
                 lines += (f"  {culprit} | {it}" for it in logs.last_lines(self._context, container))
-        return Failure("\n".join(lines), remedy)
+        read_log = (
+            f"Next: read its log with `edgek compose -p {self._context.name} logs {culprit}`."
+        )
+        return Failure("\n".join(lines), remedy or read_log)
 
     def _timed_out(self) -> Failure:
         late = ", ".join(name for name in self._reports if not self._is_done(name))

@@ -82,3 +82,8 @@ def test_an_undone_digest_fails_only_the_command_that_tried_it(capsys):
     assert second.step(undone)
     second.conclude()
     assert "Warning: my_app: it crashed" in capsys.readouterr().err
+
+
+def test_a_failure_without_a_remedy_leads_to_the_log():
+    with pytest.raises(Failure, match=r"Next: .* `edgek compose -p shop logs my_app`"):
+        wait(healthy=["my_app"]).step(reports(Stage.EXITED))
