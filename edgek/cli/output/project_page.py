@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from itertools import groupby
 from typing import TYPE_CHECKING
 
@@ -19,7 +19,7 @@ _LABELS = {"Warning": "Warning: ", "Settling": "In progress: "}
 def of_all(projects: Sequence[Overview], causes: Sequence[Entry], *, every: bool) -> list[str]:
     out = _table(projects)
     for _, group in groupby(causes, lambda cause: cause["state"]):
-        same = list(group)
+        same = _distinct(group)
         shown = same if every else same[:SHOWN_MAX]
         out += (line for cause in shown for line in _paragraph(cause))
         if len(same) > len(shown):
@@ -31,7 +31,7 @@ def of_one(project: Overview, report: Entry, *, with_choices: bool = False) -> l
     """Return the part of the agent's status document that concerns this project."""
     name = project["name"]
     out = _table([project])
-    own = [cause for cause in report["causes"] if _concerns(cause, name)]
+    own = _distinct(cause for cause in report["causes"] if _concerns(cause, name))
     out += (line for cause in own for line in _paragraph(cause, with_choices=with_choices))
     notes = []
     if name in report.get("probation", ()):
@@ -47,6 +47,11 @@ def of_one(project: Overview, report: Entry, *, with_choices: bool = False) -> l
     if count := sum(cause["state"] == "Unsettled" for cause in others):
         notes.append(f"`edgek status` shows {counted(count, 'problem')} elsewhere.")
     return [*out, "", *notes] if notes else out
+
+
+def _distinct(causes: Iterable[Entry]) -> list[Entry]:
+    """Several services, or a service and its container, can have the same message."""
+    return list({tuple(_paragraph(it, with_choices=True)): it for it in causes}.values())
 
 
 def _concerns(cause: Entry, project: str) -> bool:

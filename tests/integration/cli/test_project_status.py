@@ -158,3 +158,12 @@ async def test_data_and_dismiss_say_when_they_find_nothing(site, tmp_path):
         for words in (["data"], ["project", "dismiss", "blog"]):
             step = re.search("`edgek (.*?)`", await edgek(*words))[1]
             assert "blog" in await edgek(*step.split())
+
+
+async def test_causes_that_read_the_same_are_printed_once(site, tmp_path):
+    break_blog(site)
+    async with commands(site, tmp_path) as edgek:
+        report = await get(edgek, f"{STATUS}?projects=true")
+    report["causes"] *= 2
+    for page in (status_page.lines(report), project_page.of_one(report["projects"][0], report)):
+        assert str(page).count("Next: ") == 1

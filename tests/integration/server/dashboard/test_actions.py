@@ -349,3 +349,14 @@ def test_the_last_backup_the_commit_and_the_expiry_are_shown(page, agent):
         expect(page.locator("dl.fields")).to_contain_text(before)
         agent.commit(PutStatus(key, status))
         expect(page.locator("dl.fields")).to_contain_text(re.compile(after))
+
+
+def test_causes_that_read_the_same_are_shown_once(page):
+    script = """async (causes) => {
+      const base = document.querySelector("script[type=module][src]").src;
+      const { distinct } = await import(new URL("views/project-actions.js", base));
+      return distinct(causes).length;
+    }"""
+    said = {"db": "It is under way.", "web": "It is under way.", "job": "It has failed."}
+    causes = [{"id": it, "message": {"service": it, "happened": said[it]}} for it in said]
+    assert page.evaluate(script, [*causes, {"id": "a"}, {"id": "b"}]) == 4

@@ -95,6 +95,9 @@ export function Notice({ cause, children }) {
   </div>`;
 }
 
+const wordsOf = ({ id, recurring, message }) => (message ? JSON.stringify([recurring, { ...message, service: "" }]) : id);
+export const distinct = (causes) => [...new Map(causes.map((cause) => [wordsOf(cause), cause])).values()];
+
 /** A project's causes, each with its button. A dialog outlasts its cause. */
 export function Todo({ project, causes = project.causes, onCard }) {
   const [dialog, setDialog] = useState();
@@ -102,7 +105,7 @@ export function Todo({ project, causes = project.causes, onCard }) {
   const plan = useLive(causes.some(isDismissable) && `${PROJECTS}/${project.name}/dismissal`, [causes.map(({ reason }) => reason).join()]).data;
   const mayReadLogs = useMay("get", "", "pods/log", project.name);
   const button = (label, Dialog, subject) => html`<button aria-haspopup="dialog" onClick=${() => setDialog({ Dialog, subject })}>${label}</button>`;
-  const notices = (state) => inState(causes, state).map((cause) => html`<${Notice} key=${cause.id} cause=${cause}><div class="row">
+  const notices = (state) => distinct(inState(causes, state)).map((cause) => html`<${Notice} key=${cause.id} cause=${cause}><div class="row">
     ${cause.message?.action === "logs" && cause.message.service && mayReadLogs && button("Logs", ServiceLogs, cause.message.service)}
     ${isDismissable(cause) && plan?.requests.length > 0 && button("Dismiss", Dismiss, plan.lines)}</div><//>`);
   const warnings = notices("Warning");
