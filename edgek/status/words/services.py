@@ -26,6 +26,29 @@ LOG_LINES_MAX = 3
 
 
 def draft(cause: Cause, snapshot: Snapshot, now: float) -> Draft | None:
+    told = _of_source(cause, snapshot, now)
+    if told is None or cause.state != UNSETTLED:
+        return told
+    waiting = [f"Service {name} waits for it" for name in _held_up(cause, snapshot)]
+    parts = filter(None, (told.now.removesuffix("."), *waiting))
+    return evolve(told, now=". ".join(parts)) if waiting else told
+
+
+def _held_up(cause: Cause, snapshot: Snapshot) -> list[str]:
+    """Return the services that do not start, because they depend on the one at fault."""
+    project = Project(cause.key.namespace, snapshot)
+    affected = (it for it in project.workloads() if it.key in cause.affects)
+    names = {
+        wording.service_of(pod, snapshot, container.name)
+        for workload in affected
+        for pod in project.pods(workload)
+        for container in pod.status.container_statuses
+        if container.state.waiting and container.state.waiting.reason == podstate.AWAITS
+    }
+    return sorted(names - {""})
+
+
+def _of_source(cause: Cause, snapshot: Snapshot, now: float) -> Draft | None:
     source = snapshot.find(cause.source)
     if not isinstance(source, Pod | Workload) or COMPOSE_SERVICE not in source.metadata.labels:
         return None
@@ -101,14 +124,15 @@ def _of_container(
             now="It does not run.",
         )
     ended = container.state.terminated or container.last_state.terminated
-    if ended is None or (waiting and waiting.reason != "CrashLoopBackOff"):
+    if ended is None:
         return None
     exited = evolve(plain, happened=f"{title} {_how(ended)}", log=_log(ended.message or ""))
     if podstate.has_ended(pod, container):
         failure = services.failure(pod, snapshot, now)
         is_cause = ended.exit_code and failure and failure.reason == cause.reason
         return evolve(exited, now="It does not start again by itself.") if is_cause else None
-    if not waiting and last_exit(container) not in cause.reason:
+    backs_off = waiting and waiting.reason == "CrashLoopBackOff"
+    if not backs_off and last_exit(container) not in cause.reason:
         return None
     state = "runs at the moment" if container.state.running else "will be started again"
     dismiss = f"edgek project dismiss {pod.key.namespace}"

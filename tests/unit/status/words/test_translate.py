@@ -14,6 +14,7 @@ from edgek.api.core import Node
 from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.kinds.node import DISKS_HAVE_ROOM, PATH, USED_BY, USED_BY_CLAIM, USER
 from edgek.api.kinds.pod import PORTS_FREE
+from edgek.api.kinds.pod_state import AWAITS
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
 from edgek.api.podspec.options import COMPOSE_PROJECT
@@ -288,3 +289,35 @@ def test_a_notification_has_the_message_and_so_has_its_end():
     for at in (1000, 2000):
         decider.see(spec, stored, [], Moment(at, at), True)
     assert text_of(decider.begin()).startswith(f"Resolved:\n- {message['happened']}\n")
+
+
+def test_a_crash_reads_the_same_while_the_next_container_is_created():
+    cluster = site()
+    at = times.epoch_to_wire(cluster.now)
+    last = {"terminated": {"exitCode": 1, "startedAt": at, "finishedAt": at}}
+    report(
+        cluster, restartCount=3, state={"waiting": {"reason": "ContainerCreating"}}, lastState=last
+    )
+    assert told(cluster)["happened"].endswith("keeps crashing: it exited with code 1.")
+
+
+def test_a_service_that_waits_for_the_one_at_fault_is_named():
+    services = {
+        "db": {"image": "db:1", "healthcheck": {"test": "false"}},
+        "web": {"image": "web:1", "depends_on": {"db": {"condition": "service_healthy"}}},
+    }
+    file = json.dumps({"name": "default", "services": services})
+    cluster = kit.three_nodes()
+    cluster.apply(*map(json.dumps, Result(file, node="n2").docs.values()))
+    cluster.serve()
+    at = times.epoch_to_wire(cluster.now)
+    states = {
+        "db": {"terminated": {"exitCode": 1, "startedAt": at, "finishedAt": at}},
+        "web": {"waiting": {"reason": AWAITS}},
+    }
+    for pod in cluster.live():
+        name = pod.spec.containers[0].name
+        statuses = [{"name": name, "state": states[name]}]
+        cluster.commit(PutStatus(pod.key, {"phase": "Running", "containerStatuses": statuses}))
+    cluster.settle()
+    assert told(cluster)["now"] == "It does not start again by itself. Service web waits for it."
