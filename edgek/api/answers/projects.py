@@ -28,6 +28,7 @@ class Overview(TypedDict):
     points: int
     lastPoint: str | None
     rewound: bool
+    stoppedServices: NotRequired[list[str]]  # An older agent does not tell.
 
 
 class ListedProject(Overview):

@@ -62,10 +62,15 @@ def _concerns(cause: Entry, project: str) -> bool:
 
 def _table(projects: Sequence[Overview]) -> list[str]:
     rows = [
-        (it["name"], it["state"], ",".join(it["nodes"]) or "-", ",".join(it["addresses"]) or "-")
+        (it["name"], _state(it), ",".join(it["nodes"]) or "-", ",".join(it["addresses"]) or "-")
         for it in projects
     ]
     return table([_HEAD, *rows]).splitlines()
+
+
+def _state(project: Overview) -> str:
+    state, stopped = project["state"], ", ".join(project.get("stoppedServices", ()))
+    return f"{state} ({stopped} stopped)" if stopped and state != "Stopped" else state
 
 
 def _paragraph(cause: Entry, *, with_choices: bool = False) -> list[str]:

@@ -94,7 +94,14 @@ def overview(project: Project, now: float) -> answers.Overview:
         "points": len(points),
         "lastPoint": _taken_at(points[-1]) if points else None,
         "rewound": any(loss.is_rollback() for claim in claims for loss in losses.pending(claim)),
+        "stoppedServices": sorted(filter(None, _stopped_services(project))),
     }
+
+
+def _stopped_services(project: Project) -> Iterator[str]:
+    for workload in project.workloads():
+        if state.of_workload(workload, project.pods(workload)) == state.STOPPED:
+            yield wording.service_of(workload, project.snapshot)
 
 
 def _state(project: Project, hosts: list[str], now: float) -> str:

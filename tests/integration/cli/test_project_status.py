@@ -21,6 +21,7 @@ from tests.support.benches import controllerkit
 from tests.support.objects import storagekit as kit
 from tests.support.objects.verdicts import container
 from tests.support.server.command import Edgek
+from tests.support.server.rolekit import workload
 from tests.support.server.serverkit import serving
 from tests.unit.status.behaviours.delivered.case import applied
 from tests.unit.status.behaviours.delivered.cases_protection import app, schedule
@@ -167,3 +168,12 @@ async def test_causes_that_read_the_same_are_printed_once(site, tmp_path):
     report["causes"] *= 2
     for page in (status_page.lines(report), project_page.of_one(report["projects"][0], report)):
         assert str(page).count("Next: ") == 1
+
+
+async def test_a_running_project_names_its_stopped_services(site, tmp_path):
+    db = workload("Deployment", "db", "blog")
+    db["metadata"]["labels"] = {COMPOSE_PROJECT: "blog", COMPOSE_SERVICE: "db"}
+    db["spec"]["replicas"] = 0
+    applied(json.dumps(db))(site)
+    async with commands(site, tmp_path) as edgek:
+        assert "Running (db stopped)" in await edgek("why", "blog")
