@@ -153,7 +153,13 @@ def dismiss(
     for project in named:
         projects.history(client, project)  # It fails if there is no such project.
     for project in named:
-        _dismiss(client, project, inboxes, form, dry_run=dry_run)
+        try:
+            _dismiss(client, project, inboxes, form, dry_run=dry_run)
+        except Failure as failure:
+            if failure.reason == "Forbidden":
+                failure.message = f"your role may not dismiss all that is reported of {project}"
+                failure.hint = "ask an administrator to run this command"
+            raise
 
 
 def _dismiss(

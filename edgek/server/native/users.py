@@ -149,7 +149,9 @@ async def _revoke(context: Context, name: str) -> Reply:
     user = context.store.get(ObjectKey(User.KIND, "", name))
     bindings = [binding for binding in _bindings(context) if _names(binding, name)]
     if user_kind.name_problem(name) or (user is None and not bindings):
-        raise not_found(user_kind.KIND, name)
+        missing = not_found(user_kind.KIND, name)
+        missing.hint = "name a user or a login exactly as `edgek user list` does"
+        raise missing
     writes = [_unbind(binding, name) for binding in bindings]
     if user is not None:
         writes.append(Delete(key_in(user), uid=user["metadata"]["uid"]))

@@ -162,7 +162,7 @@ async def test_the_commands_make_list_and_revoke_a_login_on_a_full_disk(site, mo
     await page.until(lambda: page.closed)
     assert (await status(site, token), await status(site, other)) == (401, 200)
     assert len(await listed(site)) == len(written(site.port.logins_folder)) == 1
-    for unknown in (user, name.replace("login/", "logins/")):
+    for unknown in (user, name.removeprefix("login/"), name.replace("login/", "logins/")):
         refusal = await site.admin("DELETE", f"{CREDENTIALS}/{unknown}")
         assert (refusal.status, b"edgek user list" in refusal.body) == (404, True)
 
