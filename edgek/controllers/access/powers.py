@@ -63,6 +63,14 @@ def refuse(key: ObjectKey, rights: Rights, new: Object | None = None) -> None:
         )
 
 
+def is_reserved(key: ObjectKey, rights: Rights | None) -> bool:
+    """Return whether the object has powers that keep this client from changing it."""
+    if rights is None or rights.is_administrator:
+        return False
+    obj = rights.snapshot.find(key)
+    return obj is not None and any(of_object(obj, rights))
+
+
 def of_object(obj: Object, rights: Rights) -> Powers:
     namespace, snapshot = obj.key.namespace, rights.snapshot
     if isinstance(obj, RestorePoint | ProjectHistory):

@@ -14,7 +14,6 @@ from edgek.api.revisions import RESTORE_IMAGES
 from edgek.api.stored.update_record import update_of
 from edgek.controllers.access import powers
 from edgek.controllers.storage import losses
-from edgek.errors import Forbidden
 from edgek.projects import wording
 from edgek.projects.project import Project
 from edgek.projects.updates.records import undone
@@ -78,8 +77,5 @@ def _span(loss: losses.Loss) -> str:
 def _may_patch(context: Context, key: ObjectKey) -> bool:
     if context.rights is None or context.rights.is_administrator:
         return True
-    try:
-        powers.refuse(key, context.rights)
-    except Forbidden:
-        return False
-    return context.may("get", key) and context.may("patch", key)
+    is_allowed = context.may("get", key) and context.may("patch", key)
+    return is_allowed and not powers.is_reserved(key, context.rights)

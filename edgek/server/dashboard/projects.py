@@ -18,6 +18,7 @@ from edgek.api.codec import unstructure
 from edgek.api.document import Doc, Document
 from edgek.api.meta import ObjectKey
 from edgek.api.stored import running_images
+from edgek.controllers.access import powers
 from edgek.controllers.access.authorizer import ADMINISTER
 from edgek.controllers.storage import places
 from edgek.projects import state, stopping
@@ -78,7 +79,7 @@ def _visible_item(context: Context, project: Project) -> Doc | None:
     if not (visible or is_down):
         return None
     shows_pods = context.may("list", ObjectKey("Pod", project.name, ""))
-    item = _project_item(project, visible, shows_pods=shows_pods)
+    item = _project_item(context, project, visible, shows_pods=shows_pods)
     # The overview judges every workload, which takes time, and adds nothing in other cases.
     needs_overview = item["compose"] or project.snapshot.presence.away
     if is_down:
@@ -88,12 +89,15 @@ def _visible_item(context: Context, project: Project) -> Doc | None:
     return item
 
 
-def _project_item(project: Project, workloads: Sequence[AnyWorkload], *, shows_pods: bool) -> Doc:
+def _project_item(
+    context: Context, project: Project, workloads: Sequence[AnyWorkload], *, shows_pods: bool
+) -> Doc:
     """Return the answer's entry for a project of which the client sees these workloads."""
     docs = [unstructure(workload) for workload in workloads]
     uids = {workload.metadata.uid for workload in project.stoppable()}
     stoppable = [doc for doc in docs if doc["metadata"]["uid"] in uids]
     pods = {w.metadata.uid: project.pods(w) if shows_pods else [] for w in workloads}
+    reserved = {w.metadata.uid for w in workloads if powers.is_reserved(w.key, context.rights)}
     labels = {
         key: {image.image: image.version for image in version.images if image.version}
         for key, version in versions.present(project.name, project.snapshot).items()
@@ -103,9 +107,15 @@ def _project_item(project: Project, workloads: Sequence[AnyWorkload], *, shows_p
         return map(unstructure, pods[workload["metadata"]["uid"]])
 
     def plans(chosen: Sequence[Document], *, by_name: bool) -> Doc:
-        """Return the steps that stop the chosen workloads, and those that start them."""
+        """Return the steps that stop the chosen workloads, and those that start them.
+
+        A plan is empty if one of its steps needs an administrator, and the client is none."""
         start = stopping.plan_start(chosen, lambda _: stoppable, pod_documents, by_name=by_name)
-        return {"stop": _step_items(stopping.plan_stop(chosen)), "start": _step_items(start)}
+        both = {"stop": _step_items(stopping.plan_stop(chosen)), "start": _step_items(start)}
+        return {
+            verb: [] if any(step["uid"] in reserved for step in steps) else steps
+            for verb, steps in both.items()
+        }
 
     members: list[Doc] = [
         {

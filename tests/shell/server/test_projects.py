@@ -68,7 +68,9 @@ async def test_what_a_release_stopped_is_started_but_not_past_admission():
         web["metadata"]["annotations"] = {"edgek.dev/replicas-before-stop": "3"}
         web["spec"]["replicas"] = 0
         await it.put(web)
-        assert await press(it, "ed", "start") == [("web", 403)]
+        assert await press(it, "ed", "start") == []
+        (step,) = (await projects(it, ""))["shop"]["start"]
+        assert await it.code("ed", "PATCH", path(web), step["patch"], **MERGE) == 403
         assert await press(it, "", "start") == [("web", 200)]
         assert (await it.ask("", "GET", path(web))).json()["spec"]["replicas"] == 3
 

@@ -95,9 +95,9 @@ function Scale({ object, onClose }) {
   <//>`;
 }
 
-export function restart(object) {
+export function restart(object, query = "") {
   const annotations = { "kubectl.kubernetes.io/restartedAt": new Date().toISOString().replace(/\.\d+/, "") };
-  return request("PATCH", pathOf(object), { spec: { template: { metadata: { annotations } } } }, MERGE_PATCH);
+  return request("PATCH", pathOf(object) + query, { spec: { template: { metadata: { annotations } } } }, MERGE_PATCH);
 }
 
 function Restart({ object, onClose }) {

@@ -65,7 +65,7 @@ const LogIn = ({ message }) => html`<section class="card login" role="alert">
   <h1>Log in with a new link</h1>
   <p>This page has no login, or its login has ended. A link works once, and this command makes one:</p>
   <pre>edgek dashboard</pre>
-  <p>For a link that opens on a laptop or a phone, add <code>--remote</code>.</p>
+  <p>For a link that opens on a laptop or a phone, add <code>--remote</code>, or <code>--ttl 30d</code> to stay logged in there.</p>
   <p class="muted">${message}</p>
 </section>`;
 

@@ -360,3 +360,20 @@ def test_causes_that_read_the_same_are_shown_once(page):
     said = {"db": "It is under way.", "web": "It is under way.", "job": "It has failed."}
     causes = [{"id": it, "message": {"service": it, "happened": said[it]}} for it in said]
     assert page.evaluate(script, [*causes, {"id": "a"}, {"id": "b"}]) == 4
+
+
+def test_a_restart_with_a_refused_step_restarts_nothing(page, agent):
+    def refuse(route):
+        route.fulfill(status=403, json={"kind": "Status", "message": "not this one"})
+
+    pair = [workload("Deployment", name, "pair") for name in ("db", "web")]
+    agent.put(doc("Namespace", "pair"), *pair)
+    page.goto(f"{page.url.partition('#')[0]}#/projects/pair")
+    for refused in (f"**{path(it)}*" for it in pair):
+        page.route(refused, refuse)
+        press(page.get_by_role("group", name="Actions on pair"), "Restart")
+        press(page.get_by_role("dialog"), "Restart")
+        expect(page.get_by_role("dialog")).to_contain_text("not this one")
+        page.keyboard.press("Escape")
+        page.unroute(refused)
+    assert "restartedAt" not in str([agent.ask("GET", path(it)) for it in pair])

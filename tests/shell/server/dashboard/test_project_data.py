@@ -6,7 +6,7 @@ from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import PutStatus, Replace
 from edgek.controllers.storage.losses import Loss, marks
 from tests.shell.server.documents import projects
-from tests.support.server.rolekit import NATIVE, SIZE, binding, cluster, doc, rule
+from tests.support.server.rolekit import NATIVE, SIZE, binding, cluster, doc, rule, workload
 
 pytestmark = pytest.mark.slow
 CLAIM = "PersistentVolumeClaim"
@@ -86,3 +86,16 @@ async def test_a_dismissal_accepts_only_the_losses_of_its_plan():
         assert len(current["lines"]) == 2
         assert await send(current) == 200
         assert await plan("ed") == {"lines": [], "requests": []}
+
+
+async def test_an_editor_gets_no_plan_with_a_step_that_needs_an_administrator():
+    web = workload("Deployment", "web")
+    web["spec"]["template"]["spec"]["containers"][0]["ports"] = [
+        {"containerPort": 80, "hostPort": 8080}
+    ]
+    async with cluster() as it:
+        await it.put(workload("Deployment", "db"), web)
+        assert len((await projects(it, ""))["shop"]["stop"]) == 2
+        shop = (await projects(it, "ed"))["shop"]
+        assert shop["stop"] == []
+        assert [member["name"] for member in shop["members"] if member["stop"]] == ["db"]

@@ -36,7 +36,7 @@ export function ProjectActions({ project, one }) {
   const stop = withWorkloads(plans.stop), start = withWorkloads(plans.start);
   const target = one && `${one.kind.toLowerCase()}/${one.metadata.name}`;
   const actions = {
-    Restart: { steps: stop.toReversed().filter(({ workload }) => workload.kind === "Deployment"), run: ({ workload }) => restart(workload).then(() => ""),
+    Restart: { steps: stop.toReversed().filter(({ workload }) => workload.kind === "Deployment"), run: ({ workload }, query) => restart(workload, query).then(() => ""),
       command: ["rollout", "restart", target ?? "deployments"], text: "New containers replace those of" },
     Stop: { steps: stop, run: send,
       command: ["stop", target ?? "--all"], text: "These keep their data, and stay stopped through reboots:" },
@@ -46,8 +46,8 @@ export function ProjectActions({ project, one }) {
   if (!allowed) return null;
   const action = actions[verb], title = one ? servicesOf(one)[0] : name;
   async function act() {
-    // A refusal of a later step must not leave the project half stopped or half started.
-    if (action.run === send) for (const step of action.steps.slice(1)) await send(step, "?dryRun=All");
+    // A refusal of a later step must not leave the action half done.
+    for (const step of action.steps.slice(1)) await action.run(step, "?dryRun=All");
     const warnings = [];
     for (const step of action.steps) warnings.push(await action.run(step));
     return warnings.filter(Boolean).join(" ") || undefined;
