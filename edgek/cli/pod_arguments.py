@@ -40,6 +40,13 @@ def target(client: Client, namespace: str, *args: str) -> Target:
     return pod
 
 
+def may_mean_project(failure: Failure) -> bool:
+    """Return whether `target` has found Compose projects, but nothing with the name."""
+    from edgek.cli.plain import names
+
+    return failure.hint == names.LIST_THEM
+
+
 def running(client: Client, namespace: str, word: str) -> str:
     """The name of the pod, or of the best running pod that the named object selects."""
     found = target(client, namespace, word)

@@ -46,7 +46,6 @@ def _of_named(client: Client, args: tuple[str, ...], namespace: str) -> list[str
         target = pod_arguments.target(client, namespace, *args)
     except Failure as failure:
         from edgek.cli import naming
-        from edgek.cli.plain import names
 
         typed = namespace if options.is_typed("namespace") else None
         is_no_pod = len(args) == 1 and failure.reason in ("NotFound", "Forbidden")
@@ -58,8 +57,7 @@ def _of_named(client: Client, args: tuple[str, ...], namespace: str) -> list[str
                 project = naming.project(client, None if is_no_pod else args[0], typed)
                 if _has_service(client, project, args[-1]):
                     return _of_project(client, project)
-        # With this hint, the site has Compose projects, and nothing else has the name.
-        if not typed and failure.hint == names.LIST_THEM:
+        if not typed and pod_arguments.may_mean_project(failure):
             raise naming.missing(args[0]) from None
         raise
     return explain(client, target, namespace)
