@@ -91,7 +91,7 @@ def test_one_command_protects_the_site_and_can_be_repeated(hosts):
     command = f"edgek protect --to sftp:pi@{attic.address}:/srv/backups --replicas --yes"
     said = say(cellar, f"sudo {command}")
     assert attic.run("ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub").split()[1] in said
-    assert "edgek node failover" in said
+    assert "a failover ends that wait" in said
     assert "Not protected" not in said
     assert cellar.run(f"stat -c '%U %a' {KIT}") == "pi 600\n"
     kit, made = cellar.run(f"cat {KIT}"), cellar.uids("backupschedules,volumereplicas,secrets")

@@ -103,10 +103,10 @@ def fail_over_and_move_back(site: Site) -> dict[str, set]:
         assert write.ended > protected_at
         assert write.sent < died_at
 
-    (back,) = re.findall(r"edgek project move --back \S+", said)
+    back = "edgek project move --back one"
     one.boot_again(switch)
-    await_advice(one, back)
-    await_advice(two, back)
+    await_advice(one, f"them back with `{back}`")
+    await_advice(two, f"them back with `{back}`")
     site.await_writes()
     said = say(one, f"{back} --yes")
     site.await_writes()

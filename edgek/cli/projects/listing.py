@@ -148,8 +148,7 @@ def _point_lines(answer: History) -> Iterator[str]:
             delete = f"edgek project delete-point {project} {point['name']}"
             yield f"A restore has left a local copy of {point['copyOf']}, which `{delete}` removes."
     if answer["otherItems"]:
-        command = f"edgek project restore {project} POINT --dry-run"
-        yield f"For the versions and the size of a replica or a backup, run: {command}"
+        yield "A restore with --dry-run shows the versions and the size of a replica or a backup."
     if answer["restoring"]:
         yield f"A restore to {answer['restoring']} is under way."
     elif answer["beforeUpdate"]:

@@ -6,6 +6,7 @@ from functools import partial
 
 import click
 
+from edgek.api.document import Doc
 from edgek.cli import options
 from edgek.cli.backup import consent
 from edgek.cli.console import Terminal
@@ -13,6 +14,8 @@ from edgek.cli.output import formats as output
 from edgek.cli.output import reports
 from edgek.cli.projects import common
 from edgek.cli.protect import report
+from edgek.client import cluster
+from edgek.client.causes import message_lines
 from edgek.client.console import say_lines
 from edgek.client.failure import Failure, printable
 from edgek.client.http import Client
@@ -87,16 +90,31 @@ def protect(
             kit_path, proof = again.path, kit_again.run(client, again, console)
     found = survey.gather(client)
     if form == "text":
-        output.write(printable(report.text(found)))
+        output.write(printable(report.text(found, has_backed_up=bool(address))))
     else:
         about_kit = {"kit": str(kit_path or ""), "kitProven": proof.has_passed}
         reports.show({**found, **about_kit, "problems": problems}, form)
     if kit_path:
         say_lines(console, [*kit_file.unused_beside(client, kit_path), proof.sentence()])
         say_lines(console, kit_file.reminder(kit_path))
+    if problems and address and (told := _failed_backup(client, found, problems)):
+        raise Failure(told)
     if problems:
         hint = "remove the cause; the agents try again by themselves, and `edgek status` follows it"
         raise Failure("\n  ".join(["it is set up, but not every copy was made", *problems]), hint)
     if address and not proof.has_passed:
         hint = "remove the cause, and run this command again"
         raise Failure(f"the backup was made, but could not be read back: {proof.text}", hint)
+
+
+def _failed_backup(client: Client, found: Doc, problems: list[str]) -> str:
+    """Return the agent's message if one failed backup has all these problems, or else ""."""
+    failed = {
+        ("BackupSchedule", each["name"], "Unsettled")
+        for each in found["backups"]
+        if all(problem.endswith(tuple(each["problems"])) for problem in problems)
+    }
+    for cause in cluster.get(client, "status").get("causes", ()):
+        if (cause["kind"], cause["name"], cause["state"]) in failed and "message" in cause:
+            return "\n".join(message_lines(cause))
+    return ""

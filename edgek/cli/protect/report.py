@@ -18,16 +18,17 @@ _HEAD = ("PROJECT", "DATA", "BACKUP", "REPLICA")
 _NIGHTLY = {"0 3 * * * UTC": "every night at 03:00 UTC"}
 _TWO_HOSTS = (
     "Of two hosts, one that boots alone waits for the other before it starts replicated projects.",
-    "If the other is dead, even a mere spare, `edgek node failover NODE` lifts that.",
+    "If the other is dead, even a mere spare, a failover ends that wait.",
 )
 
 
-def text(report: Doc) -> str:
+def text(report: Doc, *, has_backed_up: bool = False) -> str:
+    """After a command that has tried a backup, the text does not advise another."""
     rows = [_row(project) for project in report["projects"]]
     table = output.table([_HEAD, *rows]) if rows else "There is no project yet.\n"
     gaps = [f"  {gap}" for project in report["projects"] for gap in _gaps(project, report)]
     lines = ["Not protected:", *gaps] if gaps else []
-    lines += [*_images(report), *report["warnings"], *_site(report)]
+    lines += [*_images(report), *report["warnings"], *_site(report, has_backed_up)]
     return table + "\n" + "".join(f"{line}\n" for line in lines)
 
 
@@ -94,18 +95,20 @@ def _images(report: Doc) -> Iterator[str]:
     if by_project:
         yield "These images are in no backup, so a restore needs their registries:"
         yield from (f"  {project}: {', '.join(names)}" for project, names in by_project.items())
-        yield "  Images that you add with `edgek image import` are in the backups."
+        yield "  Only imported images are in the backups."
 
 
-def _site(report: Doc) -> Iterator[str]:
+def _site(report: Doc, has_backed_up: bool) -> Iterator[str]:
     for each in report["backups"]:
         if each["suspended"]:
             yield f"The backups to {each['repository']} are suspended."
             continue
         when = _NIGHTLY.get(each["schedule"], f"on the schedule `{each['schedule']}`")
         yield f"Backups go to {each['repository']} {when}."
-        yield from (f"  The last one failed: {problem}" for problem in each["problems"][:1])
-        yield f"  To make one now, run: edgek protect --to {shlex.quote(each['repository'])}"
+        if each["problems"]:
+            yield "  The last one failed; `edgek status` says why."
+        elif not has_backed_up:
+            yield f"  To make one now, run: edgek protect --to {shlex.quote(each['repository'])}"
     if all(each["suspended"] for each in report["backups"]):
         yield "Nothing is backed up. For that, run: edgek protect --to REPOSITORY"
     yield from _replicas(report)

@@ -13,17 +13,21 @@ from edgek.procedures.points import workload_title
 def plan_lines(planned: Failover) -> Iterator[str]:
     """Yield the plan for a person."""
     node = planned["node"]
+    later = []
     for item in planned["projects"]:
         yield from project_lines(item)
         if item.get("hasLaterBackup") and item["state"] == "Planned":
-            name = item["project"]
-            yield f"  its last backup may be newer; see: edgek project history {name}"
-            yield f"  to go on from that instead, first run: edgek project restore {name} POINT"
+            later.append(item["project"])
+            yield "  its last backup may be newer, as the project's history shows"
+    if later:
+        name = "PROJECT" if later[1:] else later[0]
+        yield f"To go on from a backup instead, first run: edgek project restore {name} POINT"
     if not planned["projects"]:
         yield f"No project has data on {node}."
     yield from addresses.change_lines(planned.get("addresses", ()), is_done=False)
     if planned["takesOver"]:
-        yield f"The other hosts take over from {node}: {', '.join(planned['takesOver'])}."
+        duties = ", ".join(planned["takesOver"]).replace("BackupSchedule ", "the backup schedule ")
+        yield f"The other hosts take over from {node}: {duties}."
     yield f"Until {node} returns, nothing waits for it, also after a reboot."
 
 
@@ -70,21 +74,22 @@ def result_lines(result: Failover) -> Iterator[str]:
         yield f"{name} {verb} on {item['node']}, with its data of {taken}."
         yield from (f"  {note}" for note in item.get("notes", ()))
         if home := item.get("home"):
-            yield f"  To change it, edit it there and run: {home['command']}"
+            yield f"  Its files are now in {home['path']} there."
         if item["command"]:
             yield f"  To give it a folder there, run: {item['command']}"
     yield from addresses.change_lines(result.get("addresses", ()), is_done=True)
     node = result["node"]
     if others := " or ".join(result.get("routesAt", ())):
         yield f"If your routes' host names or port forwards lead to {node}, point them at {others}."
-    yield ""
     yield f"The cluster goes on without {node}."
-    if result.get("displaced") or result.get("addresses"):
-        yield f"When {node} has returned, run there: edgek project move --back {node}"
+    can_move_back = result.get("displaced") or result.get("addresses")
     moved = (item for item in result["projects"] if item["state"] != "Stays")
     if names := " ".join(item["project"] for item in moved if not item["final"]):
-        yield ""
+        if can_move_back:
+            yield f"When {node} has returned, `edgek status` says how to move back."
         yield f"Next: accept the loss of later writes with `edgek project dismiss {names}`."
+    elif can_move_back:
+        yield f"Next: when {node} has returned, run `edgek project move --back {node}` there."
 
 
 def require_done(result: Failover) -> None:

@@ -79,8 +79,10 @@ def run(client: Client, plan: Plan, console: Console, deadline: Deadline) -> Res
         with _noting_failure(move.answer["project"], result.problems):
             moved = running.run(client, move, console, deadline)
             result.items.append(moved)
-            say_lines(console, report.result_lines(moved))
+            say_lines(console, report.arrival_lines(moved))
             running.require_ready(moved)
+    left = [old for moved in result.items for old in moved["oldFolders"]]
+    say_lines(console, report.old_home_lines(left))
     if names := " ".join(i["project"] for i in result.items if _lacks_writes(client, i["project"])):
         command = f"edgek project dismiss {names}"
         console.say(f"To accept the losses that `edgek status` reports, run: {command}")

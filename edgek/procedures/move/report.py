@@ -107,6 +107,13 @@ def waiting_line(project: str, service: Unready) -> str:
 
 def result_lines(result: Result) -> Iterator[str]:
     """Say where the project is now, and what is left of its old home."""
+    yield from arrival_lines(result)
+    if result["home"]:
+        yield f"To change it, edit it there and run: {result['home']['command']}"
+    yield from old_home_lines(result["oldFolders"])
+
+
+def arrival_lines(result: Result) -> Iterator[str]:
     project = result["project"]
     yield f"{project} is {'already' if result['state'] == 'Done' else 'now'} at {_home(result)}."
     yield from result["notes"]
@@ -115,15 +122,12 @@ def result_lines(result: Result) -> Iterator[str]:
         kind, _, name = service["workload"].partition("/")
         if is_left_waiting(result, service):
             yield f"{name} is not running yet. See: edgek why {kind}/{name} -n {project}"
-    if result["home"]:
-        yield f"To change it, edit it there and run: {result['home']['command']}"
-    yield from _old_home_lines(result)
 
 
-def _old_home_lines(result: Result) -> Iterator[str]:
+def old_home_lines(folders: list[OldFolder]) -> Iterator[str]:
     """Name only the data folders for removal, because the folder around them may hold anything."""
-    for node in sorted({old["node"] for old in result["oldFolders"]}):
-        there = [old for old in result["oldFolders"] if old["node"] == node]
+    for node in sorted({old["node"] for old in folders}):
+        there = [old for old in folders if old["node"] == node]
         yield f"The old data on {node} is kept, and nothing uses it. To remove it, run there:"
         for grant in sorted({old["grant"] for old in there} - {""}):
             yield f"  {host_command('revoke', 'folder', grant)}"

@@ -268,7 +268,12 @@ def _full_disk(
     name, report = next(iter(reports.items()))
     node = next(node for node in nodes if node.key.name == name)
     full = get_condition(node.status.conditions, DISKS_HAVE_ROOM)
-    is_told = full is not None and f"{report.path}/".startswith(f"{full.facts.get(PATH)}/")
+    # A node watches the disks of its granted folders too, and names one full disk at a time.
+    is_told = (
+        full is not None
+        and PATH in full.facts
+        and (volume.is_folder() or f"{report.path}/".startswith(f"{full.facts[PATH]}/"))
+    )
     return Settled(
         UNSETTLED,
         _why_unreachable(volume, snapshot),

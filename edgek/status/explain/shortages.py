@@ -58,7 +58,12 @@ def of_disk(condition: Condition) -> str:
     if facts.get(USED_BY) == USED_BY_IMAGES:
         return "remove images with `edgek image rm`; `edgek image ls` shows their sizes"
     unit = "--inodes" if facts.get(LACKS) == LACKS_INODES else "-h"
-    disk = f'"$(stat -c %m {shlex.quote(facts[PATH])})"'
+    return of_path(facts[PATH], unit)
+
+
+def of_path(path: str, unit: str = "-h") -> str:
+    """Return how to free space on the disk of a host's path. `unit` is an option of du."""
+    disk = f'"$(stat -c %m {shlex.quote(path)})"'
     find = f"sudo du -x {unit} -d 3 {disk} | sort -h | tail"
     return f"remove files from that disk; on that host, `{find}` shows where they are"
 

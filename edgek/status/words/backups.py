@@ -8,6 +8,7 @@ from edgek.api import released_texts
 from edgek.api.kinds.backupschedule import REMEDY, BackupSchedule
 from edgek.api.machinery import times
 from edgek.cluster.cache.snapshot import Snapshot
+from edgek.controllers.partition import home
 from edgek.controllers.settled import UNSETTLED, WARNING, Cause
 from edgek.status.words import general, steps, terms
 from edgek.status.words.draft import Draft
@@ -24,6 +25,16 @@ def draft(cause: Cause, schedule: BackupSchedule, projects: list[str], snapshot:
         last = f"The last complete backup there is of {times.to_wire(status.last_success_time)}."
     if cause.state == WARNING and schedule.spec.suspend:
         return Draft(f"The backups to {repository} are suspended", last, f"resume with {again}")
+    leader, waiting = home.home_of(schedule, snapshot), home.waiting(schedule, snapshot)
+    if waiting and waiting in cause.reason and leader in snapshot.presence.away:
+        plain = general.in_terms(cause, words, snapshot)
+        told = evolve(
+            plain, happened=f"The backups to {repository} wait for host {leader}", now=last
+        )
+        if cause.state != WARNING:
+            return told
+        # No run is due yet, and the message about that host has the step.
+        return evolve(told, step="", choices=(plain.step, *plain.choices))
     if cause.state != UNSETTLED or not status.problems:
         return general.in_terms(cause, words, snapshot)
     failure, advice, output = released_texts.backup_problem(status.problems[0])

@@ -1,12 +1,15 @@
-"""Says which writes a project lacks after a failover, or after its files were removed."""
+"""Says which writes a project lacks after a failover or a removal, or that its disk is full."""
 
 from __future__ import annotations
 
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.cluster.cache import claims
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.settled import WARNING, Cause
 from edgek.controllers.storage import losses
-from edgek.status.explain import failovers
+from edgek.projects import wording
+from edgek.projects.recovery import displaced
+from edgek.status.explain import failovers, shortages
 from edgek.status.words import general
 from edgek.status.words.draft import Draft
 from edgek.util.classes import evolve
@@ -19,12 +22,40 @@ def draft(cause: Cause, snapshot: Snapshot, _now: float) -> Draft | None:
     if cause.state == WARNING:
         left = failovers.left_folders(claim, snapshot)
         is_left = left is not None and left.text == cause.reason
-        return general.draft(cause, snapshot, is_titled=False) if is_left else None
+        return _left_behind(cause, claim, snapshot) if is_left else None
+    if cause.remedy.endswith(shortages.of_claim(claim.key)):
+        return _on_full_disk(cause, claim, snapshot)
     if (failover := failovers.of_claim(claim, snapshot)) and failover.remedy == cause.remedy:
         return _failed_over(cause, claim, snapshot)
     return (
         _lost(cause, claim, snapshot) if cause.reason == losses.describe(claim, snapshot) else None
     )
+
+
+def _left_behind(cause: Cause, claim: PersistentVolumeClaim, snapshot: Snapshot) -> Draft:
+    """All projects that have left one host have the same step."""
+    plain, project = general.draft(cause, snapshot, is_titled=False), claim.key.namespace
+    for host in (volume.node() for volume in claims.every_volume_of(claim, snapshot)):
+        alone = f"`edgek project move {project} {host}`"
+        if alone in plain.step and project in displaced.projects(host, snapshot):
+            step = f"once {host} is up, run `edgek project move --back {host}` there"
+            return evolve(
+                plain, step=step, choices=(f"Move only {project} with {alone}", *plain.choices)
+            )
+    return plain
+
+
+def _on_full_disk(cause: Cause, claim: PersistentVolumeClaim, snapshot: Snapshot) -> Draft:
+    _, project, name = claim.key
+    told = evolve(
+        general.draft(cause, snapshot),
+        happened=f"The disk with {wording.claim_title(project, name, snapshot)} of {project} is full",
+        now="Services cannot write to that disk.",
+    )
+    volume = claims.volume_of(claim, snapshot)
+    if claim.folder() and volume and volume.is_folder():
+        return evolve(told, step=shortages.of_path(claim.folder()), choices=())
+    return told
 
 
 def _failed_over(cause: Cause, claim: PersistentVolumeClaim, snapshot: Snapshot) -> Draft:

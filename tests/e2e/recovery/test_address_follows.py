@@ -112,14 +112,15 @@ def fail_over(one: Node, two: Node, page: str) -> str:
     assert f"plain/web (port 9090) has changed from {one.address} to {two.address}" in said
     assert "The address of shop" not in said
     until(lambda: (visit(ADDRESS, 8080), bool(visit(ADDRESS, 8081))), (page, True))
-    (back,) = re.findall(r"run there: (.*)", said)
+    assert "When node1 has returned, `edgek status` says how to move back." in said
+    back = "edgek project move --back node1"
     assert "node1 has not returned" in say(two, back, code=1)
     return back
 
 
 def move_back(one: Node, two: Node, page: str, back: str) -> None:
     cluster("restart", one.name, name=NAME)
-    until(lambda: back in one.edgek("status", check=False), True, 120)
+    until(lambda: f"them back with `{back}`" in one.edgek("status", check=False), True, 120)
     assert "run on another host: plain, shop" in say(one, "edgek status", code=None)
     assert visit(ADDRESS, 8080) == page
     assert "add --yes" in say(one, back, code=1)

@@ -636,7 +636,7 @@ TYPE = GrantType(
     revoke=_revoke,
     grows=True,
     replaces=_replaced,
-    warning="Pods that mount the folder can change and delete its files.",
+    warning="Containers that mount the folder can change and delete its files.",
 )
 
 if __name__ == "__main__":

@@ -51,7 +51,7 @@ def test_an_absent_second_host_is_the_one_reason_for_missing_replicas(unreachabl
     assert "in no backup, so a restore needs their registries:\n  blog: db:1, web\n" in text
     assert "edgek protect --to '/mnt/my disk'\n" in text
     assert ("without cellar" in text) is bool(unreachable)
-    for words in ("blog: /db has no replica", "Replicas are kept", "node failover"):
+    for words in ("blog: /db has no replica", "Replicas are kept", "a failover ends"):
         assert (words in text) is not bool(unreachable)
 
 
