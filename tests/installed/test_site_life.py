@@ -105,8 +105,8 @@ def fail_over_and_move_back(site: Site) -> dict[str, set]:
 
     back = "edgek project move --back one"
     one.boot_again(switch)
-    await_advice(one, f"them back with `{back}`")
-    await_advice(two, f"them back with `{back}`")
+    await_advice(one, back)
+    await_advice(two, back)
     site.await_writes()
     said = say(one, f"{back} --yes")
     site.await_writes()

@@ -10,6 +10,7 @@ from edgek.client import failovers, following
 from edgek.client.console import Console
 from edgek.client.http import Client
 from edgek.client.watching import Deadline
+from edgek.procedures.points import workload_title
 from edgek.procedures.readiness import FAILING_S
 
 
@@ -74,5 +75,5 @@ def _withdrawn(
 def _awaited(item: ProjectFailover) -> str:
     if item["state"] == "Switching":
         return f"{item['project']}: switching its data"
-    names = ", ".join(each["workload"] for each in item["unready"])
+    names = ", ".join(map(workload_title, item["unready"]))
     return f"{item['project']}: waiting for {names or 'its services'}"

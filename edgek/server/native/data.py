@@ -85,7 +85,7 @@ async def _snapshots(
     others = {node: partial(ask, node) for node in cluster_events.others(context, request)}
     found = await snapshots.listing(context, others, namespace, "")
     silent = [
-        f"The snapshots of node {s['node']} are unknown: {s['message']}" for s in found["silent"]
+        f"The snapshots on host {s['node']} are unknown: {s['message']}" for s in found["silent"]
     ]
     return {(i["namespace"], i["claim"]): i["takenAt"] for i in found["items"]}, silent
 

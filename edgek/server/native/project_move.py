@@ -33,11 +33,13 @@ from edgek.network.bandwidth import bandwidth
 from edgek.projects.project import Project, every_project
 from edgek.projects.recovery import move_plan, moved_pods, new_home, renaming
 from edgek.projects.recovery.move_plan import Part, Plan
+from edgek.projects.wording import has_compose
 from edgek.server.context import Context, caught_up, commit, dry_run
 from edgek.server.http.messages import Answer, Reply, Request
 from edgek.server.retries import with_retries
 from edgek.server.routes import Route
 from edgek.status.reports import project_reports as reports
+from edgek.status.words import terms
 from edgek.storage.operations.move import await_sizes
 
 
@@ -251,12 +253,17 @@ def _state(plan: Plan, snapshot: Snapshot, now: float) -> answers.MoveProgress:
     volumes = [part.volume for part in plan.parts]
     failed = next(filter(None, (move.move_of(v, pv.MOVE_FAILED) for v in volumes)), None)
     is_done = not states and plan.is_done(snapshot)
+    notes = list(filter(None, (folders.placed_note(v, snapshot) for v in volumes)))
+    if has_compose(snapshot, plan.project):
+        words = terms.of_project(plan.project, snapshot)
+        progress = words.reworded(progress)
+        notes = list(map(words.reworded, notes))
     return {
         "progress": progress,
         "stalled": is_stalled,
         "done": is_done,
         "failure": failed.failure if failed else "",
-        "notes": list(filter(None, (folders.placed_note(v, snapshot) for v in volumes))),
+        "notes": notes,
         "oldFolders": list(_old_folders(plan, snapshot)) if is_done else [],
         "unready": list(reports.unready(Project(plan.project, snapshot), now)) if is_done else [],
     }

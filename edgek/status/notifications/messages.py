@@ -142,7 +142,7 @@ def _listed(message: Message, size: int) -> Iterator[str]:
     details = size > LINE_BYTES[-1]
     new = [cause for cause in message.causes if cause.id in message.new]
     known = [cause for cause in message.causes if cause.id not in message.new]
-    resolved = (told.happened or str(told) for told in message.resolved.values())
+    resolved = _resolved(message)
     sections = {
         "New:": [_item(cause, size, details) for cause in new],
         "Updated:": [f"- {_line(_update(told, 'project'), size)}" for told in message.updated],
@@ -154,8 +154,21 @@ def _listed(message: Message, size: int) -> Iterator[str]:
         if items := items[: LISTED_MAX - shown]:
             shown += len(items)
             yield from (heading, *items)
-    if more := len(message.causes) + len(message.resolved) + len(message.updated) - shown:
+    if more := len(message.causes) + len(resolved) + len(message.updated) - shown:
         yield f"- and {more} more; see edgek status"
+
+
+def _resolved(message: Message) -> list[str]:
+    """Several causes can read the same. Their sentence is resolved once, with the last of them."""
+    said = {cause.message["happened"] for cause in message.causes if cause.message}
+    texts = []
+    for told in message.resolved.values():
+        if not told.happened:
+            texts.append(str(told))
+        elif told.happened not in said:
+            said.add(told.happened)
+            texts.append(told.happened)
+    return texts
 
 
 def _update(told: Told, noun: str = "namespace") -> str:

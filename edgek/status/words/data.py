@@ -8,7 +8,6 @@ from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.settled import WARNING, Cause
 from edgek.controllers.storage import losses
 from edgek.projects import wording
-from edgek.projects.recovery import displaced
 from edgek.status.explain import failovers, shortages
 from edgek.status.words import general
 from edgek.status.words.draft import Draft
@@ -22,7 +21,7 @@ def draft(cause: Cause, snapshot: Snapshot, _now: float) -> Draft | None:
     if cause.state == WARNING:
         left = failovers.left_folders(claim, snapshot)
         is_left = left is not None and left.text == cause.reason
-        return _left_behind(cause, claim, snapshot) if is_left else None
+        return general.draft(cause, snapshot, is_titled=False) if is_left else None
     if cause.remedy.endswith(shortages.of_claim(claim.key)):
         return _on_full_disk(cause, claim, snapshot)
     if (failover := failovers.of_claim(claim, snapshot)) and failover.remedy == cause.remedy:
@@ -32,24 +31,12 @@ def draft(cause: Cause, snapshot: Snapshot, _now: float) -> Draft | None:
     )
 
 
-def _left_behind(cause: Cause, claim: PersistentVolumeClaim, snapshot: Snapshot) -> Draft:
-    """All projects that have left one host have the same step."""
-    plain, project = general.draft(cause, snapshot, is_titled=False), claim.key.namespace
-    for host in (volume.node() for volume in claims.every_volume_of(claim, snapshot)):
-        alone = f"`edgek project move {project} {host}`"
-        if alone in plain.step and project in displaced.projects(host, snapshot):
-            step = f"once {host} is up, run `edgek project move --back {host}` there"
-            return evolve(
-                plain, step=step, choices=(f"Move only {project} with {alone}", *plain.choices)
-            )
-    return plain
-
-
 def _on_full_disk(cause: Cause, claim: PersistentVolumeClaim, snapshot: Snapshot) -> Draft:
     _, project, name = claim.key
+    place = wording.claim_title(project, name, snapshot)
     told = evolve(
         general.draft(cause, snapshot),
-        happened=f"The disk with {wording.claim_title(project, name, snapshot)} of {project} is full",
+        happened=f"The disk with {place} of {project} is full",
         now="Services cannot write to that disk.",
     )
     volume = claims.volume_of(claim, snapshot)

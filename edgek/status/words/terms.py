@@ -36,6 +36,7 @@ _PHRASES = {
     "Unschedulable": "no host can run it",
     "node(s)": "host(s)",
     "nodes are available": "hosts are available",
+    "the claim's new volume": "its present data",
     "on node": "on host",
     "pods do not use it": "its services do not use it",
     "pods keep being replaced": "its containers keep being replaced",

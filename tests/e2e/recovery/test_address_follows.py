@@ -120,7 +120,7 @@ def fail_over(one: Node, two: Node, page: str) -> str:
 
 def move_back(one: Node, two: Node, page: str, back: str) -> None:
     cluster("restart", one.name, name=NAME)
-    until(lambda: f"them back with `{back}`" in one.edgek("status", check=False), True, 120)
+    until(lambda: back in one.edgek("status", check=False), True, 120)
     assert "run on another host: plain, shop" in say(one, "edgek status", code=None)
     assert visit(ADDRESS, 8080) == page
     assert "add --yes" in say(one, back, code=1)

@@ -13,7 +13,7 @@ from edgek.api.meta import ObjectKey
 from edgek.errors import Invalid
 from edgek.status.behaviours.notifier import CHECK_S
 from edgek.status.behaviours.registry import settled
-from edgek.status.notifications.messages import Message, render
+from edgek.status.notifications.messages import Message, render, text_of
 from edgek.status.notifications.record import Told
 from tests.support.benches.controllerkit import Bench
 from tests.support.services.webhook import cause, email, key, notifier, secret
@@ -177,3 +177,11 @@ def test_an_unusable_secret_makes_it_unsettled_until_it_is_fixed(values, problem
     bench.settle()
     ready, verdict = shown()
     assert (ready.status, verdict.state) == ("True", "Settled")
+
+
+def test_a_sentence_is_resolved_once_and_not_while_it_is_open():
+    words = {"happened": "It is full.", "log": [], "now": "", "next": "", "choices": []}
+    sentences = {"a": "It failed.", "b": "It failed.", "c": "It is full."}
+    resolved = {name: Told(key=WEB, happened=text) for name, text in sentences.items()}
+    text = text_of(message([cause("web", message=words)], resolved=resolved))
+    assert text.startswith("Resolved:\n- It failed.\nStill open:\n- It is full.\nSent by")
