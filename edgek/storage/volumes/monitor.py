@@ -51,6 +51,7 @@ from edgek.storage.volumes.volumes import NodeVolumes
 log = logging.getLogger(__name__)
 
 CHECK_S, URGENT_CHECK_S = 60.0, 10.0
+FULL_CHECK_S = 2.0  # so that the report of a full disk ends soon after there is room
 PAUSE_S = 1.0  # between two rounds of checks, however many objects change
 MOVING = frozenset((MOVE, MOVE_FAILED, FROM_COPY, HOLD))  # annotations that the mover acts on
 
@@ -158,6 +159,8 @@ class Monitor:
 
     def _interval_s(self) -> float:
         """Return the seconds between two rounds of checks if nothing changes."""
+        if any(report.problem_reason == "DiskFull" for report in self._reports.values()):
+            return FULL_CHECK_S
         if self._waiting or self._is_claim_pending():
             return URGENT_CHECK_S
         problems = any(report.problem for report in self._storage.values())

@@ -48,7 +48,7 @@ class FakeSite:
         monkeypatch.setattr(subprocess, "run", self.ssh)
         monkeypatch.setattr(progress, "follow", lambda *_, **__: [])
         monkeypatch.setattr(survey, "gather", lambda _: {})
-        monkeypatch.setattr(report, "text", lambda _: "")
+        monkeypatch.setattr(report, "text", lambda _, **_options: "")
         monkeypatch.setattr(
             Repository, "contents", lambda source, _: self.read(source._access.body())
         )
