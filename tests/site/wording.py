@@ -1,0 +1,53 @@
+"""Judges what edgek prints on a site that has only Compose projects."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator
+
+KUBERNETES_WORD = re.compile(
+    r"\b(deploy(ment)?|pod|claim|pvc?|persistentvolume\w*|replicaset|statefulset|daemonset|rollout"
+    r"|namespace|workload|template|manifest|annotat(e|ion)|patch|kubectl|configmap|endpoint|probe"
+    r"|selector|spec|(?<!edgek )node|\w+BackOff|ErrImage\w+|\w+Pressure|backupschedule|restorepoint"
+    r"|volumereplica|(replica|workload)policy)s?\b|\bservice/|\bfolder-(data|caddyfile)\b",
+    re.IGNORECASE,
+)
+# A command stands in backticks, or after a colon at the end of its line.
+COMMAND = re.compile(r"`((?:edgek|sudo|cd) [^`]+)`|: ((?:edgek|sudo|cd) [^`\n]+)$", re.MULTILINE)
+NEXT_STEP = re.compile(r"^ *(?:Next|[Rr]emedy|hint): (.*)", re.MULTILINE)
+ALTERNATIVE = re.compile(r"[,;] or |\. (Or|Otherwise)\b")
+CHOICES = re.compile(r" ?`edgek why \S+` has the other choices\.|Other choices:(\n +- .*)+")
+LOG_LINE = re.compile(r"^ *\S* +\| .*\n?", re.MULTILINE)
+AGENT_FIGURE = re.compile(r"(?=[A-Z][\w ]+: )[\w :]{12} \S")
+# These only say where to read more.
+REFERENCE = re.compile(r"edgek (status|help \S+)")
+# `status`, `why` and notifications list messages. Other commands have a plan and a result.
+NEXT_IN_LIST = re.compile(r"\n\n|\n(?=- |(?:Unsettled|Warning|Settling)  )")
+QUESTION = re.compile(r"\[y/N\]: ")
+
+
+def commands(text: str) -> list[str]:
+    """Return the commands that a text advises, without the other choices."""
+    found = COMMAND.findall(CHOICES.sub("", text))
+    every = dict.fromkeys(quoted or bare for quoted, bare in found)
+    return [command for command in every if not REFERENCE.fullmatch(command)]
+
+
+def next_steps(text: str) -> list[str]:
+    return NEXT_STEP.findall(CHOICES.sub("", text))
+
+
+def faults(text: str, projects: Iterable[str], is_list: bool) -> Iterator[str]:
+    """Yield each line with a word of Kubernetes, and each message with several next steps."""
+    is_below_projects = False
+    for line in LOG_LINE.sub("", text).splitlines():
+        is_below_projects |= line.startswith("Node: ")
+        is_figure = is_below_projects and AGENT_FIGURE.match(line)
+        if is_figure and not any(project in line for project in projects):
+            continue
+        if word := KUBERNETES_WORD.search(line):
+            yield f"the word {word[0]!r} in: {line}"
+    for message in (NEXT_IN_LIST if is_list else QUESTION).split(text):
+        steps = next_steps(message)
+        if steps[1:] or commands(message)[1:] or any(map(ALTERNATIVE.search, steps)):
+            yield f"more than one next step in:\n{message}"
