@@ -20,7 +20,7 @@ CHOICES = re.compile(r" ?`edgek why \S+` has the other choices\.|Other choices:(
 LOG_LINE = re.compile(r"^ *\S* +\| .*\n?", re.MULTILINE)
 AGENT_FIGURE = re.compile(r"(?=[A-Z][\w ]+: )[\w :]{12} \S")
 # These only say where to read more.
-REFERENCE = re.compile(r"edgek (status|help \S+)")
+REFERENCE = re.compile(r"edgek (status|doctor|data -A|help \S+)")
 # `status`, `why` and notifications list messages. Other commands have a plan and a result.
 NEXT_IN_LIST = re.compile(r"\n\n|\n(?=- |(?:Unsettled|Warning|Settling)  )")
 QUESTION = re.compile(r"\[y/N\]: ")
