@@ -96,6 +96,9 @@ def _replicas(client: Client, titles: Mapping[str, str]) -> State:
         f"replicapolicy/{name}": site.verdict(client, "replicapolicies", "", name)
         for name in map(site.name_of, site.policies(client))
     }
+    starting = [title for title, verdict in verdicts.items() if verdict["state"] == "Settling"]
+    for title in starting:
+        verdicts["replicas"] = {**verdicts.pop(title), "reason": "being set up"}
     for replica in site.every(client, "VolumeReplica"):
         meta, status = replica["metadata"], replica.get("status", {})
         if not status.get("copy") or status.get("problem"):
