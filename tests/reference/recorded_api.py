@@ -21,7 +21,7 @@ INTENDED = {
     "List items": r", item \d \| (apiVersion|kind): None ->",
     "Generation": r"generation: None -> \d|^(Pod|EndpointSlice) .* metadata.generation: \d -> 1",
     "Zero values": r"replicas: None -> 0|(scale \| spec|^Deployment .* status): {} ->|divisor: '0'",
-    "Home": r"edgek.dev/home: None ->",
+    "Home": r"edgek.dev/home: None ->|^Job .*edgek.dev/order: None ->",
     "Dry run of a Service": r"^Service.* create, dry run \| spec.(clusterIP|ports.0.nodePort)",
     "Pod defaults": r"^Pod .* spec.(tolerations|priority|preemptionP).* -> None",
     "Service links": r"enableServiceLinks: \w+ -> False",
