@@ -40,11 +40,13 @@ def target(client: Client, namespace: str, *args: str) -> Target:
     return pod
 
 
-def may_mean_project(failure: Failure) -> bool:
-    """Return whether `target` has found Compose projects, but nothing with the name."""
+def may_mean_project(client: Client, name: str) -> bool:
+    """Return whether there are Compose projects, and none of their containers has the name."""
     from edgek.cli.plain import names
 
-    return failure.hint == names.LIST_THEM
+    with suppress(Failure):
+        return not names.find(client, "", name) and bool(names.projects(client, ""))
+    return False
 
 
 def running(client: Client, namespace: str, word: str) -> str:

@@ -82,7 +82,7 @@ def _cells(row: dict[str, Any], me: str) -> tuple[str, ...]:
 
 
 def _link(row: dict[str, Any]) -> str:
-    faults, rtt = row.get("linkFaults"), row["rttSeconds"] or 0.0
+    faults, rtt = row.get("linkFaults"), row.get("rttSeconds") or 0.0
     return f" ({' and '.join(faults)} link, {rtt * 1000:.1f}ms)" if faults else ""
 
 

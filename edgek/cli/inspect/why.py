@@ -57,8 +57,11 @@ def _of_named(client: Client, args: tuple[str, ...], namespace: str) -> list[str
                 project = naming.project(client, None if is_no_pod else args[0], typed)
                 if _has_service(client, project, args[-1]):
                     return _of_project(client, project)
-        if not typed and pod_arguments.may_mean_project(failure):
-            raise naming.missing(args[0]) from None
+        is_unknown = is_no_pod and not typed and failure.reason == "NotFound"
+        if is_unknown and pod_arguments.may_mean_project(client, args[0]):
+            missing = naming.missing(args[0])
+            missing.hint = "; ".join(filter(None, (missing.hint, failure.hint)))
+            raise missing from None
         raise
     return explain(client, target, namespace)
 

@@ -81,7 +81,7 @@ class ToldCache:
         self.event.set()
 
     @contextmanager
-    def changes(self, kinds: Iterable[type[Object]]):
+    def changes(self, kinds: Iterable[type[Object]], ignores=None):
         yield self
 
     async def wait(self) -> set[ObjectKey]:
