@@ -21,10 +21,18 @@ NO_WHOLE_MIRROR = "from edgek.storage.worker.transfer import spare; del spare.li
 DIES_AT_LINK = "import os; os.link = lambda *_, **__: os._exit(9)"
 
 
+def isolated(do, **job):
+    """Hide other tests' processes from the sender. Their open files have the same small inode
+    numbers as those of a new disk, which it would then compare by content."""
+    prefix = ["unshare", "--pid", "--kill-child", "--mount-proc"] if do == "send" else []
+    return [*prefix, *worker_command(do, **job)]
+
+
 @pytest.fixture
 def replica(tmp_path):
     with disk(tmp_path / "ext4.img", "ext4", "100M") as place:
         replica = Replica(place / "source", place / "class")
+        replica.command = isolated
         photos.make_library(replica.source, 300)
         time.sleep(0.1)
         replica.renew()
@@ -55,7 +63,7 @@ def test_a_pass_without_a_change_writes_nothing(replica):
         return {path: path.lstat().st_ctime_ns for path in replica.directory.rglob("*")}
 
     def command(do, **job):
-        return worker_command(do, **job | ({"skips_unchanged": True} if do == "receive" else {}))
+        return isolated(do, **job | ({"skips_unchanged": True} if do == "receive" else {}))
 
     replica.command = command
     before = times()
