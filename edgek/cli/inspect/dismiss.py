@@ -6,12 +6,11 @@ from datetime import UTC, datetime
 
 import click
 
-from edgek.api.document import Doc
 from edgek.cli import options
 from edgek.cli.inspect.status import PATH
 from edgek.cli.output import formats as output
 from edgek.client import kinds
-from edgek.client.failure import Failure, tolerating
+from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.client.losses import lost_spans
 from edgek.client.targets import Target
@@ -63,37 +62,17 @@ def dismiss(args: tuple[str, ...], everything: bool, namespace: str) -> None:
         output.write("nothing oscillates\n")
 
 
-def accept_losses(client: Client, path: str, *, dry_run: bool = False) -> list[str]:
+def accept_losses(client: Client, path: str) -> list[str]:
     """Dismiss a claim's losses, and return their spans: one may be newer than the user knows."""
-    query = "?dryRun=All" if dry_run else ""
     for left in reversed(range(TRIES_MAX)):
         claim = client.get(path)
         try:
-            _patch(client, path + query, resourceVersion=claim["metadata"]["resourceVersion"])
+            _patch(client, path, resourceVersion=claim["metadata"]["resourceVersion"])
             break
         except Failure as failure:
             if failure.reason != "Conflict" or not left:
                 raise
     return lost_spans(claim)
-
-
-def end_reports(client: Client, project: str, *, dry_run: bool) -> list[Doc]:
-    """Dismiss a project's oscillations and its warnings of unused data, and return those causes."""
-    causes = (it for it in client.get(PATH).get("causes", ()) if it["namespace"] == project)
-    ended = []
-    for cause in (it for it in causes if it["recurring"] or it.get("successor")):
-        path = kinds.find(cause["kind"]).path(project, cause["name"])
-        with tolerating("NotFound"):
-            doc = client.get(path)
-            if cause["kind"] != "PersistentVolumeClaim":
-                _patch(client, path + "?dryRun=All" * dry_run)
-            elif lost_spans(doc):  # No loss is accepted by the way.
-                continue
-            else:
-                version = doc["metadata"]["resourceVersion"]
-                _patch(client, path + "?dryRun=All" * dry_run, resourceVersion=version)
-            ended.append(cause)
-    return ended
 
 
 def _patch(client: Client, path: str, **metadata: str) -> None:

@@ -6,19 +6,15 @@ import click
 
 from edgek.api.answers.projects import History, Point
 from edgek.cli import naming, options
-from edgek.cli.inspect.dismiss import accept_losses, end_reports
 from edgek.cli.output import reports
 from edgek.cli.projects import common
 from edgek.client import kinds, projects
 from edgek.client.console import require_consent
-from edgek.client.failure import Failure, one_line
+from edgek.client.failure import Failure
 from edgek.client.http import Client
-from edgek.client.losses import lost_spans
 from edgek.client.watching import Deadline
 from edgek.procedures import point_question, points
 from edgek.util.humanize import binary_size
-
-INBOX = "edgek.dev/inbox"
 
 
 @click.command(epilog=options.examples("edgek project snapshot blog"))
@@ -146,6 +142,8 @@ def dismiss(
     It also ends the warning about a volume that nothing uses, and the report of a crash loop or
     another oscillation, which comes back if that goes on.
     """
+    from edgek.cli.projects import dismissing  # It is slow to import.
+
     if others and (inboxes or form != "text"):
         raise click.UsageError("--inbox and -o take only one project")
     client = Client()
@@ -154,54 +152,9 @@ def dismiss(
         projects.history(client, project)  # It fails if there is no such project.
     for project in named:
         try:
-            _dismiss(client, project, inboxes, form, dry_run=dry_run)
+            dismissing.dismiss(client, project, inboxes, form, dry_run=dry_run)
         except Failure as failure:
             if failure.reason == "Forbidden":
                 failure.message = f"your role may not dismiss all that is reported of {project}"
                 failure.hint = "ask an administrator to run this command"
             raise
-
-
-def _dismiss(
-    client: Client, project: str, inboxes: tuple[str, ...], form: str, *, dry_run: bool
-) -> None:
-    from edgek.cli.projects import failed_images
-
-    kind = kinds.find("PersistentVolumeClaim")
-    for inbox in inboxes:
-        _mark_inbox(client, kind.path(project, inbox) + "?dryRun=All")
-    claims = filter(lost_spans, client.get(kind.path(project))["items"])
-    names = [claim["metadata"]["name"] for claim in claims]
-    spans = {name: accept_losses(client, kind.path(project, name), dry_run=True) for name in names}
-    services = failed_images.give_up(client, project, dry_run=dry_run)
-    if not dry_run:
-        for inbox in inboxes:
-            _mark_inbox(client, kind.path(project, inbox))
-        spans = {name: accept_losses(client, kind.path(project, name)) for name in names}
-    ended = end_reports(client, project, dry_run=dry_run)
-    if form != "text":
-        items = [{"claim": name, "losses": spans[name]} for name in names]
-        marked = {"inboxes": list(inboxes)} if inboxes else {}
-        marked |= {"causes": [cause["id"] for cause in ended]} if ended else {}
-        reports.show({"project": project, "items": items, **marked}, form)
-        return
-    verb = "would stay" if dry_run else "stays"
-    common.say(
-        f"Service {name} {verb} on its version until a newer one appears." for name in services
-    )
-    verb = "would accept" if dry_run else "accepted"
-    distinct = dict.fromkeys(span for claim in names for span in spans[claim])
-    common.say(f"{project}: {verb} the loss of any writes {span}" for span in distinct)
-    verb = "would be" if dry_run else "is now"
-    common.say(f"{inbox} {verb} an inbox, which may become empty" for inbox in inboxes)
-    verb = "Would dismiss" if dry_run else "Dismissed"
-    for cause in ended:
-        text = cause["message"]["happened"] if "message" in cause else cause["reason"]
-        common.say([f"{verb}: {one_line(text)}"])
-    if not (ended or names or inboxes or services):
-        common.say([f"{project} has nothing to dismiss. `edgek why {project}` shows its state."])
-
-
-def _mark_inbox(client: Client, path: str) -> None:
-    """Mark the claim at this path of the API as one whose files come and go."""
-    client.patch(path, {"metadata": {"annotations": {INBOX: "true"}}})

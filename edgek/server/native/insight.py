@@ -267,7 +267,7 @@ def _entry(key: ObjectKey, verdict: Settled, now: float) -> dict[str, Any]:
 
 
 def _with_messages(context: Context, causes: list[Cause]) -> list[dict[str, Any]]:
-    snapshot, entries = context.cache.snapshot, list(map(_cause, causes))
+    snapshot, entries = context.cache.snapshot, list(map(cause_entry, causes))
     if causes and has_compose(snapshot):
         from edgek.status.words import translate  # Other agents do not need its memory.
 
@@ -277,7 +277,7 @@ def _with_messages(context: Context, causes: list[Cause]) -> list[dict[str, Any]
     return entries
 
 
-def _cause(cause: Cause) -> dict[str, Any]:
+def cause_entry(cause: Cause) -> dict[str, Any]:
     return {
         "id": cause.id,
         **cause.key._asdict(),

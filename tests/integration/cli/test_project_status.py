@@ -117,6 +117,27 @@ async def test_the_next_step_after_a_guessed_rename_overwrites_nothing(site, tmp
         assert "renamed" not in await edgek("status")
 
 
+async def test_a_dismissal_says_that_a_service_still_crashes(site, tmp_path):
+    (pod,) = site.snapshot.list(Pod, "blog")
+    site.run_pod(pod, ready=False)
+    container(site, pod, waiting="CrashLoopBackOff", restarts=3, code=1)
+    async with commands(site, tmp_path) as edgek:
+        for flags in (["--dry-run"], []):
+            said = await edgek("project", "dismiss", "blog", *flags)
+            assert re.match("Still wrong: Service .* of blog keeps crashing", said)
+        assert "Next: " in await edgek(*re.search("`edgek (.*?)`", said)[1].split())
+        plan = await get(edgek, "/apis/edgek.dev/v1/dashboard/projects/blog/dismissal")
+        assert not plan["requests"]
+
+
+async def test_a_crash_loop_that_is_over_is_dismissed(site, tmp_path):
+    container(site, *site.snapshot.list(Pod, "blog"), restarts=3, code=1, ready=True, up_s=1)
+    async with commands(site, tmp_path) as edgek:
+        said = await edgek("project", "dismiss", "blog")
+    assert re.match("Dismissed: Service .* of blog keeps crashing", said)
+    assert "Still wrong" not in said
+
+
 async def test_a_failed_backup_is_not_called_scheduled(site, tmp_path):
     applied(schedule())(site)
     async with commands(site, tmp_path) as edgek:

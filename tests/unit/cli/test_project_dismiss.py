@@ -2,7 +2,7 @@
 
 from click.testing import CliRunner
 
-from edgek.cli.projects import points
+from edgek.cli.projects import dismissing, points
 from edgek.client.failure import Failure
 
 
@@ -11,7 +11,7 @@ def test_a_refusal_speaks_of_the_project(monkeypatch):
         raise Failure('persistentvolumeclaims "db" is forbidden', reason="Forbidden")
 
     monkeypatch.setattr(points.projects, "history", lambda *_: {})
-    monkeypatch.setattr(points, "_dismiss", refuse)
+    monkeypatch.setattr(dismissing, "dismiss", refuse)
     refusal = CliRunner().invoke(points.dismiss, ["blog"]).exception
     assert refusal.message == "your role may not dismiss all that is reported of blog"
     assert "administrator" in refusal.hint

@@ -8,15 +8,15 @@ import yaml
 
 from edgek.api import released_texts
 from edgek.api.answers.messages import lines
-from edgek.api.codec import unstructure
+from edgek.api.codec import structure_lenient, unstructure
 from edgek.api.podspec.options import COMPOSE_SERVICE
 from edgek.api.stored import digests
 from edgek.api.stored.offers import Offer
-from edgek.cli.projects import failed_images
 from edgek.controllers.runtime.writes import edit
 from edgek.projects.project import Project
 from edgek.projects.updates.triggers import followed_tags
 from edgek.server.dashboard import dismissal
+from edgek.status.dismissal import steps
 from edgek.status.words import upgrades
 from edgek.status.words.translate import message_of
 from tests.support.benches.controllerkit import NODE
@@ -73,7 +73,9 @@ def test_the_dashboard_gives_up_a_failed_image_as_the_command_does():
     assert "edgek project dismiss default" in told(site)
     context = SimpleNamespace(rights=None, now=lambda: site.now)
     (request,) = dismissal.plan(context, Project("default", site.snapshot))["requests"]
-    assert request["patch"] == failed_images.patch_of(unstructure(site.deployment("web")))
+    as_read = structure_lenient(unstructure(site.deployment("web")))
+    (step,) = steps("default", [as_read], [], site.now)
+    assert (step.service, step.patch) == ("web", request["patch"])
 
 
 def test_a_failed_setting_is_taken_back():
