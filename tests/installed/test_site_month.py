@@ -183,7 +183,7 @@ def complete_backups(site):
 def wrong_image_name(owner, site):
     owner.edit("feeds", "/miniflux:", "/minifux:")
     said = owner.run(UP, "feeds", code=1)
-    owner.look_into("feeds", "minifux")
+    assert re.search(r"^feeds +Running ", owner.look_into("feeds", "minifux"), re.MULTILINE)
     owner.edit("feeds", "/minifux:", "/miniflux:")
     owner.follow(said, "correct the image", "feeds")
 
@@ -194,7 +194,7 @@ def taken_port(owner, site):
     ports = re.search(r"ports: .*", site.run("proxy", "cat compose.yaml"))[0]
     owner.edit("proxy", ports, 'ports: ["80:80", "8080:80"]')
     said = owner.run(UP, "proxy", code=1)
-    owner.look_into("proxy", "8080")
+    assert re.search(r"^proxy +Failing ", owner.look_into("proxy", "8080"), re.MULTILINE)
     owner.edit("proxy", "8080:", "8081:")
     owner.follow(said, "port", "proxy")
     site.await_writes()

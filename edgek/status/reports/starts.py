@@ -52,8 +52,21 @@ def reports(project: str, snapshot: Snapshot, now: float) -> list[Report]:
 
 
 def stages(project: str, snapshot: Snapshot, now: float) -> set[Stage]:
-    """Return the stages that the services of a Compose project are at."""
-    return {start_of(workload, snapshot, now).stage for workload in _services(project, snapshot)}
+    """Return the stages of a Compose project's services, as their users find them."""
+    found = set()
+    for workload in _services(project, snapshot):
+        stage = start_of(workload, snapshot, now).stage
+        is_served = stage == Stage.FAILED and _earlier_version_works(workload, snapshot, now)
+        found.add(Stage.HEALTHY if is_served else stage)
+    return found
+
+
+def _earlier_version_works(workload: Workload, snapshot: Snapshot, now: float) -> bool:
+    if isinstance(workload, Job):
+        return False
+    pods = filter(podstate.is_active, probation.pods_of(workload, snapshot).old)
+    reached = {start.stage for pod in pods for start in _of_pod(pod, snapshot, now)}
+    return reached == {Stage.HEALTHY}
 
 
 def has_failed_for_good(obj: Object | None, snapshot: Snapshot, now: float) -> bool:
