@@ -1,9 +1,10 @@
-"""Writes the edgek commands that messages advise."""
+"""Writes the commands that messages advise."""
 
 from __future__ import annotations
 
 import json
 import re
+import shlex
 from collections.abc import Sequence
 
 from edgek.api.meta import ObjectKey, ObjectMeta
@@ -38,3 +39,12 @@ def login_for(text: str, meta: ObjectMeta, secrets: Sequence[str]) -> str:
 def namespace_flag(key: ObjectKey) -> str:
     """Return " -n shop", or nothing if a command needs no namespace to find the object."""
     return "" if key.namespace in ("", "default") else f" -n {key.namespace}"
+
+
+def largest_folders(path: str, unit: str) -> str:
+    """Return the command that shows what fills the disk of a path. `unit` is an option of du.
+
+    A disk can be mounted in several places, such as / and /home with btrfs."""
+    device = f'"$(findmnt -rno MAJ:MIN -T {shlex.quote(path)} | tail -1)"'
+    measure = rf"sudo xargs -d '\n' du -x {unit} -d 3"
+    return f"findmnt -lno TARGET -S {device} | {measure} | sort -h | tail"

@@ -70,7 +70,7 @@ def test_a_nearly_full_host_replaces_its_pods(host):
     host.run(fill("/var/tmp", left=700 << 20))
     cause = told(host, "other files")
     assert "short of disk space" in cause["reason"]
-    assert "/var/tmp" in host.run(re.search("`(sudo du .*)`", cause["remedy"])[1])
+    assert "/var/tmp" in host.run(re.search("`(findmnt .*)`", cause["remedy"])[1])
     for change in (
         "edgek rollout restart -n shop deploy/web",
         "sed -i s/first/second/ compose.yaml; edgek compose up -d",
@@ -110,7 +110,7 @@ def test_a_disk_without_inodes_in_a_granted_folder_is_told(host):
     host.attempt("mkdir /srv/app/usb/many; touch /srv/app/usb/many/{1..200}")
     cause = told(host, "0 of 200 inodes are free on the disk of /srv/app/usb")
     assert cause["state"] == "Unsettled"
-    assert "/srv/app/usb/many" in host.run(re.search("`(sudo du .*)`", cause["remedy"])[1])
+    assert "/srv/app/usb/many" in host.run(re.search("`(findmnt .*)`", cause["remedy"])[1])
     assert "0 of 200 inodes" in host.attempt("edgek doctor").stdout
     host.run("rm -r /srv/app/usb/many")
     recovers(host)

@@ -33,7 +33,7 @@ pytestmark = [
 UP = "edgek compose up -d"
 YES = "y\n"
 FATAL = "FATAL: database files are incompatible with server"
-FILMS = "/var/tmp/films"  # On a rig, /home is another mount of the same disk.
+FILMS = "/home/owner/films"  # On a rig, /home and /var are two mounts of one disk.
 
 
 def test_a_month_is_told_in_the_owners_words_with_steps_that_work(site, wheel, tmp_path):
@@ -159,7 +159,7 @@ def full_disk(owner, site):
     owner.run(f"rm -r {FILMS}")
     owner.end()
     for step in owner.open_steps():  # A folder may have been reported before its host.
-        if step.startswith("sudo du "):
+        if " du " in step:
             owner.run(step)
     site.await_writes()
     assert missing(site, "feeds") == lost

@@ -13,7 +13,7 @@ KUBERNETES_WORD = re.compile(
     re.IGNORECASE,
 )
 # A command stands in backticks, or after a colon at the end of its line.
-COMMAND = re.compile(r"`((?:edgek|sudo|cd) [^`]+)`|: ((?:edgek|sudo|cd) [^`\n]+)$", re.MULTILINE)
+COMMAND = re.compile(r"`((?:edgek|sudo|cd|findmnt) [^`]+)`|: ((?:edgek|sudo|cd|findmnt) [^`\n]+)$", re.MULTILINE)
 NEXT_STEP = re.compile(r"^ *(?:Next|[Rr]emedy|hint): (.*)", re.MULTILINE)
 ALTERNATIVE = re.compile(r"[,;] or |\. (Or|Otherwise)\b")
 CHOICES = re.compile(r" ?`edgek why \S+` has the other choices\.|Other choices:(\n +- .*)+")

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import os
-import shlex
 import threading
 import tomllib
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
 
+from edgek.api.advice import largest_folders
 from edgek.api.kinds.node import LACKS_INODES
 from edgek.config import Config
 from edgek.host.facts import grant_file
@@ -56,5 +56,4 @@ def check(full: Iterable[Lack]) -> Iterator[Finding]:
     for lack in full:
         unit = "--inodes" if lack.what == LACKS_INODES else "-h"
         message = f"A disk is full: {lack.message}. Find what fills it, and remove some of that."
-        disk = f'"$(stat -c %m {shlex.quote(str(lack.path))})"'
-        yield Finding("directories", ERROR, message, (f"sudo du -x {unit} -d 3 {disk} | sort -h",))
+        yield Finding("directories", ERROR, message, (largest_folders(str(lack.path), unit),))

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import shlex
-
-from edgek.api.advice import command, namespace_flag
+from edgek.api.advice import command, largest_folders, namespace_flag
 from edgek.api.kinds.node import (
     LACKS,
     LACKS_INODES,
@@ -63,8 +61,7 @@ def of_disk(condition: Condition) -> str:
 
 def of_path(path: str, unit: str = "-h") -> str:
     """Return how to free space on the disk of a host's path. `unit` is an option of du."""
-    disk = f'"$(stat -c %m {shlex.quote(path)})"'
-    find = f"sudo du -x {unit} -d 3 {disk} | sort -h | tail"
+    find = largest_folders(path, unit)
     return f"remove files from that disk; on that host, `{find}` shows where they are"
 
 

@@ -101,7 +101,7 @@ def _finished(draft: Draft, projects: list[str], names: Collection[str]) -> Mess
         return _with_period(text[0].upper() + text[1:] if is_word else text)
 
     quoted = re.findall("`([^`]*)`", draft.step)
-    command = next((it for it in quoted if it.startswith(("edgek ", "sudo "))), "")
+    command = next((it for it in quoted if it.startswith(("edgek ", "sudo ", "findmnt "))), "")
     return {
         "projects": projects,
         "service": draft.service,
