@@ -13,7 +13,7 @@ from edgek.api.pod import Pod
 from edgek.api.podspec.options import HEALTHCHECK
 from edgek.api.stored import digests, offers, running_images
 from edgek.api.stored.group_record import PROBATION
-from edgek.api.stored.update_record import ROLLED_BACK, as_run, update_of
+from edgek.api.stored.update_record import ROLLED_BACK, Update, as_run, update_of
 from edgek.api.workload import Workload
 from edgek.cluster.accounts import pull_secret_names
 from edgek.cluster.cache.snapshot import Snapshot
@@ -33,6 +33,7 @@ from edgek.util.humanize import binary_size
 
 RETURN_S = 120.0  # For this long, a rollback counts as under way until an old pod is ready.
 Problems = Mapping[tuple[ObjectKey, str], EdgekError]  # why the check of a workload's image failed
+_Standing = tuple[str, str, list[str]]  # a state, its message, and notes
 
 
 def item(
@@ -44,29 +45,70 @@ def item(
     named: bool = False,
 ) -> Document:
     """Without `problems`, those of the last scheduled check are shown. `named` is as for `take`."""
-    key, known, newer = workload.key, offers.known(workload), offers.of(workload, failed=True)
-    record, due = digests.record_of(workload), offers.of(workload, failed=named)
+    key, service = workload.key, wording.service_of(workload, snapshot)
+    checks = dict(_checks(workload, problems))
+    state, message = _progress(workload, snapshot, now)
+    notes = list(_check_problems(workload, checks, snapshot))
+    if not state:
+        state, message, more = _at_rest(workload, snapshot, named=named)
+        notes += more
+    if service:
+        notes = [reworded(note, key.namespace, snapshot) for note in notes]
+    return {
+        "namespace": key.namespace,
+        "kind": key.kind,
+        "name": key.name,
+        "service": service,
+        "state": state,
+        "message": message,
+        "notes": notes,
+        "images": list(_images(workload, checks, now)),
+        "checked": problems is not None,
+    }
+
+
+def _checks(workload: Workload, problems: Problems | None) -> Iterator[tuple[str, offers.Offer]]:
+    """Yield each image that a registry has, with the result of its last check."""
+    known = offers.known(workload)
+    for image in digests.pullable(digests.with_stand_ins(workload)):
+        offer = known.get(image, offers.Offer())
+        if problems is not None:
+            offer = offer.with_problem(problems.get((workload.key, image)))
+        yield image, offer
+
+
+def _check_problems(
+    workload: Workload, checks: Mapping[str, offers.Offer], snapshot: Snapshot
+) -> Iterator[str]:
+    for image, offer in checks.items():
+        if not (offer.problem and workload.desired()):
+            continue
+        yield f"{image} could not be checked: {offer.problem}"
+        if offer.needs_login():
+            pod = Pod(metadata=workload.metadata, spec=workload.template().spec)
+            hint = LOGIN.format(image_names.full(image).partition("/")[0])
+            yield login_for(hint, pod.metadata, pull_secret_names(pod, snapshot))
+
+
+def _images(
+    workload: Workload, checks: Mapping[str, offers.Offer], now: float
+) -> Iterator[Document]:
+    """Yield each image with the version that runs, and the one that is offered."""
+    record, newer = digests.record_of(workload), offers.of(workload, failed=True)
     runs = digests.run_by(as_run(workload).template(), record)
     failed = {i: d for i, d in digests.of(workload).items() if d not in runs.get(i, ())}
     others = running_images.of_workload(workload)
     in_place_of = {c.image: others.get(c.name) for c in workload.template().spec.every_container}
-    images, notes = [], list[str]()
-    for image in digests.pullable(digests.with_stand_ins(workload)):
-        offer = known.get(image, offers.Offer())
-        if problems is not None:
-            offer = offer.with_problem(problems.get((key, image)))
-        if problem := offer.problem if workload.desired() else "":
-            notes.append(f"{image} could not be checked: {problem}")
-        if problem and offer.needs_login():
-            pod = Pod(metadata=workload.metadata, spec=workload.template().spec)
-            hint = LOGIN.format(image_names.full(image).partition("/")[0])
-            notes.append(login_for(hint, pod.metadata, pull_secret_names(pod, snapshot)))
+    for image, offer in checks.items():
         own = runs.get(image) or [offer.over]
         versions = {offer.over: offer.was, offer.digest: offer.version}
         versions = {digest: text for digest, text in versions.items() if text} | record.versions
         running = next(filter(None, map(versions.get, own)), _short(own[0]))
-        running = in_place_of.get(image) or running
-        entry: dict[str, object] = {"image": image, "running": running, "problem": problem}
+        entry: dict[str, object] = {
+            "image": image,
+            "running": in_place_of.get(image) or running,
+            "problem": offer.problem if workload.desired() else "",
+        }
         if image in newer or (image in failed and failed[image] == offer.digest):
             entry |= {
                 "offered": offer.version or _short(offer.digest),
@@ -76,42 +118,43 @@ def item(
                 "size": binary_size(offer.size) if offer.size else "",
                 "sizeBytes": offer.size,
             }
-        images.append(entry)
-    service = wording.service_of(workload, snapshot)
-    state, message = _progress(workload, snapshot, now)
+        yield entry
+
+
+def _at_rest(workload: Workload, snapshot: Snapshot, *, named: bool) -> _Standing:
+    """Return the standing of a workload that is not being updated."""
+    if offers.of(workload, failed=True):
+        return _offered(workload, snapshot, named=named)
     update = update_of(workload)
-    if not state and newer:
-        if not due:
-            retry = wording.update(workload)
-            message = f"that image was rolled back; to try it again, run `{retry}`"
-        message = message or ("" if named else start_update.why_only_by_name(workload))
-        message = message or start_update.why_unsafe(workload, snapshot)
-        state = "Skipped" if message else "Offered"
-        notes += () if message else _cautions(workload, snapshot)
-        ran = {key.partition(" ")[2] for key in record.ids}
-        again = (image for image, offer in due.items() if offer.digest in ran)
-        notes += (f"it has run this {image} before, and went back" for image in again)
-    elif not state and update and update.state == ROLLED_BACK and digests.is_taken(workload):
-        state, message = "RolledBack", f"it was rolled back: {update.fault}"
-        if update.group and update.group.is_undone_by_hand:
-            message = "its update was undone"
-        retry = wording.retry(workload)
-        notes.append(f"that image is not tried again until its tag moves, or you run `{retry}`")
-        if not service and (update.data or (update.group and update.group.claims)):
-            notes.append(f"`{command('why', key)}` says what became of the data")
-    if service:
-        notes = [reworded(note, key.namespace, snapshot) for note in notes]
-    return {
-        "namespace": key.namespace,
-        "kind": key.kind,
-        "name": key.name,
-        "service": service,
-        "state": state or "Current",
-        "message": message,
-        "notes": notes,
-        "images": images,
-        "checked": problems is not None,
-    }
+    if update and update.state == ROLLED_BACK and digests.is_taken(workload):
+        return _rolled_back(workload, update, snapshot)
+    return "Current", "", []
+
+
+def _offered(workload: Workload, snapshot: Snapshot, *, named: bool) -> _Standing:
+    due = offers.of(workload, failed=named)
+    if not due:
+        retry = wording.update(workload)
+        return "Skipped", f"that image was rolled back; to try it again, run `{retry}`", []
+    ran = {key.partition(" ")[2] for key in digests.record_of(workload).ids}
+    again = (image for image, offer in due.items() if offer.digest in ran)
+    notes = [f"it has run this {image} before, and went back" for image in again]
+    why_not = "" if named else start_update.why_only_by_name(workload)
+    if why_not := why_not or start_update.why_unsafe(workload, snapshot):
+        return "Skipped", why_not, notes
+    return "Offered", "", [*_cautions(workload, snapshot), *notes]
+
+
+def _rolled_back(workload: Workload, update: Update, snapshot: Snapshot) -> _Standing:
+    message = f"it was rolled back: {update.fault}"
+    if update.group and update.group.is_undone_by_hand:
+        message = "its update was undone"
+    retry = wording.retry(workload)
+    notes = [f"that image is not tried again until its tag moves, or you run `{retry}`"]
+    has_data = update.data or (update.group and update.group.claims)
+    if has_data and not wording.service_of(workload, snapshot):
+        notes.append(f"`{command('why', workload.key)}` says what became of the data")
+    return "RolledBack", message, notes
 
 
 def _progress(workload: Workload, snapshot: Snapshot, now: float) -> tuple[str, str]:
