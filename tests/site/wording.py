@@ -12,9 +12,19 @@ KUBERNETES_WORD = re.compile(
     r"|volumereplica|(replica|workload)policy)s?\b|\bservice/|\bfolder-(data|caddyfile)\b",
     re.IGNORECASE,
 )
-# A command stands in backticks, or after a colon at the end of its line.
-COMMAND = re.compile(r"`((?:edgek|sudo|cd|findmnt) [^`]+)`|: ((?:edgek|sudo|cd|findmnt) [^`\n]+)$", re.MULTILINE)
-NEXT_STEP = re.compile(r"^ *(?:Next|[Rr]emedy|hint): (.*)", re.MULTILINE)
+PROGRAM = "(?:edgek|sudo|cd|findmnt)"
+# An indented line is a command, unless it is a sentence about edgek.
+INDENTED = rf"^ +({PROGRAM} [^`\n]+)(?<!\w\.)$"
+# A command also stands in backticks, or after a colon at the end of its line.
+COMMAND = re.compile(rf"`({PROGRAM} [^`]+)`|: ({PROGRAM} [^`\n]+)$|{INDENTED}", re.MULTILINE)
+# The commands of a block are run in a row, as one step.
+BLOCK = re.compile(rf"{INDENTED}(?:\n{INDENTED})*", re.MULTILINE)
+# A step has a label, or introduces a block of commands.
+NEXT_STEP = re.compile(
+    rf"^.*(?:\n{INDENTED})+|^ *(?:Next|[Rr]emedy|hint): (?P<step>.*)", re.MULTILINE
+)
+# edgek lists the grants that it is about to give. One that it then gives is no step.
+GIVEN_GRANT = re.compile(r"\n +sudo edgek host (folder \S+ ).*(?=(?s:.*)Granted: \1)")
 ALTERNATIVE = re.compile(r"[,;] or |\. (Or|Otherwise)\b")
 CHOICES = re.compile(r" ?`edgek why \S+` has the other choices\.|Other choices:(\n +- .*)+")
 LOG_LINE = re.compile(r"^ *\S* +\| .*\n?", re.MULTILINE)
@@ -29,12 +39,13 @@ QUESTION = re.compile(r"\[y/N\]: ")
 def commands(text: str) -> list[str]:
     """Return the commands that a text advises, without the other choices."""
     found = COMMAND.findall(CHOICES.sub("", text))
-    every = dict.fromkeys(quoted or bare for quoted, bare in found)
+    every = dict.fromkeys(map("".join, found))
     return [command for command in every if not REFERENCE.fullmatch(command)]
 
 
 def next_steps(text: str) -> list[str]:
-    return NEXT_STEP.findall(CHOICES.sub("", text))
+    found = NEXT_STEP.finditer(CHOICES.sub("", GIVEN_GRANT.sub("", text)))
+    return [it["step"] or it[0] for it in found]
 
 
 def faults(text: str, projects: Iterable[str], is_list: bool) -> Iterator[str]:
@@ -47,7 +58,8 @@ def faults(text: str, projects: Iterable[str], is_list: bool) -> Iterator[str]:
             continue
         if word := KUBERNETES_WORD.search(line):
             yield f"the word {word[0]!r} in: {line}"
-    for message in (NEXT_IN_LIST if is_list else QUESTION).split(text):
+    for message in (NEXT_IN_LIST if is_list else QUESTION).split(GIVEN_GRANT.sub("", text)):
         steps = next_steps(message)
-        if steps[1:] or commands(message)[1:] or any(map(ALTERNATIVE.search, steps)):
+        advised = commands(BLOCK.sub(r"  \1", message))
+        if steps[1:] or advised[1:] or any(map(ALTERNATIVE.search, steps)):
             yield f"more than one next step in:\n{message}"
