@@ -16,7 +16,9 @@ from edgek.api.podspec.options import COMPOSE_PROJECT, COMPOSE_SERVICE
 from edgek.cli.cluster import stranded
 from edgek.cli.output import project_page, status_page
 from edgek.cluster.store.api import PutStatus
+from edgek.controllers.runtime.writes import edit
 from edgek.controllers.storage.stranded import by_removal
+from edgek.util.classes import evolve
 from tests.support.benches import controllerkit
 from tests.support.objects import storagekit as kit
 from tests.support.objects.verdicts import container
@@ -117,10 +119,16 @@ async def test_the_next_step_after_a_guessed_rename_overwrites_nothing(site, tmp
         assert "renamed" not in await edgek("status")
 
 
-async def test_a_dismissal_says_that_a_service_still_crashes(site, tmp_path):
+def crash_blog(site, ready, **state):
     (pod,) = site.snapshot.list(Pod, "blog")
-    site.run_pod(pod, ready=False)
-    container(site, pod, waiting="CrashLoopBackOff", restarts=3, code=1)
+    labels = {**pod.metadata.labels, COMPOSE_SERVICE: "web"}
+    site.commit(*edit(pod, evolve(pod, metadata=evolve(pod.metadata, labels=labels))))
+    site.run_pod(pod, ready=ready)
+    container(site, pod, restarts=3, code=1, ready=ready, **state)
+
+
+async def test_a_dismissal_says_that_a_service_still_crashes(site, tmp_path):
+    crash_blog(site, ready=False, waiting="CrashLoopBackOff")
     async with commands(site, tmp_path) as edgek:
         for flags in (["--dry-run"], []):
             said = await edgek("project", "dismiss", "blog", *flags)
@@ -131,7 +139,7 @@ async def test_a_dismissal_says_that_a_service_still_crashes(site, tmp_path):
 
 
 async def test_a_crash_loop_that_is_over_is_dismissed(site, tmp_path):
-    container(site, *site.snapshot.list(Pod, "blog"), restarts=3, code=1, ready=True, up_s=1)
+    crash_blog(site, ready=True, up_s=1)
     async with commands(site, tmp_path) as edgek:
         said = await edgek("project", "dismiss", "blog")
     assert re.match("Dismissed: Service .* of blog keeps crashing", said)
