@@ -81,6 +81,11 @@ def facts_of_status(status: Mapping[str, Any]) -> dict[str, str]:
     return denied.groupdict() if denied else {}
 
 
+def blames_role(message: str) -> bool:
+    """Return whether a Forbidden is about the user's role, and would not meet an administrator."""
+    return bool(re.search(r'forbidden: (User ".*" cannot|.*only a cluster administrator)', message))
+
+
 def first_definition(message: str) -> str:
     """Return the item that a cause without `otherField` names as defining the same object."""
     return _capture(r"already defined by (items\[\d+\])$", message)

@@ -114,7 +114,10 @@ def fail_over_and_move_back(site: Site) -> dict[str, set]:
     eventually(lambda: nodes_by_project(one) == at_home, "all projects to be on their host")
     assert {project: set(site.missing(project)) for project in site.visited()} == lost
 
-    say(one, re.findall(r"edgek project dismiss [\w -]+", said)[-1])
+    assert "`edgek status` still reports the lost writes" in said
+    status = one.attempt("edgek status --all").stdout
+    for step in sorted(set(re.findall(r"`(edgek project dismiss [\w-]+)`", status))):
+        say(one, step)
     require_clean(one)
     for project in site.visited():
         outages = site.log(project).outages(since=died_at)

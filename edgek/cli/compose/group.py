@@ -48,6 +48,8 @@ VERBS = {
 }
 # Every other verb changes nothing, or follows `Context.dry_run`.
 _WITHOUT_DRY_RUN = ("wait", "exec", "run", "cp")
+# A refusal of these keeps its details, which name what the file or the flags may not ask for.
+_CREATING = ("up", "create", "run")
 # What to use in place of Compose's other verbs
 _ELSEWHERE = {
     "attach": "use `edgek attach -n PROJECT deploy/SERVICE`, or `edgek compose logs -f`",
@@ -78,7 +80,7 @@ class ComposeVerbs(click.Group):
     def invoke(self, ctx: click.Context) -> object:
         message = "the agent is too old for this command"
         hint = "upgrade edgek on that host, or use `edgek apply -f FOLDER --wait`"
-        with _usage_errors_as_in_docker(), explaining_older_agent(message, hint):
+        with _usage_errors_as_in_docker(), explaining_older_agent(message, hint), _refusals(ctx):
             return super().invoke(ctx)
 
     def resolve_command(
@@ -119,6 +121,21 @@ def _usage_errors_as_in_docker() -> Iterator[None]:
     except click.UsageError as error:
         hint = f"see `{error.ctx.command_path} --help`" if error.ctx else ""
         raise Failure(error.format_message(), hint) from None
+
+
+@contextmanager
+def _refusals(ctx: click.Context) -> Iterator[None]:
+    """Name the command that a role does not allow, instead of the object that it has asked for."""
+    try:
+        yield
+    except Failure as failure:
+        from edgek.api.released_texts import blames_role
+
+        verb = ctx.invoked_subcommand
+        if failure.reason == "Forbidden" and verb not in _CREATING and blames_role(failure.message):
+            failure.message = f"your role does not allow `compose {verb}` for these services"
+            failure.hint = "ask an administrator to run this command"
+        raise
 
 
 def _note_dry_run(ctx: click.Context, _param: click.Parameter, given: bool) -> None:

@@ -212,7 +212,7 @@ class StartWait:
             return
         self._printed.add(report.point)
         taken = local_time.show(report.point_taken_at)
-        accept = f"edgek rollout accept deploy/{report.name} -n {self._context.namespace}"
+        accept = f"edgek update -n {self._context.namespace} {report.name} --accept"
         warn(
             "this continues an update that has not passed yet, so it gets no new restore point\n"
             f"  A failure returns to {printable(report.returns_to)} and the data of "

@@ -23,12 +23,13 @@ PATH = "/apis/edgek.dev/v1/status"
 @click.command(
     epilog=options.examples("""
 edgek status
-edgek status -n blog       only this Compose project
+edgek status blog          only this Compose project
 edgek status --all         also every object that has not settled
 edgek status -w            keep it up to date
 edgek status -o json
 """)
 )
+@click.argument("name", metavar="[PROJECT]", default="", shell_complete=complete.namespaces)
 @click.option("--all", "every", is_flag=True, help="Also list each object that is not Settled.")
 @click.option("-w", "--watch", is_flag=True, help="Keep printing changes.")
 @click.option(
@@ -41,9 +42,11 @@ edgek status -o json
     help="Show only this Compose project. JSON and YAML stay whole.",
 )
 @reports.form_option
-def status(every: bool, watch: bool, project: str, form: str) -> None:
+def status(name: str, every: bool, watch: bool, project: str, form: str) -> None:
     """Show the projects and what needs doing, the cluster's state, and the agent's health."""
-    client = Client()
+    if name and project and name != project:
+        raise click.UsageError("give either PROJECT or -n PROJECT")
+    client, project = Client(), name or project
     path = f"{PATH}?all={str(every or form != 'text').lower()}"
     if form == "text":
         path += "&projects=true"

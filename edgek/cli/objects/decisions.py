@@ -15,22 +15,23 @@ from edgek.util.humanize import ago
 
 def accept(client: Client, target: Target, doc: Doc, title: str = "") -> str:
     """End the probation of the update that `doc` shows, and return a line that says so."""
-    _ask(client, target, doc, ACCEPT, str(_open_number(target, doc)))
+    _ask(client, target, doc, ACCEPT, str(_open_number(target, doc, title)))
     return f"the update of {title or target} is accepted, and is not rolled back any more"
 
 
 def extend(client: Client, target: Target, doc: Doc, by_s: float, title: str = "") -> str:
     """Move the deadline of the update that `doc` shows, and return a line that says so."""
-    _ask(client, target, doc, EXTEND, f"{_open_number(target, doc)} {math.ceil(by_s)}")
+    _ask(client, target, doc, EXTEND, f"{_open_number(target, doc, title)} {math.ceil(by_s)}")
     return f"the update of {title or target} has {ago(by_s)} more to become ready"
 
 
-def _open_number(target: Target, doc: Doc) -> int:
+def _open_number(target: Target, doc: Doc, title: str) -> int:
     """Return the number of the workload's open attempt. Raises Failure if it has none."""
     update = update_of(doc)
     if update is None or not update.is_open:
-        hint = f"see: edgek why {target.at(doc['metadata']['namespace'])}"
-        raise Failure(f"{target} has no update on probation", hint)
+        project = doc["metadata"]["namespace"]
+        hint = f"see: edgek why {project if title else target.at(project)}"
+        raise Failure(f"{title or target} has no update on probation", hint)
     return update.number
 
 

@@ -11,8 +11,8 @@ import click
 from edgek.api.document import Doc
 from edgek.cli import options
 from edgek.cli.console import Terminal
-from edgek.cli.objects import newer_versions
-from edgek.cli.objects.probation_wait import ProbationWait
+from edgek.cli.objects import decisions, newer_versions
+from edgek.cli.objects.probation_wait import EXTENSION_S, ProbationWait
 from edgek.cli.objects.rollout import undo_open
 from edgek.cli.output import formats as output
 from edgek.cli.output import reports
@@ -23,6 +23,7 @@ from edgek.client.http import Client
 from edgek.client.watching import Deadline, timed_out
 from edgek.procedures import point_question
 from edgek.projects.compose.names import dns_name
+from edgek.projects.membership import service_of
 
 _HEAD = ("NAMESPACE", "WORKLOAD", "IMAGE", "RUNNING", "OFFERED", "AGE", "SIZE", "STATE")
 _COLUMNS = ("image", "running", "offered", "age", "size")
@@ -34,19 +35,25 @@ Ask = Callable[..., list[Doc]]
     epilog=options.examples("""
 edgek update                        list what has a newer image
 edgek update -n blog web            update one service
-edgek update -n blog                update a project; a terminal is asked first
-edgek update -n blog --all          the same, without that question
+edgek update -n blog web --accept   keep its new version, and end the probation
+edgek update blog                   update a project; a terminal is asked first
+edgek update blog --all             the same, without that question
 edgek update --all                  update every project, one at a time
 """)
 )
-@options.objects_argument("[SERVICE | KIND/NAME]...")
+@options.objects_argument("[PROJECT | SERVICE... | KIND/NAME...]")
+@click.option("--accept", is_flag=True, help="End a service's probation, and keep its update.")
+@click.option("--extend", is_flag=True, help="Give a service's update 10 more minutes.")
 @click.option("--all", "everything", is_flag=True, help="Update all that has a newer image.")
 @click.option("--dry-run", is_flag=True, help="Only say what would be updated.")
 @options.namespace_option
 @options.timeout_option("30m")
 @reports.form_option
 def update(
+    *,
     args: tuple[str, ...],
+    accept: bool,
+    extend: bool,
     everything: bool,
     dry_run: bool,
     namespace: str,
@@ -62,11 +69,18 @@ def update(
     is_named = bool(args) or options.is_typed("namespace")
     if options.is_typed("namespace") and not _begins_with_kind(args):
         args = tuple(word if "/" in word else f"deploy/{dns_name(word)}" for word in args)
+    client = Client()
     if len(args) == 1 and "/" not in args[0]:
-        hint = f"for a project, write -n {args[0]}; for a service, -n PROJECT {args[0]}"
-        raise Failure(f"specify what {args[0]} is", hint)
+        from edgek.cli import naming
+
+        namespace, args = naming.existing(client, args[0])["name"], ()
+    if accept or extend:
+        if len(args) != 1 or (accept and extend) or everything or dry_run or form != "text":
+            raise click.UsageError("write only -n PROJECT SERVICE, and either --accept or --extend")
+        click.echo(_decide(client, targets.one(args), namespace, accept=accept))
+        return
     names = [f"{it.kind.name}/{it.name}" for it in targets.named(args)] if args else []
-    client, scope = Client(), namespace if is_named or namespace != "default" else ""
+    scope = namespace if is_named or namespace != "default" else ""
 
     def path(verb: str, where: str) -> str:
         query = {"namespace": where, "workload": names, "dryRun": ["All"] * dry_run}
@@ -111,6 +125,15 @@ def update(
         say("\n".join(lines))
     if faults:
         raise Failure("; ".join(faults))
+
+
+def _decide(client: Client, target: targets.Target, project: str, *, accept: bool) -> str:
+    """Accept or extend an open update, and return a line that says so. Raises Failure."""
+    doc = client.get(target.kind.path(project, target.name))
+    title = f"service {target.name}" if service_of(doc) else ""
+    if accept:
+        return decisions.accept(client, target, doc, title)
+    return decisions.extend(client, target, doc, EXTENSION_S, title)
 
 
 def _is_meant(project: str, due: Sequence[Doc]) -> bool:
@@ -194,8 +217,7 @@ def _listing(client: Client, items: Sequence[Doc], *, takes: bool) -> str:
     if not all(it["checked"] for it in items):
         lines.append("The registries were not asked about the workloads that you may not change.")
     if not takes and (offered := [it for it in items if it["state"] == "Offered"]):
-        one = f"edgek update -n {offered[0]['namespace']}"
-        lines.append(f"To update a project, run `{one}`, or for all, `edgek update --all`.")
+        lines.append(f"To update a project, run `edgek update -n {offered[0]['namespace']}`.")
     return "\n".join(lines)
 
 

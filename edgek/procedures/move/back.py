@@ -81,11 +81,10 @@ def run(client: Client, plan: Plan, console: Console, deadline: Deadline) -> Res
             result.items.append(moved)
             say_lines(console, report.arrival_lines(moved))
             running.require_ready(moved)
+    if lacking := [it["project"] for it in result.items if _lacks_writes(client, it["project"])]:
+        console.say(f"`edgek status` still reports the lost writes of {', '.join(lacking)}.")
     left = [old for moved in result.items for old in moved["oldFolders"]]
     say_lines(console, report.old_home_lines(left))
-    if names := " ".join(i["project"] for i in result.items if _lacks_writes(client, i["project"])):
-        command = f"edgek project dismiss {names}"
-        console.say(f"To accept the losses that `edgek status` reports, run: {command}")
     return result
 
 

@@ -95,7 +95,7 @@ def _staying_line(place: StayingPlace, node: str) -> str:
     if place["kind"] == "path":
         wait = f"{users} will wait until {place['newPath']} on {node} has files"
         return f"The host path {name} cannot follow: {wait}."
-    line = f"The claim {name} cannot follow, because {place['why']}."
+    line = f"The volume {name} cannot follow, because {place['why']}."
     return f"{line} {users} will stay with it, or wait if other data has moved." if users else line
 
 
@@ -108,7 +108,8 @@ def waiting_line(project: str, service: Unready) -> str:
 def result_lines(result: Result) -> Iterator[str]:
     """Say where the project is now, and what is left of its old home."""
     yield from arrival_lines(result)
-    if result["home"]:
+    # The usual command goes without saying, but one with flags does not.
+    if result["home"] and not result["home"]["command"].endswith(" edgek compose up -d"):
         yield f"To change it, edit it there and run: {result['home']['command']}"
     yield from old_home_lines(result["oldFolders"])
 
@@ -119,9 +120,9 @@ def arrival_lines(result: Result) -> Iterator[str]:
     yield from result["notes"]
     yield from addresses.change_lines(result.get("addresses", ()), is_done=True)
     for service in result["unready"]:
-        kind, _, name = service["workload"].partition("/")
+        name = service.get("service") or service["workload"].partition("/")[2]
         if is_left_waiting(result, service):
-            yield f"{name} is not running yet. See: edgek why {kind}/{name} -n {project}"
+            yield f"{name} is not running yet, and `edgek status` says what it waits for."
 
 
 def old_home_lines(folders: list[OldFolder]) -> Iterator[str]:

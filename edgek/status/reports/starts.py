@@ -124,7 +124,11 @@ def _report(workload: Workload, snapshot: Snapshot, now: float) -> Report:
             returns_to=_returns_to(workload, snapshot, now),
         )
         return report._replace(point=point.key.name, point_age_s=age_s, way_back=restore)
+    from edgek.status.words import rollbacks  # An agent without updates does not need its memory.
+
     has_snapshots = group.claims if group else update.data
+    if not has_snapshots and (tags := rollbacks.replaced_tags([workload])):
+        return report._replace(way_back=rollbacks.put_back(tags.values(), workload))
     undo = command("rollout undo", workload.key)
     return report._replace(way_back=f"{undo} --with-data" if has_snapshots else undo)
 

@@ -70,6 +70,11 @@ def _commands(project: str, snapshot: Snapshot) -> Iterator[tuple[str, str]]:
         if restart := wording.compose_command("restart", pod, snapshot):
             yield command("delete", pod.key), f"`{restart}`"
             yield f"edgek get pods{namespace_flag(pod.key)}", f"`edgek compose -p {project} ps`"
+    for service in filter(compose_name, snapshot.list(Deployment, project)):
+        update = wording.update(service)
+        yield command("update", service.key), f"`{update}`"
+        yield command("rollout accept", service.key), f"`{update} --accept`"
+        yield command("rollout retry", service.key), f"`{wording.retry(service)}`"
     for claim in snapshot.list(PersistentVolumeClaim, project):
         dismiss = f"edgek dismiss pvc/{claim.key.name} -n {project}"
         yield dismiss, f"`edgek project dismiss {project}`"

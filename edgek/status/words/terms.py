@@ -41,6 +41,11 @@ _PHRASES = {
     "pods do not use it": "its services do not use it",
     "pods keep being replaced": "its containers keep being replaced",
     "readiness probe": "health check",
+    "correct the probe": "correct the health check",
+    "take pods again": "take services again",
+    "a cordoned node": "a cordoned host",
+    "although pods have used it": "although services have used it",
+    "the new template": "the new version",
 }
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 from edgek.api import released_texts
 from edgek.api.advice import command
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.kinds.pod import Pod
 from edgek.api.stored.group_record import PROBATION, RESTORE, REVERTING
 from edgek.api.stored.update_record import Update, update_of
 from edgek.api.workload import Workload
@@ -22,10 +23,11 @@ from edgek.projects.updates.attempts.group_state import GroupState
 from edgek.projects.updates.points import timeline
 from edgek.projects.updates.records import empty_points
 from edgek.projects.updates.triggers import followed_tags
+from edgek.status.behaviours import published
 from edgek.status.behaviours.registry import settled
 from edgek.status.explain import offers, open_updates, undone
 from edgek.status.explain.rewinds import caution
-from edgek.status.words import rewinds, rollbacks
+from edgek.status.words import general, rewinds, rollbacks
 from edgek.status.words.draft import Draft
 from edgek.status.words.terms import reworded
 from edgek.util.classes import evolve
@@ -43,6 +45,10 @@ def draft(cause: Cause, snapshot: Snapshot, now: float) -> Draft | None:
     update = update_of(obj)
     if update is None:
         return None
+    if _is_silent_port(cause, obj, update, snapshot):  # The upgrade's own message has the step.
+        plain = general.draft(cause, snapshot)
+        choices = (plain.step, *plain.choices)
+        return evolve(plain, step="", choices=choices)
     if cause.state == WARNING:
         return _warning(cause, obj, update, snapshot, now)
     verdict = settled(obj, snapshot, now)
@@ -60,6 +66,15 @@ def draft(cause: Cause, snapshot: Snapshot, now: float) -> Draft | None:
     if cause.state == SETTLING or (state.phase == REVERTING and cause.source.kind == "Pod"):
         return _under_way(obj, update, state, snapshot)
     return None
+
+
+def _is_silent_port(cause: Cause, workload: Workload, update: Update, snapshot: Snapshot) -> bool:
+    """Return whether the cause is a published port of a new version that its ports hold up."""
+    pod = snapshot.find(cause.source)
+    if not (update.is_open and isinstance(pod, Pod) and port_check.fault(workload, pod, snapshot)):
+        return False
+    verdict = published.judged(pod, Settled(SETTLED, since_s=published.MISTAKE_S))
+    return cause.reason in (verdict.reason, *(it.text for it in verdict.warnings))
 
 
 def _offered(cause: Cause, snapshot: Snapshot) -> Draft | None:
@@ -93,7 +108,7 @@ def _warning(
         f"see what it does with `{wording.compose_command('logs', workload, snapshot)}`",
         (
             _way_back(workload, update, snapshot),
-            f"Give it more time with `{command('rollout extend', workload.key)}`.",
+            f"Give it more time with `{wording.update(workload)} --extend`.",
         ),
         service=service,
         action="logs",
@@ -165,7 +180,7 @@ def _not_working(workload: Workload, update: Update, snapshot: Snapshot, now: fl
         _way_back(workload, update, snapshot),
         (
             f"Read its log with `{wording.compose_command('logs', workload, snapshot)}`.",
-            f"Keep it as it is with `{command('rollout accept', workload.key)}`.",
+            f"Keep it as it is with `{wording.update(workload)} --accept`.",
         ),
         service=service,
     )

@@ -176,7 +176,10 @@ def test_a_failed_up_goes_back_to_before_the_migration_on_another_host(
     until(lambda: owner.starts() == "good good", "the data is as before the migration", 180)
 
     owner.compose("pull")
-    retry = re.search("`edgek (compose up -d --retry)`", owner.compose("up", "-d").stderr)
+    said = owner.compose("up", "-d").stderr
+    if f"`edgek why {owner.name}` has the other choices" in said:
+        said = owner.node.edgek("why", owner.name)
+    retry = re.search("`edgek (compose up -d --retry)`", said)
     owner.compose(*MIGRATE)
     assert retry
     assert owner.starts() == "good good migrate-good"

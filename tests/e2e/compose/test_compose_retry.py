@@ -41,7 +41,11 @@ def test_a_retry_runs_what_the_file_names_after_a_point(host, name, tag, meanwhi
     project.edgek("compose exec -T app sh -c >/data/versions")
     project.edgek(f"compose {meanwhile}")
     project.edgek("compose --dry-run up -d --retry")
-    assert "edgek compose up -d --retry" in project.edgek("compose up -d", 1).stderr
+    said = project.edgek("compose up -d", 1).stderr
+    if f"`edgek why {name}` has the other choices" in said and "nothing was started" not in said:
+        assert "--retry" not in said
+        said = project.edgek(f"why {name}").stdout
+    assert "edgek compose up -d --retry" in said
 
     output = project.edgek("compose up -d --retry").stderr
     assert "undone" not in output

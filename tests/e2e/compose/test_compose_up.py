@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -33,7 +34,7 @@ def test_an_edited_tag_is_an_update_and_stays_undone(host):
     assert "Restore point" in output
     assert "edgek project restore edited --before-update" in output
     assert project.versions() == {"one", "two"}
-    project.edgek("rollout accept deploy/app -n edited")
+    project.edgek("update -n edited app --accept")
 
     project.write(app=project.load("3", "three", "echo no such column; exit 1"), db=shell(RUN))
     assert "no such column" in project.edgek("compose up -d", 1).stderr
@@ -137,7 +138,8 @@ def test_an_undone_import_with_a_migration_fails_only_once(host):
     project.edgek("compose up -d", 1)
     assert project.versions() == {"one"}
     output = project.edgek("compose up -d").stderr
-    assert "edgek compose up -d --retry" in output
+    assert "`edgek why moved` has the other choices" in output
+    assert "edgek compose up -d --retry" in project.edgek("why moved").stdout
     assert "Created" not in output, "the rollback keeps the migration"
 
     project.load("latest", "three", RUN)
@@ -158,6 +160,45 @@ def test_a_version_that_never_listens_is_left_to_the_owner(host):
     project.edgek(f"{way_back} --yes")
     assert "was undone" in project.edgek("compose up -d").stderr
     assert project.versions() == {"one"}
+
+
+def test_a_silent_published_port_adds_no_step_to_that_of_its_upgrade(host):
+    project = Project(host, "silent")
+    ports = {"ports": ["30304:80"]}
+    project.write(app=project.load("1", "one", "exec httpd -f -p 80") | ports)
+    project.edgek("compose up -d")
+    project.write(app=project.load("2", "two", RUN) | ports)
+    project.edgek("compose up -d", 1)
+    until(lambda: "behind the published port" in host.edgek("why", "silent"), "the warning", 60)
+    assert project.edgek("status silent").stdout.count("Next:") == 1
+    project.edgek(re.search("`edgek (update .* --accept)`", project.edgek("why").stdout)[1])
+    until(lambda: "Next: if that port" in host.edgek("why", "silent"), "the update passes", 30)
+    assert "No newer image" in project.edgek("update silent").stdout
+
+
+@pytest.mark.parametrize("meanwhile", ["ps", "up -d"])
+def test_one_command_brings_back_a_removed_volume(host, meanwhile):
+    project = Project(host, f"trashed-{meanwhile[:2]}")
+    project.write(app=project.load("1", "one", RUN))
+    project.edgek("compose up -d")
+    mark = "exec", "-T", "app", "sh", "-c", "echo kept >>/data/versions"
+    host.edgek("compose", *mark, cwd=project.folder)
+    (step,) = re.findall("^  edgek (.*)", project.edgek("compose down -v").stderr, re.M)
+    project.edgek(f"compose {meanwhile}")
+    project.edgek(step)
+    project.edgek("compose up -d --wait")
+    assert "kept" in project.versions()
+
+
+def test_a_project_without_data_goes_back_by_its_tag(host):
+    project = Project(host, "stateless")
+    old, new = (project.load(tag, tag, RUN) | {"volumes": []} for tag in "12")
+    said = []
+    for app in (old, new, old):
+        (project.folder / "compose.yaml").write_text(json.dumps({"services": {"app": app}}))
+        said.append(project.edgek("compose up -d").stderr)
+    assert "To go back: put localhost/stateless:1 back" in said[1]
+    assert "stateless:1" in project.edgek("compose ps").stdout
 
 
 def test_a_failure_for_good_ends_the_wait_until_it_is_mended(host):

@@ -129,7 +129,9 @@ def move_back(one: Node, two: Node, page: str, back: str) -> None:
     until(lambda: set(pods(one).values()), {one.name})
     until(lambda: (visit(ADDRESS, 8080), carries(one), carries(two)), (page, True, False))
     assert visit(one.address, 9090)
-    say(one, re.findall(r"edgek project dismiss .*", said)[0] + " plain")
+    assert "`edgek status` still reports the lost writes" in said
+    status = say(one, "edgek status", code=None)
+    say(one, re.findall(r"`(edgek project dismiss shop)`", status)[0] + " plain")
     one.settled()
     assert back not in say(one, "edgek status")
     assert "No project has to move back" in say(one, back)

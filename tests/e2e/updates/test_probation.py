@@ -219,7 +219,7 @@ def test_up_says_where_a_failure_returns_after_a_version_that_does_not_work(forg
     forge.publish("better")
     said = forge.up("better").stderr
     assert f"A failure returns to {REGISTRY}/{forge.name}:latest and the data of " in said
-    (accept,) = re.findall(r"`edgek (rollout accept .*)`", said)
+    (accept,) = re.findall(r"`edgek (update .* --accept)`", said)
     forge.host.edgek(*accept.split())
     until(lambda: forge.phase() == "Passed", "the update passes", 30)
 

@@ -73,6 +73,8 @@ async def test_status_opens_with_the_projects_and_can_show_one(site, tmp_path):
         assert "1 problem, listed above" in figures
         assert "remedy" not in figures
         wiki = await edgek("status", "-n", "wiki")
+        assert await edgek("status", "wiki") == wiki
+        assert "either" in await edgek("status", "wiki", "-n", "blog", code=2)
         assert "blog" not in wiki
         assert "1 problem elsewhere" in wiki
         assert "everything is shown" in await edgek("status", "-n", "nope")
@@ -206,3 +208,12 @@ async def test_a_running_project_names_its_stopped_services(site, tmp_path):
     applied(json.dumps(db))(site)
     async with commands(site, tmp_path) as edgek:
         assert "Running (db stopped)" in await edgek("why", "blog")
+
+
+async def test_update_takes_a_project_and_decides_only_about_a_service(site, tmp_path):
+    async with commands(site, tmp_path) as edgek:
+        assert 'there is no project "blgo"' in await edgek("update", "blgo", code=1)
+        assert "-n PROJECT SERVICE" in await edgek("update", "blog", "--accept", code=2)
+        accept = "update", "-n", "blog", "web", "--accept"
+        await edgek(*accept, "--dry-run", code=2)
+        assert "service web has no update on probation" in await edgek(*accept, code=1)

@@ -89,6 +89,9 @@ async def test_an_editor_stops_all_of_a_project_or_nothing(edgek):
     await edgek("apply", "-f", file)
     bob = f"--kubeconfig={await create(edgek, 'bob', '--role=edit', '-n', 'shop')}"
     assert '"db" is forbidden' in await edgek(bob, "stop", "-n", "shop", "--all", code=1)
+    said = await edgek(bob, "compose", "-p", "shop", "stop", code=1)
+    assert "your role does not allow `compose stop`" in said
+    assert "deployment" not in said
     assert [doc["spec"]["replicas"] for doc in edgek.world.store.list("Deployment").docs] == [1, 1]
 
 

@@ -144,9 +144,10 @@ async def test_an_open_update_is_extended_and_accepted(world, tmp_path):
     await world.store.commit(edit(ds, with_annotations(ds, {f"{PREFIX}n1": record.text()})))
     assert "between 1 and" in await edgek("rollout", "extend", "ds/app", "--by", "0", code=1)
     await edgek("rollout", "extend", "ds/app", "--by", "1h")
+    await edgek("update", "ds/app", "--extend")
     await edgek("rollout", "accept", "ds/app")
     annotations = world.store.get(key)["metadata"]["annotations"]
-    assert (annotations[EXTENDED], annotations[ACCEPTED]) == ("7 3600", "7")
+    assert (annotations[EXTENDED], annotations[ACCEPTED]) == ("7 4200", "7")
 
 
 async def test_an_undo_with_data_that_has_no_snapshots_changes_nothing(world, tmp_path):

@@ -250,7 +250,7 @@ def all_move_back(world: FailoverWorld) -> None:
     world.net.run(world.rng.uniform(SEEN_S, 2 * PASS_S))
     expect(is_advised(), "status does not name the command")
     moved = terminal.run(world.rng.choice(world.agents), f"{command} --yes")
-    expect(not moved.failure and "project dismiss" in moved.output, f"the move gives {moved}")
+    expect(not moved.failure and "the lost writes of" in moved.output, f"the move gives {moved}")
     world.await_running(FIRST, home)
     world.net.run(SEEN_S)
     expect(not is_advised(), "the advice outlasts the move")

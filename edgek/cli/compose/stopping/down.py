@@ -106,15 +106,14 @@ def remove_services(context: Context) -> None:
 
 
 def _mention_grant(context: Context) -> None:
-    """Name the commands that take the place of `mv` and `rm -r`, which a grant's mount hinders."""
+    """Point to the commands that replace `mv` and `rm -r`, which a grant's mount hinders."""
     name = context.namespace
     granted = [] if context.client.remote else trust.granted_folders()
     folder = origin.recorded(context.client, name).folder if granted else ""
     if folder and any(Path(path).is_relative_to(folder) for path in granted):
         Terminal().note(
             f"{folder} keeps its grant, so `mv` and `rm -r` may find it busy.\n"
-            f"  To rename the folder: edgek project move {name} :PATH\n"
-            f"  To end the project:   edgek project remove {name}"
+            "  `edgek help project` has the commands that move and remove a project."
         )
 
 

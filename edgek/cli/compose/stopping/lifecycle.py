@@ -89,7 +89,7 @@ def restart(context: Context, names: Sequence[str], timeout: int | None) -> None
     away = ending.unreachable_hosts(context.client, context.namespace)
     for service in chosen:
         for node in {pod["spec"].get("nodeName") for pod in service.pods}.intersection(away):
-            raise Failure(f"nothing was restarted: node {node} of {service.name} is unreachable")
+            raise Failure(f"nothing was restarted: host {node} of {service.name} is unreachable")
     _warn_of_own_files(context, chosen)
     # The service may carry the caller's own connection, as a VPN does.
     on_hangup = signal.signal(signal.SIGHUP, signal.SIG_IGN)

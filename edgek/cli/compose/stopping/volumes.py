@@ -92,10 +92,8 @@ def trash(context: Context, claims: Sequence[Doc]) -> None:
         lines = [
             "The data and its snapshots stay in the trash for a day.",
             "No restore point has these volumes any more.",
-            "A cluster administrator can get the data back. Before the next `up`:",
+            "To get the data back, even after the next `up`, an administrator runs:",
         ]
-        lines += [f"  edgek volume undelete {name} -n {namespace}" for name in bound]
-        lines += ["After an `up`:"]
         lines += [f"  edgek volume recover {name} -n {namespace} --from trash" for name in bound]
         click.echo("\n".join(lines), err=True)
 

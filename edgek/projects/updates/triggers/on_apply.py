@@ -21,7 +21,6 @@ from edgek.api.workload import WORKLOADS, Workload
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Apply, Write
 from edgek.config import Config
-from edgek.projects import wording
 from edgek.projects.membership import compose_project
 from edgek.projects.project import Project
 from edgek.projects.updates import history, probation
@@ -107,11 +106,12 @@ def warnings(
         names = digests.names_in(service.template())
         is_updated = service.key in updated
         keeps_images = names == digests.names_in(entry.template) and not is_updated
+        # The service's verdict has the next step, and the retry among its choices.
+        choices = f"`edgek why {service.key.namespace}` has the other choices."
         if keeps_images and stays_undone(service, snapshot):
             yield (
                 f"{service.key.name}: what this file asks for was undone, so the earlier image and "
-                "settings keep running; to try the file again, run "
-                f"`{wording.retry(service)}`"
+                f"settings keep running. {choices}"
             )
         for container in service.template().spec.every_container:
             name = container.image or ""
@@ -121,8 +121,7 @@ def warnings(
             if not is_updated and history.is_undone(own, ImageVersion(image=name)):
                 yield (
                     f"{container.name}: the file names {name}, which was undone, so {runs} runs, "
-                    "and further edits apply to it; to try the undone one again, "
-                    f"run `{wording.retry(service)}`"
+                    f"and further edits apply to it. {choices}"
                 )
                 continue
             if runs in unstarted:  # The data is still that of the good version.

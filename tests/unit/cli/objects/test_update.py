@@ -77,6 +77,12 @@ def test_a_namespace_is_updated_alone(agent):
     assert (run(["update", "-n", "shop"]), agent.taken) == (0, ["shop"])
 
 
+def test_a_bare_name_is_that_of_a_project(agent, monkeypatch):
+    monkeypatch.setattr("edgek.client.projects.listed", lambda _: [{"name": "shop"}])
+    agent.states["shop"] = ["Offered", "Current"]
+    assert (run(["update", "shop"]), agent.taken) == (0, ["shop"])
+
+
 def test_an_update_that_needs_a_person_is_not_waited_for(agent):
     agent.states["shop"] = ["Offered", "Waiting"]
     assert run(["update", "-n", "shop"]) == 1
