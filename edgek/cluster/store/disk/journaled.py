@@ -83,9 +83,13 @@ class Journaled:
                 f"open store: {folder}: its journal: {error.strerror}",
                 hint="the state directory must belong to the user edgek runs as",
             ) from error
+        # All groups until the next checkpoint share this reader. Each new one changes LMDB's lock
+        # file, so that even a status, which stays in memory, would wake the disk.
+        self._base = databases.read()
         try:
             self._recover()
         except BaseException:
+            self._base.close()
             if self._journal is not None:
                 self._journal.close()
             raise
@@ -94,7 +98,7 @@ class Journaled:
         return self._memtable.snapshot(self._databases.read())
 
     def write(self) -> Staging:
-        return Staging(self.read())
+        return Staging(self._memtable.snapshot(self._base))
 
     def prepare(self, txn: WriteTxn, put: Callable[[Txn], None]) -> None:
         """Stage the changes and encode their record, if the journal is usable. A commit that was
@@ -144,6 +148,7 @@ class Journaled:
     def close(self) -> None:
         if self._journal is not None:
             self._journal.close()
+        self._base.close()
         self._databases.close()
 
     # --- the two ways to the disk --------------------------------------------------------
@@ -180,7 +185,9 @@ class Journaled:
                 put(txn)
             txn.put(layout.META, _MARKER_KEY, _marker(txn, generation))
 
-        self._databases.commit(put_all).close()
+        base = self._databases.commit(put_all)
+        self._base.close()
+        self._base = base
         self._start_anew(generation)
 
     def _start_anew(self, generation: bytes) -> None:

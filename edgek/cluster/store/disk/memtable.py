@@ -112,7 +112,7 @@ class Snapshot:
 
 
 class Staging:
-    """A `layout.Txn`: the changes of one group over a snapshot, which it closes."""
+    """A `layout.Txn`: the changes of one group over a snapshot."""
 
     def __init__(self, below: Snapshot) -> None:
         self._below = below
@@ -160,7 +160,7 @@ class Staging:
         self.changes.setdefault(db, {})[key] = None
 
     def close(self) -> None:
-        self._below.close()
+        """The snapshot stays open, because the next group shares its base."""
 
 
 def _count_each(reader: Reader, db: str) -> int:

@@ -8,6 +8,7 @@ import json
 import os
 import re
 import shutil
+import subprocess
 import threading
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing
@@ -131,6 +132,25 @@ async def test_databases_that_are_put_back_alone_bring_no_old_records_with_them(
         after = crash(mixed, tmp_path / "after")
     async with opened(after) as store:
         assert store.get(WEB)["spec"]["replicas"] == 7
+
+
+async def test_a_status_changes_no_file_of_the_store(tmp_path):
+    def synced_times():
+        times = {}
+        for path in (tmp_path / "store").iterdir():
+            # After a sync, a write through a mapping changes the time too. It takes another
+            # process, because closing the lock file would release this one's locks.
+            subprocess.run(["sync", path], check=True)
+            times[path.name] = path.stat().st_mtime_ns
+        return times
+
+    async with opened(tmp_path) as store:
+        await store.commit([Create(WEB, DOC)])
+        before = synced_times()
+        await trio.sleep(0.05)  # A file's time is coarse.
+        await store.commit([PutStatus(WEB, {"replicas": 1})])
+        assert store.get(WEB)["status"] == {"replicas": 1}
+        assert synced_times() == before
 
 
 async def test_a_crash_loses_status_at_most_and_no_revision_comes_back(tmp_path):
