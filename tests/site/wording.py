@@ -54,6 +54,8 @@ def faults(text: str, projects: Iterable[str], is_list: bool) -> Iterator[str]:
     for line in LOG_LINE.sub("", text).splitlines():
         is_below_projects |= line.startswith("Node: ")
         is_figure = is_below_projects and AGENT_FIGURE.match(line)
+        if is_figure and commands(line):
+            yield f"a further step among the figures: {line}"
         if is_figure and not any(project in line for project in projects):
             continue
         if word := KUBERNETES_WORD.search(line):

@@ -23,6 +23,12 @@ def test_a_block_of_commands_is_one_step(text, is_faulty):
     assert any(wording.faults(text, (), is_list=False)) == is_faulty
 
 
+def test_the_agents_figures_may_advise_nothing():
+    page = "Node:        one\nPressure:    one: low on disk space"
+    assert not any(wording.faults(page, (), is_list=True))
+    assert any(wording.faults(f"{page} (`edgek volume rm` helps)", (), is_list=True))
+
+
 def test_every_command_of_a_block_is_advised():
     (step,) = wording.next_steps(BLOCK)
     assert wording.commands(step) == ["sudo edgek host revoke folder /a", "sudo rm -r /a/data"]

@@ -31,7 +31,7 @@ from edgek.api.kinds.pod_state import EVICTED
 from edgek.api.machinery import times
 from edgek.api.meta import Condition, ObjectKey, set_condition
 from edgek.api.pod import Pod, PodStatus
-from edgek.api.podspec.options import COMPOSE_PROJECT
+from edgek.api.podspec.options import COMPOSE_SERVICE
 from edgek.api.workload import OnNodeLost, on_node_lost
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.runtime.types import DONE, Controller, Notice, Result
@@ -183,7 +183,7 @@ def pressure_message(node: Node, snapshot: Snapshot) -> str | None:
     staying = [p for p in here if new_node(p, node, rooms, snapshot) is None]
     # The owner of a Compose project gets the step for this disk in its message.
     has_projects = any(
-        COMPOSE_PROJECT in p.metadata.labels for p in snapshot.on_node(node.key.name)
+        COMPOSE_SERVICE in p.metadata.labels for p in snapshot.on_node(node.key.name)
     )
     hint = "" if has_projects else _hint(node)
     if not here:
