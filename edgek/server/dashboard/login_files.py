@@ -16,6 +16,7 @@ log = logging.getLogger(__name__)
 
 FORMAT = 1
 ID_CHARS = 10
+_TIME_MAX = 10**11  # It is in the year 5138, which can still be shown as a date.
 
 
 @frozen(kw_only=True)
@@ -84,6 +85,12 @@ def _read(path: Path) -> Login:
         uid=str(saved["uid"]),
         key_fingerprint=str(saved["key_fingerprint"]),
         address=str(saved["address"]),
-        created=int(saved["created"]),
-        expires=int(saved["expires"]),
+        created=_time(saved["created"]),
+        expires=_time(saved["expires"]),
     )
+
+
+def _time(saved: float) -> int:
+    if not 0 <= saved < _TIME_MAX:
+        raise ValueError(f"{saved} is not a time in seconds")
+    return int(saved)

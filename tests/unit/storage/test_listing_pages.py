@@ -70,3 +70,11 @@ def test_only_the_whole_listing_decides_that_a_volume_was_emptied(left, is_empti
 def test_a_stored_note_is_read_only_for_its_generation():
     assert spare_note.read(FIXTURES / "copies", 7) == {b"data/db", b"data/\xff"}
     assert spare_note.read(FIXTURES / "copies", 8) is None
+
+
+def test_a_damaged_note_has_all_paths_compared(tmp_path):
+    whole = (FIXTURES / "copies/spare.json").read_text()
+    edited = [whole.replace('"data/db", ', other) for other in ("", '"data/dc", ', "null, ")]
+    for text in ("", "null", "[]", "{}", whole[:40], *edited):
+        (tmp_path / "spare.json").write_text(text)
+        assert spare_note.read(tmp_path, 7) is None, text

@@ -7,6 +7,7 @@ anything else happens to either tree. A release that does not know it removes it
 
 from __future__ import annotations
 
+import hashlib
 import json
 import os
 from collections.abc import Iterable
@@ -21,18 +22,29 @@ PATHS_MAX = 50_000
 
 def read(place: str, generation: int) -> set[bytes] | None:
     """Return the paths that may differ from this generation, or None if any may."""
-    with suppress(FileNotFoundError, ValueError), open(f"{place}/{NAME}", "rb") as file:
+    damaged = suppress(OSError, ValueError, KeyError, TypeError, AttributeError)
+    with damaged, open(f"{place}/{NAME}", "rb") as file:
         note = json.load(file)
-        if note["version"] == VERSION and note["generation"] == generation:
-            return {path.encode("latin-1") for path in note["paths"]}
+        paths = {path.encode("latin-1") for path in note["paths"]}
+        if note == _note(generation, paths):
+            return paths
     return None
 
 
 def write(place: str, generation: int, paths: Iterable[bytes]) -> None:
-    names = sorted(path.decode("latin-1") for path in paths)
-    note = {"version": VERSION, "generation": generation, "paths": names}
     with suppress(OSError):  # Without it, the next pass only takes longer.
-        on_disk.write(f"{place}/{NAME}", note)
+        on_disk.write(f"{place}/{NAME}", _note(generation, paths))
+
+
+def _note(generation: int, paths: Iterable[bytes]) -> dict[str, object]:
+    """It has a checksum, because a damaged path would leave an outdated file in the copy."""
+    ordered = sorted(paths)
+    return {
+        "version": VERSION,
+        "generation": generation,
+        "paths": [path.decode("latin-1") for path in ordered],
+        "sha256": hashlib.sha256(b"\0".join([b"%d" % generation, *ordered])).hexdigest(),
+    }
 
 
 def remove(place: str) -> None:

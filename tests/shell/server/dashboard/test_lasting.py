@@ -202,7 +202,8 @@ async def test_the_stored_format_is_read_beside_damaged_files_and_only_in_its_cl
     async with serving_tls(tmp_path, now=lambda: 1_800_000_001) as site:
         await site.admin("POST", LASTING)
         folder = shutil.copytree(FIXTURES / "logins", site.port.logins_folder)
-        for number, text in enumerate(("", "[]", '{"format": 1}', '{"format": 2}')):
+        endless = (folder / "6b43ccdf8b.json").read_text().replace("1802592000", "1802e92000")
+        for number, text in enumerate(("", "[]", '{"format": 1}', '{"format": 2}', endless)):
             (folder / f"{number}.json").write_text(text)
         assert await status(site, "edgek.session.sample") == 401
         site.port.trust.cluster_id = "sample"
