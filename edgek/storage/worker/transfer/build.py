@@ -11,7 +11,7 @@ import shutil
 import stat
 import tempfile
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import IO, TYPE_CHECKING, Any
 
 from edgek.storage.layout import on_disk
@@ -78,6 +78,8 @@ class Build:
         self.changing = list[bytes]()  # the large files that are unstable
         # The paths that differ from the complete generation, or None if they are not known.
         self.changed: set[bytes] | None = set()
+        # It gets the listing of the files here and the sender's first, and returns what is left.
+        self.resume: Callable[[list[pages.Page], list[pages.Page]], list[pages.Page]] | None = None
         kept = (str(previous), *spare.NAMES) if previous else ()
         stored.keep_only(PLACE, previous + 1, *kept)
         if previous:
@@ -150,6 +152,9 @@ class Build:
         self._total = self._done
         before = self._listing
         self._listing = listing_exchange.ask(self._wire, before, self._version, last=last)
+        if self.resume:
+            before = self.resume(before, self._listing)
+            self.resume = None
         gone = Entries()
         wanted = Entries()
         differs = bool(self.unsure)

@@ -11,6 +11,7 @@ import fcntl
 import os
 import time
 from collections.abc import Mapping
+from functools import partial
 from typing import Any, NamedTuple
 
 from edgek.storage.layout import on_disk
@@ -18,7 +19,7 @@ from edgek.storage.layout.on_disk import FREE_SPACE
 from edgek.storage.worker import host
 from edgek.storage.worker.host import PLACE
 from edgek.storage.worker.listing import ROOT
-from edgek.storage.worker.transfer import sharing, spare, spare_note, stored
+from edgek.storage.worker.transfer import first_copy, sharing, spare, spare_note, stored
 from edgek.storage.worker.transfer.build import Build
 from edgek.storage.worker.transfer.patcher import Patcher
 from edgek.storage.worker.transfer.rsync import BASIS, Rsync
@@ -66,6 +67,8 @@ def receive(wire: Wire, job: Job) -> None:
     if replaced and (job.guarded or job.pauses):
         spare.renew_if_due(replaced)
     build = Build(wire, replaced, job.verify, is_seeded or is_resumed, job.version)
+    if job.guarded and not replaced:
+        build.resume = partial(first_copy.resume, unconfined, job.record)
     fetcher = Patcher(wire, build, bool(job.source)) if job.version > 1 else Rsync(wire, build)
     try:
         taken_at = _copy(wire, build, fetcher, job.pauses)

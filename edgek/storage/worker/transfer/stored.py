@@ -3,6 +3,7 @@
     .edgek/copies/NAME/record.json    names the generation that is complete
     .edgek/copies/NAME/7/data         the files
     .edgek/copies/NAME/7/listing      what the source looked like when they were copied
+    .edgek/copies/NAME/1/origin.json  the volume of a replica's first pass: see `first_copy.py`
     .edgek/copies/NAME/8/             an unfinished pass, which shares unchanged files with 7
     .edgek/copies/NAME/staged.json    says that 8 is whole, and awaits the switch: see `staged.py`
     .edgek/copies/NAME/spare/, versions/    what a replica's next pass starts from: see `spare.py`
@@ -83,20 +84,21 @@ def discard(
 ) -> None:
     """Move a replica's or snapshot's complete version to the trash, and delete the rest."""
     place = lock(directory, name)
-    copy = on_disk.read_copy(place) or _unfinished_replica(place, name)
+    copy = on_disk.read_copy(place) or unfinished_replica(place, name)
     if copy is not None:
         keep_only(place, copy["generation"])
         on_disk.trash_copy(directory, trash_record(on_disk.as_confirmed(copy, confirmed), owner))
     _remove(place)
 
 
-def _unfinished_replica(place: str, name: str) -> dict[str, Any] | None:
+def unfinished_replica(place: str, name: str) -> dict[str, Any] | None:
     """Describe what a replica's first pass has received. It is all that is left of a volume whose
     disk died in that pass. Since it lacks files, a recovery does not offer it as the volume."""
     data = f"{place}/1/data"
     if not (name.startswith("replica-") and os.path.isdir(data) and os.listdir(data)):
         return None
-    return {"name": name, "generation": 1, "taken_at": 0, "left_out": ["some of its files"]}
+    left_out = ["some of its files"]
+    return {"name": name, "generation": 1, "epoch": 0, "taken_at": 0, "left_out": left_out}
 
 
 def trash_record(copy: Mapping[str, Any], owner: Mapping[str, Any]) -> dict[str, Any]:

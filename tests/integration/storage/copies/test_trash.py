@@ -61,10 +61,46 @@ async def test_a_discarded_copy_is_in_the_trash_with_its_claim(pair):
     assert list((near.rig.directory / ".edgek/copies").iterdir()) == []
 
 
-async def test_an_unfinished_first_pass_goes_to_the_trash_as_incomplete(pair):
-    def lose_disk():
-        raise Unavailable("the disk is gone")
+def lose_disk():
+    raise Unavailable("the disk is gone")
 
+
+async def half_replicated(pair, volume=None):
+    pair.name = "replica-r"
+    (pair.source / "photo").write_text("the only one")
+    with pytest.raises(Unavailable, match="is gone"):
+        await pair.send(lose_disk, volume=volume)
+
+
+@pytest.mark.parametrize("since", ["edited", "emptied", "replaced"])
+async def test_only_its_intact_volume_overwrites_an_unfinished_first_pass(pair, since):
+    await half_replicated(pair, None if since == "replaced" else later(pair))
+    (pair.source / "photo").write_text("another photo")
+    if since == "emptied":
+        (pair.source / "photo").unlink()
+    await pair.send(volume=later(pair))
+    await pair.assert_equal()
+    trash = await pair.far.volumes.trash()
+    kept = [(entry.path / "photo").read_text() for entry in trash]
+    assert kept == ([] if since == "edited" else ["the only one"])
+    assert all(entry.left_out and entry.epoch == 0 for entry in trash)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("disks", [("tmpfs", "32M")], indirect=True, ids=str)
+async def test_an_unfinished_first_pass_stays_if_the_trash_has_no_room(disks, pair):
+    await half_replicated(pair)
+    ballast = pair.far.rig.directory / "ballast"
+    ballast.write_bytes(bytes(shutil.disk_usage(ballast.parent).free))
+    with pytest.raises(Unavailable, match="to the trash: No space"):
+        await pair.send(volume=later(pair))
+    ballast.unlink()
+    await pair.send(volume=later(pair))
+    (entry,) = await pair.far.volumes.trash()
+    assert (entry.path / "photo").read_text() == "the only one"
+
+
+async def test_an_unfinished_first_pass_goes_to_the_trash_as_incomplete(pair):
     pair.name, near = "replica-r", pair.near
     (pair.source / "photo").write_text("the only one")
     for _ in range(2):
@@ -238,19 +274,22 @@ async def test_reflinks_need_no_room(disks, pair):
 @pytest.mark.parametrize("trashed", [True, False])
 async def test_a_purge_frees_a_full_disk_at_once(disks, pair, trashed):
     near, directory = pair.near, pair.near.rig.directory
-    (pair.source / "rows").write_bytes(b"x" * 4 * MIB)
+    # A volume is in use while any process mounts one of its name, as other tests do with pvc-data.
+    name = near.rig.claim(f"purged-{os.getpid()}").name
+    source = await near.volumes.ensure(near.rig.volume(name))
+    (source / "rows").write_bytes(b"x" * 4 * MIB)
     with pytest.raises(NotFound):
-        await near.volumes.purge(str(directory), "pvc-data")
+        await near.volumes.purge(str(directory), name)
     if trashed:
-        near.rig.delete_volume()
-        await near.rig.until(lambda: not pair.source.exists())
+        near.rig.delete_volume(name)
+        await near.rig.until(lambda: not source.exists())
     fill_up = "cat /dev/zero > ballast; i=0; while [ $i -lt 999 ] && mkdir .$i; do i=$((i+1)); done"
     await trio.run_process(["sh", "-c", fill_up], cwd=directory, stderr=subprocess.DEVNULL)
     if not trashed:
-        near.rig.delete_volume()
-        await near.rig.until(lambda: not near.volumes.here())
+        near.rig.delete_volume(name)
+        await near.rig.until(lambda: all(each.key.name != name for each in near.volumes.here()))
     assert shutil.disk_usage(directory).free == 0
-    await near.volumes.purge(str(directory), "pvc-data")
+    await near.volumes.purge(str(directory), name)
     assert shutil.disk_usage(directory).free > 2 * MIB
     assert await near.volumes.trash() == await near.volumes.orphans() == []
 
