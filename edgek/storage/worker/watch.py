@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import errno
 import os
+import socket
 import threading
 import time
 from array import array
@@ -31,6 +32,7 @@ _DRAIN_S = 0.01
 _FULL_READ = inotify.READ_BYTES_MAX // 2048  # A read with fewer events has emptied the queue.
 _READS_MAX = 1000  # in a row; more events than that come faster than they can be read
 _WATCH_BYTES = 1300  # A watch keeps its inode in memory.
+_SHARES = 128  # of the host's budget of watches
 # Other file systems can change on a server or in a lower layer, without an event.
 _LOCAL = ("bcachefs", "btrfs", "ext2", "ext3", "ext4", "f2fs", "tmpfs", "xfs", "zfs")
 _CONTENT = inotify.IN_MODIFY | inotify.IN_ATTRIB | inotify.IN_CLOSE_WRITE
@@ -51,6 +53,7 @@ class Watch:
         self._is_sure = False
         self._is_walked = False
         self._watches_max = 0
+        self._shares = list[socket.socket]()
         self._paths = list[bytes]()  # in the order of the walk
         self._inodes = array("Q")  # of those paths
         self._unstable = list[bytes]()
@@ -75,6 +78,8 @@ class Watch:
             instance, self._inotify = self._inotify, None
         if instance:
             instance.close()
+            for share in self._shares:
+                share.close()
 
     def walk(self) -> Iterator[Entry]:
         """List the tree as `listing.walk` does, and watch it from then on. Call this once."""
@@ -130,15 +135,15 @@ class Watch:
             return
         try:
             number = self._inotify.add(path, _MASK)
+            while number * _SHARES > len(self._shares) * self._watches_max:
+                self._shares.append(_take_share())
         except OSError as error:
             if listing.is_gone(error) or error.errno == errno.EACCES:
                 self._unwatched.append(path)
             else:
                 self.close()
             return
-        if number > self._watches_max:
-            self.close()
-        elif number == len(self._first_names):
+        if number == len(self._first_names):
             self._first_names.append(path)
         else:
             self._other_names.setdefault(number, []).append(path)
@@ -222,3 +227,16 @@ def _watches_max() -> int:
     words = Path("/proc/meminfo").read_text().split()
     available = int(words[words.index("MemAvailable:") + 1]) << 10
     return min(limit * 3 // 4, available // 2 // _WATCH_BYTES)
+
+
+def _take_share() -> socket.socket:
+    """Reserve a part of the budget that all workers have together, or raise OSError.
+
+    Its lock is the name of an abstract socket, which needs no write and ends with its process."""
+    share = socket.socket(socket.AF_UNIX)
+    for number in range(_SHARES):
+        with suppress(OSError):
+            share.bind(f"\0edgek-watches-{number}")
+            return share
+    share.close()
+    raise OSError(errno.ENOSPC, "the budget of watches is used up")

@@ -98,3 +98,16 @@ def test_it_still_walks_but_is_not_sure_beyond_its_limits(monkeypatch, name, val
         assert list(watched.walk()) == list(listing.walk())
         shutil.copytree("data/a", "data/b/new")
         assert watched.changes() is None
+
+
+def test_all_watches_have_one_budget(monkeypatch):
+    def is_sure(watched):
+        assert list(watched.walk()) == list(listing.walk())
+        return watched.changes() is not None
+
+    monkeypatch.setattr(watch, "_watches_max", lambda: 25)  # The tree takes ten.
+    with watch.Watch() as first, watch.Watch() as second:
+        assert [is_sure(each) for each in (first, second, watch.Watch())] == [True, True, False]
+        first.close()
+        with watch.Watch() as later:
+            assert is_sure(later)
