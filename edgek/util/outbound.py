@@ -71,7 +71,8 @@ class Proxy:
 def parse(url: str, no_proxy: Iterable[str] = ()) -> Proxy:
     """Read the two settings. Raises ValueError."""
     found = re.fullmatch(_URL, url.strip())
-    if not found or not 0 < (port := int(found[3] or 80)) < 65536:
+    port = int(found[3] or 80) if found else 0
+    if not found or not 0 < port < 65536:
         raise ValueError('expected "http://HOST:PORT" or "http://USER:PASSWORD@HOST:PORT"')
     parts = found[1].partition(":")[::2] if found[1] else ()
     login = ":".join(quote(unquote_to_bytes(part), safe="") for part in parts)

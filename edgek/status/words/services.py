@@ -58,7 +58,8 @@ def _of_source(cause: Cause, snapshot: Snapshot, now: float) -> Draft | None:
         return _changing(source, plain, snapshot)
     if cause.state != UNSETTLED:
         return plain
-    if isinstance(source, Job) and (end := JobRecord.of(source).verdict) and not end.succeeded:
+    verdict = JobRecord.of(source).verdict if isinstance(source, Job) else None
+    if verdict and not verdict.succeeded:
         return evolve(
             plain,
             happened=f"{_title(source, plain)} has failed",
