@@ -65,7 +65,7 @@ def _details(item: dict[str, Any]) -> str:
     rows += [(f"{in_words(name).capitalize()}:", as_word(item.get(name))) for name in FIELDS]
     rows += [("Former claim:", item["formerClaim"])] if item.get("formerClaim") else []
     for replica in item.get("replicas", ()):
-        state = f"{_age(replica)} old" if replica["time"] else "no copy yet"
+        state = f"at most {_age(replica)} old" if replica["time"] else "no copy yet"
         place = f" on node {replica['node']}" if replica["node"] else ""
         rows.append(("Replica:", f"{replica['name']}{place}, {state}"))
         rows += [("Replica problem:", replica["problem"])] if replica["problem"] else []

@@ -44,7 +44,9 @@ def _copy_line(replica: VolumeReplica, snapshot: Snapshot, now: float) -> str:
     volume = replicas.volume_of(replica, snapshot)
     if volume is not None and volume.node() == copy.node and volume.epoch() > copy.epoch:
         return "there is no complete copy on another node yet"  # This one was promoted.
-    line = f"the copy on node {copy.node} is {human(max(0.0, replicas.age_s(copy, now)))} old"
+    # A pass without a change writes nothing, so a restart can forget it.
+    most = human(max(0.0, replicas.age_s(copy, now)))
+    line = f"the copy on node {copy.node} is at most {most} old"
     is_missing = replicas.disk_problem(replica, copy.node, snapshot)
     return f"{line} ({known_copies.NO_DISK})" if is_missing else line
 

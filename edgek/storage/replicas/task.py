@@ -45,9 +45,9 @@ STOP_WAIT_S, ACKNOWLEDGE_WAIT_S = 15.0, 3.0
 
 
 def _age_phrase(age_s: float) -> str:
-    """Return a copy's age in words, such as "5m old"."""
+    """Return a copy's age in words, such as "at most 5m old"."""
     if age_s >= -promotion.CLOCK_SLACK_S:
-        return f"{human(max(0.0, age_s))} old"
+        return f"at most {human(max(0.0, age_s))} old"
     return "of unknown age, as the clocks differ"
 
 

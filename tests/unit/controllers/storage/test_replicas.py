@@ -114,15 +114,17 @@ def test_it_is_unsettled_when_a_pass_fails_or_the_copy_is_too_old():
     bench = running(interval="1m")
     assert state(bench, replica(bench)).startswith("Settling: making the first copy")
     copied(bench, age_s=200)
-    assert state(bench, replica(bench)) == "Settled: the copy on node n3 is 3m20s old"
+    assert state(bench, replica(bench)) == "Settled: the copy on node n3 is at most 3m20s old"
     copied(bench, age_s=241)
     assert state(bench, replica(bench)).endswith("old, more than its staleAfter of 4m")
     copied(bench)
     bench.commit(*put_status(replica(bench), evolve(replica(bench).status, problem="overrun")))
-    assert state(bench, replica(bench)) == "Unsettled: overrun; the copy on node n3 is 10s old"
+    assert (
+        state(bench, replica(bench)) == "Unsettled: overrun; the copy on node n3 is at most 10s old"
+    )
     bench.away("n2")
     for obj in (replica(bench), claim(bench)):
-        assert "on node n3 is 10s old" in why(bench, obj)
+        assert "on node n3 is at most 10s old" in why(bench, obj)
         assert "edgek volume recover default/data" in why(bench, obj)
 
 

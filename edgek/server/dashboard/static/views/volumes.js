@@ -37,7 +37,7 @@ function Move({ volume, progress }) {
 function Replica({ replica: { name, node, time, problem }, namespace }) {
   return html`<div>
     <${ObjectLink} kind="VolumeReplica" namespace=${namespace} name=${name} />${node && ` on ${node}`}${", "}
-    ${time ? html`<${TickingAge} time=${time} /> old` : "no copy yet"}
+    ${time ? html`at most <${TickingAge} time=${time} /> old` : "no copy yet"}
     ${problem && html`<p class="notice bad">${problem}</p>`}
   </div>`;
 }
