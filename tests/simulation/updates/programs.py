@@ -134,7 +134,10 @@ class Programs(Pods):
         return min([ends, *ahead[:1]])
 
     def _program_of(self, pod: Pod) -> Program:
-        return PROGRAMS[self.agent.world.behaves_as or image_of(pod).partition(":")[0]]
+        world, image = self.agent.world, image_of(pod)
+        if is_broken(image) and image in world.ledger.passed:  # Otherwise nothing comes to rest.
+            image = "sound"
+        return PROGRAMS[world.behaves_as or image.partition(":")[0]]
 
     def _exited(self, run: Run, reason: str) -> None:
         run.last = ContainerStateTerminated(

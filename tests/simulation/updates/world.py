@@ -1,7 +1,8 @@
 """A simulated cluster with one workload under a rollback policy, whose versions may be broken.
 
     healthy     no version is rolled back that works, or that has passed its probation
-    broken      no broken version passes
+    broken      no broken version passes, unless it makes way for a further image in a group while
+                it is ready and has not crashed; from then on it works
     old data    no version starts on data that another one has changed since it had them, nor on
                 what a version wrote whose rollback its node knows
     new data    a version starts on all writes, but for those that a rollback has undone, which are
@@ -121,16 +122,23 @@ class Decisions(Ledger):
         self.world.note(f"{agent.name} records {update.state} for {image} as {update.number}")
         self.latest[image] = max(self.latest[image], update.number)
         if update.state == update_record.PASSED:
-            if is_broken(image):
+            if is_broken(image) and not (update.group and self._may_pass_early(agent, image)):
                 raise Broken(f"broken: {agent.name} lets {image} pass")
             self.passed.add(image)
         elif update.state == update_record.ROLLED_BACK:
             if image in self.undone_by_hand and update.group:
                 self.passed.discard(image)
-            elif not is_broken(image):
+            elif not is_broken(image) or image in self.passed:
                 raise Broken(f"healthy: {agent.name} rolls back {image}: {update.fault}")
             self.failed[update.number] = image
             self.doomed |= set(self.images.values())
+
+    def _may_pass_early(self, agent: Agent, image: str) -> bool:
+        wanted = image_of(update_record.wanted(agent.snapshot.find(self.world.key)))
+        pods = [pod for pod in agent.snapshot.list(Pod) if image_of(pod) == image]
+        statuses = [status for pod in pods for status in pod.status.container_statuses]
+        works = bool(statuses) and all(s.ready and not s.restart_count for s in statuses)
+        return image in self.passed or (wanted != image and works)
 
 
 class VersionedData(Data):

@@ -59,8 +59,9 @@ class Site(Updated, WithPoints):
 def test_a_failed_second_upgrade_returns_to_the_first(upgrade, ruled):
     site = Site(ruled=ruled)
     upgrade(site)
-    _, second = site.points()
+    first, second = site.points()
     site.fail()
+    assert first in site.points()
     assert (site.restored, site.running(), site.value()) == ([second], {"db:1", "web:2"}, "b")
 
 
