@@ -1,6 +1,10 @@
 """`edgek dismiss` says which losses it accepts, and accepts none by the way."""
 
-from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+import json
+
+import pytest
+
+from edgek.api.kinds.persistentvolumeclaim import INBOX, PersistentVolumeClaim
 from edgek.cli.inspect import dismiss
 from edgek.client.kinds import named
 from edgek.client.targets import Target
@@ -43,3 +47,24 @@ def test_all_leaves_an_oscillating_claim_that_has_a_loss(monkeypatch, capsys):
     monkeypatch.setattr(dismiss, "_oscillating", lambda client: [(target, "default")])
     dismiss.dismiss.callback((), True, "default")
     assert "dismiss it by name" in capsys.readouterr().out
+
+
+@pytest.mark.slow
+async def test_a_project_accepts_the_losses_of_a_claim_that_it_marks_as_an_inbox(edgek):  # noqa: F811
+    async def claim():
+        await edgek.world.cache.wait_revision(edgek.world.store.revision())
+        return edgek.world.cache.snapshot.get(PersistentVolumeClaim, "default", "data")
+
+    await edgek("apply", "-f", "-", stdin=claim_yaml().encode())
+    await edgek.world.store.commit(losses.report(await claim(), LOSS))
+    before = await claim()
+    command = ("project", "dismiss", "default", "--inbox", "data")
+    await edgek(*command, "--inbox", "typo", code=1)
+    assert await claim() == before
+    assert json.loads(await edgek(*command, "-o", "json")) == {
+        "project": "default",
+        "items": [{"claim": "data", "losses": [losses.span(LOSS)]}],
+        "inboxes": ["data"],
+    }
+    assert losses.of(await claim()) == []
+    assert INBOX in (await claim()).metadata.annotations
