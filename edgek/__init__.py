@@ -1,6 +1,6 @@
 """edgek is an orchestrator for a group of small machines. It runs one process per host.
 
-docs/architecture.md has the packages and the rules of the code. Data flows through these steps:
+docs/dev/architecture.md has the packages and the rules of the code. Data flows through these steps:
 
     manifest  --api.manifest.load-->        objects (frozen attrs)
     object    --api.codec.unstructure-->    document (dict in wire format)

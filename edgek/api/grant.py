@@ -1,4 +1,4 @@
-"""A grant: something that root has allowed the pods of one host. See docs/grants.md."""
+"""A grant: something that root has allowed the pods of one host. See docs/host-access.md."""
 
 from __future__ import annotations
 

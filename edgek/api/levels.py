@@ -3,7 +3,7 @@
 An agent of level N understands everything of level N and below. Level 1 is 2026.12.0, which knows
 nothing of levels. A kind states its level as `Kind.level`, and everything else in a table here.
 Each Member carries the level of its agent in an annotation, because every version keeps and
-replicates annotations. See docs/compatibility.md.
+replicates annotations. See docs/upgrading.md.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 They are started as `edgek install` starts a host without systemd. This file adds what only tests
 need: a shared image store, a disk whose power can be cut, and descriptions. It uses only the
-standard library and runs as root. edgek/docs/test-hosts.md says how they differ from real hosts.
+standard library and runs as root. docs/dev/test-hosts.md says how they differ from real hosts.
 """
 
 from __future__ import annotations

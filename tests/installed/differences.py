@@ -1,4 +1,4 @@
-"""Compares a light host with an installation. edgek/docs/test-hosts.md lists what may differ."""
+"""Compares a light host with an installation. docs/dev/test-hosts.md lists what may differ."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tests.installed import host_facts
 from tests.installed.host import Host
 from tests.support.paths import ROOT
 
-PAGE = ROOT / "edgek/docs/test-hosts.md"
+PAGE = ROOT / "edgek/docs/dev/test-hosts.md"
 
 
 def unlisted(installed: Host) -> dict[str, str]:

@@ -1,4 +1,4 @@
-"""The commands of docs/from-docker.md, typed as printed, on a project of five real programs.
+"""The commands of docs/compose.md, typed as printed, on a project of five real programs.
 
 Those of `edgek compose` are in the table that test_compose_commands.py runs.
 """
@@ -15,7 +15,7 @@ from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.long
 PROJECT = ROOT / "fixtures/compose/five/compose.yaml"
-GUIDE = ROOT / "edgek/docs/from-docker.md"
+GUIDE = ROOT / "edgek/docs/compose.md"
 # What each command in the page's table must print, by some of its words.
 SHOWN = {
     "why": "Settled",

@@ -138,7 +138,7 @@ def test_a_log_shipper_finds_the_logs_at_the_paths_of_kubernetes(host):
 
     journal = "head -c 8 /var/log/journal/$(cat /etc/machine-id)/system.journal"
     assert "Permission denied" in inside(f"{journal} 2>&1 || :")
-    guide = (ROOT / "edgek/docs/monitoring.md").read_text()
+    guide = (ROOT / "edgek/docs/host-access.md").read_text()
     host.run(guide.partition("## The host's journal")[2].split("```")[1].removeprefix("sh"))
     assert inside(journal) == "LPKSHHRH"  # The signature of a journal file.
     host.run("journalctl --rotate")
@@ -326,7 +326,7 @@ def test_a_folder_grant_leaves_later_disks_and_the_shares_alone(host):
 
 
 def test_dnsmasq_in_a_pod_gives_a_lease_also_after_its_host_has_lost_power(host, boot):
-    guide = (ROOT / "edgek/docs/lan.md").read_text()
+    guide = (ROOT / "edgek/docs/host-access.md").read_text()
     doomed, client = boot("doomed"), Namespace("client")
     environments.install(doomed)
     doomed.run("edgek join -", host.run("edgek token create"))

@@ -140,7 +140,7 @@ def test_raw_sockets_work_with_a_lan_address_and_not_in_the_hosts_network(host):
     assert "not permitted" in inside(host, "home", arping.format("eth0"))[1]
     assert "not permitted" in inside(host, "home", route)[1]
     assert "raw sockets" not in up(host, "home", **keys)
-    host.run("edgek host lan eth0; edgek apply -f -", example("grants.md", "Raw sockets"))
+    host.run("edgek host lan eth0; edgek apply -f -", example("host-access.md", "Raw sockets"))
     eventually(lambda: inside(host, "home", arping.format("net1"))[0] == 0, "a raw socket")
     assert inside(host, "home", route) == (0, "")
 
@@ -158,7 +158,7 @@ def test_the_manuals_proxy_opens_one_name_of_a_bus(host, tmp_path):
     assert "see D-Bus in" in as_pi(host, "bus", "edgek compose --dry-run up -d")[1]
     up(host, "bus", image="localhost/bus:1", volumes=[f"{BUS}:/run/dbus:ro"])
     assert "Did not receive a reply" in inside(host, "bus", PING.format("org.bluez"))[1]
-    unit = example("grants.md", "D-Bus").replace("/run/dbus", BUS)
+    unit = example("host-access.md", "D-Bus").replace("/run/dbus", BUS)
     host.run("cat > /etc/systemd/system/bluetooth-proxy.service", unit)
     host.run("systemctl enable --now bluetooth-proxy")
     said = up(host, "bus", image="localhost/bus:1", volumes=["/run/bluetooth-proxy:/run/dbus:ro"])

@@ -19,7 +19,7 @@ from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.long
 
-MANUAL = (ROOT / "edgek/docs/failures.md").read_text()
+MANUAL = (ROOT / "edgek/docs/clusters.md").read_text()
 (COMPOSE,) = re.findall(r"^```yaml\n(services:.*?)^```", MANUAL, re.M | re.S)
 PUBLISHED = "ports: ['7373:7373', '7946:7946', '7946:7946/udp']"
 EDGEK = "docker compose exec -T witness edgek"

@@ -11,7 +11,7 @@ from tests.reference import exchanges, scripts
 from tests.reference.driver import FOLDER
 from tests.reference.recorded_api import CASES, INTENDED, allocating, differences, explanation
 
-MANUAL = FOLDER.parents[1] / "edgek" / "docs" / "kubernetes-clients.md"
+MANUAL = FOLDER.parents[1] / "edgek" / "docs" / "kubernetes.md"
 
 
 @pytest.mark.slow

@@ -10,7 +10,7 @@ from edgek.cli.compose.group import VERBS
 from tests.docker.sequences import SEQUENCES, read_recording
 from tests.docker.table import FIXTURES
 
-GUIDE = (FIXTURES.parents[1] / "edgek/docs/from-docker.md").read_text()
+GUIDE = (FIXTURES.parents[1] / "edgek/docs/compose.md").read_text()
 LINES = "\n".join(line for sequence in SEQUENCES.values() for line in sequence.lines)
 
 

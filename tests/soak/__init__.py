@@ -1,1 +1,1 @@
-"""The soak test: an owner lives with a Compose project on real hosts. See edgek/docs/soak.md."""
+"""The soak test: an owner lives with a Compose project on real hosts. See docs/dev/soak.md."""

@@ -1,6 +1,6 @@
 """Plays an owner of a Compose project on two real hosts, and checks eight rules after each step.
 
-Run it as root. The exit code is 1 if a seed fails. See edgek/docs/soak.md.
+Run it as root. The exit code is 1 if a seed fails. See edgek/docs/dev/soak.md.
 """
 
 import argparse

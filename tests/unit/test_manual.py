@@ -10,14 +10,14 @@ import pytest
 
 from edgek.api import manifest
 from edgek.api.registry import KINDS
-from edgek.cli.help import ALIASES, TOPICS
+from edgek.cli.manual import ALIASES, TOPICS
 from edgek.cli.root import run
 from edgek.cli.verbs import FOR_OWNERS, SECTIONS, VERBS
 from edgek.config import Config
 from edgek.projects import updates
 from tests.support.paths import ROOT
 
-MANUAL = sorted((ROOT / "edgek" / "docs").glob("*.md"))
+MANUAL = sorted((ROOT / "edgek" / "docs").rglob("*.md"))
 PAGES = pytest.mark.parametrize("page", [ROOT / "README.md", *MANUAL], ids=lambda page: page.name)
 # The topics and aliases of all releases. One whose page is merged or renamed becomes an alias.
 RELEASED = """
@@ -29,7 +29,7 @@ RELEASED = """
     notifications offsite overlays performance protecting-data python-apps quotas recovery
     remote-access replicas roles scale-to-zero security sensors server-side-apply service-accounts
     settledness shares snapshots statefulsets text troubleshooting updates verdicts volume-disks
-    volume-files volumes workloads
+    volume-files volumes workloads restore-points soak test-hosts tour update-policies
 """
 
 
@@ -58,7 +58,7 @@ def test_examples_are_accepted(page):
 
 @pytest.mark.slow
 def test_the_tests_that_cover_the_test_hosts_differences_exist():
-    page = (ROOT / "edgek" / "docs" / "test-hosts.md").read_text()
+    page = (ROOT / "edgek" / "docs" / "dev/test-hosts.md").read_text()
     named = re.findall(r"`([\w/]+/test_\w+\.py)(?:::(\w+))?`", page)
     assert named
     for file, test in named:
@@ -66,7 +66,7 @@ def test_the_tests_that_cover_the_test_hosts_differences_exist():
 
 
 def test_every_page_is_a_topic_once():
-    assert sorted(TOPICS) == sorted(page.stem for page in MANUAL), "see GROUPS in cli/help.py"
+    assert sorted(TOPICS) == sorted(page.stem for page in MANUAL), "see GROUPS in cli/manual.py"
     assert not ALIASES.keys() & set(TOPICS)
 
 
@@ -78,7 +78,9 @@ def test_a_released_topic_still_opens_a_page(topic, capsys):
 
 def test_the_readme_lists_every_topic_once():
     manual = (ROOT / "README.md").read_text().partition("\n## The manual\n")[2]
-    assert sorted(re.findall(r"\[([\w-]+)\]\(edgek/docs/\1\.md\)", manual)) == sorted(TOPICS)
+    assert sorted(re.findall(r"\[([\w-]+)\]\(edgek/docs/(?:dev/)?\1\.md\)", manual)) == sorted(
+        TOPICS
+    )
 
 
 def test_the_readme_has_only_figures_that_were_measured():
@@ -97,18 +99,19 @@ def test_the_page_on_the_command_opens_with_the_verbs_that_its_help_opens_with()
 @pytest.mark.slow
 def test_messages_and_pages_name_only_topics_and_pages_that_exist():
     sources = [file for file in (ROOT / "edgek").rglob("*") if file.suffix in (".py", ".js")]
+    sections = [alias for alias, (_, heading) in ALIASES.items() if heading]
     for file in [ROOT / "README.md", *MANUAL, *sources]:
         text = re.sub(r'"\n\s*f?"', "", file.read_text())  # joins a string of several lines
         topics = set(re.findall(r"edgek\shelp(?: |\n *)([a-z][\w-]*)", text))
-        assert topics <= {*TOPICS, *(VERBS.keys() - ALIASES.keys())}, file
-        assert set(re.findall(r"\bdocs/([\w-]+)\.md", text)) <= set(TOPICS), file
+        assert topics <= {*TOPICS, *sections, *(VERBS.keys() - ALIASES.keys())}, file
+        assert set(re.findall(r"\bdocs/(?:dev/)?([\w-]+)\.md", text)) <= set(TOPICS), file
 
 
 def test_the_architecture_shows_the_layers_that_are_enforced():
     tools = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]
     contracts = tools["importlinter"]["contracts"]
     (layers,) = (each["layers"] for each in contracts if each.get("containers") == ["edgek"])
-    page = (ROOT / "edgek" / "docs" / "architecture.md").read_text()
+    page = (ROOT / "edgek" / "docs" / "dev/architecture.md").read_text()
     section = page.partition("\n## Packages\n")[2].partition("\n## ")[0]
     enforced = re.findall(r"\w+", " ".join(layers))
     packages = [name for name in enforced if (ROOT / "edgek" / name).is_dir()]
@@ -116,7 +119,7 @@ def test_the_architecture_shows_the_layers_that_are_enforced():
 
 
 def test_the_table_of_features_names_only_what_exists():
-    page = (ROOT / "edgek" / "docs" / "architecture.md").read_text()
+    page = (ROOT / "edgek" / "docs" / "dev/architecture.md").read_text()
     section = page.partition("\n## Where a feature lives\n")[2].partition("\n## ")[0]
     rows = [line.split("|")[2:6] for line in section.splitlines() if line.startswith("| ")][1:]
     assert rows
@@ -138,7 +141,7 @@ def assert_defined(path, name):
 
 
 def test_the_architecture_names_only_files_and_functions_that_exist():
-    page = (ROOT / "edgek" / "docs" / "architecture.md").read_text()
+    page = (ROOT / "edgek" / "docs" / "dev/architecture.md").read_text()
     for path in re.findall(r"`(\w+/[\w/]+\.py)`", page):
         assert any(
             (ROOT / top / path).exists() for top in ("", "edgek", "edgek/server", "edgek/projects")

@@ -342,7 +342,7 @@ def _docker(facts: Facts) -> Iterator[Finding]:
 def _lans(facts: Facts) -> Iterator[Finding]:
     for overlap in lan.overlaps(facts.config, facts.lans) if facts.config.network else ():
         severity = ERROR if overlap.wins else WARNING
-        yield Finding("lan", severity, f"{overlap} This has the steps:", ("edgek help networking",))
+        yield Finding("lan", severity, f"{overlap} This has the steps:", ("edgek help network",))
 
 
 def _clock(facts: Facts) -> Iterator[Finding]:

@@ -131,5 +131,5 @@ def host() -> None:
     """Grant pods what only root can give, on this host.
 
     A grant takes effect at once and lasts across reboots. `edgek why` prints the command for a pod
-    that lacks one. `edgek help grants` has more.
+    that lacks one. `edgek help host-access` has more.
     """

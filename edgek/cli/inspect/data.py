@@ -61,7 +61,7 @@ def data(
 
     The last columns have the age of its newest snapshot, replica and off-site backup. Backup files
     are not counted. In a Compose project's folder, you can leave its name out. See `edgek help
-    protecting-data`.
+    data`.
     """
     changes = [places for places in (waived, leave_out, include) if places]
     if len(changes) > 1:

@@ -239,7 +239,7 @@ def _pressure(part: Part) -> list[str]:
 def _recovery(part: Part) -> list[str]:
     return [
         f"upgrade edgek on {', '.join(part['olderMembers'])}: until then, a claim can fall back "
-        "to older data or lose its last copy (see `edgek help compatibility`)"
+        "to older data or lose its last copy (see `edgek help upgrading`)"
     ]
 
 

@@ -63,7 +63,7 @@ def choose(
     advice = known_copies.advice(claim, snapshot)
     intact = volume if volume is not None and replicas.is_intact(volume, snapshot) else None
     if not every:
-        hint = "see `edgek help protecting-data`" if intact else advice
+        hint = "see `edgek help data`" if intact else advice
         raise Conflict(f"the claim {name} has no VolumeReplica", hint=hint)
     # The node of a first pass may have a copy that the status does not show yet.
     found = [(c.epoch, c.time.timestamp(), c.node, r) for r in every if (c := r.status.copy)]

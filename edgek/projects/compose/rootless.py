@@ -19,7 +19,7 @@ def warn(draft: Draft, unit: Unit) -> None:
     for at in unit.node["volumes"].each():
         if _SYSTEM_BUS.fullmatch(posixpath.normpath(storage.host_source(draft, at))):
             message = "the host's D-Bus rejects most programs in containers, so Bluetooth will fail"
-            hint = "mount a proxy of the bus instead: see D-Bus in `edgek help grants`"
+            hint = "mount a proxy of the bus instead: see D-Bus in `edgek help host-access`"
             draft.warn(at, message, hint)
 
 
@@ -38,5 +38,5 @@ def _warn_of_host_network(draft: Draft, unit: Unit) -> None:
         uses = "DHCP or scanning"
     else:
         return
-    hint = f"for {uses}, give it a LAN address instead: see Raw sockets in `edgek help grants`"
+    hint = f"for {uses}, give it a LAN address instead: see Raw sockets in `edgek help host-access`"
     draft.warn(service["network_mode"], f"in the host's network, {unit.key} {lack}", hint)

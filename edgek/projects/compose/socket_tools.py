@@ -23,7 +23,7 @@ _INSTEAD = {
     "homepage|homarr|dashy|glance": f"`edgek dashboard` shows the containers; {_OPTIONAL}",
     "cadvisor|netdata|telegraf|beszel": "`edgek top` and `edgek help metrics` give the usage",
     "ofelia|chadburn": "a CronJob runs a command on a schedule (`edgek help jobs`)",
-    "backup": "edgek backs up volumes and folders (`edgek help protecting-data`)",
+    "backup": "edgek backs up volumes and folders (`edgek help data`)",
 }
 _OTHER = "if the socket is optional, remove this mount"
 

@@ -1,7 +1,7 @@
 """Decides how workloads are updated and rolled back. The package is pure.
 
 An update's state is a record in the workload's annotations, so it outlasts a crash.
-`edgek/docs/architecture.md` defines the terms, and follows an update through its phases.
+`edgek/docs/dev/architecture.md` defines the terms, and follows an update through its phases.
 Each part imports only those below it.
 
 controller.py  wraps a workload's controller with all that follows

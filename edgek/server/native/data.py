@@ -250,6 +250,6 @@ def _advice(items: Sequence[DataPlace]) -> Iterator[str]:
         for item in (item for item in bare if item["kind"] in (FOLDER, STATIC, SHARE)):
             entry = {"node": item["node"] or "NODE", "path": item["path"] or "PATH"}
             yield f"  - {json.dumps(entry, ensure_ascii=False)}"
-        yield "That is not safe for a running database: see `edgek help protecting-data`."
+        yield "That is not safe for a running database: see `edgek help data`."
     if IMAGE in kinds:
         yield "An image volume is lost at a restart. List its path under the service's `volumes`."

@@ -30,7 +30,7 @@ from edgek.projects.project import compose_name
 from edgek.projects.updates.attempts import coverage
 
 WAIVER_LEVEL = 4
-_AS_CLAIM = "make it a claim, as `edgek help protecting-data` shows"
+_AS_CLAIM = "make it a claim, as `edgek help data` shows"
 _APPLY = "apply the project again, and follow what it prints about a grant"
 Lack = tuple[Place, str, str]  # the place, what it lacks, and how it gets that
 

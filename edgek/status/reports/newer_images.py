@@ -206,7 +206,7 @@ def _cautions(workload: Workload, snapshot: Snapshot) -> Iterator[str]:
         if place.claim is not None and place.waived:
             yield f"{place.title()} is waived, so a rollback does not restore it"
         elif place.claim is None and not place.waived:
-            yield f"a rollback cannot restore {place.title()}; see `edgek help protecting-data`"
+            yield f"a rollback cannot restore {place.title()}; see `edgek help data`"
 
 
 def _short(digest: str) -> str:

@@ -48,7 +48,7 @@ VARIES = re.compile(r"point-[\w-]+|\b[0-9a-f]{7,}\b|\d[\d.]*(?: [KM]?i?B\b|[sm])
 def transcripts() -> dict[str, list[str]]:
     """Return the commands of the guides, each with the lines of output that its page shows."""
     shown: dict[str, list[str]] = {}
-    for name in ("updates", "protecting-data", "recovery"):
+    for name in ("updates", "data", "recovery"):
         page = (ROOT / "edgek" / "docs" / f"{name}.md").read_text().partition(ONE_CLAIM)[0]
         for language, block in re.findall(r"^```(sh|console)\n(.*?)^```", page, re.M | re.S):
             for line in block.splitlines():

@@ -21,7 +21,7 @@ from tests.support.network import netns
 
 pytestmark = pytest.mark.netns
 
-PAGE = (Path(edgek.__file__).parent / "docs" / "troubleshooting.md").read_text()
+PAGE = (Path(edgek.__file__).parent / "docs" / "status.md").read_text()
 EDGEK = [sys.executable, "-c", "from edgek.cli.main import main; main()"]
 DROPPED = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: dropped}\n"
 # The agent holds the lock for as long as it runs.

@@ -7,7 +7,7 @@ from edgek.api.meta import ObjectKey
 from tests.support.paths import ROOT
 from tests.support.server.command import edgek  # noqa: F401
 
-PAGE = (ROOT / "edgek" / "docs" / "python-apps.md").read_text()
+PAGE = (ROOT / "edgek" / "docs" / "manifests.md").read_text()
 FILE = r"(?:Save this as|This is) `([\w./]+)`.*?^```\w+\n(.*?)^```"
 
 

@@ -7,7 +7,7 @@
     data         a directory goes only after its volume has a tombstone that a person asked for, or
                  that follows a switch
 
-`Ledger._excused` lists the cases in which no node can know better. docs/failures.md names the same.
+`Ledger._excused` lists the cases in which no node can know better. docs/clusters.md names the same.
 """
 
 from __future__ import annotations

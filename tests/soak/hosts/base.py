@@ -1,6 +1,6 @@
 """Two joined hosts, the owner's laptop, and the accidents that can happen to the hosts.
 
-This file has what light and installed hosts share. edgek/docs/test-hosts.md says where an
+This file has what light and installed hosts share. edgek/docs/dev/test-hosts.md says where an
 accident is milder than the real one.
 """
 

@@ -10,7 +10,7 @@ from edgek.api.machinery.rules import Findings
 from edgek.api.sensors import Sensor
 
 SECRET = "{name: login, key: password}"
-MANUAL = (Path(edgek.__file__).parent / "docs/sensors.md").read_text()
+MANUAL = (Path(edgek.__file__).parent / "docs/autoscaling.md").read_text()
 EXAMPLES = [
     sensor
     for block in re.findall(r"```yaml\n(.*?)```", MANUAL, re.DOTALL)

@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 
 import edgek
-from edgek.cli.help import GROUPS
+from edgek.cli.manual import GROUPS, section
 from edgek.cli.root import run
 
-PAGES = sorted((Path(edgek.__file__).parent / "docs").glob("*.md"))
+PAGES = sorted((Path(edgek.__file__).parent / "docs").rglob("*.md"))
 
 
 @pytest.mark.slow
@@ -58,6 +58,13 @@ def test_an_alias_shows_the_page_with_its_section(topic, heading, capsys):
     assert f"## {heading}\n" in capsys.readouterr().out
 
 
+def test_a_section_has_its_subsections_and_does_not_end_at_a_comment():
+    wanted = "## Ports\n\n```sh\n# a comment\n```\n\n### More\n\nText."
+    page = f"# Title\n\n## First\n\n### Ports\n\n{wanted}\n\n## Last\n\nThe end.\n"
+    assert section(page, "Ports") == wanted
+    assert section(page, "Last") == "## Last\n\nThe end."
+
+
 @pytest.mark.parametrize("verb", ["scale", "rollout status"])
 def test_a_verb_without_a_page_shows_its_own_help(verb, capsys):
     assert run(["help", *verb.split()]) == 0
@@ -84,4 +91,4 @@ def test_a_terminal_gets_the_pager(tmp_path):
             stdin=follower, stdout=follower,
             env={**os.environ, "PAGER": str(pager), "TERM": "xterm"},
         )  # fmt: skip
-    assert (tmp_path / "paged").read_text().startswith("# Backup")
+    assert (tmp_path / "paged").read_text().startswith("# Protecting data\n\n## Backups\n")

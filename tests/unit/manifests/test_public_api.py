@@ -62,13 +62,13 @@ def test_the_stub_is_current():
 
 def test_the_manual_shows_the_nginx_application():
     application = (FIXTURES / "apps-python" / "nginx.py").read_text()
-    assert application in (ROOT / "edgek" / "docs" / "python-apps.md").read_text()
+    assert application in (ROOT / "edgek" / "docs" / "manifests.md").read_text()
 
 
 @pytest.mark.slow
 def test_mypy_accepts_the_examples_and_finds_each_mistake(tmp_path):
     (tmp_path / "bad.py").write_text(BAD)
-    page = (ROOT / "edgek" / "docs" / "python-apps.md").read_text()
+    page = (ROOT / "edgek" / "docs" / "manifests.md").read_text()
     for n, block in enumerate(re.findall(r"^```python\n(.*?)^```", page, re.M | re.S)):
         if "def manifests" in block:
             (tmp_path / f"example{n}.py").write_text(block)

@@ -231,7 +231,7 @@ def _unrestorable_data(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
     if restored:
         specs |= {job.key: job.template().spec for job in attempt.jobs(snapshot)}
     lacks = []
-    how = "see `edgek help protecting-data`"
+    how = "see `edgek help data`"
     for lack in coverage.of(attempt.namespace, snapshot).unanswered():
         users = [specs[key] for key in lack.place.users if key in specs]
         if not all(data_kinds.is_media(lack.place, spec) for spec in users):
@@ -250,7 +250,7 @@ def _unrestorable_places(attempt: Attempt, part: Part, snapshot: Snapshot) -> It
     """Yield a Wait for each place that a rollback without restore points could not restore."""
     for place in places.of(snapshot, part.workload):
         if place.claim is None and not (place.waived or data_kinds.is_media(place, part.new.spec)):
-            how = "make it a claim (see `edgek help protecting-data`)"
+            how = "make it a claim (see `edgek help data`)"
             if places.is_left(place, part.new.spec):
                 how = _MOVE_FIRST
             remedy = f"{how}; or, {_waiver_hint(attempt, place.name)}"

@@ -207,7 +207,7 @@ async def test_what_is_reported_is_blocked_and_the_printed_remedy_lets_it_throug
 
 @pytest.mark.parametrize("name", ["ufw", "firewalld"])
 def test_the_commands_in_the_manual_leave_no_finding(name, tree, tmp_path):
-    page = (Path(edgek.__file__).parent / "docs/firewalls.md").read_text()
+    page = (Path(edgek.__file__).parent / "docs/network.md").read_text()
     commands = page.partition(f"## {name}\n")[2].split("```")[1].removeprefix("sh\n")
     with topology() as (host, _), firewalls.shell(host, tree, tmp_path) as run:
         run(firewalls.START[name])
@@ -219,7 +219,7 @@ def test_the_commands_in_the_manual_leave_no_finding(name, tree, tmp_path):
 async def test_the_owners_ufw_rules_come_first_and_members_need_their_own(tree, tmp_path):
     me = Peer(name="n1", node_id="1" * 16, address="192.0.2.1")
     members = Members(me)
-    page = (Path(edgek.__file__).parent / "docs/firewalls.md").read_text()
+    page = (Path(edgek.__file__).parent / "docs/network.md").read_text()
     closing = page.partition("## ufw\n")[2].split("```")[3].removeprefix("sh\n")
 
     async def remedy(words):

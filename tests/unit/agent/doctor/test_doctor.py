@@ -125,10 +125,10 @@ def test_a_fencer_of_ordinary_priority_is_a_note_and_no_finding(monkeypatch):
         ({"listeners": (Listener("tcp", 7946, 0, False),)}, "ports", "warning", "sudoedit"),
         ({"listeners": (Listener("tcp", 443, 0, True),), "has_routes": True},
          "ports", "warning", "sudoedit"),
-        (on_lan("10.42.0.50/24"), "lan", "error", "help networking"),
-        (on_lan("10.43.0.50/24"), "lan", "error", "help networking"),
+        (on_lan("10.42.0.50/24"), "lan", "error", "help network"),
+        (on_lan("10.43.0.50/24"), "lan", "error", "help network"),
         ({**on_lan("10.40.0.1/14"), "config": attrs.evolve(CONFIG, service_cidr="10.99.0.0/16")},
-         "lan", "warning", "help networking"),
+         "lan", "warning", "help network"),
         ({"now": 86400.0}, "clock", "error", "set-ntp"),
         ({"synchronized": False}, "clock", "warning", "set-ntp"),
         (

@@ -227,7 +227,8 @@ CASES = (
     ),
     Case(
         kind="Pod", name="app", field="`nfs`, `hostPath`",
-        when="No host has been granted its [share](shares.md).", healthy=applied(),
+        when="No host has been granted its [share](host-access.md#nfs-and-smb-shares).",
+        healthy=applied(),
         broken=applied(ON_NAS), mended=steps(lambda c: report(c, "n2", grants=[NAS]), applied()),
         words="the share nas:/export/films", remedy="sudo edgek host share nas:/export/films",
     ),
