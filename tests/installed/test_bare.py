@@ -19,7 +19,7 @@ from tests.installed import bare, cache
 from tests.installed.cache import sh
 from tests.installed.first_install import APT, PYTHONS, assert_serves
 from tests.installed.host import AS_EDGEK, Host, eventually
-from tests.installed.tours import INSTALL, INSTALLING, QUICKSTART, SECOND_HOST, tours
+from tests.installed.tours import INSTALL, QUICKSTART, SECOND_HOST, tours
 from tests.support.isolation import machine_network
 from tests.support.paths import ROOT
 
@@ -89,7 +89,7 @@ def test_the_readme_leads_from_a_clone_to_the_sample_and_a_second_host(boot, deb
 
     attic = boot(f"attic{debian}", debian=debian)
     first.run(f"echo {attic.address} attic >> /etc/hosts")
-    for step in tours()[SECOND_HOST][:INSTALLING]:
+    for step in tours()[SECOND_HOST]:
         on_a_terminal(first, f"cd {CLONE}; {step.command}")
     assert_serves(attic)
     assert first.run(f"find {CLONE} ! -user pi") == ""

@@ -10,18 +10,18 @@ import subprocess
 
 import pytest
 
-from tests.installed import differences, environments
+from tests.installed import cache, differences, environments
 from tests.installed.host import Host, eventually
 from tests.installed.tours import (
+    BEYOND_KUBERNETES,
     CLUSTER,
-    INSTALLING,
     ONE_HOST,
     OVERLAYS,
     OWNER,
     PROJECT,
     QUICKSTART,
     README,
-    SECOND_HOST,
+    THREE_WAYS,
     TOURS,
     TWO_HOSTS,
     WHEEL,
@@ -213,12 +213,11 @@ def test_an_owner_upgrades_undoes_protects_and_recovers_a_project(boot):
         assert host.run("cat /home/pi/notes/data/index.html") == "Buy milk.\n"
         eventually(lambda: host.attempt("curl localhost:8080").stdout == "Buy milk.\n", "the page")
 
-    *on_the_first_host, emptying, restoring = tours()[OWNER]
+    *on_the_first_host, emptying, restoring, protecting, failing_over = tours()[OWNER]
     lost = new_host("lost", "--sample")
-    ends = [
-        step for step in on_the_first_host if re.search("hello:2/hello:1|--at now", step.command)
-    ]
-    assert len(ends) == 2  # the last commands of the undo and of the recovery
+    last_commands = "cp -r|hello:2/hello:1|--at now"  # of the start, the undo and the recovery
+    ends = [step for step in on_the_first_host if re.search(last_commands, step.command)]
+    assert len(ends) == 3
     for step in on_the_first_host:
         on_a_terminal(lost, step)
         if step in ends:
@@ -236,7 +235,6 @@ def test_an_owner_upgrades_undoes_protects_and_recovers_a_project(boot):
 
     hosts = {"cellar": cellar}
     hosts["attic"] = new_host("attic", "--join -", cellar.run("edgek token create"))
-    protecting, failing_over = tours()[SECOND_HOST][INSTALLING:]
     on_a_terminal(hosts[protecting.prompt], protecting)
     cellar.down()
     attic = hosts[failing_over.prompt]
@@ -258,6 +256,37 @@ def checkout(boot) -> Host:
     for step in tours()[QUICKSTART]:
         follow(host, step, "/srv/edgek")
     return host
+
+
+@pytest.mark.long
+def test_the_three_ways(checkout):
+    restarting, scaling, listing, dropping = tours()[THREE_WAYS]
+    before = [pod["status"]["containerStatuses"][0]["containerID"] for pod in ready(checkout)]
+    follow(checkout, restarting)
+    follow(checkout, scaling)
+    assert "hello-" in follow(checkout, listing)
+    eventually(lambda: len(ready(checkout)) == 3, "a third pod")
+    assert [each in json.dumps(ready(checkout)) for each in before] == [True, True]
+    follow(checkout, dropping)
+    eventually(lambda: len(ready(checkout)) == 2, "the number of pods that the file has")
+
+
+@pytest.mark.long
+@pytest.mark.skipif(not shutil.which("redis-server"), reason="needs redis-server for the image")
+def test_what_kubernetes_lacks(checkout):
+    shutil.copyfile(cache.redis(), checkout.path("/srv/redis.tar"))
+    checkout.run("edgek image import /srv/redis.tar")
+    for step in tours()[BEYOND_KUBERNETES]:
+        done = type_in(checkout, step.line, "/srv/edgek")
+        said = done.stdout + done.stderr
+        assert bool(done.returncode) == bool(step.shown), said  # Only failures are shown.
+        for line in step.shown:
+            assert re.search(".*".join(map(re.escape, line.split("…"))), said), said
+        if "ten workers start" in step.line:
+            eventually(lambda: checkout.get("deploy workers")["spec"]["replicas"] == 10, "ten")
+    assert "appendonly" in said
+    checkout.run("edgek delete -f /srv/edgek/fixtures/apps/workers.yaml")
+    checkout.settle()
 
 
 @pytest.mark.long

@@ -13,9 +13,10 @@ README, DOCS = ROOT / "README.md", ROOT / "edgek" / "docs"
 INSTALL = DOCS / "install.md", "Install"  # in test_bare.py
 WHEEL = DOCS / "install.md", "From a wheel"
 QUICKSTART = README, "Run it and test it"
-OWNER = README, "From Docker to a protected site"
-SECOND_HOST = README, "Add a second host"
-INSTALLING = 2  # So many of its steps install that host, and are run in test_bare.py.
+THREE_WAYS = README, "Three ways to use it"
+SECOND_HOST = README, "Add a host"  # in test_bare.py
+BEYOND_KUBERNETES = README, "What it has that Kubernetes lacks"
+OWNER = README, "For Compose projects"
 PROJECT = DOCS / "tour.md", "A Compose project"
 ONE_HOST = DOCS / "tour.md", "Kubernetes manifests"
 WORKERS = (
@@ -25,7 +26,7 @@ WORKERS = (
 OVERLAYS = DOCS / "manifests.md", "Overlays"
 TWO_HOSTS = DOCS / "clusters.md", "Add a host"
 CLUSTER = DOCS / "clusters.md", "Three hosts on one machine"
-TOURS = {QUICKSTART, OWNER, SECOND_HOST}
+TOURS = {QUICKSTART, THREE_WAYS, SECOND_HOST, BEYOND_KUBERNETES, OWNER}
 TOURS |= {INSTALL, WHEEL, PROJECT, ONE_HOST, WORKERS, OVERLAYS, TWO_HOSTS, CLUSTER}
 
 
