@@ -91,6 +91,7 @@ def test_a_project_moves_to_the_data_disk_of_another_host(hosts):
     said = as_pi(cellar, f"edgek project move blog pi@attic:{NEW} --yes --timeout 5m")
     print(said)
     assert "The host path /srv/music cannot follow: player will wait" in said
+    assert "player is not running yet, and `edgek status` says what it waits for." in said
     assert attic.run(CONTENT.format(NEW)) == before
     assert attic.run(f"ls -A {NEW}").split() == ["compose.yaml", "data", "site.conf"]
     log = attic.run(f"cat {NEW}/data/log")

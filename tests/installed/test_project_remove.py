@@ -81,8 +81,10 @@ def test_a_removed_project_leaves_its_folder_and_the_trash(hosts):
     cellar, _ = hosts
     assert "add --yes" in say(cellar, "edgek project remove photos", 1)
     said = say(cellar, "cd photos; edgek compose down", keys="")
-    assert "edgek project move photos :PATH" in said
-    said = say(cellar, re.search("edgek project remove photos", said)[0], keys="y\n\n")
+    said = say(cellar, re.search("`(edgek help project)`", said)[1])
+    assert "edgek project move" in said
+    said = say(cellar, re.search("edgek project remove", said)[0] + " photos", keys="y\n\n")
+    assert "namespace" not in said
     assert "expires in about 6 months" in said
     assert say(cellar, "mv photos old; cat old/data/photo") == "cat\n"
     copies = {(c, kind) for c in ("cache", "folder-data") for kind in ("snapshot", "replica")}

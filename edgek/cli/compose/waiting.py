@@ -130,17 +130,23 @@ class StartWait:
             if told not in self._printed:
                 self._printed.add(told)
                 warn(told)
-        ways_back = {report.way_back for report in self._reports.values()} - {""}
-        if self._has_updated and ways_back:
-            click.echo(f"The new version runs. To go back: {min(ways_back)}", err=True)
+        if way_back := self._way_back():
+            click.echo(f"The new version runs. To go back: {way_back}", err=True)
             if caveat := max(report.caveat for report in self._reports.values()):
                 click.echo(caveat, err=True)
 
     def show_rewind(self) -> None:
         """Name the step that is left once the file no longer asks for what was undone."""
+        if self._way_back():  # That is the one step of an upgrade, and `status` has this one.
+            return
         for cause in problems.of_project(self._context.client, self._context.namespace):
             if cause["kind"] == "PersistentVolumeClaim" and cause["message"]["action"] == "dismiss":
                 click.echo("\n".join(message_lines(cause)), err=True)
+
+    def _way_back(self) -> str:
+        """Return the step that undoes the update which this wait has seen, or ""."""
+        ways_back = {report.way_back for report in self._reports.values()} - {""}
+        return min(ways_back) if self._has_updated and ways_back else ""
 
     def _causes(self, report: Report) -> list[Doc]:
         context = self._context

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 
 from edgek.api.document import Doc
+from edgek.api.released_texts import blames_role
 from edgek.api.stored.decisions import ACCEPT, EXTEND
 from edgek.cli.objects.rollout_progress import update_of
 from edgek.client.failure import Failure
@@ -15,13 +16,15 @@ from edgek.util.humanize import ago
 
 def accept(client: Client, target: Target, doc: Doc, title: str = "") -> str:
     """End the probation of the update that `doc` shows, and return a line that says so."""
-    _ask(client, target, doc, ACCEPT, str(_open_number(target, doc, title)))
+    _ask(client, target, doc, ACCEPT, str(_open_number(target, doc, title)), title)
     return f"the update of {title or target} is accepted, and is not rolled back any more"
 
 
 def extend(client: Client, target: Target, doc: Doc, by_s: float, title: str = "") -> str:
     """Move the deadline of the update that `doc` shows, and return a line that says so."""
-    _ask(client, target, doc, EXTEND, f"{_open_number(target, doc, title)} {math.ceil(by_s)}")
+    _ask(
+        client, target, doc, EXTEND, f"{_open_number(target, doc, title)} {math.ceil(by_s)}", title
+    )
     return f"the update of {title or target} has {ago(by_s)} more to become ready"
 
 
@@ -35,10 +38,17 @@ def _open_number(target: Target, doc: Doc, title: str) -> int:
     return update.number
 
 
-def _ask(client: Client, target: Target, doc: Doc, annotation: str, value: str) -> None:
+def _ask(client: Client, target: Target, doc: Doc, annotation: str, value: str, title: str) -> None:
     """Send the request. An older agent would only store it, which a dry run shows."""
     path = target.kind.path(doc["metadata"]["namespace"], target.name)
     patch = {"metadata": {"annotations": {annotation: value}}}
-    if annotation in client.patch(f"{path}?dryRun=All", patch)["metadata"]["annotations"]:
+    try:
+        tried = client.patch(f"{path}?dryRun=All", patch)
+    except Failure as failure:
+        if failure.reason == "Forbidden" and title and blames_role(failure.message):
+            failure.message = f"your role does not allow a decision about the update of {title}"
+            failure.hint = "ask an administrator to decide"
+        raise
+    if annotation in tried["metadata"]["annotations"]:
         raise Failure("this agent cannot accept or extend an update", "upgrade edgek on every host")
     client.patch(path, patch)

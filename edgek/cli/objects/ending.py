@@ -48,17 +48,18 @@ def wait_for_pods(
         if not left:
             return
         name = left[0]["metadata"]["name"]
-        title = service_of(left[0]) or f"pod/{name}"
+        service = service_of(left[0])
+        title, host = (f"service {service}", "host") if service else (f"pod/{name}", "node")
         are_all_away = all(pod["spec"].get("nodeName") in away for pod in left)
         if are_all_away and (fail_fast or not deadline.left_s):
             node = left[0]["spec"]["nodeName"]
             hint = f"it stops when {node} is back; if that is gone, run `edgek node remove {node}`"
-            message = f"{title} may still be running: node {node} is unreachable"
+            message = f"{title} may still be running: {host} {node} is unreachable"
             raise Failure(message, hint, reason=HOST_AWAY)
         if not deadline.left_s:
-            raise timed_out(f"pod/{name} to end", f"pod/{name} -n {namespace}")
+            raise timed_out(f"{title} to end", namespace if service else f"{title} -n {namespace}")
         if time.monotonic() > silent_until:
-            warn(f"still waiting for {title} to stop on node {left[0]['spec'].get('nodeName')}")
+            warn(f"still waiting for {title} to stop on {host} {left[0]['spec'].get('nodeName')}")
             silent_until = math.inf
 
 
@@ -104,7 +105,7 @@ def warn_of_silent_hosts(client: Client, namespace: str, project: str) -> list[s
     activity = _activity(client, namespace)
     unreachable = list(activity.get("unreachable", ()))
     for node in unreachable:
-        warn(f"node {node} is unreachable, so the state of {project} there is out of date")
+        warn(f"host {node} is unreachable, so the state of {project} there is out of date")
     for node in activity.get("agentStopped", ()):
         warn(f"the agent of {node} is stopped, so the state of {project} there may be out of date")
     return unreachable

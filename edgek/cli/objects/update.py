@@ -70,15 +70,15 @@ def update(
     if options.is_typed("namespace") and not _begins_with_kind(args):
         args = tuple(word if "/" in word else f"deploy/{dns_name(word)}" for word in args)
     client = Client()
-    if len(args) == 1 and "/" not in args[0]:
-        from edgek.cli import naming
-
-        namespace, args = naming.existing(client, args[0])["name"], ()
+    is_bare = len(args) == 1 and "/" not in args[0]
     if accept or extend:
-        if len(args) != 1 or (accept and extend) or everything or dry_run or form != "text":
+        has_other_flags = (accept and extend) or everything or dry_run or form != "text"
+        if is_bare or len(args) != 1 or has_other_flags:
             raise click.UsageError("write only -n PROJECT SERVICE, and either --accept or --extend")
         click.echo(_decide(client, targets.one(args), namespace, accept=accept))
         return
+    if is_bare:
+        namespace, args = _project_called(client, args[0]), ()
     names = [f"{it.kind.name}/{it.name}" for it in targets.named(args)] if args else []
     scope = namespace if is_named or namespace != "default" else ""
 
@@ -125,6 +125,19 @@ def update(
         say("\n".join(lines))
     if faults:
         raise Failure("; ".join(faults))
+
+
+def _project_called(client: Client, word: str) -> str:
+    """Return the project that a bare word means. Raises Failure if it may mean another's part."""
+    from edgek.cli import naming
+
+    name = naming.given_namespace(word)
+    for it in client.request("GET", f"{cluster.BASE}/updates").json()["items"]:
+        if it["name"] == name and it["namespace"] != name:
+            part = name if it.get("service") else f"{it['kind'].lower()}/{name}"
+            hint = f"write -n {it['namespace']} {part}, or for a project, -n {name}"
+            raise Failure(f"specify what {word} is", hint)
+    return naming.existing(client, word)["name"]
 
 
 def _decide(client: Client, target: targets.Target, project: str, *, accept: bool) -> str:

@@ -14,7 +14,7 @@ from edgek.cli.console import Terminal
 from edgek.cli.output import formats as output
 from edgek.cli.output import reports
 from edgek.cli.volumes import places, snapshots
-from edgek.client.failure import Failure, escaped
+from edgek.client.failure import Failure, escaped, tolerating
 from edgek.client.http import Client
 from edgek.client.volumes import BASE
 from edgek.util.humanize import ago
@@ -89,6 +89,11 @@ def undelete(claim: str, entry: str, name: str, node: str, namespace: str) -> No
             f"the trash has only {_described(chosen)}, and pv/{chosen['intactVolume']} exists",
             f"`edgek volume status` shows that volume; --entry {chosen['name']} takes the copy",
         )
+    if not name:
+        with tolerating("AlreadyExists", "Forbidden"):  # Its project may have been removed.
+            meta = {"name": place.namespace}
+            doc = {"apiVersion": "v1", "kind": "Namespace", "metadata": meta}
+            client.post("/api/v1/namespaces", doc)
     _restore(client, chosen, name or place.name, place.namespace)
     if not _is_volume(chosen):
         sys.stderr.write(f"Warning: this is {_described(chosen)}, without any later writes.\n")

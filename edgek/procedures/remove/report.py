@@ -55,12 +55,8 @@ def before(plan: Plan, last_backup: str) -> Iterator[str]:
 def after(plan: Plan) -> Iterator[str]:
     name = plan.project
     yield f"Removed the project {name}."
-    if plan.staying:
-        yield f"Its namespace stays. To delete all in it, run: edgek delete namespace {name}"
     if volumes := _trashed(plan):
         yield "To get a volume back from the trash, run:"
-        if not plan.keeps_namespace:
-            yield f"  edgek create namespace {name}"
         yield from (f"  edgek volume undelete {volume} -n {name}" for volume in volumes)
 
 

@@ -43,7 +43,7 @@ def run(client: Client, plan: Plan, console: Console) -> None:
         delete([namespace])
     else:
         _delete(client, namespace)
-        console.note(f"The empty namespace {name} goes when every host is back.")
+        console.note(f"The name {name} can be used again when every host is back.")
 
 
 def _store_decisions(client: Client, plan: Plan) -> None:

@@ -98,7 +98,7 @@ def test_down_fails_while_the_host_is_unreachable(pair):
     for _ in range(2):
         done = project.compose("down", check=False)
         assert done.returncode == 1
-        assert f"node {project.host.name} is unreachable" in done.stderr
+        assert f"host {project.host.name} is unreachable" in done.stderr
         assert "repeat this command" in done.stderr
     assert "out of date" in project.compose("ps").stderr
     text = (project.folder / "compose.yaml").read_text()

@@ -13,9 +13,14 @@ import pytest
 import trio
 import yaml
 
+from edgek.api.codec import structure_lenient
+from edgek.api.meta import ObjectKey
+from edgek.api.stored.decisions import ACCEPTED, EXTENDED
+from edgek.api.stored.update_record import PREFIX, Update
 from edgek.client import destination, kubeconfig
 from edgek.client.failure import Failure
 from edgek.cluster.security import api_certificates, authority
+from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.host.facts import local_users
 from edgek.procedures.hosts import local_files
 from tests.integration.cli.helpers import create, forwarded
@@ -93,6 +98,25 @@ async def test_an_editor_stops_all_of_a_project_or_nothing(edgek):
     assert "your role does not allow `compose stop`" in said
     assert "deployment" not in said
     assert [doc["spec"]["replicas"] for doc in edgek.world.store.list("Deployment").docs] == [1, 1]
+
+
+@pytest.mark.slow
+async def test_an_editor_decides_only_about_a_service_that_the_role_may_change(edgek):
+    file, store = edgek.home / "compose.yaml", edgek.world.store
+    file.write_text("name: shop\nservices: {web: {image: web}, db: {image: db, privileged: true}}")
+    await edgek("apply", "-f", file)
+    bob = f"--kubeconfig={await create(edgek, 'bob', '--role=edit', '-n', 'shop')}"
+    assert "write -n shop web," in await edgek(bob, "update", "web", code=1)
+    for name, code in (("web", 0), ("db", 1)):
+        key = ObjectKey("Deployment", "shop", name)
+        service = structure_lenient(store.get(key))
+        record = Update(number=7, state="Probation", since=0, good=service.template())
+        await store.commit(edit(service, with_annotations(service, {f"{PREFIX}n1": record.text()})))
+        for flag, mark in (("--extend", EXTENDED), ("--accept", ACCEPTED)):
+            said = await edgek(bob, "update", "-n", "shop", name, flag, code=code)
+            assert f"the update of service {name}" in said
+            assert ("your role does not allow" in said) == bool(code)
+            assert (mark in store.get(key)["metadata"]["annotations"]) == (not code)
 
 
 @needs_busybox

@@ -20,10 +20,10 @@ from tests.support.server.serverkit import serving
 DIRECTORY = Path("/volumes")
 
 
-def entry(name, seconds_left, claim="data", uid="one", **fields):
+def entry(name, seconds_left, claim="data", uid="one", namespace="default", **fields):
     spec = {
         "capacity": {"storage": "5Gi"},
-        "claimRef": {"namespace": "default", "name": claim, "uid": uid},
+        "claimRef": {"namespace": namespace, "name": claim, "uid": uid},
         "persistentVolumeReclaimPolicy": "Delete",
     }
     doc = {"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": name}, "spec": spec}
@@ -185,3 +185,11 @@ async def test_deleting_a_protected_claim_says_what_it_waits_for(edgek):
     await edgek("volume", "undelete", "data")
     said = await edgek("delete", "pvc/data", "--timeout", "0.1s", code=1)
     assert "persistentvolumeclaim/data is Settling: being deleted" in said
+
+
+async def test_a_volume_of_a_removed_project_comes_back_with_one_command(edgek, volumes):
+    volumes.entries = [entry("pvc-old", 10.0, namespace="blog")]
+    await edgek("volume", "undelete", "data", "-n", "blgo", code=1)
+    assert "blgo" not in await edgek("get", "namespaces")
+    await edgek("volume", "undelete", "data", "-n", "blog")
+    assert edgek.world.store.get(ObjectKey("PersistentVolumeClaim", "blog", "data"))

@@ -165,3 +165,20 @@ def test_a_history_without_its_backups_does_not_deny_them():
     answer = {"project": "blog", "items": [], "otherItems": [], "unread": ["it is left out"]}
     (line,) = listing._point_lines(answer)
     assert line == "blog has no restore point outside the backups that were left out."
+
+
+@pytest.mark.parametrize("flags", ["", " -f other.yaml"])
+def test_a_move_names_a_waiting_service_and_only_an_unusual_up(flags):
+    command = f"cd /new && edgek compose{flags} up -d"
+    result = {"project": "blog", "node": "a", "state": "New", "path": "/new", "notes": []}
+    result["home"] = {"command": command}
+    result["staying"] = [{"workloads": ["my-app"]}]
+    result["unready"] = [{"workload": "deployment/my-app", "service": "my_app"}]
+    result["oldFolders"] = [{"node": "b", "grant": "", "path": "/old/db"}]
+    assert list(report.result_lines(result)) == [
+        "blog is now at /new on a.",
+        "my_app is not running yet, and `edgek status` says what it waits for.",
+        *([f"To change it, edit it there and run: {command}"] if flags else []),
+        "The old data on b is kept, and nothing uses it. To remove it, run there:",
+        "  sudo rm -r /old/db",
+    ]

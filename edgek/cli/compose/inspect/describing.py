@@ -111,7 +111,7 @@ def _status(container: Container, now: float) -> str:
     """Return a text such as "Up 2 hours (healthy)" or "Exited (1) 5 seconds ago"."""
     state = container.status.get("state", {})
     if container.is_out_of_date:
-        return f"Unknown (node {container.pod['spec']['nodeName']} is unreachable)"
+        return f"Unknown (host {container.pod['spec']['nodeName']} is unreachable)"
     if container.state == "running":
         up = f"Up {_age(state['running'].get('startedAt'), now)}"
         health = _health(container).replace("starting", "health: starting")

@@ -51,7 +51,7 @@ def output(context, verb, *arguments):
 
 @pytest.mark.parametrize(
     ("away", "status", "state"),
-    [("one", "Unknown (node one is unreachable)", "unknown"), ("two", "Up ", "running")],
+    [("one", "Unknown (host one is unreachable)", "unknown"), ("two", "Up ", "running")],
 )
 def test_only_a_reachable_host_has_running_containers(context, away, status, state):
     serve(context, pod({SERVICE: "my-app"}, state={"running": {}}), [away])

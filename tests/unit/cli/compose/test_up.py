@@ -87,3 +87,17 @@ def test_an_undone_digest_fails_only_the_command_that_tried_it(capsys):
 def test_a_failure_without_a_remedy_leads_to_the_log():
     with pytest.raises(Failure, match=r"Next: .* `edgek compose -p shop logs my_app`"):
         wait(healthy=["my_app"]).step(reports(Stage.EXITED))
+
+
+@pytest.mark.parametrize("way_back", ["", "undo"])
+def test_an_up_after_a_rollback_names_one_step(monkeypatch, capsys, way_back):
+    rewind = {"kind": "PersistentVolumeClaim", "message": {"action": "dismiss"}}
+    monkeypatch.setattr("edgek.cli.compose.waiting.problems.of_project", lambda *_: [rewind])
+    monkeypatch.setattr("edgek.cli.compose.waiting.message_lines", lambda _: ["Next: dismiss"])
+    waiting = wait()
+    for stage in (Stage.UPDATING, Stage.HEALTHY):
+        waiting.step(reports(stage, way_back=way_back))
+    waiting.conclude()
+    waiting.show_rewind()
+    said = capsys.readouterr().err
+    assert ("To go back" in said, "Next:" in said) == (bool(way_back), not way_back)

@@ -108,3 +108,10 @@ def test_a_terminal_is_asked_if_only_a_project_is_named(agent, monkeypatch, word
     monkeypatch.setattr("sys.stdin", io.StringIO(typed))
     agent.states["shop"] = ["Offered", "Current"]
     assert (run(["update", "-n", "shop", *words]), agent.taken) == (0 if taken else 1, taken)
+
+
+def test_a_bare_name_of_another_projects_workload_updates_nothing(agent, monkeypatch, capsys):
+    monkeypatch.setattr("edgek.client.projects.listed", lambda _: [{"name": "web"}])
+    agent.states["web"] = ["Offered", "Current"]
+    assert (run(["update", "web"]), agent.taken) == (1, [])
+    assert "write -n blog deployment/web," in capsys.readouterr().err
