@@ -19,13 +19,13 @@ from pathlib import Path
 import pytest
 import yaml
 
+from edgek.cli import manual
 from tests.e2e.conftest import missing
 from tests.e2e.harness.three_hosts import until
 from tests.soak.hosts.base import DATA, run
 from tests.soak.hosts.light import LightHosts
 from tests.soak.laptop import Laptop
 from tests.soak.ledger.images import CRASHING, GOOD
-from tests.support.paths import ROOT
 
 pytestmark = [
     pytest.mark.long,
@@ -37,8 +37,12 @@ pytestmark = [
 
 FOLDER = f"{DATA}/blog"
 HOME = "/media/owner"
-# test_recovery.py runs the commands from this heading on.
-ONE_CLAIM = "\n## One claim\n"
+# Each guide, with the sections that this owner does not follow. test_recovery.py runs "One claim".
+GUIDES = {
+    "updates": (),
+    "data": ("Read it without edgek", "A backup file", "Snapshots"),
+    "recovery": ("One claim", "Moving projects and volumes"),
+}
 # It needs SSH and an installer. installed/test_replace.py runs it, with other names.
 NEED_AN_INSTALLATION = {"edgek node add pi@shed --replace cellar"}
 # the name of a point, an id, and a number with its unit
@@ -48,8 +52,10 @@ VARIES = re.compile(r"point-[\w-]+|\b[0-9a-f]{7,}\b|\d[\d.]*(?: [KM]?i?B\b|[sm])
 def transcripts() -> dict[str, list[str]]:
     """Return the commands of the guides, each with the lines of output that its page shows."""
     shown: dict[str, list[str]] = {}
-    for name in ("updates", "data", "recovery"):
-        page = (ROOT / "edgek" / "docs" / f"{name}.md").read_text().partition(ONE_CLAIM)[0]
+    for name, skipped in GUIDES.items():
+        page = manual.text(name)
+        for heading in skipped:
+            page = page.replace(manual.section(page, heading), "")
         for language, block in re.findall(r"^```(sh|console)\n(.*?)^```", page, re.M | re.S):
             for line in block.splitlines():
                 if language == "sh" or line.startswith("$ "):
@@ -185,8 +191,8 @@ def start(owner: Owner) -> None:
 def update(owner: Owner) -> None:
     owner.laptop.images.publish(GOOD, "latest")
     owner.follow("edgek compose pull && edgek compose up -d")
-    owner.follow("edgek rollout extend deploy/app -n blog")
-    owner.follow("edgek rollout accept deploy/app -n blog")
+    owner.follow("edgek update -n blog app --extend")
+    owner.follow("edgek update -n blog app --accept")
     owner.has(2, "first")
     owner.write("second")
 
@@ -203,7 +209,7 @@ def update(owner: Owner) -> None:
     owner.has(2, "second")
     owner.follow("edgek compose up -d --retry")
     owner.has(4, "second")
-    owner.follow("edgek rollout accept deploy/app -n blog")
+    owner.follow("edgek update -n blog app --accept")
 
     owner.follow("edgek data -n blog --leave-out ./data/library")
     assert "data/library" in owner.run("edgek data -n blog")
