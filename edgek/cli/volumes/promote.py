@@ -30,7 +30,7 @@ def promote(claim: str, force: bool, node: str, namespace: str) -> None:
     """Go on from a replica when a host or its disk is lost.
 
     The claim loses what was written after the copy was taken. Its pods start on the copy's host,
-    and the old volume is kept. `edgek help snapshots` has more.
+    and the old volume is kept. `edgek help recovery` has more.
     """
     name, done = _post("promote", claim, namespace, node=node, force=str(force).lower())
     if done["risk"]:

@@ -3,6 +3,9 @@
 A small project starts in it. A large one first starts on its replica, and is then moved there. Both
 get only the files and grants that the plan showed. A project for which that is not possible keeps
 its data in ordinary volumes.
+
+The folder's disk must hold the data twice for a moment. An automatic failover, or one from the
+dashboard, does not take this step.
 """
 
 from __future__ import annotations

@@ -25,6 +25,7 @@ from pathlib import Path
 
 import pytest
 
+from edgek.cli import manual
 from edgek.host.facts.disk import SHORT_SHARE
 from tests.e2e import conftest
 from tests.e2e.conftest import Node, cluster
@@ -33,13 +34,12 @@ from tests.e2e.harness.backups import CLAIM, SLOW_S, backup_arguments, copy_of, 
 from tests.e2e.harness.postgres import APPS, answers, import_image, numbers, servers
 from tests.e2e.harness.three_hosts import Trio, members
 from tests.installed import cache
-from tests.support.paths import ROOT
 
 NAME = "recovery"
 HOME = Path("/var/lib/edgek-clusters") / NAME
 DISK_BYTES, SMALL_DISK_BYTES = 32 << 30, 512 << 20
 # test_guides.py runs the commands before this section.
-PAGE = (ROOT / "edgek" / "docs" / "recovery.md").read_text().partition("\n## One claim\n")[2]
+PAGE = manual.section(manual.text("recovery"), "One claim")
 BLOCKS = "".join(re.findall(r"(?s)```.*?```", PAGE))
 COMMANDS = re.findall(r"^(?:\$ )?(edgek .*?)(?: +#.*)?$", BLOCKS, re.M)
 ADVICE = f"edgek volume recover default/{CLAIM}"
