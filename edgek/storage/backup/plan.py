@@ -3,6 +3,9 @@
 Nodes, Members and Events describe the old hosts, and controllers make their pods and endpoints
 again. The records of manifest files are left out too, so that no object is pruned because its file
 is missing. Everything else is created with a new uid, and references to the old uids follow.
+
+Services keep their addresses and ports if those are available, and workloads their rollout history.
+Finished Jobs and pods do not run again.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Runs restic with a Secret's credentials, and explains its failures. Every call blocks."""
+"""Runs restic with a Secret's credentials, and explains its failures. Every call blocks.
+
+A lock is removed if its process on the same host has ended, or else once it is abandoned.
+"""
 
 from __future__ import annotations
 

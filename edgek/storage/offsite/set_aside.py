@@ -6,6 +6,9 @@ preliminary snapshot, the draft, it also copies what that may not match. `view.p
 
 It runs in the worker, which has the volume at SCRATCH/data and a directory for the copies at PLACE.
 The listings are in memory.
+
+A backup sets the access time of files that are being written, so that the next run reads them. A
+file that was set aside may have a modification time in the backup that is one nanosecond later.
 """
 
 from __future__ import annotations

@@ -3,6 +3,8 @@
 restic reports no progress for most commands, and waits for ever on a server whose disk hangs. But
 whatever it uploads, downloads or compares, it reads first. So a transfer of any size or speed is
 alive while it reads, computes, or waits for the other end of its own input or output.
+
+On a kernel without /proc/PID/io, no stall is detected.
 """
 
 from __future__ import annotations

@@ -4,6 +4,10 @@ Each entry gets an inotify watch before it is read. Watching only directories wo
 hear neither of a new hard link to one of their files, nor of what is written through that link.
 A write through a mapping causes no event, but its file is either still open or has been closed.
 
+The freeze walks the whole tree after lost events or too many changes, on NFS, FUSE, FAT or an
+overlay, with a mount inside the tree, and beyond the host's budget of watches. That budget is half
+of the available memory and three quarters of `fs.inotify.max_user_watches`.
+
 Source: inotify(7).
 """
 

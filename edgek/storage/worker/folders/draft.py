@@ -7,6 +7,9 @@ still has the same content and attributes. The inode alone may have been used ag
 
     DRAFT/data       the files
     DRAFT/listing    the source that they were made from, as `versions` lists it; it is written last
+
+The pods wait for a copy of the whole folder only if that is or holds a mount point, is the granted
+folder itself, or has a grant without `--keep-owners`.
 """
 
 from __future__ import annotations

@@ -2,6 +2,9 @@
 
 A file is written in place only if it has no other hard link. Otherwise it is the basis of a new
 file, which starts as its spare version, a reflink or empty, and gets its unchanged blocks from it.
+
+So without reflinks, a file is written whole at its first change, and at every change if it is small
+or has several hard links. A renamed file is fetched again.
 """
 
 from __future__ import annotations
