@@ -1,9 +1,9 @@
 """The table of verbs, and the overview that `edgek --help` prints from it. It imports nothing."""
 
-FOR_OWNERS = "Run and protect your projects"
+OLDER = "Older verbs, which still work"
 # Each verb has the place of its command below edgek.cli, and a summary.
 SECTIONS = {
-    FOR_OWNERS: {
+    "Run and protect your projects": {
         "adopt": ("host.adopt:adopt", "Take over the Compose projects that Docker runs"),
         "compose": ("compose.group:compose", "Run a project with the commands of Docker Compose"),
         "status": ("inspect.status:status", "Show what is wrong, and what to do about it"),
@@ -17,7 +17,7 @@ SECTIONS = {
         "doctor": ("host.doctor:doctor", "Check this host, and show how to fix each problem"),
         "help": ("help:help_", "Read the manual"),
     },
-    "Work with objects": {
+    "Work with manifests and objects": {
         "apply": ("objects.apply:apply", "Create or update objects from manifests"),
         "diff": ("objects.diff:diff", "Show what an apply would change"),
         "plan": ("objects.plan:plan", "Show the changes, and where the new pods would run"),
@@ -60,7 +60,7 @@ SECTIONS = {
         "why": ("inspect.why:why", "Explain the state of a project or an object"),
         "loops": ("inspect.loops:loops", "List what each control loop wants, sees and did"),
         "notify": ("inspect.notify:notify", "Send a test message through a Notifier"),
-        "dismiss": ("inspect.dismiss:dismiss", "Say that you have fixed an oscillation"),
+        "dismiss": ("inspect.dismiss:dismiss", "Accept lost writes, or clear a fixed oscillation"),
         "conflicts": ("inspect.conflicts:conflicts", "List or restore conflicting writes"),
         "wait": ("inspect.wait:wait", "Wait for a condition, a deletion, or until settled"),
         "events": ("objects.events:events", "List recent events"),
@@ -82,11 +82,10 @@ SECTIONS = {
         "proxy": ("host.proxy:proxy", "Serve the API on 127.0.0.1 for kubectl and other clients"),
     },
     "Manage the cluster": {
-        "init": ("cluster.init:init", "Show the cluster that this host belongs to"),
         "token": ("cluster.token:token", "Create, list or revoke join tokens"),
         "user": ("cluster.user:user", "Create, list or revoke users for remote access"),
         "auth": ("cluster.auth:auth", "Show who you are, and what you may do"),
-        "join": ("cluster.join:join", "Add this host to another host's cluster"),
+        "join": ("cluster.join:join", "Add this host to a cluster by a token, without SSH"),
         "members": ("cluster.members:members", "List the hosts of the cluster and their state"),
         "discover": ("cluster.discover:discover", "Find edgek hosts on the local network"),
         "cordon": ("cluster.cordon:cordon", "Stop scheduling new pods on nodes"),
@@ -96,26 +95,27 @@ SECTIONS = {
         "rebalance": ("cluster.rebalance:rebalance", "Spread pods over the nodes again"),
         "voters": ("cluster.voters:voters", "Show or set the hosts that grant fencing leases"),
         "keys": ("cluster.keys:keys", "List or rotate the keys that encrypt gossip"),
-        "backup": (
-            "backup.backup:backup",
-            "Write or check a backup file, or list off-site backups",
-        ),
     },
     "Other": {
         "completion": ("host.completion:completion", "Print a shell completion script"),
         "version": ("inspect.version:version", "Show the versions of this command and the agent"),
+    },
+    OLDER: {
+        "backup": ("backup.backup:backup", "Write a backup file, or list backups (see `protect`)"),
+        "init": ("cluster.init:init", "Show the cluster of this host (see `members`)"),
     },
 }
 VERBS = {verb: row for section in SECTIONS.values() for verb, row in section.items()}
 
 HEAD = """Usage: edgek [--socket PATH] VERB [OPTIONS] [ARGS]...
 
-  edgek runs your Compose projects on a few small machines, undoes bad upgrades
-  and protects their data. It also runs Kubernetes manifests.
+  edgek is an orchestrator for edge and lab machines. It runs Compose projects
+  and Kubernetes manifests, undoes bad upgrades and protects their data.
 """
 FIRST_STEPS = """First steps:
   sudo edgek adopt              take over the projects that Docker runs
   sudo edgek compose up -d      start or upgrade the project of this folder
+  sudo edgek apply -f FILE      create or update objects from manifests
   sudo edgek protect --to PATH  back up every project, now and every night
 """
 TAIL = """Options, before or after the verb:

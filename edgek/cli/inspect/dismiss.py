@@ -33,9 +33,10 @@ edgek dismiss --all           everything that `edgek status` shows as oscillatin
 @click.option("--all", "everything", is_flag=True, help="All objects that oscillate.")
 @options.namespace_option
 def dismiss(args: tuple[str, ...], everything: bool, namespace: str) -> None:
-    """Say that you have fixed an oscillation, so that it need not be quiet for a while first.
+    """Accept a claim's lost writes, or say that you have fixed an oscillation.
 
-    If it continues, it is reported again. For a claim, accept the loss of writes; --all never does.
+    A dismissed oscillation need not be quiet for a while first, and is reported again if it
+    continues. --all never accepts lost writes. For a project, use `edgek project dismiss`.
     """
     if bool(args) == everything:
         raise Failure("specify what to dismiss", "give either objects or --all")

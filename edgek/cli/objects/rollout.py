@@ -213,10 +213,15 @@ edgek rollout undo sts/db --with-data
 )
 @_object_argument
 @click.option("--to-revision", type=int, default=0, metavar="N", help="[default: the previous one]")
-@click.option("--with-data", is_flag=True, help="Restore the snapshot of that revision's claims.")
+@click.option("--with-data", is_flag=True, help="Rewind the data too, as described above.")
 @options.namespace_option
 def undo(args: tuple[str, ...], to_revision: int, with_data: bool, namespace: str) -> None:
-    """Roll back to an earlier revision."""
+    """Roll back to an earlier revision.
+
+    For a workload of a Compose project, or of a group that updates together, --with-data takes
+    the whole project or group back to before the last update, with all its versions and data.
+    For any other workload, it restores the snapshots of that revision's claims.
+    """
     _undo(Client(), _with_history(args), namespace, to_revision, with_data=with_data)
 
 

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import sys
+
 import click
 
 from edgek.cli import options
+from edgek.cli.verbs import OLDER
 from edgek.cli.volumes import archives, files, move, promote, recover, snapshots, status, trash
 
-
-@click.group(
-    commands=[
+SECTIONS = {
+    "Look at volumes and their files": [
         status.status,
         files.ls,
         files.cat,
@@ -17,36 +19,55 @@ from edgek.cli.volumes import archives, files, move, promote, recover, snapshots
         files.cp,
         files.rm,
         files.chown,
-        trash.trash,
-        trash.undelete,
-        trash.adopt,
-        trash.purge,
-        move.move,
-        recover.recover,
-        promote.promote,
-        promote.resume,
+    ],
+    "Keep copies, and go back to one": [
         snapshots.snapshot,
         snapshots.snapshots,
+        recover.recover,
         snapshots.delete_snapshot,
-        snapshots.restore,
-        snapshots.clone,
-        archives.export,
-        archives.import_,
     ],
+    "Move and copy volumes": [move.move, snapshots.clone, archives.export, archives.import_],
+    "Deleted volumes": [trash.trash, trash.undelete, trash.adopt, trash.purge],
+    f"{OLDER} (see `recover` and `edgek node failover`)": [
+        snapshots.restore,
+        promote.promote,
+        promote.resume,
+    ],
+}
+
+
+class VolumeVerbs(click.Group):
+    """Lists its verbs by job, and not by the alphabet."""
+
+    def list_commands(self, ctx: click.Context) -> list[str]:
+        return list(self.commands)
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        width = max(map(len, self.commands))
+        for title, verbs in SECTIONS.items():
+            rows = [(f"{v.name:<{width}}", v.get_short_help_str(sys.maxsize)) for v in verbs]
+            with formatter.section(title):
+                formatter.write_dl(rows)
+
+
+@click.group(
+    cls=VolumeVerbs,
+    commands=[verb for verbs in SECTIONS.values() for verb in verbs],
     epilog=options.examples("""
 edgek volume status                  list the volumes and each node's free space
 edgek volume ls data:/logs           list a directory of the claim named data
 edgek volume cp data:/ backup        copy all its files to this machine
 edgek volume move data attic         move it and its pods to the node attic
 edgek volume snapshot data before    keep its present data under the name before
+edgek volume recover data            list its copies, and go on from one
 edgek volume export data data.tar    write it to an archive
 edgek volume undelete data           bring a deleted claim back
-edgek volume recover data            list its copies after a failure, and go on from one
 """),
 )
 def volume() -> None:
     """Inspect, copy and restore the data of persistent volumes.
 
     These commands work on any node, whether or not a pod runs. CLAIM is [NAMESPACE/]NAME, or
-    pv/NAME for a volume itself. `edgek help volume-files` has more.
+    pv/NAME for a volume itself. `edgek help volumes` has more. To snapshot, restore or move all
+    volumes of a project together, use `edgek project`.
     """

@@ -78,7 +78,11 @@ def ps(
     no_trunc: bool,
     orphans: bool,
 ) -> None:
-    """List the project's containers."""
+    """List the project's containers.
+
+    An ID is not Podman's. It changes when the container is replaced, but commands still take the
+    earlier one. A container on an unreachable host has the state unknown.
+    """
     wanted = [*states, *_filter_values(filters, "status")]
     if not (names or orphans):
         names = tuple(context.load().doc["services"])
@@ -108,7 +112,10 @@ def ps(
 def ls(
     context: Context, everything: bool, quiet: bool, filters: tuple[str, ...], form: str
 ) -> None:
-    """List the Compose projects of all hosts."""
+    """List the Compose projects of all hosts.
+
+    Only an administrator sees their files.
+    """
     try:
         pattern = re.compile("|".join(_filter_values(filters, "name")))
     except re.error as error:

@@ -109,7 +109,10 @@ def logs(
     no_log_prefix: bool,
     no_color: bool,
 ) -> None:
-    """Print the output of services, with that of the run before their last restart."""
+    """Print the output of services, with that of the run before their last restart.
+
+    -f follows restarts and new containers, and ends three seconds after the last service.
+    """
     if index and len(names) != 1:
         raise Failure("--index requires one service to be selected")
     chosen = services.chosen(context, names)

@@ -35,7 +35,11 @@ _STATS_COLUMNS = {
 @services.arguments
 @click.pass_obj
 def top(context: Context, names: tuple[str, ...]) -> None:
-    """List the processes of services, with the IDs that they have on their hosts."""
+    """List the processes of services, with the IDs that they have on their hosts.
+
+    This needs no program in the image. It needs the permission for `exec`, because command lines
+    can hold passwords.
+    """
     rows = [
         [service.name, str(number), *_process_cells(process)]
         for service in services.chosen(context, names)

@@ -83,7 +83,12 @@ edgek compose exec -u www-data app php occ upgrade
 @click.argument("argv", metavar="PROGRAM [ARGUMENT]...", nargs=-1, required=True)
 @click.pass_obj
 def exec_(context: Context, /, service: str, index: int, **given: Any) -> None:
-    """Run a program in a running service, and exit with its exit code."""
+    """Run a program in a running service, and exit with its exit code.
+
+    There is a terminal only if both input and output are one, so a redirected dump is whole even
+    without -T. If this command is lost, the program goes on: its input ends, and its output is
+    discarded. A shell on a terminal finishes its command and exits.
+    """
     target = services.running(context, service, index)
     program = program_of(given | {"env": context.with_values(given["env"])})
     code = run_program(

@@ -73,6 +73,12 @@ def run(context: Context, /, service: str, **given: Any) -> None:
 
     The container has the service's volumes and networks and the image that `up` would use, but gets
     none of its traffic. It goes on if this command is lost, and never runs twice.
+
+    An image that is new to the data first waits for a restore point. The container ends when the
+    project's data is put back or moved, when the project stops for a restore point and the
+    container has a volume, and at a reboot. It may then be removed with its log. Otherwise it stays
+    until `rm` or `down`, and `edgek logs -n PROJECT NAME` has its output. Without a terminal,
+    Ctrl-C sends it SIGINT, and the third one kills it.
     """
     from edgek.cli.compose.images import pull
     from edgek.cli.compose.programs import one_off_pod
