@@ -16,8 +16,8 @@ class Case:
     """The functions run in their order on one cluster: the nodes n1, n2 and n3, with storage."""
 
     kind: str
-    field: str  # The field that asks, as the manual shows it: "`spec.replicas`".
-    when: str  # The manual's sentence about the fault. Cases may share one.
+    field: str  # The settings that ask, as the manual lists them: "`env`, `volumes`".
+    when: str  # The fault, in a sentence. Cases may share one.
     healthy: Callable[[Cluster], object]  # Afterwards, everything is Settled without a warning.
     broken: Callable[[Cluster], object]
     mended: Callable[[Cluster], object] | None = None  # It follows the remedy.

@@ -132,7 +132,7 @@ def of_both(kind, target, sensors):
         ),
         case(
             field="`maxReplicas`", words="held at its maximum of 4", remedy="raise maxReplicas",
-            when="It is [held there](autoscaling.md#held-at-the-maximum) well over its target.",
+            when="It is held there well over its target.",
             broken=reports(current=4, overloaded=True), mended=reports(),
         ),
         case(
@@ -154,12 +154,12 @@ def of_both(kind, target, sensors):
             words=released_texts.NO_PODS, causes=("Deployment",),
         ),
         case(
-            field="The pause", when="It is paused, even if a sensor fails.", state="Settled",
+            field="its pause", when="It is paused, even if a sensor fails.", state="Settled",
             broken=steps(applied(scaler(kind, paused="true")), fails("refused")),
             words="edgek rollout resume",
         ),
         case(
-            field="The pause", when="A host has an older edgek, which ignores the pause.",
+            field="its pause", when="A host has an older edgek, which ignores the pause.",
             broken=steps(applied(scaler(kind, paused="true")), downgrades), words="host n2",
             remedy="upgrade", mended=applied(scaler(kind, paused="false")),
         ),

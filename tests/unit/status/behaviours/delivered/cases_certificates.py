@@ -52,7 +52,7 @@ CASES = (
     ),
     Case(
         kind="Issuer", name="ca", field="`ca`", healthy=applied(*local_ca(), wait_s=5),
-        when="Its Secret has no valid CA. The rows of ClusterIssuer apply too, and the reverse.",
+        when="Its Secret has no valid CA.",
         broken=_signs_with("rot"), mended=_signs_with("root"), words="no Secret rot", remedy="isCA",
     ),
 )  # fmt: skip

@@ -144,7 +144,7 @@ CASES = (
     ),
     Case(
         kind="HTTPRoute", field="`hostnames`", state=WARNING, healthy=HEALTHY,
-        when="Another namespace has [its host name](web.md#host-names-and-namespaces).",
+        when="Another namespace has its host name.",
         broken=applied(ingress_yaml("x", "web.test/x Exact web:80").replace("default", FAR)),
         words="shares host name web.test",
     ),

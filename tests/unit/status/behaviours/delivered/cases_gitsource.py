@@ -30,11 +30,11 @@ _OFFLINE = _reports(offline="no route to host")
 
 CASES = (
     Case(
-        **_OF_ALL, field="`url` and `path`", when="The newest commit cannot be applied.",
+        **_OF_ALL, field="`url`, `path`", when="The newest commit cannot be applied.",
         broken=_reports("web.yaml:3:1: unknown field"), words="web.yaml:3:1", remedy="reverts it",
     ),
     Case(
-        **_OF_ALL, field="`url` and `path`", when="An object differs from the applied commit.",
+        **_OF_ALL, field="`url`, `path`", when="An object differs from the applied commit.",
         broken=_reports(drift=["Service web was deleted"]), state=WARNING,
         words="Service web was deleted", remedy="edgek sync site",
     ),

@@ -36,12 +36,12 @@ def told(status, reason=None, message=None):
 
 CASES = (
     Case(
-        kind="Deployment", field="A WorkloadPolicy's `lan`", when="No host has the grant.",
+        kind="Deployment", field="`lan`", when="No host has the grant.",
         healthy=applied(), broken=WEB, mended=grant,
         words="a grant for a LAN address", remedy="sudo edgek host lan INTERFACE",
     ),
     Case(
-        kind="Deployment", field="A WorkloadPolicy's `lan`",
+        kind="Deployment", field="`lan`",
         when="The pod has not got its address for 30 s.",
         healthy=steps(grant, WEB, told("True")), mended=told("True"),
         broken=told("False", "InUse", "it has no LAN address"),

@@ -13,7 +13,7 @@ CASES = tuple(
     Case(
         kind="Pod",
         field="`hostPID`, `mountPropagation`",
-        when="No host has the [grant](host-access.md#monitoring-agents-and-log-shippers).",
+        when="No host has the grant.",
         healthy=applied(),
         broken=applied(manifest),
         mended=steps(lambda c, type=type: report(c, "n2", grants=[{"type": type}]), applied()),

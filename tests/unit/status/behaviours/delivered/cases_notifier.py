@@ -21,11 +21,11 @@ _FAILS = "A Secret is unusable, a check or a message fails, or 3 heartbeats in a
 
 CASES = (
     Case(
-        kind="Notifier", name="phone", field="The receiver", when="It is new and not yet checked.",
+        kind="Notifier", name="phone", field="its receiver", when="It is new and not yet checked.",
         healthy=applied(), broken=_with({}, 0), state="Settling", words="is being checked",
     ),
     Case(
-        kind="Notifier", name="phone", field="The receiver and `heartbeat`", when=_FAILS,
+        kind="Notifier", name="phone", field="its receiver, `heartbeat`", when=_FAILS,
         healthy=_with({}), broken=_with(_BEATS), mended=_with(_BEATS, beat=URL),
         words="Secret hook has no key beat", remedy="edgek notify phone",
     ),

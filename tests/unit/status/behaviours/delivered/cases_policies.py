@@ -157,7 +157,7 @@ CASES = (
     ),
     Case(
         kind="Namespace", field="`edgek.dev/moving`",
-        when="[`edgek adopt`](adopt.md#the-steps) has stopped its project, and has not finished.",
+        when="`edgek adopt` has stopped its project, and has not finished.",
         healthy=moving(""), broken=moving("n1 --undo web"), mended=moving(""),
         words="a move between Docker and edgek", remedy="sudo edgek adopt --undo web",
     ),
@@ -168,7 +168,7 @@ CASES = (
         words="recovery kit has not finished", remedy="sudo edgek restore --kit /root/kit.txt",
     ),
     Case(
-        kind="Namespace", field="Its deletion",
+        kind="Namespace", field="its deletion",
         when="Something in it is left after 10 minutes. This holds for every kind that is deleted.",
         healthy=held_namespace, words="being deleted",
         broken=steps(lambda c: c.delete(Namespace, "web", ""), applied(wait_s=700)),

@@ -12,7 +12,7 @@ from tests.unit.status.behaviours.delivered.case import Case, applied, later, st
 from tests.unit.status.behaviours.delivered.cases_routes import SITE, reporting
 
 IN_USE = "port 80/TCP of n2 is in use by nginx.service (hint: stop it)"
-TAKEN = "The port is [in use](compose.md#ports-that-are-in-use)."
+TAKEN = "The port is in use."
 CLOSED = "A Compose service listens only on other ports than it publishes."
 
 

@@ -37,8 +37,8 @@ def replica(claim):
 
 
 partly = partial(
-    Case, kind="Deployment", field="A backup, a replica or `rollback.data`",
-    when="A place [lacks that](data.md#when-a-workload-is-protected-in-part)"
+    Case, kind="Deployment", field="the protection of its data",
+    when="A place lacks that"
     ". This holds for every workload but a Job.",
     healthy=applied(claim_yaml(), app("data", "/srv/web")), remedy="edgek data --waive /srv/web`",
 )  # fmt: skip
@@ -53,8 +53,8 @@ CASES = (
         words="would not be restored", mended=applied(waiver("/srv")),
     ),
     Case(
-        kind="PersistentVolumeClaim", name="data", field="Its name", state=WARNING,
-        when="It is unused, and a newer one [has its place](data.md#after-a-rename).",
+        kind="PersistentVolumeClaim", name="data", field="its name", state=WARNING,
+        when="It is unused, and a newer one has its place.",
         healthy=steps(applied(claim_yaml(), app("data")), later(5)),
         broken=applied(claim_yaml("db"), app("db")), words="the new claim default/db has taken",
         remedy="edgek volume export default/data - | edgek volume import default/db - --replace",

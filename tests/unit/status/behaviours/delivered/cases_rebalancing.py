@@ -18,13 +18,13 @@ def prefer_another(cluster):
 
 CASES = (
     Case(
-        kind="Deployment", field="A WorkloadPolicy's `rebalance`", state="Settled",
+        kind="Deployment", field="`rebalance`", state="Settled",
         when="A pod cannot move to a better node. `edgek why` gives the reason.",
         healthy=steps(upgraded, applied(web(2, volumes=SCRATCH, **prefers("best")), policy())),
         broken=prefer_another, words="available",
     ),
     Case(
-        kind="Deployment", field="A WorkloadPolicy's `rebalance`", state="Settling",
+        kind="Deployment", field="`rebalance`", state="Settling",
         when="A pod is moving.",
         healthy=steps(upgraded, applied(web(2, **prefers("best")), policy())),
         broken=prefer_another, mended=steps(finish, applied()), words="1 surplus pod",

@@ -5,7 +5,7 @@ from tests.unit.status.behaviours.delivered.case import Case, applied, steps
 
 CASES = tuple(
     Case(
-        kind=kind, field="A WorkloadPolicy's `restartOnChange`", state="Settling",
+        kind=kind, field="`restartOnChange`", state="Settling",
         when="A ConfigMap or Secret has changed, and its pods have not restarted yet.",
         healthy=applied(settings(), secret(), policy(), web(kind), wait_s=60),
         broken=applied(secret("2")), mended=steps(applied(wait_s=5), applied(wait_s=60)),

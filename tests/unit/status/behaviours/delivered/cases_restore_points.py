@@ -30,7 +30,7 @@ CASES = (
     Case(
         kind="ProjectHistory",
         name="history",
-        field="`edgek project`",
+        field="snapshots and restores",
         when="A snapshot or a restore is under way. It is Unsettled if a person must act.",
         healthy=_has_history,
         broken=_asks_for_restore,
@@ -40,7 +40,7 @@ CASES = (
     Case(
         kind="PersistentVolumeClaim",
         name="data",
-        field="Its data",
+        field="its data",
         when="Its project went back to a restore point, and nobody has dismissed that.",
         healthy=_has_history,
         broken=_is_rewound,

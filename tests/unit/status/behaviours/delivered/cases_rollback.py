@@ -21,7 +21,7 @@ def never_ready(cluster):
 
 
 def cases(kind):
-    field = "A WorkloadPolicy's `rollback`"
+    field = "`rollback`"
     healthy = applied(rollback_policy(), on_n1(1, kind), wait_s=PROBATION_S + 1)
     yield Case(
         kind=kind, field=field, when="Its new template is on probation.", state="Settling",

@@ -129,7 +129,7 @@ def starting(cluster):
 
 
 NO_POD = "It is routed to and matches neither a pod nor a workload's template."
-CLOSED = "No ready pod [listens on the port](network.md#a-service-that-does-not-answer)."
+CLOSED = "No ready pod listens on the port."
 DATES = "A route serves a certificate that has expired or is not yet valid."
 MISSING = "The Service, its port or its cluster IP does not exist."
 
@@ -161,7 +161,7 @@ CASES = (
     *(
         Case(
             kind="Ingress", field="`backend`",
-            when="A NetworkPolicy [keeps some host's proxy out](web.md#networkpolicies).",
+            when="A NetworkPolicy keeps some host's proxy out.",
             healthy=applied(*SITE, policy("[{ports: [{port: http}]}]")),
             broken=applied(policy(rules)), words="NetworkPolicy web refuses",
             remedy="/32", mended=patched(Ingress),
@@ -183,7 +183,7 @@ CASES = (
     *(
         Case(
             kind="Ingress", field="`rules`, `tls`",
-            when="Another namespace has [its host name](web.md#host-names-and-namespaces).",
+            when="Another namespace has its host name.",
             healthy=applied(*SITE), state=WARNING, remedy="its own names",
             broken=applied(ingress_yaml("x", rule).replace("default", "kube-system")),
             words="shares host name web.test with another namespace,",
@@ -264,7 +264,7 @@ CASES = (
     *(
         Case(
             kind="Secret", field="`tls.crt`",
-            when="A route serves a certificate that [expires soon](web.md#certificates).",
+            when="A route serves a certificate that expires soon.",
             healthy=certified(first_day=healthy[0], last_day=healthy[1], issuer="ca"),
             broken=certified(first_day=soon[0], last_day=soon[1], issuer="ca"),
             state=WARNING, words="expires at", remedy="renew it",
@@ -363,7 +363,7 @@ CASES = (
         words="no TCP port without a name",
     ),
     Case(
-        kind="Service", field="no `selector`", when="It is routed to and has no ready endpoint.",
+        kind="Service", field="`selector`", when="It is routed to and has no ready endpoint.",
         healthy=applied(BY_HAND, endpoint_slice(True), SITE[2]),
         broken=applied(endpoint_slice(False)), words="no ready endpoint",
     ),

@@ -16,7 +16,7 @@ WAIT_S = PROBATION_S + 1
 
 CASES = tuple(
     Case(
-        kind=kind, field="A WorkloadPolicy's `rollback.data`",
+        kind=kind, field="`rollback.data`",
         when="Its claims' snapshot cannot be taken or restored.",
         healthy=applied(*STATIC, RESTORE, version(1, kind, ["data"], **spec), wait_s=WAIT_S),
         broken=applied(version(2, kind, ["data"], **spec)),

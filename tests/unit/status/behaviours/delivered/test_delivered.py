@@ -36,7 +36,8 @@ def test_a_fault_is_told_with_its_remedy(case):
 
     case.broken(cluster)
     found = verdict(cluster, case)
-    assert found.state == ("Settled" if case.state == WARNING else case.state), found.reason
+    expected = "Settled" if case.state == WARNING else case.state
+    assert found.state == expected, (case.when, found.reason)
     text, remedy = found.reason, found.remedy
     if case.state == WARNING:
         ((text, remedy),) = ((warning.text, warning.remedy) for warning in found.warnings)
@@ -58,7 +59,7 @@ def test_every_kind_has_a_case_or_a_reason_for_none():
     assert sorted([*{case.kind for case in CASES}, *NO_CASE]) == sorted(BEHAVIOURS)
 
 
-def test_the_manual_shows_the_cases():
+def test_the_manual_lists_the_settings_of_the_cases():
     assert PAGE.read_text() == render(), (
         "run: python -m tests.unit.status.behaviours.delivered.table"
     )
