@@ -9,10 +9,18 @@ from edgek.api.container import Container
 from edgek.api.machinery import fields, unsupported
 from edgek.api.registry import KINDS
 from edgek.api.schema import fieldtable
+from edgek.api.schema.explain import explain
 from edgek.api.schema.facts import types_in
 from edgek.api.schema.reference import load
+from edgek.errors import NotFound
 
 TABLE = Path(fieldtable.__file__).parents[2] / "docs" / "fields.md"
+
+
+def refused_fields():
+    return dict(
+        re.findall(r"^- \*\*(\w+):\*\* (.*)", fieldtable.render().replace("\n  ", " "), re.M)
+    )
 
 
 @pytest.mark.slow
@@ -29,15 +37,16 @@ def test_the_table_is_up_to_date():
 
 
 @pytest.mark.slow
-def test_a_row_says_what_is_so():
-    why = unsupported.reasons(Container)["volumeDevices"]
-    assert f"| Container | volumeDevices (ignored: `[]`) | {why} |" in fieldtable.render()
+def test_the_page_has_the_ignored_values_and_explain_has_the_reason():
+    assert "volumeDevices (`[]`)" in refused_fields()["Container"]
+    with pytest.raises(NotFound) as refusal:
+        explain("pod.spec.containers.volumeDevices")
+    assert unsupported.reasons(Container)["volumeDevices"] in refusal.value.message
 
 
 @pytest.mark.slow
 def test_the_page_lists_exactly_the_official_fields_that_are_not_typed():
-    table = re.sub(r" \(.*?\)", "", fieldtable.render().partition("## Refused fields")[2])
-    rows = re.findall(r"^\| (\w+) \| (.*?) \|", table, re.M)[1:]
+    rows = [(of, re.sub(r" \(.*?\)", "", names)) for of, names in refused_fields().items()]
     listed = {(of, name) for of, names in rows for name in names.split(", ")}
     classes = {cls for kind in KINDS.kinds for _, cls in types_in(kind.cls)}
     official = {c: load().types[c.__name__].fields for c in classes if c.__name__ in load().types}
@@ -49,7 +58,7 @@ def test_the_page_lists_exactly_the_official_fields_that_are_not_typed():
 @pytest.mark.slow
 def test_each_official_kind_is_named_once_and_in_its_section():
     _, supported, refused, _ = fieldtable.render().split("\n## ")
-    served = supported.split("\n\n")[1].rstrip(".").split(", ")
+    served = supported.split("\n\n")[1].replace("\n", " ").rstrip(".").split(", ")
     requests, lacking = (
         ", ".join(re.findall(r"^\| (.*?) \|", part, re.M)[1:]).split(", ")
         for part in (supported, refused)
