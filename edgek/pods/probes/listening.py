@@ -5,6 +5,8 @@ and when the needed ports change, and again only for as long as one of them is c
 port may be optional, so while another one is open, it stops looking after `OPTIONAL_S`.
 
 It also tells the dataplane which published ports are open only by IPv4, for `network/ipv6_relay`.
+
+UDP, headless Services, and pods with hostNetwork or a runtime class are not checked.
 """
 
 from __future__ import annotations
