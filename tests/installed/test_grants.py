@@ -7,6 +7,7 @@ import shlex
 
 import pytest
 
+from edgek.cli import manual
 from tests.installed import cache, environments
 from tests.installed.host import AS_EDGEK, eventually
 from tests.support.network.netns import Namespace
@@ -326,7 +327,7 @@ def test_a_folder_grant_leaves_later_disks_and_the_shares_alone(host):
 
 
 def test_dnsmasq_in_a_pod_gives_a_lease_also_after_its_host_has_lost_power(host, boot):
-    guide = (ROOT / "edgek/docs/host-access.md").read_text()
+    guide = manual.section(manual.text("host-access"), "For a whole pod")
     doomed, client = boot("doomed"), Namespace("client")
     environments.install(doomed)
     doomed.run("edgek join -", host.run("edgek token create"))

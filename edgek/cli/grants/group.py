@@ -130,6 +130,6 @@ sudo edgek host revoke privileged    take that back
 def host() -> None:
     """Grant pods what only root can give, on this host.
 
-    A grant takes effect at once and lasts across reboots. `edgek why` prints the command for a pod
-    that lacks one. `edgek help host-access` has more.
+    A grant lasts across reboots, and a running container gets it when it next starts. `edgek why`
+    prints the command for a pod that lacks one. `edgek help host-access` has more.
     """

@@ -8,6 +8,9 @@ have qualified names in place of paths.
 A device belongs to one container, across its restarts, until the pod ends. Each container of a
 shared class gets all its devices. inotify also watches the parent directories, because udev
 removes /dev/serial with its last device.
+
+If the agent's user opens a device of the setting through a group such as dialout, a container loses
+that group with `fsGroup` or `supplementalGroups`, or when its program changes its user.
 """
 
 from __future__ import annotations

@@ -2,6 +2,10 @@
 
 The address is taken only while the pod may start, so under `onPartition: witness` only with the
 lease. The fencer then ends the sandbox too (`lease.py`), and the address with it.
+
+Under `stop`, a host that is cut off gives the address up once the containers have stopped, unless
+its agent hangs. Under `run`, the replacement keeps it when the hosts meet again. A changed `lan`
+takes effect in the running pod. The interface has only a link-local IPv6 address.
 """
 
 from __future__ import annotations

@@ -4,6 +4,9 @@ Only its automount unit is enabled, so no boot waits for the server, and nothing
 the bare mount point. The directory above it lets only the group edgek in: SMB has one login for
 all users of a host.
 
+With NFS and all_squash, containers see the files as nobody's, and chown fails. With SMB, chown and
+chmod do nothing.
+
 Source: systemd.mount(5), systemd.automount(5), nfs(5), mount.cifs(8).
 """
 
