@@ -1,4 +1,8 @@
-"""Translates the honoured annotations of an Ingress into matches and filters. Pure."""
+"""Translates the honoured annotations of an Ingress into matches and filters. Pure.
+
+An Exact path, and one with no special character but dots, is never a pattern. The annotations do
+not affect other Ingresses of the host name.
+"""
 
 from __future__ import annotations
 

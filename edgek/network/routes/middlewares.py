@@ -1,4 +1,8 @@
-"""Translates Traefik's Middlewares into filters. Pure."""
+"""Translates Traefik's Middlewares into filters. Pure.
+
+`redirectScheme` answers 307 or 308 to every method. `stripPrefix` tells the backend the prefix in
+X-Forwarded-Prefix, if the route's own path begins with it.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,9 @@
 
 They are the syntax that RE2, PCRE and Python read alike, without repeated groups. The
 proxy also limits the steps of each match, since `.*.*.*x` is slow without being nested.
+
+A request gets 414 if a pattern would have to read a path of over 4,096 bytes, or take over 10,000
+steps. It never falls through to another route for that reason.
 """
 
 from __future__ import annotations
