@@ -4,6 +4,9 @@
 
 CHECKOUT is a copy of kubernetes-sigs/gateway-api. Its manifests are applied to a cluster in memory,
 and the requests, answers and reasons are read from its Go source. No Go code runs.
+
+At commit 4564255, 23 of the 25 core cases pass. HTTPRouteMultipleGateways needs an address for each
+Gateway, and HTTPRouteServiceTypes needs IPv6 EndpointSlices.
 """
 
 import os

@@ -2,6 +2,9 @@
 
 An attempt is recorded as failed, and the peers acknowledge that, before it begins. So no crash,
 restart or takeover makes attempts come faster than the back-off allows.
+
+An ACME CA is asked again after 15 s, and then at intervals of up to 6 hours. Repeated orders for an
+equal certificate wait up to 2 days. Nothing shortens the CA's own Retry-After.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""Translates Gateways and the rules of their HTTPRoutes into the route model. Pure."""
+"""Translates Gateways and the rules of their HTTPRoutes into the route model. Pure.
+
+A rule answers 403 if its ExtensionRef is unknown or broken, or if its route has another
+controller's annotation that restricts access. So does a restricted rule of a route that has host
+names and attaches to no listener.
+"""
 
 from __future__ import annotations
 

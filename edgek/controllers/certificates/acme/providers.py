@@ -1,4 +1,8 @@
-"""The DNS providers. Each returns two functions, which add and remove one TXT record."""
+"""The DNS providers. Each returns two functions, which add and remove one TXT record.
+
+Besides lexicon's own options, `zone` corrects the zone that was found, and `ttl` is 3600 s by
+default.
+"""
 
 from __future__ import annotations
 
