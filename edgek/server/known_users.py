@@ -1,4 +1,8 @@
-"""Tells whether a User's key still counts, and which groups the User has now."""
+"""Tells whether a User's key still counts, and which groups the User has now.
+
+Each node judges expiry by its own clock or, if that is before the User's creation, by the newest
+write that it knows.
+"""
 
 from __future__ import annotations
 
