@@ -1,6 +1,9 @@
 """Builds an application's `Params` from values files and --set arguments, and describes it.
 
 Each function raises Invalid with all mistakes, including those in the class itself.
+
+In the messages of the user's own checks, the strings of a field are hidden if it has `repr=False`,
+or pass, secret, token, key or credential in its name.
 """
 
 from __future__ import annotations

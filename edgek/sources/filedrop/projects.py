@@ -2,6 +2,9 @@
 
 A project counts as one file, which has the name of its kustomization or Compose file (its head).
 It is built again when a file that it uses has changed and all of them have settled.
+
+Files that arrive before their kustomization count as plain manifests. If a folder loses its
+kustomization, its objects stay and its other files are not applied, until its link is removed.
 """
 
 from __future__ import annotations

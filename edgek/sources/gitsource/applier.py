@@ -3,6 +3,11 @@
 A record has the file drop's format, so neither deletes what the other lists. Each apply replaces
 the record with one of a new name. If two nodes have both acted as the home node, both records
 therefore survive. Their objects are then taken together, and the newest commit is applied again.
+
+Replicas that an autoscaler sets or the manifest omits are no drift. Nor are added labels and
+annotations, a `rollout restart`, or a Job that its TTL has removed, which the next commit creates
+again. A GitSource that is created again or restored knows its objects by their annotation, and
+leaves those that have left the repository meanwhile.
 """
 
 from __future__ import annotations

@@ -1,6 +1,9 @@
 """Asks a git server for its newest commit, and writes that commit's files into a folder.
 
 Both functions raise Unreachable, Refused, or Unavailable if this host is at fault.
+
+Hooks, filters and .gitattributes have no effect, and the dumb HTTP protocol is not supported. An
+expired or revoked PGP key does not count as a signer, nor does a tag's own signature.
 """
 
 from __future__ import annotations

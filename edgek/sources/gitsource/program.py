@@ -1,4 +1,8 @@
-"""Runs git with limits, with a Secret's credentials, and with none of the host's settings."""
+"""Runs git with limits, with a Secret's credentials, and with none of the host's settings.
+
+Credentials reach git through files in memory, never as an argument or a variable. A redirect to
+another host gets no login, and one from HTTPS to HTTP is refused.
+"""
 
 from __future__ import annotations
 

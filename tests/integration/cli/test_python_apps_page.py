@@ -4,10 +4,10 @@ import re
 import shlex
 
 from edgek.api.meta import ObjectKey
-from tests.support.paths import ROOT
+from edgek.cli import manual
 from tests.support.server.command import edgek  # noqa: F401
 
-PAGE = (ROOT / "edgek" / "docs" / "manifests.md").read_text()
+PAGE = manual.text("python-apps")
 FILE = r"(?:Save this as|This is) `([\w./]+)`.*?^```\w+\n(.*?)^```"
 
 
