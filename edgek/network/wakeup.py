@@ -3,6 +3,9 @@
 `sleep` holds the decisions. This shell adds the clock and the nflog socket, which is open only
 while a Service sleeps. If the kernel cannot report packets, connections are refused instead of
 held, and the node's health says why.
+
+A DNS query wakes nothing. A pod that a NetworkPolicy keeps out wakes the workload, and is refused
+afterwards. A UDP sender on the host itself gets EPERM while the Service sleeps.
 """
 
 from __future__ import annotations

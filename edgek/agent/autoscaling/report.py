@@ -44,7 +44,12 @@ def document(
     action: dict[str, Any] | None,
     series: Sequence[Point],
 ) -> dict[str, Any]:
-    """docs/autoscaling.md lists the keys."""
+    """Return one of the `items` of the API's list of loops, whose keys scripts rely on.
+
+    `askedReplicas` is what the sensors ask for, `desiredReplicas` the decision, and `reason` why
+    they differ. `lastAction` has `time`, `from`, `to` and `message`. A series begins with its
+    oldest value. A sensor's `target` is its goal as a number in its `unit`.
+    """
     key, target = autoscaler.key, autoscaler.target_key()
     known = demands or [Demand(None, "it is not being read")] * len(policy.sources)
     return {

@@ -1,16 +1,15 @@
 import re
-from pathlib import Path
 
 import pytest
 import yaml
 
-import edgek
 from edgek.api import codec, sensors_validation
 from edgek.api.machinery.rules import Findings
 from edgek.api.sensors import Sensor
+from edgek.cli import manual
 
 SECRET = "{name: login, key: password}"
-MANUAL = (Path(edgek.__file__).parent / "docs/autoscaling.md").read_text()
+MANUAL = manual.text("sensors")
 EXAMPLES = [
     sensor
     for block in re.findall(r"```yaml\n(.*?)```", MANUAL, re.DOTALL)

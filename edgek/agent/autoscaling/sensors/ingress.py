@@ -1,4 +1,8 @@
-"""Reads an Ingress's request rate or latency from the counters of every node's HAProxy."""
+"""Reads an Ingress's request rate or latency from the counters of every node's HAProxy.
+
+Latency leaves out requests that waited for a sleeping Service, and the proxy's own 502, 503 and 504
+answers. While no request is answered, there is no reading.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""Reads the length of a Redis list or stream, or the unfinished entries of a consumer group."""
+"""Reads the length of a Redis list or stream, or the unfinished entries of a consumer group.
+
+A missing key reads as 0. Once entries were trimmed or deleted, the unread ones are counted here,
+and beyond the limits below the reading may be too high or partial. A delivered entry counts until
+it is acknowledged or XAUTOCLAIM clears it, even if it was trimmed.
+"""
 
 from __future__ import annotations
 
