@@ -4,6 +4,11 @@ It starts as root in Podman's namespaces, and runs nothing of the image. It open
 root, and then takes the ids and capabilities that an exec would have, so that the kernel decides
 what it may read and write. If the container does not run, only its emptyDirs can be read.
 
+An absolute link starts at the container's root. /proc, devices and FIFOs are refused, and a file
+that is mounted by itself cannot be replaced. A copied directory is merged into a linked one if the
+link belongs to root or the acting user. A copy fails if the container stops, or if a restore or a
+move takes over one of its claims.
+
 Sources: setns(2), capset(2), mount_namespaces(7).
 """
 

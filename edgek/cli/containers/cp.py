@@ -1,4 +1,9 @@
-"""`edgek cp`: copies files into and out of containers, by the path rules of `kubectl cp`."""
+"""`edgek cp`: copies files into and out of containers, by the path rules of `kubectl cp`.
+
+A file that is copied in belongs to the container's user. It gets the present time and the source's
+mode with its setuid, setgid and sticky bits, which a downloaded file never gets. Hard links within
+a folder are kept. Special files are skipped, and so are symbolic links that are copied out.
+"""
 
 from __future__ import annotations
 

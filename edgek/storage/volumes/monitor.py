@@ -3,6 +3,9 @@
 A check follows each change of a storage object or of the host's mounts. It is repeated every minute
 while there are volumes, trash or problems, and more often while a pod waits for a claim. Each disk
 is checked in its own task, so a file server that is down delays no other disk.
+
+Usage is measured only after a volume was in use. It comes from `du -x`, which may count only the
+directories of an overlay whose layers are on different disks.
 """
 
 from __future__ import annotations

@@ -1,6 +1,10 @@
 """`edgek compose cp`: copies files into and out of a service, by the path rules of `docker cp`.
 
 Without a running container, only the service's volumes are reached.
+
+A file that is copied in is written by root, with the source's numeric owner and its mode without
+the setuid, setgid and sticky bits. If the service drops capabilities, the file belongs to the
+container's user.
 """
 
 from __future__ import annotations
