@@ -2,6 +2,9 @@
 
 Its value is JSON, as in {"web/postStart": [{"command": ["id"], "user": "root"}]}. These commands
 run in place of the container's hook. In `command` and `env`, $(NAME) is the container's variable.
+
+`runAsNonRoot` applies to `user`. Changing a pod with this annotation takes the right to exec into
+it.
 """
 
 from __future__ import annotations

@@ -1,6 +1,12 @@
 """The annotations of a pod for what Kubernetes has no field for. Docker offers most of it.
 
 Each value is a list with commas. `pods/options` carries them out.
+
+The manual has the common ones. DOCKER_DEFAULTS also makes / the home of an unknown user, and gives
+a filled volume the image's mode and owner. HEALTHCHECK makes the image's check the readiness probe
+of a container that has none, and a 0 among its CHECK_SETTINGS keeps the image's value. HOSTNAME
+allows dots, capitals and a domain. RESTART is Docker's rule, under which a completed pod counts as
+available. In ULIMITS, -1 is no limit.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""`edgek debug`: adds an ephemeral container to a running pod."""
+"""`edgek debug`: adds an ephemeral container to a running pod.
+
+With -i it shows the output from the program's start. As in kubectl, it does not pass on the exit
+code, and fails only if the container has failed before the attach.
+"""
 
 from __future__ import annotations
 

@@ -11,6 +11,10 @@ run after its node returns, one of them is deleted. None of that counts as a fai
 Any node that owns the Job records results. Only an open gate (`partition/home.py`) creates pods,
 removes surplus ones and enforces the deadline.
 
+These differ from Kubernetes 1.34. The generated selector is `batch.kubernetes.io/job-name`. During
+a back-off, the status counts all running and failed pods. A pod without an owner is adopted only if
+a Job created it. Resuming a Job restarts its deadline, even if that has passed.
+
 Source: Kubernetes' pkg/controller/job and pkg/controller/ttlafterfinished.
 """
 

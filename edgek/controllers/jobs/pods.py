@@ -1,4 +1,9 @@
-"""A Job's pods: how one is built, whether it has succeeded, and what its failure means."""
+"""A Job's pods: how one is built, whether it has succeeded, and what its failure means.
+
+DisruptionTarget matches a pod that was drained, evicted, preempted or removed by a taint, or whose
+host was shut down, lost power or was removed, even if the pod lacks that condition. A power cut
+just before a container starts can leave ContainerStatusUnknown, which is an ordinary failure.
+"""
 
 from __future__ import annotations
 

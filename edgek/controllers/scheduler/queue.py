@@ -6,6 +6,9 @@ not give away the same room either, because the later pod waits until it sees th
 A pod without requests takes no room, and is not held back.
 
 Nothing is stored. The scheduler and the verdicts of every host derive the queue from the objects.
+
+Jobs that wait for a quota have no order, and later Jobs may start during a preempted Job's
+back-off.
 """
 
 from __future__ import annotations

@@ -11,6 +11,10 @@ two pods for one node. Both then keep the same one and delete the other.
 A pod that failed is replaced at once. After further failures in a row, it stays for a backoff
 period, which a new template ends.
 
+A reachable node without an available pod counts against maxUnavailable, so a broken template stops
+the rollout early. Unlike in Kubernetes, that limit also protects old pods that are ready but
+younger than minReadySeconds.
+
 Source: Kubernetes' pkg/controller/daemon.
 """
 

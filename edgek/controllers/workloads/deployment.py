@@ -12,6 +12,9 @@ ReplicaSet the new one again, with the next revision: this is a rollback. A reco
 
 All sizes change in one transaction. `progress.py` computes the status.
 
+`minReadySeconds` applies to the new pods, and old ones keep their value. Unlike in Kubernetes, a
+rollout removes pods that are not ready before those that are ready but younger than that.
+
 Source: Kubernetes' pkg/controller/deployment.
 """
 

@@ -7,6 +7,10 @@ A set moves one pod at a time, and only while every member has been reachable fo
 Moves end for two reasons. The caller accepts only those that strictly improve the placement. And a
 pod that a move created stays until the members change, so the rules of several workloads cannot
 chase each other. If the new pod does not start, both pods stay and no further move begins.
+
+A move also waits until the rollout is over, all pods are available and there is room for one more.
+Pods with local data or a claim for one node stay. So do fenced pods, and the only pod of a
+Deployment with Recreate.
 """
 
 from __future__ import annotations

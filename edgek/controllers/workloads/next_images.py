@@ -3,6 +3,9 @@
 The controller writes a request on the pod, and the node answers there
 (`pods/versions/prefetch.py`). A request is the template's hash, followed by entries like
 `secret=NAME`, `PULL_POLICY=IMAGE` and `Recorded=IMAGE@DIGEST`.
+
+A Deployment's progress deadline includes this wait, but the wait causes no rollback. An image that
+the pod already runs is fetched again only with the pull policy Always.
 """
 
 from __future__ import annotations

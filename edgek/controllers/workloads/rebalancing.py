@@ -5,6 +5,11 @@ node, then in the zone, and last by the number of all pods on the node. A move i
 and worsens none before it. Nor does it trade one preference for another, so moves come to an end.
 
 One node decides for the whole cluster, or several workloads would all move to the same empty node.
+
+A pod stays if its template is on probation, or if another pod has a required affinity for it. The
+replacement of a failed or evicted pod stays until the members change. No pod moves to a node with
+more PreferNoSchedule taints, or to one that comes and goes. Moves to a part-time host need no
+policy.
 """
 
 from __future__ import annotations

@@ -6,6 +6,10 @@ garbage collector deletes the claim once that owner has a tombstone:
     whenScaled: Delete     the pod, from when a scale-down makes it surplus
     whenDeleted: Delete    otherwise the StatefulSet
 
+Unlike in Kubernetes, a scale-down that is undone while the pod still stops keeps its claims, and
+changing `whenDeleted` to Retain also keeps those of earlier scale-downs. A grace period of 0 counts
+as 1, so that a deleted pod stays until its node has confirmed the stop.
+
 Source: Kubernetes' pkg/controller/statefulset/stateful_set_utils.go.
 """
 

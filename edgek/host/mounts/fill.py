@@ -3,6 +3,9 @@
 `rootwork` runs it like `as_root.py`, with one request. Another container may change the volume at
 any moment, so the volume becomes this process's root directory, and no link leads out of it. The
 copy is made in a staging directory, and the next run completes or repeats an interrupted one.
+
+The volume must be one that edgek provisioned, mounted without a subPath. Hard links become copies,
+and extended attributes and special files are left out.
 """
 
 from __future__ import annotations

@@ -10,6 +10,9 @@ against the protected places (see `protected`).
 
 Outside that namespace the mount points are empty, so removing the pod's directory removes the
 mounts.
+
+A container whose subPathExpr lacks a value waits for it. Unlike in Kubernetes, an empty variable
+counts as a value, unless it makes the path absolute.
 """
 
 from __future__ import annotations

@@ -2,6 +2,8 @@
 
 Workloads that share a tag and its credentials share the request. Each registry gets one request at
 a time.
+
+A tag costs one HEAD request. A change for an architecture that no node has is no update.
 """
 
 from __future__ import annotations

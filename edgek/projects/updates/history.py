@@ -1,6 +1,10 @@
 """Reads and writes a ProjectHistory: which images have run on the data, and which are undone.
 
 Each image is an annotation of its own, so the sides of a partition lose none. The module is pure.
+
+The history outlasts `down` and `delete -f`, and backups have it. An administrator can delete it
+once the project has no restore points. Deleting the services and their claims forgets their
+versions, so any that was not undone then starts without a probation.
 """
 
 from __future__ import annotations

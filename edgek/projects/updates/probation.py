@@ -6,6 +6,12 @@
                   the good template (`as_run`) until the spec has another one or a person retries.
 
 Only a template on probation is judged, so a rollback cannot cause another one.
+
+If no template has passed yet, the good one is that of a pod which is ready when the update begins.
+A rollout that cannot finish passes once its running pods have been ready for another 10 minutes, or
+another deadline if that is longer. Setting the clock begins the probation again, and so does an
+edit, which also drops an extension. If the sides of a partition disagree, passing wins, and a
+minority restores no data.
 """
 
 from __future__ import annotations

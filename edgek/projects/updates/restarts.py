@@ -3,6 +3,13 @@
 Objects are compared with the record (`api/stored/restarts.py`) and never with the pods. A change is
 therefore one new revision, also if that revision is rolled back.
 
+An object that is created again, or an optional one that appears, is a change. A deletion is none,
+and other changes wait while a required object is missing. Metadata, imagePullSecrets and a change
+that comes together with the policy cause no restart.
+
+Reloader's `auto: "false"` exempts a workload from a policy. In its lists of names, `.*` is a
+wildcard among the objects in use, and any other regular expression matches all of those.
+
 Source: the annotation reference of Stakater's Reloader.
 """
 

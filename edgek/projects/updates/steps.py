@@ -3,6 +3,11 @@
 A volume names the one revision that may run on it (`cache/update_marks.py`). Its own node changes
 that name in the commit that records the snapshot or switches to the restored data. So a version
 never starts on another's data, whenever the power is cut and in whichever order changes replicate.
+
+Clients could reach a failed pod if it was ever ready, or has a host port, the host's network, a LAN
+address or a Service with publishNotReadyAddresses. Its data then stays in the trash until it is
+dismissed. A replica keeps that data until its next pass. A restore makes earlier snapshots unfit
+for an undo, but `edgek volume restore` still takes them.
 """
 
 from __future__ import annotations

@@ -2,6 +2,9 @@
 
 The functions are pure. `group_leader.py` advances an attempt, and `storage/attempts/group_work.py`
 does each node's part.
+
+A member that is added during an attempt starts, and is not rolled back. An attempt that has its
+snapshots goes on even if the policy is deleted.
 """
 
 from __future__ import annotations

@@ -2,6 +2,12 @@
 
 The update waits for its owner's answer, unless `groups.is_best_effort` says that it is a mere edit.
 That one leaves out as little as it can, and no failure rewinds it (`rewind_limits.py`).
+
+Without room, an edit leaves out the largest sub-folders that hold no database, or else the largest
+claims, while any other update checks again every two minutes. If a snapshot fails, an edit leaves
+out that host's claims, and any other update ends until it is retried. An edit waits a minute for an
+unreachable host with claims, and without limit if that host leads the update or has a changed
+service's data.
 """
 
 from __future__ import annotations

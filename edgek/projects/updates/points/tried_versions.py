@@ -1,4 +1,8 @@
-"""Says whether a version on probation has run, and what withdrawing it does to the data. Pure."""
+"""Says whether a version on probation has run, and what withdrawing it does to the data. Pure.
+
+Putting the old tag back leaves the data as it is after a `stop` or `down`, once no failure rewinds,
+or if the new image has never started.
+"""
 
 from __future__ import annotations
 

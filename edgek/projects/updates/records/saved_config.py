@@ -5,6 +5,10 @@ unchanged for a moment, because an apply writes them before the template that th
 change that makes no new template is saved once the pods have had it for a probation. A Compose
 service with restore points and no rollback policy saves its file's values at once. The functions
 are pure.
+
+After `rollout undo`, a Compose service under a rollback rule keeps the copies until its next apply
+or restart. Without copies, if only values changed and no new pod was ever ready, no pod starts on
+restored data until the values are corrected or retried.
 """
 
 from __future__ import annotations

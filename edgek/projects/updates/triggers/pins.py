@@ -1,4 +1,10 @@
-"""Decides what a node adds to a workload's record of digests (`api/stored/digests.py`). Pure."""
+"""Decides what a node adds to a workload's record of digests (`api/stored/digests.py`). Pure.
+
+No digest is recorded for an image that is named localhost/..., has the pull policy Never or is run
+only by a Job. `rollout restart` with Always fetches the tag as an update, unless one of its images
+is undone. Once the policy is deleted the tags decide again, unless the workload was ever updated or
+has restore points.
+"""
 
 from __future__ import annotations
 

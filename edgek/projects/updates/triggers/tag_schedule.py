@@ -3,6 +3,8 @@
 One node does all of it: the owner of the oldest policy that follows tags. No check is recorded. Its
 times follow from the schedule and the cluster's id, so every node knows them, and an agent that
 starts waits for the next one. An image is taken only after a check has confirmed it.
+
+In a partition, only the larger side updates, or the half with the oldest member.
 """
 
 from __future__ import annotations
