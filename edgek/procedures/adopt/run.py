@@ -3,6 +3,8 @@
 1. While Docker still serves: grants, images, claims and trials.
 2. One group after another gets a first copy of its volumes, is stopped in Docker and is started in
    edgek, or goes back as a whole.
+
+If a run after an interruption fails, and going back would raise a doubt, the group stays in edgek.
 """
 
 from __future__ import annotations

@@ -2,6 +2,10 @@
 
 Sample packets are taken through the kernel's rules, as `edgek doctor` does it: those that all pods
 need, and for each published port a visitor's packet to Docker's container and to a pod.
+
+By IPv6, the grant opens only the ports that ufw already lets everybody reach. Each project has its
+own grant, which --undo revokes. The rules go with the last one, unless other pods run on the host.
+A project that is refused later loses its new ufw grant, and keeps those of its folders.
 """
 
 from __future__ import annotations

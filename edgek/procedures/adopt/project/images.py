@@ -3,6 +3,11 @@
 Docker's two stores describe an image differently. In the classic one, its id is the digest of its
 configuration, as in Podman, and only a pulled image has RepoDigests. In containerd's, the id is the
 digest of its index, every tag has a RepoDigest, and the size is that of the compressed layers.
+
+A pulled image is imported under its digest, so two projects keep their own versions of one tag. It
+counts as pulled only if Docker has it from the repository in its name. Any other keeps its name,
+and no registry is asked for it. Its first build in edgek can give another image than Docker
+Compose's from the same files, and so restart the service.
 """
 
 from __future__ import annotations
