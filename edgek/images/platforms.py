@@ -1,4 +1,8 @@
-"""Asks registries for which architectures an image is built, for `scheduler/architectures.py`."""
+"""Asks registries for which architectures an image is built, for `scheduler/architectures.py`.
+
+If the hosts' architectures differ, a new pod waits up to 20 s for the answer, and then goes to any
+host. A misplaced pod is replaced once the answer comes, unless it has data there or no workload.
+"""
 
 from __future__ import annotations
 

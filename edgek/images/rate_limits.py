@@ -2,6 +2,8 @@
 
 Podman repeats a request that got 429 in silence, for up to four minutes, and never tells the wait.
 Source: docker/docker_client.go of containers/image, in Podman 4.3 and 5.4.
+
+A new pull Secret is tried without that wait.
 """
 
 from __future__ import annotations

@@ -3,6 +3,8 @@
 The store is checked when the agent starts, and whenever it has a new image. A running container is
 never stopped for this, and the last copy of an imported image stays, unless an import replaces the
 damaged layer. The files of an imported image that leaves the store are kept.
+
+Podman stores a layer once, so images that share a damaged layer stay or go together.
 """
 
 from __future__ import annotations

@@ -3,6 +3,10 @@
 The pod manager imports this module once there is a second Node or an Image. Sharing is off while a
 member does not know the Image kind. A round of background work follows each change of a Pod, a
 Node, a Member or an Image, and calls Podman only if there is something to do.
+
+If no host with the newest import is reachable, an earlier import on this host runs, with a warning.
+If hosts have different pulled images for a tag, the newest build is taken. A host takes a spare
+copy only if its disk stays below `image_gc_low_percent`.
 """
 
 from __future__ import annotations

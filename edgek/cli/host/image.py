@@ -154,7 +154,11 @@ image.add_command(click.Command("list", callback=ls.callback, params=ls.params, 
 @image.command()
 @click.argument("names", metavar="NAME|ID...", nargs=-1, required=True)
 def rm(names: tuple[str, ...]) -> None:
-    """Remove images that no pod uses. An imported name is removed on every host."""
+    """Remove images that no pod uses. An imported name is removed on every host.
+
+    A pulled image is removed only on this host. One that a restore point needs only loses its name,
+    and stays until its last point goes.
+    """
     client, failed = Client(), False
     for name in names:
         try:

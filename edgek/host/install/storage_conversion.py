@@ -1,6 +1,9 @@
 """The steps of `edgek image convert`, in order.
 
 The work on the store's files is done as the edgek user, by `runtime/podman/store/conversion.py`.
+
+It needs room for one copy of each layer, the largest image once more, and 256 MiB. After an
+interruption, the pods may stay stopped until it runs again or the host reboots.
 """
 
 from __future__ import annotations

@@ -2,6 +2,9 @@
 
 As in Kubernetes, the default registry is Docker Hub and the default tag is `latest`.
 
+A name without a registry also finds the same name below localhost/, where Podman builds. If both
+exist, the one imported last is used, or Docker Hub's if neither was imported.
+
 Source: the grammar of github.com/distribution/reference.
 """
 

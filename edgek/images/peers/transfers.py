@@ -1,4 +1,9 @@
-"""Fetches images from other members, and serves this node's images to them."""
+"""Fetches images from other members, and serves this node's images to them.
+
+A copy uses the members' TLS, has only the missing layers, and is limited by `transfer_bandwidth`.
+An image keeps its id, but not its manifest's digest. A power cut during a copy can leave a folder
+/var/tmp/storageNUMBER, which is safe to remove.
+"""
 
 from __future__ import annotations
 

@@ -3,6 +3,11 @@
 A group's update takes its restore point before the new pods exist. This check catches every other
 way in which an image arrives: an added service, a Job or CronJob, or a bare pod on the claims.
 `pods/versions/gate.py` makes it before each container is created.
+
+Such an image gets a point, but no probation. The project's first start, and an image that has run
+there, need no point. If none can be taken, an image whose name is new to the project starts with a
+warning, unless the project has a rollback policy. In place of an undone image, the earlier one of
+that name runs if a host has it.
 """
 
 from __future__ import annotations

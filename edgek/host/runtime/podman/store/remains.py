@@ -1,4 +1,8 @@
-"""Keeps the files of damaged images that leave the store and may have no other copy."""
+"""Keeps the files of damaged images that leave the store and may have no other copy.
+
+They are deleted only when the same image is back and intact. Without room for them, the image stays
+in the store.
+"""
 
 from __future__ import annotations
 
