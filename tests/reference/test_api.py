@@ -11,7 +11,7 @@ from tests.reference import exchanges, scripts
 from tests.reference.driver import FOLDER
 from tests.reference.recorded_api import CASES, INTENDED, allocating, differences, explanation
 
-MANUAL = FOLDER.parents[1] / "edgek" / "docs" / "kubernetes.md"
+TABLE = FOLDER.parents[1] / "tests" / "reference" / "api-differences.md"
 
 
 @pytest.mark.slow
@@ -21,8 +21,8 @@ async def test_edgek_answers_as_kubernetes_did():
     assert set(map(explanation, found)) == set(INTENDED)
 
 
-def test_the_manual_has_one_line_for_each_intended_difference():
-    text = MANUAL.read_text().partition("## Differences from Kubernetes")[2]
+def test_the_table_has_one_line_for_each_intended_difference():
+    text = TABLE.read_text()
     assert re.findall(r"^\| (.+?) \|", text, re.M) == ["Topic", *INTENDED]
 
 

@@ -1,4 +1,9 @@
-"""Hands an object over to server-side apply from client-side apply, or from unrecorded writers."""
+"""Hands an object over to server-side apply from client-side apply, or from unrecorded writers.
+
+An object has managers only from its first server-side apply on. That apply has no conflicts if the
+label app.kubernetes.io/managed-by names the manager, or if the manager is kubectl and client-side
+apply was not used.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Turns a stored object back into a manifest, without what edgek and its controllers added."""
+"""Turns a stored object back into a manifest, without what edgek and its controllers added.
+
+A pod's `nodeName` and a bound volume's `claimRef` are kept only if `kubectl apply` or a server-side
+apply stated them. `enableServiceLinks` keeps edgek's default, false.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,9 @@
 
 They are never stored. A stored object of the same name takes the place of one, and a stored Service
 the place of all three.
+
+They cannot be changed. A watch, or a list as JSON or YAML, has them only for a client that may not
+change or delete them, so that `delete --all` works.
 """
 
 from __future__ import annotations

@@ -2,6 +2,9 @@
 
 The applied fields are merged into the stored object, the result passes admission like an update,
 and it is committed together with its managedFields, provided that the object has not changed.
+
+A status and debug containers have no owners, so an apply to them only adds and changes fields. An
+unknown field is refused whatever `fieldValidation` says.
 """
 
 from __future__ import annotations

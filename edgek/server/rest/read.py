@@ -1,6 +1,10 @@
 """Serves get and list from the store, as objects, metadata or a Table.
 
 Events are also collected from the other members (see `cluster_events.py`).
+
+All pages of a list show the objects that existed at its first page, but an object with a status, or
+an Event, may appear in a later state. A page is current instead if another node is asked for it, or
+if its revision has left the log. `resourceVersionMatch=Exact` answers 410 in those cases.
 """
 
 from __future__ import annotations

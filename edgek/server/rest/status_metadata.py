@@ -1,4 +1,9 @@
-"""Finds the labels and annotations that a write to `status` changes too, as in Kubernetes."""
+"""Finds the labels and annotations that a write to `status` changes too, as in Kubernetes.
+
+That needs the right to patch or update the object itself. Without it, only the status is written,
+with a warning. A PUT adds and changes keys, and only a patch removes them. Finalizers, owners, a
+Deployment's labels, and all metadata of kinds that are not Kubernetes' own stay as they are.
+"""
 
 from __future__ import annotations
 
