@@ -3,6 +3,9 @@
 The kernel cannot translate between the families, so the agent does what docker-proxy does. Each
 such port has a listener on the gateway's IPv6 address, to which the dataplane leads only the IPv6
 clients. The program sees an address of the host, and the connections end with the agent.
+
+A port that is published only at [::1], or that a NetworkPolicy closes to some clients, is not
+relayed. With ufw, the grant must list the port.
 """
 
 from __future__ import annotations

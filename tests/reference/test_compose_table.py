@@ -7,6 +7,7 @@ import re
 import pytest
 
 from edgek.cli.compose.group import VERBS
+from edgek.cli.root import run
 from tests.docker.sequences import SEQUENCES, read_recording
 from tests.docker.table import FIXTURES
 
@@ -22,13 +23,16 @@ def test_every_line_has_been_recorded():
 
 
 @pytest.mark.slow
-def test_every_difference_is_real_and_in_the_guide():
+def test_every_difference_is_real_and_in_the_manual_or_the_help(capsys):
+    for command in ("help compose", "help compose-keys", "compose --help", "compose exec --help"):
+        assert run(command.split()) == 0
+    told = " ".join(capsys.readouterr().out.split())
     recording = read_recording()
     for sequence in SEQUENCES.values():
         for difference in sequence.differences:
             assert sequence.lines.count(difference.result.line) == 1
             assert difference.result not in recording[sequence.name]
-            assert difference.manual in " ".join(GUIDE.split())
+            assert difference.manual in told
 
 
 def test_every_verb_is_in_the_table_and_in_the_guide():

@@ -4,19 +4,23 @@ from __future__ import annotations
 
 import pytest
 
+from edgek.cli.manual import section, text
 from tests.docker import recording
-from tests.docker.table import FIXTURES, SERVICES
+from tests.docker.table import SERVICES
 
-MANUAL = FIXTURES.parents[1] / "edgek" / "docs" / "compose.md"
+MANUAL = (
+    section(text("compose"), "Differences from Docker")
+    + section(text("compose"), "What a project becomes")
+    + section(text("compose-keys"), "Keys that work differently")
+)
 
 
 @pytest.mark.parametrize("difference", recording.DIFFERENCES, ids=lambda each: each["manual"])
 def test_a_difference_is_real_and_documented(difference):
     docker = recording.recorded()
     assert all(docker[question] != answer for question, answer in difference["answers"].items())
-    section = MANUAL.read_text().partition("## Differences from Docker")[2].partition("\n## ")[0]
     assert difference["why"]
-    assert difference["manual"] in " ".join(section.split())
+    assert difference["manual"] in " ".join(MANUAL.split())
 
 
 def test_every_question_has_been_recorded():

@@ -5,6 +5,9 @@ run in place of the container's hook. In `command` and `env`, $(NAME) is the con
 
 `runAsNonRoot` applies to `user`. Changing a pod with this annotation takes the right to exec into
 it.
+
+The commands run in order, until one fails. A Compose hook's passwords are kept in its service's
+Secret, and reach it through variables of the container that begin with EDGEK_.
 """
 
 from __future__ import annotations

@@ -189,5 +189,9 @@ def compose(ctx: click.Context, /, **_flags: object) -> None:
     """Run a Compose project with the commands of `docker compose`.
 
     The project is that of the nearest Compose file, in this folder or above it.
+
+    Verbs that act on what runs also work when the file is broken. Without a service's name, `stop`,
+    `start`, `restart`, `kill` and `rm` include orphans and other profiles. Unlike in Docker,
+    `--compatibility` puts no underscores in names.
     """
     ctx.obj = Context(ctx.params)

@@ -1,6 +1,11 @@
 """Decides which records of projects' own files an apply writes (`api/stored/project_record.py`).
 
 The caller commits the writes together with the project's objects.
+
+A record goes with its project's namespace. In the manifests folder, an edit that changes no object
+is recorded when the Compose file is next saved, and files that a pod can write are not recorded
+again. An editor's files are shown before a move or a recovery writes them, and are written only
+into a folder without other files.
 """
 
 from __future__ import annotations

@@ -2,6 +2,11 @@
 
 It judges by a packet's socket and device, and not by routes. So it holds however the client ends,
 and whether or not the agent runs.
+
+Outside the tunnel, it passes the client's own packets, replies, and packets to private addresses.
+DNS questions pass only to the private servers that /etc/resolv.conf named, and that the routes left
+out, when it came on. It also passes whatever looks like WireGuard, IPsec, GRE or IP in IP, because
+the kernel counts a tunnel's packets as those of the program whose data they carry.
 """
 
 from __future__ import annotations

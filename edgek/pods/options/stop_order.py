@@ -1,4 +1,9 @@
-"""Stops the containers that stop together in the reverse order of their dependencies. Pure."""
+"""Stops the containers that stop together in the reverse order of their dependencies. Pure.
+
+Each one's grace period begins at its turn. The order holds across hosts when pods are deleted or
+replaced. It holds within each host for a restore point, a restore, a move and a shutdown, where
+`shutdown_grace_s` limits the total. A kill, fencing and a promotion wait for no other service.
+"""
 
 from __future__ import annotations
 

@@ -6,6 +6,10 @@ outlives its containers, and so `plan.py` disconnects and replaces it.
 
 If the client's tunnel takes the default route, `tunnel_watch.py` also has the kernel keep the
 others inside it.
+
+All share one /etc/resolv.conf. With the client's `dns`, the cluster's resolver answers the
+project's names, and SERVFAIL for others, so that the pod asks those servers itself. If the client
+writes the file, the project's names do not resolve. A restart of the agent restarts no container.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Translates `x-edgek`, Compose's extension for routes, an address, placement and data."""
+"""Translates `x-edgek`, Compose's extension for routes, an address, placement and data.
+
+A replica stays until it is deleted, even if its key leaves the file.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,10 @@
 
 What is not understood may restrict access, so it is refused.
 Source: Traefik's reference of its Docker provider.
+
+A middleware NAME@PROVIDER that the labels do not define means the Middleware NAME.PROVIDER in the
+project's namespace. A router with TLS redirects port 80, unless another has the same host and path
+there.
 """
 
 from __future__ import annotations

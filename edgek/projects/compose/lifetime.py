@@ -1,4 +1,9 @@
-"""Translates when a Compose service is restarted, and when it counts as healthy."""
+"""Translates when a Compose service is restarted, and when it counts as healthy.
+
+A service without `restart` that a reboot or edgek interrupts is retried until it has run for ten
+minutes, since its peers may come back later. One that ends by itself is Settled with the exit code
+0, and otherwise Unsettled. It runs again only in a new pod. A restart pulls no image.
+"""
 
 from __future__ import annotations
 

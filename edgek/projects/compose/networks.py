@@ -2,6 +2,10 @@
 
 Every pod can reach every other by default, so each Compose network becomes a NetworkPolicy that
 admits only its members.
+
+A service with only `internal` networks reaches only its peers and DNS. Other names resolve as on
+the host, also if its resolver is a service on 127.0.0.1:53, which then needs upstream servers of
+its own.
 """
 
 from __future__ import annotations

@@ -2,6 +2,10 @@
 
 The same project and `Site` give the same objects, and each field has the place in the Compose file
 that it came from. The objects are not validated here.
+
+A service with peers, data or published ports stops its old pod before it starts the new one. A
+changed variable, secret or config restarts the services that use it. A Job runs again when its
+definition changes, and is retried only with `restart`. A limit alone reserves nothing.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""`edgek compose build`: builds with the caller's own Podman or Docker, and imports the images."""
+"""`edgek compose build`: builds with the caller's own Podman or Docker, and imports the images.
+
+The values of `args` reach the builder in its environment, so that `ps` does not show them.
+"""
 
 from __future__ import annotations
 
@@ -87,6 +90,13 @@ def build(
     """Build the services' images with your own Docker or Podman, and import them.
 
     Nothing that runs changes. The next `up` takes a changed image as an update.
+
+    It needs an administrator, and builds for this machine's processor. Without `image`, the name is
+    PROJECT-SERVICE.
+
+    `build` may have context, dockerfile, dockerfile_inline, args, target, labels, no_cache and
+    pull. Caches, tags, platforms and attestations are ignored, and other keys are refused. If the
+    context is a URL, add --no-cache after you change an argument, since Podman would miss that.
     """
     context.is_quiet = context.is_quiet or quiet
     project = context.load(names)

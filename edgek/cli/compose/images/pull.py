@@ -53,6 +53,9 @@ def pull(
 
     Nothing that runs changes. The next `up` takes the images as an update, which gets a restore
     point and is undone if it fails.
+
+    A pull counts only for this project, and skips built and imported images. In place of `docker
+    login`, it uses the logins that `edgek help images` describes.
     """
     context.is_quiet = context.is_quiet or quiet
     project = context.load(names)

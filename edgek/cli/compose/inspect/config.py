@@ -56,6 +56,8 @@ def config(
 
     The result has the passwords of the env files. To see whether edgek can run the project, use
     `edgek validate -f .`.
+
+    The order of the keys and the defaults differ a little from Docker's.
     """
     from edgek.procedures.manifests import one_project
     from edgek.projects.compose.reading import model

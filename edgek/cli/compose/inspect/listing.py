@@ -82,6 +82,9 @@ def ps(
 
     An ID is not Podman's. It changes when the container is replaced, but commands still take the
     earlier one. A container on an unreachable host has the state unknown.
+
+    A stopped service is one line. The command, the ports and the health check are only those of the
+    file. A service's containers are numbered by age.
     """
     wanted = [*states, *_filter_values(filters, "status")]
     if not (names or orphans):
@@ -172,7 +175,10 @@ def port(context: Context, name: str, private_port: int, protocol: str, index: i
 @_table_or_json
 @click.pass_obj
 def images(context: Context, names: tuple[str, ...], quiet: bool, form: str) -> None:
-    """List the images of the project's containers."""
+    """List the images of the project's containers.
+
+    For a service on another host, the ID is the one that its tag has at this moment.
+    """
     containers = _containers(context, names)
     try:
         stored = context.client.get("/apis/edgek.dev/v1/images")["items"]

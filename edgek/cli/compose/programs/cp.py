@@ -68,6 +68,8 @@ def cp(context: Context, source: str, target: str, index: int, follow_link: bool
     One path is SERVICE:PATH. The other is local, or - for a tar archive on standard input or
     output. If TARGET is a folder, SOURCE is copied into it. A SOURCE that ends in /. stands for its
     contents. Of a service that does not run, only the volumes can be reached.
+
+    Setuid bits and special files are not copied.
     """
     copy = _parse(source, target, follow_link)
     found = services.chosen(context, [copy.service])

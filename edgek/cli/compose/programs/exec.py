@@ -88,6 +88,8 @@ def exec_(context: Context, /, service: str, index: int, **given: Any) -> None:
     There is a terminal only if both input and output are one, so a redirected dump is whole even
     without -T. If this command is lost, the program goes on: its input ends, and its output is
     discarded. A shell on a terminal finishes its command and exits.
+
+    A missing program gives the exit code 127, where Docker gives 126.
     """
     target = services.running(context, service, index)
     program = program_of(given | {"env": context.with_values(given["env"])})

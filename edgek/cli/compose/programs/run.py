@@ -79,6 +79,9 @@ def run(context: Context, /, service: str, **given: Any) -> None:
     container has a volume, and at a reboot. It may then be removed with its log. Otherwise it stays
     until `rm` or `down`, and `edgek logs -n PROJECT NAME` has its output. Without a terminal,
     Ctrl-C sends it SIGINT, and the third one kills it.
+
+    Unlike in Docker, it shares the service's anonymous volumes. -v needs a grant for a folder,
+    -d prints a name, and --label is ignored.
     """
     from edgek.cli.compose.images import pull
     from edgek.cli.compose.programs import one_off_pod

@@ -59,7 +59,10 @@ def _exit_code(client: Client, container: services.Container) -> int:
 @click.option("--down-project", is_flag=True, help="Then take the whole project down.")
 @click.pass_obj
 def wait(context: Context, names: tuple[str, ...], down_project: bool) -> None:
-    """Wait until the containers of services have ended, and exit with the last one's code."""
+    """Wait until the containers of services have ended, and exit with the last one's code.
+
+    Unlike Docker, it also answers for a container that has exited, and prints names, not IDs.
+    """
     containers = [it for service in services.chosen(context, names) for it in service.containers]
     if not containers:
         raise Failure(f'no containers for project "{context.name}"')

@@ -1,4 +1,12 @@
-"""`edgek compose up` and `create`: their flags. `applying.py` applies the services."""
+"""`edgek compose up` and `create`: their flags. `applying.py` applies the services.
+
+`up` changes nothing if the image of a service that is down cannot be pulled. If the file names an
+undone tag and there is no terminal, it starts the earlier image and exits with 1. It warns and
+exits with 0 after a person's own restore, or if only a tag's newest image was undone.
+
+An awaited one-shot service is not run again while an update is on probation or undone, or with
+--no-recreate. `up` makes a removed data folder again, which `start`, `apply` and a reboot never do.
+"""
 
 from __future__ import annotations
 
@@ -119,6 +127,10 @@ def up(context: Context, /, names: tuple[str, ...], **given: Any) -> None:
 
     Unless you add --yes, it asks on a terminal before it rewinds data, or runs another image than
     the file names.
+
+    A service that cannot start makes the exit code 1, but stays applied and starts once the cause
+    is gone. With -d, Ctrl-C and --wait-timeout end only the wait. Without it, what services log
+    while they stop is not printed.
     """
     chosen = _read(context, names, given)
     shown = _attached_services(chosen, given)
@@ -158,7 +170,10 @@ def up(context: Context, /, names: tuple[str, ...], **given: Any) -> None:
 @_create_options
 @click.pass_obj
 def create(context: Context, /, names: tuple[str, ...], **given: Any) -> None:
-    """Create or update services and their dependencies, but start none that does not run."""
+    """Create or update services and their dependencies, but start none that does not run.
+
+    A running service that has changed is restarted, where Docker would leave it stopped.
+    """
     _read(context, names, given | {"no_start": True}).apply()
 
 

@@ -55,6 +55,13 @@ def down(context: Context, /, **given: Any) -> None:
     """Stop and remove services, and wait until their files are closed.
 
     A named service goes with those that depend on it. Data and restore points stay.
+
+    The containers of `run` end too. Without a readable file, or with -p and no -f, all services go.
+    If a host is unreachable, the command fails, and its containers stop when it is back.
+
+    -v also takes the volumes' snapshots and replicas, so restore points lose those volumes. It
+    spares the volumes of orphans and of a named service's dependents. --rmi removes pulled images
+    only on this host.
     """
     take_down(context, **given)
 

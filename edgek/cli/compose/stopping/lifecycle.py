@@ -38,7 +38,15 @@ timeout_option = click.option(
 @timeout_option
 @click.pass_obj
 def stop(context: Context, names: Sequence[str], timeout: int | None) -> None:
-    """Stop services, and wait until they have ended. They stay stopped through reboots."""
+    """Stop services, and wait until they have ended. They stay stopped through reboots.
+
+    Their logs and their files outside volumes are discarded. On a terminal, the command first names
+    such files, and gives you five seconds for Ctrl-C. If a host is unreachable, the command fails,
+    and its containers stop when it is back. -t needs the right to use exec.
+
+    `start`, `up` and `edgek apply` start a stopped service. The manifests folder and git do so if
+    its file states `replicas`.
+    """
     chosen = services.chosen(context, names)
     _warn_of_own_files(context, chosen)
     stop_services(context, chosen, timeout)
@@ -82,7 +90,10 @@ def start(context: Context, names: Sequence[str], wait: bool, wait_timeout: int)
 @flags.harmless("--no-deps")
 @click.pass_obj
 def restart(context: Context, names: Sequence[str], timeout: int | None) -> None:
-    """Stop services and start them again. Only `up` takes new images and the file's edits."""
+    """Stop services and start them again. Only `up` takes new images and the file's edits.
+
+    As with `stop`, their logs and their files outside volumes are discarded.
+    """
     chosen = services.chosen(context, names)
     _refuse_ended_jobs(chosen if names else ())
     _require_start_reports(context)
@@ -114,7 +125,10 @@ def restart(context: Context, names: Sequence[str], timeout: int | None) -> None
 @flags.harmless("--remove-orphans")
 @click.pass_obj
 def kill(context: Context, names: Sequence[str], name: str) -> None:
-    """Send SIGKILL or another signal. A service that it ends stays down until `start` or `up`."""
+    """Send SIGKILL or another signal. A service that it ends stays down until `start` or `up`.
+
+    A move to another host also starts it. The command needs the right to use exec.
+    """
     if signal_number(name) is None:
         raise Failure(f"invalid signal: {name}", "give a name such as HUP, or a number")
     _kill(context, services.chosen(context, names), name)

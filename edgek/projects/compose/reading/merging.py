@@ -1,6 +1,10 @@
 """Merges a project's Compose files into one document, and follows `include` and `extends`.
 
 In the result, every relative path starts from the folder of the whole project.
+
+An included project also reads its own .env, for the variables that are not set yet. If the
+including file defines the same service, its keys are merged over the included ones. With -R and in
+git, a project that another includes does not also run by itself.
 """
 
 from __future__ import annotations
