@@ -18,7 +18,8 @@ from edgek.projects import updates
 from tests.support.paths import ROOT
 
 MANUAL = sorted((ROOT / "edgek" / "docs").rglob("*.md"))
-PAGES = pytest.mark.parametrize("page", [ROOT / "README.md", *MANUAL], ids=lambda page: page.name)
+OTHERS = [ROOT / "README.md", ROOT / "CHANGELOG.md", ROOT / "scripts/bench/README.md"]
+PAGES = pytest.mark.parametrize("page", [*OTHERS, *MANUAL], ids=lambda page: page.name)
 # The topics and aliases of all releases. One whose page is merged or renamed becomes an alias.
 RELEASED = """
     acme adding-a-kind adopt annotations architecture autoscaling backup certificates cli clusters
