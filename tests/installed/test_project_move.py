@@ -92,13 +92,14 @@ def test_a_project_moves_to_the_data_disk_of_another_host(hosts):
     print(said)
     assert "The host path /srv/music cannot follow: player will wait" in said
     assert "player is not running yet, and `edgek status` says what it waits for." in said
+    assert "To change it" not in said
     assert attic.run(CONTENT.format(NEW)) == before
     assert attic.run(f"ls -A {NEW}").split() == ["compose.yaml", "data", "site.conf"]
     log = attic.run(f"cat {NEW}/data/log")
     assert log.startswith(cellar.run(f"cat {OLD}/data/log"))
     print("longest pause:", max(b - a for a, b in pairwise(map(int, log.split()))), "s")
 
-    why = "edgek why deployment/player -n blog || true"
+    why = "edgek status || true"
     eventually(lambda: "without the files of /srv/music" in attic.run(why), "the reason")
     attic.run("mkdir /srv/music; echo la > /srv/music/song")
     attic.run("edgek wait --settled --timeout 3m")
