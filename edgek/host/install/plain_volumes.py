@@ -1,4 +1,7 @@
-"""Writes volumes out as plain folders, whose files have the owners that containers saw."""
+"""Writes volumes out as plain folders, whose files have the owners that containers saw.
+
+Each folder is named PROJECT_VOLUME. Its files lose setuid bits and capabilities.
+"""
 
 from __future__ import annotations
 
