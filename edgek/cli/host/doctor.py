@@ -1,4 +1,9 @@
-"""`edgek doctor`: checks whether this host can run edgek, and says how to fix it."""
+"""`edgek doctor`: checks whether this host can run edgek, and says how to fix it.
+
+In JSON, each of the `findings` has `check`, `severity`, `message`, the list `fix` and, for a taken
+port, `setting`. `passed` and `notChecked` have the other checks. `notes` are limits of the host
+that have no fix. Only findings change the exit code.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,9 @@
 
 `edgek.status.settledness` records the transitions, and the verdicts read them through the snapshot.
 Nothing here is stored or replicated. Every node sees every change, so all reach the same findings.
+
+An oscillation is over when it has been quiet for twice its longest recent pause, but for at least
+QUIET_MIN_S and at most its window.
 """
 
 from __future__ import annotations

@@ -3,6 +3,10 @@
 A watch may start at any revision from `log_floor` on, except inside a gap. A gap is a range of
 revisions that were issued to volatile changes and lost in a crash. Compaction removes a few entries
 at a time inside durable commits, so it needs no sync of its own.
+
+A restored node that writes before it meets its peers may give a field a second value, with no
+conflict shown. The later value stays, unless the node never returns, its clock was behind, it has
+made over REPLICATION_LOG_KEPT writes meanwhile, or somebody else has changed that field.
 """
 
 from __future__ import annotations

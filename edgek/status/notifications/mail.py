@@ -2,6 +2,8 @@
 
 trio opens the connection, and smtplib speaks on it in a thread. Shutting the socket down ends that
 thread, so a server that answers slowly cannot keep it beyond the deadline.
+
+If the server refuses one recipient, the others get the message, and it is tried again for that one.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""Makes one attempt. Its errors quote nothing of a URL, and nothing that the receiver wrote."""
+"""Makes one attempt. Its errors quote nothing of a URL, and nothing that the receiver wrote.
+
+A new or changed receiver is checked without a message, by OPTIONS or by SMTP up to the recipients.
+That cannot find a wrong ntfy topic, nor every wrong token. A message that arrives overrules a
+failed check.
+"""
 
 from __future__ import annotations
 

@@ -61,7 +61,7 @@ class StatefulAgent:
 
     def follow(self, heading, check=True):
         """Runs the first block of commands under a heading of the page."""
-        script = re.search(rf"^## {heading}\n.*?```sh\n(.*?)```", PAGE, re.S | re.M)[1]
+        script = re.search(rf"^### {heading}\n.*?```sh\n(.*?)```", PAGE, re.S | re.M)[1]
         return self.sh(re.sub(r"(?<=\s)/", f"{self.root}/", script), check)
 
     def start(self):
