@@ -1,4 +1,8 @@
-"""What a volume supports, under the names that the API, commands and containers see."""
+"""What a volume supports, under the names that the API, commands and containers see.
+
+A size is enforced only for an emptyDir in memory. A hard link between two mounts always fails, and
+another disk that is mounted below a mount's path may have other features.
+"""
 
 from __future__ import annotations
 

@@ -2,7 +2,8 @@
 
 It starts as root in Podman's namespaces, and runs nothing of the image. It opens the container's
 root, and then takes the ids and capabilities that an exec would have, so that the kernel decides
-what it may read and write. If the container does not run, only its emptyDirs can be read.
+what it may read and write. If the container does not run, only its emptyDirs can be read, as its
+`runAsUser`, or else as root where that is allowed.
 
 An absolute link starts at the container's root. /proc, devices and FIFOs are refused, and a file
 that is mounted by itself cannot be replaced. A copied directory is merged into a linked one if the

@@ -6,7 +6,8 @@ The manual has the common ones. DOCKER_DEFAULTS also makes / the home of an unkn
 a filled volume the image's mode and owner. HEALTHCHECK makes the image's check the readiness probe
 of a container that has none, and a 0 among its CHECK_SETTINGS keeps the image's value. HOSTNAME
 allows dots, capitals and a domain. RESTART is Docker's rule, under which a completed pod counts as
-available. In ULIMITS, -1 is no limit.
+available. In ULIMITS, -1 is no limit. With ONE_OFF, a bare pod's only container starts when a
+client attaches, and `remove` deletes the pod after its exit.
 """
 
 from __future__ import annotations

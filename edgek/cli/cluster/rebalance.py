@@ -26,6 +26,9 @@ def rebalance(namespace: str, dry_run: bool, timeout_s: float) -> None:
     """Move pods to nodes that have fewer of them, or that they prefer.
 
     One pod moves at a time, and stops only when its replacement is available.
+
+    Give the pods a readiness probe, so that no request is lost. The exit code is 1 if a member
+    is unreachable or a move does not finish.
     """
     client, deadline, said, moved = Client(), Deadline(timeout_s), "", False
     query = urlencode({"namespace": namespace} | ({"dryRun": "All"} if dry_run else {}))

@@ -65,6 +65,9 @@ def update(
     An update is on probation. If it fails, it is undone with its data, and the exit code is 1. The
     wait shows its log, and the keys a, e and u accept, extend and undo it. The
     timeout counts for each project. See `edgek help updates`.
+
+    To update a project, you need the right to change all its workloads and to write its claims'
+    files.
     """
     is_named = bool(args) or options.is_typed("namespace")
     if options.is_typed("namespace") and not _begins_with_kind(args):

@@ -195,6 +195,8 @@ def rm(targets: tuple[str, ...], recursive: bool, namespace: str) -> None:
 
     A symbolic link is removed itself, and the top directory is refused. It stops at the first
     error.
+
+    It takes no wildcards, and enters no other file system.
     """
     parsed = [places.parse(target, namespace) for target in targets]
     if any(place.kind == "pod" for place in parsed):

@@ -2,9 +2,9 @@
 
 Only the node that has the data applies them. An object that is merely absent proves nothing.
 
-An entry also stays while its claim is missing but was not deleted, or its record is damaged. So
-does the replica of a deleted claim's retained volume that is gone or out of reach, unless its
-project was removed. Each stays for an hour after its reason has ended.
+An entry stays while its claim is missing but was not deleted, or its record is damaged. So does the
+replica of a deleted claim's retained volume that is gone or out of reach, unless its project was
+removed. Each stays for an hour after its reason has ended.
 """
 
 from __future__ import annotations

@@ -3,6 +3,9 @@
 As in Kubernetes, a pod gets a node affinity for its node, and the scheduler binds it. Resources,
 host ports and preemption therefore work as for any other pod. The functions are pure.
 
+A node with a NoSchedule taint that the template does not tolerate gets no new pod, and keeps its
+old one until the next rolling update.
+
 Source: Kubernetes' pkg/controller/daemon (NodeShouldRunDaemonPod) and its util package.
 """
 

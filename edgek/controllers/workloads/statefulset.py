@@ -10,9 +10,9 @@ are replaced, in descending order, or by uptime if a policy says so. With Ordere
 waits until the pods before it are available. Unlike in Kubernetes, an outdated pod that is broken
 does not wait for its turn, so a corrected template ends a stuck rollout.
 
-Uptime counts from the latest start of a pod's containers, by its host's clock. A pod whose
-containers do not all run goes first, and among equals the highest ordinal. A `partition` holds back
-the same pods in every order.
+Uptime counts from the latest start of a pod's containers, by its host's clock. In an order by
+uptime, a pod whose containers do not all run goes first, and among equals the highest ordinal. A
+`partition` holds back the same pods in every order.
 
 These also differ from Kubernetes. With OnDelete, `currentRevision` advances once every pod is
 updated and ready. A pod that keeps failing is created again after up to 5 minutes. Foreground

@@ -3,9 +3,6 @@
 A small program of the host enters the namespace, connects to localhost, passes the connected socket
 to the agent and exits. So servers that listen only on localhost are reachable, as with kubectl, and
 an open connection needs no process.
-
-kubectl carries up to 256 connections in one stream, so one whose pod stops reading delays the
-others.
 """
 
 from __future__ import annotations

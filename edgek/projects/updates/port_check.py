@@ -4,8 +4,9 @@ The project's history records the ports on which each service listens. During a 
 node compares them with the new version's (`pods/versions/ports.py`), and reports the result in the
 condition LISTENING. Without a record, one open published port is enough.
 
-EXPOSE does not count once the version listens on a new port that the file names. If no recorded
-port is still named, any port will do. UDP, loopback addresses and the host's network do not count.
+EXPOSE does not count once the version listens on a new port that the file names. If the old version
+listened, but on no port that is still named, any port will do. UDP, loopback addresses and the
+host's network do not count.
 """
 
 from __future__ import annotations

@@ -4,7 +4,8 @@ A project counts as one file, which has the name of its kustomization or Compose
 It is built again when a file that it uses has changed and all of them have settled.
 
 Files that arrive before their kustomization count as plain manifests. If a folder loses its
-kustomization, its objects stay and its other files are not applied, until its link is removed.
+kustomization, its objects stay and its other files are not applied. To make it a folder of plain
+manifests, remove its link until the objects are gone.
 """
 
 from __future__ import annotations

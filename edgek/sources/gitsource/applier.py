@@ -7,7 +7,8 @@ therefore survive. Their objects are then taken together, and the newest commit 
 Replicas that an autoscaler sets or the manifest omits are no drift. Nor are added labels and
 annotations, a `rollout restart`, or a Job that its TTL has removed, which the next commit creates
 again. A GitSource that is created again or restored knows its objects by their annotation, and
-leaves those that have left the repository meanwhile.
+leaves those that have left the repository meanwhile. After a restart or a takeover, drift is found
+only once a good commit has been fetched.
 """
 
 from __future__ import annotations

@@ -2,8 +2,9 @@
 
 Both functions raise Unreachable, Refused, or Unavailable if this host is at fault.
 
-Hooks, filters and .gitattributes have no effect, and the dumb HTTP protocol is not supported. An
-expired or revoked PGP key does not count as a signer, nor does a tag's own signature.
+Hooks, filters and .gitattributes have no effect, and the dumb HTTP protocol is not supported. A PGP
+key does not count if it has expired or its listed block revokes it, nor does a tag's own signature.
+A merge in a server's web interface is signed by the server, if at all.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
 """Counts a Service's established TCP connections on all nodes.
 
 Only the node that translated a connection counts it, so each is counted once. The Ingress proxy
-keeps none to such a Service: its connections are the requests in progress and the WebSockets.
+keeps none to such a Service: its connections are the requests in progress and the WebSockets. A
+client that vanishes counts until the pod closes its connection.
 """
 
 from __future__ import annotations

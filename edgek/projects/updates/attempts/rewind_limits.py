@@ -2,8 +2,6 @@
 
 Such a rewind discards what clients have written, so it needs evidence against the new version. The
 limits hold for a group whose project has a history. Other failures leave the probation open.
-
-A service that exits with 130, 137 or 143 counts as killed, unless memory ran out.
 """
 
 from __future__ import annotations
