@@ -172,68 +172,35 @@ async def run(
             copy_images=images.copy_for,
         )
         storage = Storage(context)
-        deps = _make_dependencies(
-            context,
-            storage,
-            runtime,
-            images,
-            events,
-            cluster,
-            network,
-            probing,
-            hooks,
-            devices,
-            helper,
-            routing,
-            host_ip,
+        kept = KeptAddresses(config.run_dir)
+        deps = Dependencies(
+            config=config,
+            cluster=cluster,
+            store=store,
+            cache=cache,
+            runtime=runtime,
+            network=network,
+            probing=probing,
+            hooks=hooks,
+            devices=devices or Devices(),
+            grants=grants or Grants(config),
+            images=images,
+            addresses=Addresses(config, store, cache, host_ip, network, kept),
+            claims=storage,
+            events=events,
+            host_ip=host_ip,
+            backoff=RestartBackoff(config.restart_backoff_s, config.restart_backoff_max_s),
+            runtime_info=RuntimeInfo(),
+            logs=LogKeeper(config.container_log_files_max),
+            turn=trio.Lock(),
+            clear=lambda uid: cleanup(config, uid, helper, pause_pid(config)),
+            empty=lambda uid: empty(config, uid, helper, pause_pid(config)),
+            root=root,
+            routing=routing,
+            leases=leases,
         )
         pods = Pods(deps, health_registry, storage, users)
         await _manage(deps, pods, image_peers, left, task_status)
-
-
-def _make_dependencies(
-    context: Context,
-    storage: Storage,
-    runtime: Runtime,
-    images: Images,
-    events: Events,
-    cluster: str,
-    network: Network | None,
-    probing: Probing | None,
-    hooks: HookRunner | None,
-    devices: Devices | None,
-    helper: Helper | None,
-    routing: ServiceRouting | None,
-    host_ip: Callable[[], str],
-) -> Dependencies:
-    config = context.config
-    kept = KeptAddresses(config.run_dir)
-    return Dependencies(
-        config=config,
-        cluster=cluster,
-        store=context.store,
-        cache=context.cache,
-        runtime=runtime,
-        network=network,
-        probing=probing,
-        hooks=hooks,
-        devices=devices or Devices(),
-        grants=context.grants or Grants(config),
-        images=images,
-        addresses=Addresses(config, context.store, context.cache, host_ip, network, kept),
-        claims=storage,
-        events=events,
-        host_ip=host_ip,
-        backoff=RestartBackoff(config.restart_backoff_s, config.restart_backoff_max_s),
-        runtime_info=RuntimeInfo(),
-        logs=LogKeeper(config.container_log_files_max),
-        turn=trio.Lock(),
-        clear=lambda uid: cleanup(config, uid, helper, pause_pid(config)),
-        empty=lambda uid: empty(config, uid, helper, pause_pid(config)),
-        root=context.root,
-        routing=routing,
-        leases=context.leases,
-    )
 
 
 def _make_images(config: Config, runtime: Runtime) -> Images:
