@@ -112,7 +112,9 @@ class Config:
         empty="none",
     )
     ingress_header_bytes_max: int = setting(
-        15_360, "The ingress proxy accepts about this many bytes of headers in a request or answer."
+        15_360,
+        "The ingress proxy accepts about this many bytes of headers in a request or answer. "
+        "Each busy connection takes twice that much memory.",
     )
     dns_upstream: tuple[str, ...] = setting(
         (),

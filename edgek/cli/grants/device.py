@@ -30,7 +30,8 @@ def device(paths: tuple[str, ...], name: str | None, shared: bool) -> None:
     """Let pods open devices, by class or by hostPath, as any user.
 
     DEVICE is a path, a pattern or a folder below /dev, or usb:VENDOR:PRODUCT. It need not be
-    attached yet. Granting a class again replaces its devices.
+    attached yet. Granting a class again replaces its devices, and restarts
+    the containers that have them.
     """
     paths = tuple(os.path.normpath(path) for path in paths)
     words = re.findall("[a-z0-9]+", paths[0].removeprefix("/dev/").lower())

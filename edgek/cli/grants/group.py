@@ -63,7 +63,8 @@ sudo edgek host revoke folder /srv/media
 def revoke(type_: str, name: str) -> None:
     """Take a grant back, and remove what it set up on this host.
 
-    TYPE and NAME are as in `edgek host list`. Only a device is taken from running containers.
+    TYPE and NAME are as in `edgek host list`. Only a device or a LAN address is taken from running
+    containers.
     """
     with common.as_failure():
         names = [entry.grant.name for entry in ledger.recorded() if entry.grant.type == type_]

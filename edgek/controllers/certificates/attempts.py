@@ -4,7 +4,8 @@ An attempt is recorded as failed, and the peers acknowledge that, before it begi
 restart or takeover makes attempts come faster than the back-off allows.
 
 An ACME CA is asked again after 15 s, and then at intervals of up to 6 hours. Repeated orders for an
-equal certificate wait up to 2 days. Nothing shortens the CA's own Retry-After.
+equal certificate wait up to 2 days. The CA's own Retry-After holds for as long as the request is
+the same.
 """
 
 from __future__ import annotations

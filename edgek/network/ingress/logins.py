@@ -5,6 +5,10 @@ A hash is checked once for each password: a map then holds the SHA-1 of the user
 A Lua action asks the login server. HAProxy goes on after a Lua error, so the next rule refuses the
 request unless the action has set a variable. Lua's own HTTP client retries and has no deadline or
 size limit, so the action speaks to a private frontend, which does TLS, names and timeouts.
+
+The login server gets X-Forwarded-Method, -Proto, -Host, -Uri and -For, X-Original-URL,
+X-Original-Method and X-Real-IP from the proxy, never from the client. A refusal goes to the client
+without its body if that is over 14 kB.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""Applies the rule of `compose/trust.py` to one folder of a command: asks, and records answers."""
+"""Applies the rule of `compose/trust.py` to one folder of a command: asks, and records answers.
+
+An apply records the answers in a Secret `folder-trust-*` in kube-system. A project without one
+keeps the access that its workloads have, and is asked about its outside files only if they or its
+services have changed. `plan` and `diff` only warn of new manifests and new access to the host.
+"""
 
 from __future__ import annotations
 

@@ -1,9 +1,4 @@
-"""Finds which of a command's files pods may have written. For all others, it asks no agent.
-
-An apply records the answers in a Secret `folder-trust-*` in kube-system. A project without one
-keeps the access that its workloads have, and is asked about its outside files only if they or its
-services have changed. `plan` and `diff` only warn of new manifests and new access to the host.
-"""
+"""Finds which of a command's files pods may have written. For all others, it asks no agent."""
 
 from __future__ import annotations
 

@@ -1,7 +1,6 @@
 """Publishes the TXT record of a DNS-01 challenge, looks for it, and removes it.
 
-The order waits until the zone's name servers have the record, and 60 s more. A record that stays
-behind is harmless.
+A record that stays behind is harmless.
 """
 
 from __future__ import annotations
