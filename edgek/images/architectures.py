@@ -2,9 +2,6 @@
 
 Podman gives a name to one image only. So an amd64 host stores the arm64 image of
 "docker.io/library/myapp:1" as "localhost/edgek-for-arm64/docker.io/library/myapp:1".
-
-Of several variants in an archive, such as arm/v6 and arm/v7, the oldest is taken. arm64 hosts
-accept arm images, and amd64 hosts accept 386 images.
 """
 
 from __future__ import annotations

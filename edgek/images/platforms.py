@@ -1,8 +1,4 @@
-"""Asks registries for which architectures an image is built, for `scheduler/architectures.py`.
-
-If the hosts' architectures differ, a new pod waits up to 20 s for the answer, and then goes to any
-host. A misplaced pod is replaced once the answer comes, unless it has data there or no workload.
-"""
+"""Asks registries for which architectures an image is built, for `scheduler/architectures.py`."""
 
 from __future__ import annotations
 

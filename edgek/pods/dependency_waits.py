@@ -1,6 +1,10 @@
 """Remembers since when a pod's containers have waited for others, to resume or to stop.
 
 `options/gate.py` and `options/stop_order.py` decide whom they wait for. Each wait here has a limit.
+
+A new container waits for its dependencies, and one that has crashed does not. After a reboot or a
+restore, a service with `restart` waits for at most five minutes, and not for one that is stopped,
+unhealthy, crashing or on an absent host. Without `restart`, it waits as a new one does.
 """
 
 from __future__ import annotations

@@ -53,7 +53,7 @@ def image() -> None:
 def import_(file: str, name: str, form: str) -> None:
     """Import a docker or OCI archive.
 
-    It may be compressed with gzip, bzip2 or xz.
+    It may be compressed with gzip, bzip2 or xz. /var/tmp needs room for the uncompressed archive.
     """
     if file == "-" and sys.stdin.isatty():
         hint = "pipe one in: podman save NAME | edgek image import -"

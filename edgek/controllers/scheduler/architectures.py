@@ -4,6 +4,8 @@ An imported image has an Image for each architecture. For a registry's image in 
 architectures, a node asks (`images/platforms.py`) and puts the answer into its status. A new pod
 waits for that, because its volumes stay on its first host. Without an answer it goes anywhere, and
 its node deletes it once the answer is known and rules that node out for the replacement.
+
+A misplaced pod stays if it has data on that node, or no workload to replace it.
 """
 
 from __future__ import annotations

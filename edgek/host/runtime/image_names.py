@@ -2,9 +2,6 @@
 
 As in Kubernetes, the default registry is Docker Hub and the default tag is `latest`.
 
-A name without a registry also finds the same name below localhost/, where Podman builds. If both
-exist, the one imported last is used, or Docker Hub's if neither was imported.
-
 Source: the grammar of github.com/distribution/reference.
 """
 
@@ -40,7 +37,8 @@ def full(name: str) -> str:
 
 def meanings(name: str) -> tuple[str, ...]:
     """The stored names that a manifest may mean. `podman build -t myapp` makes "localhost/myapp",
-    so a short name finds that too; it never finds the image of another registry."""
+    so a short name finds that too; it never finds the image of another registry. If both exist,
+    the one imported last is used, or Docker Hub's if neither was imported."""
     return (full(name), full(LOCAL + name)) if is_short(name) else (full(name),)
 
 

@@ -1,9 +1,4 @@
-"""Follows the `depends_on` of a project's services. Pure.
-
-A new container waits for its dependencies, and one that has crashed does not. After a reboot or a
-restore, a service with `restart` waits for at most five minutes, and not for one that is stopped,
-unhealthy, crashing or on an absent host. Without `restart`, it waits as a new one does.
-"""
+"""Follows the `depends_on` of a project's services. Pure."""
 
 from __future__ import annotations
 

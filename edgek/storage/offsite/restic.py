@@ -1,7 +1,4 @@
-"""Runs restic with a Secret's credentials, and explains its failures. Every call blocks.
-
-A lock is removed if its process on the same host has ended, or else once it is abandoned.
-"""
+"""Runs restic with a Secret's credentials, and explains its failures. Every call blocks."""
 
 from __future__ import annotations
 

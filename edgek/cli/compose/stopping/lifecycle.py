@@ -44,8 +44,8 @@ def stop(context: Context, names: Sequence[str], timeout: int | None) -> None:
     such files, and gives you five seconds for Ctrl-C. If a host is unreachable, the command fails,
     and its containers stop when it is back. -t needs the right to use exec.
 
-    `start`, `up` and `edgek apply` start a stopped service. The manifests folder and git do so if
-    its file states `replicas`.
+    `start`, `up` and `edgek apply` start a stopped service. The manifests folder and git do so when
+    they apply a file that states its `replicas`.
     """
     chosen = services.chosen(context, names)
     _warn_of_own_files(context, chosen)
@@ -127,7 +127,8 @@ def restart(context: Context, names: Sequence[str], timeout: int | None) -> None
 def kill(context: Context, names: Sequence[str], name: str) -> None:
     """Send SIGKILL or another signal. A service that it ends stays down until `start` or `up`.
 
-    A move to another host also starts it. The command needs the right to use exec.
+    A move to another host also starts it. A container that is between two restarts misses the
+    signal. The command needs the right to use exec.
     """
     if signal_number(name) is None:
         raise Failure(f"invalid signal: {name}", "give a name such as HUP, or a number")

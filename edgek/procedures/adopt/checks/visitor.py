@@ -3,8 +3,8 @@
 What answered before must answer again, and the time in between is the downtime.
 
 A TCP port answers if it accepts a connection and keeps it open. For `GET /`, 2xx or 3xx must stay
-so, 401 or 403 must stay so, and another 4xx must be the same. After 404 or 5xx, any status will do.
-A wrong status below 500 ends the wait after PATIENCE_S.
+so, 401 or 403 must stay so, and another 4xx must be the same, but 429 always counts. After 404 or
+5xx, any status will do. A wrong status below 500 ends the wait after PATIENCE_S.
 """
 
 from __future__ import annotations
