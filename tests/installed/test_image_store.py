@@ -14,7 +14,8 @@ from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.long
 STORE = "/var/lib/edgek/.local/share/containers/storage"
-PROGRAM = "/opt/edgek/venv/lib/python3*/site-packages/edgek/runtime/podman/store/conversion.py"
+PACKAGE = "/opt/edgek/venv/lib/python3*/site-packages/edgek"
+PROGRAM = f"{PACKAGE}/host/runtime/podman/store/conversion.py"
 HALT = 'Path("/tmp/halted").write_text(str(os.getpid())); os.kill(os.getpid(), 19)'
 KILL = """edgek image convert &
 until test -s /tmp/halted; do kill -0 $!; sleep 0.2; done
