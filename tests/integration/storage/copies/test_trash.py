@@ -22,6 +22,7 @@ from edgek.storage import archive
 from edgek.storage.copies import node as node_module
 from edgek.storage.layout import on_disk
 from tests.integration.storage.copies.copying import disks, fill, pair, pytestmark, successor  # noqa: F401
+from tests.support.paths import FIXTURES
 from tests.support.pods.podman_rig import NODE
 
 # ruff: noqa: F811
@@ -84,6 +85,16 @@ async def test_only_its_intact_volume_overwrites_an_unfinished_first_pass(pair, 
     kept = [(entry.path / "photo").read_text() for entry in trash]
     assert kept == ([] if since == "edited" else ["the only one"])
     assert all(entry.left_out and entry.epoch == 0 for entry in trash)
+
+
+@pytest.mark.parametrize("epoch", [1, 2])
+async def test_a_stored_origin_lets_only_its_epoch_go_on_with_a_first_pass(pair, epoch):
+    await half_replicated(pair)
+    (origin,) = (pair.far.rig.directory / on_disk.COPIES).glob("*/1/origin.json")
+    origin.write_bytes((FIXTURES / "copies/origin.json").read_bytes())  # It names epoch 2.
+    await pair.send(volume=later(pair) if epoch == 2 else None)
+    await pair.assert_equal()
+    assert len(await pair.far.volumes.trash()) == (0 if epoch == 2 else 1)
 
 
 @pytest.mark.long
