@@ -30,12 +30,13 @@ def members(form: str, watch: bool) -> None:
     The two sides of a network partition see each other as dead.
 
     \b
-    suspect   It has not answered recently.
-    unheard   It has not been heard from since this agent started.
-    adrift    It answers, but receives no objects from any host.
-              Check that its peer_port (TCP 7373) is open.
-    indirect  It answers other hosts but not this one, so this host's
-              Services skip its pods. Check the network between the two.
+    restarting  Its agent was stopped cleanly, and its pods keep serving.
+    suspect     It has not answered recently.
+    unheard     It has not been heard from since this agent started.
+    adrift      It answers, but receives no objects from any host.
+                Check that its peer_port (TCP 7373) is open.
+    indirect    It answers other hosts but not this one, so this host's
+                Services skip its pods. Check the network between the two.
     """
     client = Client()
     response = cluster.get(client, "membership")

@@ -63,6 +63,9 @@ def install(token: str | None, with_sample: bool, root: Path | None, agreed: boo
     units. It is safe to repeat. On a host that has edgek it upgrades or repairs the installation,
     and restarts no pod. If the new agent does not become ready, the previous version is put back.
     On a terminal, it offers to install the system packages that are missing.
+
+    --root needs no root rights. Run it on the target's architecture and, for a wheel, with the
+    target's version of Python. Then run `edgek install` once on each host.
     """
     if root is not None:
         if token or with_sample or agreed:
@@ -136,6 +139,8 @@ def uninstall(purge: bool, yes: bool, volumes_to: Path | None) -> None:
     Only files that the installation made are removed, and all grants are revoked. Objects, images
     and volumes stay unless you pass --purge. Your manifests and settings in /etc/edgek always stay.
     If this host is one of several, run `edgek drain` first.
+
+    A copied volume's folder is named PROJECT_VOLUME. Its files lose setuid bits and capabilities.
     """
     if purge and not yes:
         warning = f"--purge deletes all objects, Secrets, images and volumes in {STATE}."

@@ -37,6 +37,8 @@ def dismiss(args: tuple[str, ...], everything: bool, namespace: str) -> None:
 
     A dismissed oscillation need not be quiet for a while first, and is reported again if it
     continues. --all never accepts lost writes. For a project, use `edgek project dismiss`.
+
+    It sets the annotation edgek.dev/dismissed-at, which you can also change with kubectl.
     """
     if bool(args) == everything:
         raise Failure("specify what to dismiss", "give either objects or --all")

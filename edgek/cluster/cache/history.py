@@ -2,9 +2,6 @@
 
 `edgek.status.settledness` records the transitions, and the verdicts read them through the snapshot.
 Nothing here is stored or replicated. Every node sees every change, so all reach the same findings.
-
-An oscillation is over when it has been quiet for twice its longest recent pause, but for at least
-QUIET_MIN_S and at most its window.
 """
 
 from __future__ import annotations
@@ -16,7 +13,8 @@ from edgek.api.meta import ObjectKey
 from edgek.util.classes import define, field, frozen
 
 CYCLES = 3  # This many cycles within a series' window are an oscillation.
-# An oscillation is over after twice its longest recent pause, but not sooner than this.
+# An oscillation is over after twice its longest recent pause, but not sooner than this, and not
+# later than its window.
 QUIET_MIN_S = 60.0
 OBJECTS_MAX = 1024  # Beyond this number, the object that changed longest ago is forgotten.
 SERIES_MAX = 16  # for one object

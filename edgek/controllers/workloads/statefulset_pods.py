@@ -10,9 +10,6 @@ Unlike in Kubernetes, a scale-down that is undone while the pod still stops keep
 changing `whenDeleted` to Retain also keeps those of earlier scale-downs. A grace period of 0 counts
 as 1, so that a deleted pod stays until its node has confirmed the stop.
 
-The retention policy deletes no claim on a minority that did not create it, or just after a host has
-returned, because the others may have undone the scale-down or changed the policy.
-
 Source: Kubernetes' pkg/controller/statefulset/stateful_set_utils.go.
 """
 

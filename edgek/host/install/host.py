@@ -2,8 +2,7 @@
 
 An upgrade watches only the agent, and not the fencer. The previous version is put back with its
 units, on the store as the new agent left it. A run that continues an interrupted one puts back only
-the program. `--root` needs no root rights, but the target's architecture and, for a wheel, its
-version of Python.
+the program.
 """
 
 from __future__ import annotations

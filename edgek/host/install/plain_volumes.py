@@ -1,7 +1,4 @@
-"""Writes volumes out as plain folders, whose files have the owners that containers saw.
-
-Each folder is named PROJECT_VOLUME. Its files lose setuid bits and capabilities.
-"""
+"""Writes volumes out as plain folders, whose files have the owners that containers saw."""
 
 from __future__ import annotations
 

@@ -7,9 +7,6 @@ The order is kubelet's. For memory, pods that use more than they request come fi
 priority, then the most usage above the request. For process IDs, the lowest priority comes first,
 then the most processes. System-critical pods are never evicted.
 
-A pod causes the shortage if the node is EXHAUSTED, counting free swap, and the pod holds more than
-it requests and more than everything else together. Its replacement is spared for a day.
-
 Source: Kubernetes' pkg/kubelet/eviction/helpers.go (rankMemoryPressure, rankPIDPressure).
 """
 

@@ -1,4 +1,8 @@
-"""Finds the single file of edgek for a host's architecture, and installs it there."""
+"""Finds the single file of edgek for a host's architecture, and installs it there.
+
+Root runs that file, so the current folder is not searched. A file beside the running or named one
+is taken only if no other user and no pod can write it.
+"""
 
 from __future__ import annotations
 

@@ -3,8 +3,8 @@
 A login stands for whoever asked for its link: a User, or an account of this host that may use the
 socket. It has what that person has now, until a time that is fixed at its beginning.
 
-Only a hash of its secret is stored. It cannot make another link, and does not work while the host's
-clock is earlier than its beginning.
+Only a hash of its secret is stored. A login cannot make another link, and does not work while the
+host's clock is earlier than its beginning.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """Records fields that writers set back and forth, and autoscalers that oscillate.
 
-A writer is a user, a file or a controller on one host, and one writer alone is never a fight. Two
-programs of one user are a fight after ONE_USER_CYCLES. A program's name is what the client says of
-itself, so this is no audit log.
+A writer is a user, a file or a controller on one host, and one writer alone is never a fight. A
+program's name is what the client says of itself, so this is no audit log.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """Records readiness that flaps, crashes, and pods that are replaced again and again.
 
-The first three deletions by clients are no churn. A crash loop is over when the container has run
-for ten minutes. Before its third crash, 20 s or twice its last run is enough.
+The first three deletions by clients are no churn.
 """
 
 from __future__ import annotations
