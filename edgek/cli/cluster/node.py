@@ -173,7 +173,11 @@ def failover(name: str, yes: bool, dry_run: bool, timeout_s: float, form: str) -
 
 @node.command(short_help="Remove a host from the cluster permanently.")
 @click.argument("name", metavar="NAME", shell_complete=complete.nodes)
-@click.option("--force", is_flag=True, help="Allow removing this host or a fencing voter.")
+@click.option(
+    "--force",
+    is_flag=True,
+    help="Allow removing this host or a fencing voter, also while this host is catching up.",
+)
 @click.option("-y", "--yes", is_flag=True, help="Do not ask.")
 @reports.form_option
 def remove(name: str, force: bool, yes: bool, form: str) -> None:
@@ -182,6 +186,10 @@ def remove(name: str, force: bool, yes: bool, form: str) -> None:
     Use this for a host that is broken or retired. Controllers recreate its pods on other hosts.
     Claims whose volumes are on it become Lost, and their pods wait for `edgek volume recover`. To
     come back, the host must join again with a new token.
+
+    If this host is catching up and a lost member has the rest of the changes, removing that member
+    ends the wait. This host then acts on the part that it has. So even with --force, you must first
+    stop all that writes data, and the refusal prints the commands.
     """
     client, console = Client(), Terminal()
     found = stranded.ask(client, name)
