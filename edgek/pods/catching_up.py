@@ -1,4 +1,8 @@
-"""Decides what a pod does while this node's store catches up. The functions are pure."""
+"""Decides what a pod does while this node's store catches up. The functions are pure.
+
+A node with only a part of the changes starts the pods that it ran before, unless they wait for an
+update or a volume. After a restart of its agent, it lacks those whose deletion it has received.
+"""
 
 from __future__ import annotations
 

@@ -26,7 +26,8 @@ freeze_option = click.option(
     default=30,
     show_default=True,
     metavar="SECONDS",
-    help="Fail rather than freeze the containers for longer. 0 freezes nothing.",
+    help="Fail rather than freeze the containers for longer. "
+    "0 freezes nothing, so the copy may be inconsistent.",
 )
 snapshot_option = click.option(
     "--snapshot",

@@ -1,7 +1,8 @@
 """Reads the Container Device Interface (CDI) specs that vendors' tools write, such as NVIDIA's.
 
-The `kind` of a spec is a device class. Podman gets a device's qualified name, such as
-`nvidia.com/gpu=0`, and applies its nodes, libraries, variables and hooks.
+The `kind` of a spec is a device class, unless the setting `devices` or an unshared grant defines
+that class. Podman gets a device's qualified name, such as `nvidia.com/gpu=0`, and applies its
+nodes, libraries, variables and hooks.
 
 Source: SPEC.md and pkg/cdi/cache.go of github.com/cncf-tags/container-device-interface.
 """

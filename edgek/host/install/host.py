@@ -3,6 +3,9 @@
 An upgrade watches only the agent, and not the fencer. The previous version is put back with its
 units, on the store as the new agent left it. A run that continues an interrupted one puts back only
 the program.
+
+If the previous version fails too, the fault may be the host's, or the new agent has stored a newer
+feature. The new version then stays installed, and the store is intact.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 `host/facts/pressure.py` decides when, and repeats the call while the shortage lasts. `ranking.py`
 chooses the pod. As in Kubernetes, an evicted pod has failed: its controller replaces it, and a pod
-without a controller is not replaced.
+without a controller is not replaced. The pod gets its grace period.
 
 Disk pressure is handled in `controllers/nodes/disk_pressure.py`.
 """
