@@ -3,6 +3,7 @@
 cronsim follows Debian's cron when daylight saving time changes. A run at a fixed time that is
 skipped starts when the gap ends, and one at a repeated time starts once. Kubernetes loses the first
 and doubles the second. In everything else, the line is rewritten to mean what it does there.
+A line whose minute or hour begins with `*` has no fixed time, and follows elapsed time.
 
 All times are seconds since the epoch.
 """

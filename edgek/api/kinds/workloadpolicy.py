@@ -102,7 +102,8 @@ class PolicyImages:
 class PolicyRestorePoints:
     """Says what the restore points of the namespace may lack. Backups do not heed it."""
 
-    # Places as `edgek data` names them, or sub-folders of claims as CLAIM/PATH.
+    # Places as `edgek data` names them, or sub-folders of claims as CLAIM/PATH. A host path
+    # does not include other places below it.
     leave_out: tuple[str, ...] = ()
     leave_out_once: tuple[str, ...] = ()  # The claims that one restore point may lack.
     occasion: str | None = None  # Identifies that one point. `edgek data --once` sets it.

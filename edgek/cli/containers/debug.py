@@ -52,6 +52,9 @@ def debug(
 
     The container shares the pod's network and, with --target, the processes of one container. It
     runs PROGRAM once, or the image's default command. `edgek logs` shows its output.
+
+    As in kubectl, -i does not pass on the program's exit code. A failed program fails this command
+    only if it has ended before the attach.
     """
     client = Client()
     name = pod_arguments.running(client, namespace, pod)

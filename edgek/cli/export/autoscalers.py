@@ -136,7 +136,7 @@ class _Conversion:
             self.notes.append(f"KEDA needs the monitoring port {_NATS_MONITORING_PORT} of {host}")
             return "nats-jetstream", {
                 "natsServerMonitoringEndpoint": f"{host}:{_NATS_MONITORING_PORT}",
-                "account": "$G",
+                "account": "$G",  # The stream is assumed to be in the default account.
                 "stream": queue["stream"],
                 "consumer": queue["consumer"],
                 "lagThreshold": int(each),

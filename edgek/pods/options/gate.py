@@ -105,6 +105,7 @@ def _written(pod: Pod) -> dict[str, set[str]]:
 
 
 def _is_met(pod: Pod, other: str, goal: str, snapshot: Snapshot) -> bool:
+    """A Job that a rollback runs again counts as completed even if it fails."""
     if goal == "completed":
         owner = workload_of(pod, snapshot)
         top = owner and workload_of(owner, snapshot)

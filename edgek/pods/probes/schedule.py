@@ -50,7 +50,7 @@ class Result(Enum):
     SUCCESS = "success"
     FAILURE = "failure"
     REJECTED = "rejected"  # a failure that blames the probe itself, such as HTTP 404
-    UNKNOWN = "unknown"  # edgek could not run the probe
+    UNKNOWN = "unknown"  # edgek could not run the probe, so the pod stays as ready as it was
 
 
 @frozen
@@ -191,7 +191,7 @@ class Probes:
     def _note_answer(
         self, track: _Track, result: Result, message: str, is_rejected: bool, now: float
     ) -> None:
-        """Update `failing` and `rejected`."""
+        """Update `failing` and `rejected`. An agent that restarts counts their times anew."""
         if result is Result.SUCCESS:
             track.failing_since = track.answer_since = inf
             self.failing, self.rejected = "", False

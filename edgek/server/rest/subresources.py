@@ -115,7 +115,8 @@ async def scale(context: Context, route: Route, request: Request) -> Reply:
 
 async def finalize(context: Context, route: Route, request: Request) -> Reply:
     """Sets a Namespace's spec.finalizers, and makes the same change in metadata.finalizers, which
-    is what delays a deletion. The built-in finalizer can be removed only during a deletion."""
+    is what delays a deletion. The built-in finalizer can be removed only during a deletion.
+    As in Kubernetes, that leaves behind whatever the namespace still has."""
     kind = kind_of(route)
     sent = ensure_object(await read_body(request), kind)
     old = fetch(context, route)
