@@ -14,6 +14,7 @@ from edgek.api.document import Document
 CONFIG_MAP, SECRET = "ConfigMap", "Secret"
 _WORKLOADS = ("CronJob", "Deployment", "StatefulSet", "DaemonSet", "Job", "ReplicaSet")
 # The kinds that use what they name. Owners come before what they own.
+# A role or a ReferenceGrant may name a Secret too, but does not keep it from being pruned.
 USERS = (
     *_WORKLOADS,
     "ReplicationController",

@@ -35,7 +35,9 @@ class Call(NamedTuple):
 
 
 class Recorded:
-    """The first base of every class here. The second is `_api_class`."""
+    """The first base of every class here. The second is `_api_class`.
+
+    A keyword that is None leaves its field unset."""
 
     _api_class: type
     _call: Call

@@ -177,7 +177,7 @@ class _Inputs:
             file = getattr(spot, "file", "")
             try:
                 if _REMOTE.match(text):
-                    if self._tree.root:
+                    if self._tree.root:  # A command lets kustomize fetch a remote base.
                         raise OSError(0, "the agent fetches nothing, so copy it into the tree")
                 elif key in _INLINE and ":" in text:
                     self._take(

@@ -73,7 +73,8 @@ def convert() -> None:
     """Convert this host's images from Podman's driver vfs to overlay.
 
     Every image keeps its names, id and digests, and no registry is asked. The pods run during the
-    copy, and then restart once. If the command is interrupted, run it again.
+    copy, and then restart once. If the command is interrupted, run it again. Until then, or until a
+    reboot, the pods may stay stopped.
     """
     import signal
 

@@ -28,6 +28,7 @@ def render(reader: Reader, namespace: str | None) -> None:
     """Print the objects of an application, overlay or Compose project as YAML.
 
     The objects are checked first, and nothing is printed if one is wrong. No defaults are added.
+    The output has the values of Secrets, and so a Compose project's passwords.
     """
     from edgek.procedures.manifests import files
 

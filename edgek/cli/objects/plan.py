@@ -38,7 +38,8 @@ def plan(reader: Reader, namespace: str) -> None:
     The differences follow. The real scheduler is run on the current nodes and pods, but nothing is
     written.
 
-    Exit code 0: nothing would change; 1: something would; 2: an error.
+    Exit code 0: nothing would change; 1: something would; 2: an error. What the site lacks does not
+    change the exit code.
     """
     from edgek.client.http import Client
     from edgek.procedures.manifests import apply_request

@@ -67,7 +67,10 @@ def _peers(pod: Pod, name: str, snapshot: Snapshot) -> list[Pod]:
 
 def behind_removed(pod: Pod, rivals: Iterable[Pod], snapshot: Snapshot) -> dict[str, str]:
     """Return which containers wait for a removed Compose service, such as their own under its
-    former name, to let go of their data. `rivals` may still run on this node."""
+    former name, to let go of their data. `rivals` may still run on this node.
+
+    Pods on other nodes do not count, so a service with data on NFS must be deleted before it is
+    renamed."""
     return {
         name: f"it waits for pod {rival.key.name} of the removed service {service} to stop, "
         f"because both write to {min(shared)}"

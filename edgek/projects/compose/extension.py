@@ -185,7 +185,9 @@ def _set_claim_size(
 
 
 def _warn_of_uncopied_files(draft: Draft, unit: Unit, target: str, at: Node) -> None:
-    """Warn if the bind mount at `target` has files, since the claim in its place starts empty."""
+    """Warn if the bind mount at `target` has files, since the claim in its place starts empty.
+
+    The folder stays as it is, and `edgek volume cp` can copy its files into the claim."""
     for mount in unit.node["volumes"].value:
         if (mount["type"], mount["target"]) == ("bind", target):
             path = posixpath.normpath(posixpath.join(draft.folder, mount["source"]))

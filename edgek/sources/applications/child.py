@@ -44,7 +44,7 @@ def main() -> NoReturn:
     question = json.loads(sys.stdin.buffer.readline())
     parent, out = os.dup(0), os.dup(1)
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
-    os.dup2(2, 1)
+    os.dup2(2, 1)  # What the application prints goes to standard error, not into the answer.
     sys.stdout = sys.stderr
     sys.argv = [question["file"]]
     threading.Thread(target=_end_with, args=(parent,), daemon=True).start()

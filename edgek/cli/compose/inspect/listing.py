@@ -117,7 +117,8 @@ def ls(
 ) -> None:
     """List the Compose projects of all hosts.
 
-    Only an administrator sees their files.
+    Only an administrator sees their files. A project that `-p my_shop` named is shown as my-shop,
+    and both names work.
     """
     try:
         pattern = re.compile("|".join(_filter_values(filters, "name")))

@@ -67,7 +67,8 @@ def cp(context: Context, source: str, target: str, index: int, follow_link: bool
 
     One path is SERVICE:PATH. The other is local, or - for a tar archive on standard input or
     output. If TARGET is a folder, SOURCE is copied into it. A SOURCE that ends in /. stands for its
-    contents. Of a service that does not run, only the volumes can be reached.
+    contents. Of a service that does not run, only the volumes and the folders that are claims can
+    be reached.
 
     Setuid bits and special files are not copied.
     """

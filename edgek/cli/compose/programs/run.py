@@ -78,7 +78,8 @@ def run(context: Context, /, service: str, **given: Any) -> None:
     project's data is put back or moved, when the project stops for a restore point and the
     container has a volume, and at a reboot. It may then be removed with its log. Otherwise it stays
     until `rm` or `down`, and `edgek logs -n PROJECT NAME` has its output. Without a terminal,
-    Ctrl-C sends it SIGINT, and the third one kills it.
+    Ctrl-C sends it SIGINT, and the third one kills it. A restore point that only freezes the
+    project freezes the container too, which then goes on.
 
     Unlike in Docker, it shares the service's anonymous volumes. -v needs a grant for a folder,
     -d prints a name, and --label is ignored.

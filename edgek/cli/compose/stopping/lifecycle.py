@@ -41,8 +41,9 @@ def stop(context: Context, names: Sequence[str], timeout: int | None) -> None:
     """Stop services, and wait until they have ended. They stay stopped through reboots.
 
     Their logs and their files outside volumes are discarded. On a terminal, the command first names
-    such files, and gives you five seconds for Ctrl-C. If a host is unreachable, the command fails,
-    and its containers stop when it is back. -t needs the right to use exec.
+    such files, and gives you five seconds for Ctrl-C. It names no temporary files, caches or logs.
+    If a host is unreachable, the command fails, and its containers stop when it is back. -t needs
+    the right to use exec.
 
     `start`, `up` and `edgek apply` start a stopped service. The manifests folder and git do so when
     they apply a file that states its `replicas`.

@@ -116,7 +116,8 @@ def _about_files(container: Container) -> str:
 def kept_files(container: Container, changes: str, root: str) -> dict[str, int]:
     """Return the size of each file in the output of `docker diff` that may be data.
 
-    `root` is where the host sees the container's files."""
+    `root` is where the host sees the container's files.
+    Caches, logs and temporary files do not count."""
     targets = {mount["Destination"] for mount in container.doc["Mounts"]}
     started_at = datetime.fromisoformat(container.doc["State"]["StartedAt"]).timestamp()
     sizes = {}

@@ -28,7 +28,9 @@ class Parser:
     interpolates: bool = True  # If not, text with a variable stays as it is written.
 
     def value(self, data: Any, place: Place, spot: Spot, path: str = "") -> Value:
-        """Returns parsed YAML with its variables substituted. `spot` is that of its key."""
+        """Returns parsed YAML with its variables substituted. `spot` is that of its key.
+
+        Only values are substituted, so a variable cannot add keys."""
         tag = self.tags.get(place.spot)
         result = Value(data, FileSpot(spot, self.file), path, replaces=tag is not None)
         if tag == "!reset":

@@ -1,4 +1,8 @@
-"""Applies one --set argument. The declared type decides how its name and its text are read."""
+"""Applies one --set argument. The declared type decides how its name and its text are read.
+
+`hosts=a,b` and `hosts=[a, b]` set a whole list, and `hosts=` empties it. The index after a list's
+last adds an item. A key with dots needs brackets before a further field: `sites[example.com].port`.
+"""
 
 from __future__ import annotations
 
