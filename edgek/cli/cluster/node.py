@@ -176,7 +176,7 @@ def failover(name: str, yes: bool, dry_run: bool, timeout_s: float, form: str) -
 @click.option(
     "--force",
     is_flag=True,
-    help="Allow removing this host or a fencing voter, also while this host is catching up.",
+    help="Allow removing this host or a fencing voter.",
 )
 @click.option("-y", "--yes", is_flag=True, help="Do not ask.")
 @reports.form_option
