@@ -25,7 +25,9 @@ NAMED_MAX = 10  # objects in the message
 
 
 def report(health: HealthRegistry, node: str, differences: Mapping[str, Collection[bytes]]) -> None:
-    """`differences` has the encoded keys of the objects that differ, by the peer's name."""
+    """`differences` has the encoded keys of the objects that differ, by the peer's name.
+
+    A restart of the agent ends the report, until a comparison finds the difference again."""
     keys = sorted({key for keys in differences.values() for key in keys})
     if not keys:
         health.report(COMPARISON, ok=True)

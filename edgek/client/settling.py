@@ -100,7 +100,10 @@ def _print_new_problems(causes: list[Entry], printed: set[str], console: Console
 
 def _final_failures(status: Entry, keys: set[Key]) -> list[Entry]:
     """Return the entries of the workloads in `keys` that are rolled back or have failed for good,
-    or else those of the claims with lost writes once nothing else is left to wait for."""
+    or else those of the claims with lost writes once nothing else is left to wait for.
+
+    `rolledBack` also marks a rewind that is left to dismiss, and an edit that runs on another
+    version than the undone one in its file."""
     waiting = [e for e in status["unsettled"] if (e["kind"], e["namespace"], e["name"]) in keys]
     others = [entry for entry in waiting if entry["kind"] != "PersistentVolumeClaim"]
     rolled_back = [entry for entry in others or waiting if entry.get("rolledBack")]

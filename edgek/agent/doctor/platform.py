@@ -98,7 +98,9 @@ def is_enforcing(root: Path = Path("/")) -> bool:
 
 
 def _unprofiled_podman(root: Path) -> str:
-    """Return Podman's path if AppArmor restricts user namespaces, and no profile exempts it."""
+    """Return Podman's path if AppArmor restricts user namespaces, and no profile exempts it.
+
+    Ubuntu has such a profile only for its own Podman."""
     if text(root / "proc/sys" / _RESTRICTION.replace(".", "/")) != "1":
         return ""
     podman = os.path.realpath(shutil.which("podman") or "/usr/bin/podman")

@@ -34,6 +34,7 @@ _REFUSALS = frozenset(
 
 
 def missing_functions() -> list[str]:
+    """Return the needed functions that this Python lacks, as some conda builds do."""
     modules = {"os": os, "signal": signal}
     parts = (name.partition(".") for name in PYTHON_FUNCTIONS)
     return [f"{module}.{name}" for module, _, name in parts if not hasattr(modules[module], name)]

@@ -35,7 +35,9 @@ class NtfyReceiver:
 
     url: SecretKeySelector  # The key of a Secret that holds the URL of the topic.
     bearer_token: SecretKeySelector | None = None  # The key of a Secret that holds an access token.
-    priority: int | None = None  # Of the Unsettled message, from 1 to 5. The default is 4.
+    # The priority of news and reminders while the cluster is Unsettled, from 1 to 5. The default
+    # is 4. Other messages have 3.
+    priority: int | None = None
 
 
 @frozen(kw_only=True)
@@ -65,6 +67,7 @@ class NotifierHeartbeat:
     url: SecretKeySelector  # The key of a Secret that holds the URL.
     interval: Duration | None = None  # The time between requests. The default is 1m.
     # The key of a Secret that holds PEM certificates. They are trusted instead of the host's.
+    # The receiver's certificateAuthority does not apply to the heartbeat.
     certificate_authority: SecretKeySelector | None = None
 
 

@@ -27,7 +27,8 @@ edgek members -o json
 def members(form: str, watch: bool) -> None:
     """List the hosts of the cluster and their state, as this host sees them.
 
-    The two sides of a network partition see each other as dead.
+    The two sides of a network partition see each other as dead. Two hosts that reach each other
+    only through a third may do so for a moment, under packet loss or just after their link fails.
 
     \b
     restarting  Its agent was stopped cleanly, and its pods keep serving.

@@ -3,6 +3,7 @@
 That is each visible object's incarnation, generation and values with their stamps. Everything else
 may differ: statuses wait in memory, each node drops tombstones and clock-skew flags by itself, and
 parked records are not shown. Secrets are hashed as plaintext, whatever key seals them on disk.
+Events are not replicated, so they are not compared.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
 """Recreates a fenced bare pod under the same name when its node is unreachable.
 
-This applies to `onPartition: witness`, once the node has been unreachable for the policy's timeout
-plus one lease period and its drift bound. A node that returns sooner, such as after an agent
-restart, keeps its pod. One transaction deletes the pod and creates it with the same spec, the next
-uid and no node. This requires a live majority of voters: without one no lease could be granted, and
-the old pod may still be running.
+This applies to `onPartition: witness`, once the node has been unreachable for longer than both the
+policy's timeout and one lease period with its drift bound. A node that returns sooner, such as
+after an agent restart, keeps its pod. One transaction deletes the pod and creates it with the same
+spec, the next uid and no node. This requires a live majority of voters: without one no lease could
+be granted, and the old pod may still be running.
 
 Admission treats this as an update, so rules for new pods do not refuse it.
 

@@ -103,7 +103,7 @@ class Transfers:
             if missing and installs != self._installs:
                 missing -= await self._runtime.layers()
             blobs = await download.layers(d for d in dict.fromkeys(layers) if d in missing)
-            download.finished()
+            download.finished()  # Unpacking during the copy would be slower on shared cores.
             try:
                 await self._runtime.install(
                     download.manifest_type, config, [blobs.get(d, d) for d in layers]

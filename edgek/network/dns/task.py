@@ -4,6 +4,9 @@ The sockets use IP_FREEBIND, so they can be bound before the address exists. The
 service manager's file descriptor store, so queries wait in the kernel while the agent restarts. A
 server that stops first answers the datagrams that it has read; one that is killed loses those. The
 dataplane forwards <dns_ip>:53 to `dns_port`, which needs no capability to bind.
+
+A stop closes TCP connections at once. Clients must repeat the queries that got no answer, which
+glibc does after five seconds over UDP.
 """
 
 from __future__ import annotations

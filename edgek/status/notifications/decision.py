@@ -184,7 +184,9 @@ class Decider:
         self._news_at = self._retry_at = now + GAP_S
 
     def failed(self, error: str, now: float, rng: Random, retry_after_s: float = 0.0) -> None:
-        """Schedule a retry. `record` changes only if the error is another one than before."""
+        """Schedule a retry. `record` changes only if the error is another one than before.
+
+        A new cause shortens a long pause, unless the receiver has asked for that pause."""
         self._update(error=error, delivered=False)
         self._failures += 1
         delay_s = backoff_s(self._failures, RETRY_S, RETRY_MAX_S) * (1 - rng.random() / 4)
