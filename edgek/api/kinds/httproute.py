@@ -196,7 +196,7 @@ class PolicyTargetReference:
 
 @frozen(kw_only=True)
 class BackendTLSPolicyValidation:
-    ca_certificate_refs: tuple[LocalKindReference, ...] = ()  # ConfigMaps with the key ca.crt
+    ca_certificate_refs: tuple[LocalKindReference, ...] = ()  # ConfigMaps or Secrets with ca.crt
     well_known_ca_certificates: str | None = wire("wellKnownCACertificates")  # System
     hostname: str = ""  # It is sent as SNI, and the backend's certificate must have it.
 

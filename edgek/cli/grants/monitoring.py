@@ -11,7 +11,11 @@ from edgek.cli.grants import common
 
 @click.command(HOST_PID, epilog=options.examples("sudo edgek host host-pid"))
 def host_pid() -> None:
-    """Let pods with hostPID see this host's processes."""
+    """Let pods with hostPID see this host's processes.
+
+    Even a privileged one cannot trace a process outside the pod, open its root, environ or fd in
+    /proc, or enter the host's namespaces.
+    """
     common.give(Grant(type=HOST_PID))
 
 
@@ -23,6 +27,9 @@ def host_mounts() -> None:
 
 @click.command(LOGS, epilog=options.examples("sudo edgek host logs"))
 def logs() -> None:
-    """Show containers' logs in /var/log, as Kubernetes does."""
+    """Show containers' logs in /var/log, as Kubernetes does.
+
+    Delete the pod of a log shipper that was running before the grant.
+    """
     common.give(Grant(type=LOGS))
     click.echo("If a log shipper already runs on this host, delete its pod so that it starts anew.")

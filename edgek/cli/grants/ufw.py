@@ -31,7 +31,7 @@ sudo edgek host ufw --ipv6-port 80 --ipv6-port 443
     "ports",
     metavar="PORT[/udp]",
     multiple=True,
-    help="Open this published port to IPv6 clients too.",
+    help="Open this published port to IPv6 clients too. Giving the grant again replaces the list.",
 )
 @click.option(
     "--for",

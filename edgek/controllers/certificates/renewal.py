@@ -105,6 +105,7 @@ def plan(certificate: Certificate, snapshot: Snapshot, now: float) -> Plan:
         renew_before_percentage=None,
         issuer_ref=IssuerReference(name=key.name, kind=key.kind),
     )
+    # The CA is a part of the digest, so a new certificate follows at once when it changes.
     origin = signer.account.server if isinstance(signer, Order) else signer and signer.chain
     wanted = digest(unstructure_part(content), origin)
     used = (

@@ -59,6 +59,7 @@ def spelling_rules(routes: Iterable[Route], put: Put) -> Iterator[str]:
     yield f"{_REFUSE} if {_GUARDED} {{ path -m sub %00 }}"
     yield f"{_REFUSE} if {_GUARDED} {{ var(txn.normal_path) -m sub /./ /../ }}"
     matches = [r.match for level in restricted for some in level.hosts.values() for r in some]
+    # A lower-case method or a needlessly escaped parameter name could slip past a restricted match.
     if any(match.method for match in matches):
         yield f"{_REFUSE} if {_GUARDED} {{ method,concat(.) -m reg [a-z] }}"
     if any(match.query for match in matches):

@@ -74,6 +74,7 @@ def _basic(login: BasicLogin, put: Put) -> Iterator[str]:
     # The application could take its user from another of these headers than the one checked.
     yield "http-request deny status 400 if { req.fhdr_cnt(authorization) gt 1 }"
     yield "http-request set-var(txn.password) http_auth_pass,sha1,base64"
+    # An IPv6 /64 counts as one address. A password that was already accepted is never throttled.
     yield f"http-request track-sc2 src,ipmask(32,64) table logins if {new}"
     yield (
         f"{answer(429, 'too many wrong passwords')} hdr Retry-After 10 "

@@ -20,7 +20,12 @@ _TOKEN = re.compile(
 
 
 def refusal(pattern: str) -> str:
-    """Return why the proxy will not run the pattern, or "" if it will."""
+    """Return why the proxy will not run the pattern, or "" if it will.
+
+    It may have anchors, dots, character classes, escaped punctuation, the escapes for digits, words
+    and spaces, greedy or lazy repeats with counts up to 99, alternatives, unnamed groups and
+    `(?i)`.
+    """
     if len(pattern) > LENGTH_MAX:
         return f"it is longer than {LENGTH_MAX} characters"
     at, last = 0, ""

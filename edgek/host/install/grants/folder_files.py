@@ -36,6 +36,7 @@ def share(top: int, folder: Folder, agent: int) -> None:
     """Let the owner and containers' root use each other's future files, and those of third users.
 
     The owner's files need no entry and keep their modes. A third user's private files stay private.
+    Setuid and setgid files, and those with several hard links, get no entry either.
     """
 
     def change(path: str, found: os.stat_result) -> bool:
