@@ -1,6 +1,7 @@
 """The images that a workload runs. After a rollback or a restore, its spec may name others.
 
 Every view of a workload's images asks here, unless it shows those of the pods themselves.
+`get -o yaml` prints the spec, and so shows the images that were applied.
 """
 
 from __future__ import annotations

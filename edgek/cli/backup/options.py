@@ -34,7 +34,11 @@ def passphrase(path: str | None) -> bytes:
 
 source_options = options.stacked(
     click.option("--schedule", metavar="NAME", help="Read this BackupSchedule's repository."),
-    click.option("--repository", metavar="ADDRESS", help="Read this restic repository."),
+    click.option(
+        "--repository",
+        metavar="ADDRESS",
+        help="Read this restic repository. A /PATH is on the agent's host.",
+    ),
     click.option(
         "--credentials",
         metavar="DIR",

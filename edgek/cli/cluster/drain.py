@@ -72,7 +72,10 @@ def drain(
     dry_run: bool,
     timeout_s: float,
 ) -> None:
-    """Cordon nodes and evict their pods, as fast as the disruption budgets allow."""
+    """Cordon nodes and evict their pods, as fast as the disruption budgets allow.
+
+    The copying of volumes counts against --timeout only if you give that flag.
+    """
     if bandwidth and not move_volumes:
         raise click.UsageError("--bandwidth needs --move-volumes")
     client, deadline = Client(), Deadline(timeout_s)

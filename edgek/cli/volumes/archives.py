@@ -118,7 +118,8 @@ def import_(
     """Fill a new or unused claim from a tar archive. FILE - is stdin.
 
     The archive may be compressed with gzip, bzip2 or xz. Nothing is changed unless all of it is
-    complete and safe.
+    complete and safe, and an interrupted import starts from the beginning. Without --node, a
+    missing claim is created on the node that you talk to.
     """
     place = snapshots.parse_claim(claim, namespace)
     if file.isatty():

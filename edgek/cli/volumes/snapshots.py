@@ -55,8 +55,8 @@ edgek volume snapshot data before-upgrade
 def snapshot(claim: str, name: str, freeze: int, namespace: str, form: str) -> None:
     """Keep a claim's present data on its node.
 
-    The containers that mount it are frozen for the last part of the copy. `edgek help snapshots`
-    has more.
+    The containers that mount it are frozen for the last part of the copy. The default name is the
+    time in UTC. `edgek help snapshots` has more.
     """
     place = parse_claim(claim, namespace)
     done = run("POST", "snapshot", place, snapshot=name, freeze=freeze)

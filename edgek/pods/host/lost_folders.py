@@ -1,7 +1,8 @@
 """Notices that a project's folder was removed or moved under a running container.
 
 The container keeps the directory that it got, and never sees a new one of the same name. Its mount
-table shows what has become of that directory, so the disk is not touched.
+table shows what has become of that directory, so the disk is not touched. A folder that is moved
+while the agent is stopped goes unnoticed.
 """
 
 from __future__ import annotations

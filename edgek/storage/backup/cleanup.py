@@ -1,7 +1,8 @@
 """Checks a BackupSchedule's repository, and only then removes what has expired.
 
 The same snapshots expire in a full repository as in any other. It only needs more steps, because
-restic writes a lock and a new index before it frees anything.
+restic writes a lock and a new index before it frees anything. Deleting may gain no room on a disk
+that has snapshots of its own, or whose free blocks are reserved for root.
 """
 
 from __future__ import annotations

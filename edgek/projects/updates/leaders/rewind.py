@@ -38,7 +38,7 @@ from edgek.projects.updates.points import new_points
 from edgek.projects.updates.records import overtaken, versions
 from edgek.util.classes import evolve
 
-GAPS_MAX = 20
+GAPS_MAX = 20  # A project remembers what this many of its last restores have taken back.
 
 
 def begin(

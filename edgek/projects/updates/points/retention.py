@@ -35,7 +35,10 @@ DAY_S = 24 * 3600
 
 
 def removable(namespace: str, snapshot: Snapshot) -> list[RestorePoint]:
-    """Return the restore points that may be removed when disk space is short, oldest first."""
+    """Return the restore points that may be removed when disk space is short, oldest first.
+
+    The point before the last change of version stays. If that change was undone, so does the point
+    before the last one that was not."""
     points = sorted(snapshot.list(RestorePoint, namespace), key=taken_at)
     before_updates = [point for point in points if point.spec.next_images]
     newest = (*points[-1:], *before_updates[-1:], *timeline.not_taken_back(namespace, snapshot)[:1])

@@ -2,6 +2,7 @@
 
 A rollback or a restore of the whole project leaves a gap in its data, from the instant of its point
 to its own. The data takes over the gaps of that point too, so undoing a restore closes its gap.
+No gap is known from before the project was deleted, or came back from a recovery kit.
 """
 
 from __future__ import annotations
