@@ -24,8 +24,8 @@ def require_grants(pod: Pod, deps: Dependencies) -> None:
 
 
 def with_log_volumes(pod: Pod, deps: Dependencies) -> Pod:
-    """Replace Docker's log folder by an empty one, if it is absent. Raises ConfigError if a log
-    folder is absent for want of the grant."""
+    """Replace Docker's log folder by an empty one, if it is absent or closed to edgek. Raises
+    ConfigError if a log folder is absent for want of the grant."""
 
     def usable(volume: Volume) -> Volume:
         path = Path(volume.host_path.path if volume.host_path else "/")
@@ -38,7 +38,8 @@ def with_log_volumes(pod: Pod, deps: Dependencies) -> Pod:
 
 
 def with_log_files(mounts: tuple[Mount, ...], deps: Dependencies) -> tuple[Mount, ...]:
-    """Add the pods' directories at their path on the host, where the links in /var/log lead."""
+    """Add the pods' directories at their path on the host, where the links in /var/log lead.
+    They are mounted read-only."""
     above = {*LOG_FOLDERS[0].parents}
     shown = [m for m in mounts if m.host_path and (m.source in above or is_for_logs(m.source))]
     if not shown or not deps.grants.of(LOGS):
