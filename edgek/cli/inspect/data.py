@@ -60,8 +60,8 @@ def data(
     """List every place where workloads keep data, and what protects it.
 
     The last columns have the age of its newest snapshot, replica and off-site backup. Backup files
-    are not counted. In a Compose project's folder, you can leave its name out. See `edgek help
-    data`.
+    are not counted. In a Compose project's folder, you can leave its name out to list its places or
+    to name one as ./PATH. See `edgek help data`.
     """
     changes = [places for places in (waived, leave_out, include) if places]
     if len(changes) > 1:
@@ -76,12 +76,11 @@ def data(
         typed = namespace if options.is_typed("namespace") else None
         namespace = naming.existing(Client(), naming.project(Client(), project, typed))["name"]
     elif not everywhere and not _is_chosen(namespace):
-        namespace = _implied(Client(), is_change=bool(changes))
+        namespace = _implied(Client(), (*waived, *leave_out, *include))
     if waived:
-        _waive(Client(), namespace, waived)
+        _waive(Client(), namespace, [_waivable(word, namespace) for word in waived])
         return
-    query = urlencode({} if everywhere else {"namespace": namespace}, errors="replace")
-    report = Client().get(f"{cluster.BASE}/data?{query}")
+    report = _report(None if everywhere else namespace)
     table, notes = report.pop("table"), report.pop("notes")
     if leave_out:
         _leave_out(Client(), namespace, leave_out, report["items"], once=once)
@@ -99,21 +98,29 @@ def data(
         click.echo(f"No data found{where}.", err=True)
 
 
+def _report(namespace: str | None) -> Doc:
+    query = urlencode({} if namespace is None else {"namespace": namespace}, errors="replace")
+    report: Doc = Client().get(f"{cluster.BASE}/data?{query}")
+    return report
+
+
 def _is_chosen(namespace: str) -> bool:
     """Return whether -n, the environment or the context names the namespace."""
     is_stated = options.is_typed("namespace") or bool(os.environ.get("EDGEK_NAMESPACE"))
     return is_stated or namespace != "default"
 
 
-def _implied(client: Client, *, is_change: bool) -> str:
+def _implied(client: Client, changed: tuple[str, ...]) -> str:
     """Return the project of the current folder, or else the default namespace.
 
-    Remedies for that namespace have no -n, and must never waive another project's data."""
+    Remedies for that namespace have no -n, and must never waive another project's data. None of
+    them has a ./PATH, so that can only mean the folder's project."""
+    may_be_remedy = any(word.partition("/")[0] != "." for word in changed)
     with suppress(Failure, OSError):
         name = naming.project(client, None, None)
         present = {project["name"] for project in projects.listed(client)}
         if name in present - {"default"}:
-            if not (is_change and "default" in present):
+            if not (may_be_remedy and "default" in present):
                 return name
             click.echo(f"This changes the namespace default. For {name}, add -n {name}.", err=True)
     return "default"
@@ -163,7 +170,21 @@ def _name_of(word: str, places: list[Doc]) -> str:
     return ""
 
 
-def _waive(client: Client, namespace: str, places: tuple[str, ...]) -> None:
+def _waivable(word: str, namespace: str) -> str:
+    """Return the stored name of the place at a relative path, and any other word as it is."""
+    if word.partition("/")[0] not in (".", ".."):
+        return word
+    places = _report(namespace)["items"]
+    name = _name_of(word, places)
+    if all(name != place["name"] for place in places):
+        raise Failure(
+            f"--waive takes a whole place with data of {namespace}, and {word} is none",
+            f"`edgek data -n {namespace}` lists them",
+        )
+    return name
+
+
+def _waive(client: Client, namespace: str, places: list[str]) -> None:
     doc = left_out.read_policy(client, namespace, POLICY)
     spec = doc.setdefault("spec", {"targets": {"selector": {}}})
     spec["unprotected"] = list(dict.fromkeys((*spec.get("unprotected", ()), *places)))

@@ -164,7 +164,7 @@ def test_the_commands_of_the_guides_print_what_they_show(tmp_path: Path) -> None
         pytest.skip(f"e2e: {why}")
     with OwnersHosts("guides") as site, Laptop(site, tmp_path, lambda _: None) as laptop:
         owner = Owner(site, laptop)
-        for chapter in (start, update, protect, go_back, fail_over, start_again):
+        for chapter in (start, update, protect, go_back, fail_over, start_again, leave_out):
             chapter(owner)
     assert not owner.unused, "the guides have commands that were not run"
     assert not owner.outdated, "the guides show lines that the commands do not print"
@@ -251,3 +251,23 @@ def start_again(owner: Owner) -> None:
     run("chown", "edgek:", owner.site.path("node2", DATA))  # in place of a grant
     owner.follow("sudo edgek restore --kit kit.txt")
     owner.has(4, "second")
+
+
+def leave_out(owner: Owner) -> None:
+    folder = owner.site.path(owner.node, FOLDER)
+    (folder / "media").mkdir()
+    (folder / "media" / "film").write_text("large")
+    run("chown", "-R", "edgek:", folder / "media")
+    project = yaml.safe_load((folder / "compose.yaml").read_text())
+    project["services"]["app"]["volumes"].append("./media:/media")
+    project["services"]["app"]["x-edgek"]["data"]["/media"] = True
+    (folder / "compose.yaml").write_text(yaml.safe_dump(project))
+    owner.type("edgek compose up -d --wait")
+    assert "folder-media" in owner.run("edgek get pvc -n blog")
+    owner.follow("edgek annotate -n blog pvc/folder-media edgek.dev/back-up=false")
+    owner.follow("edgek data blog --waive ./media")
+    owner.type("edgek compose up -d --wait")  # It must undo neither command.
+    owner.type("edgek protect --to /media/nas/backups")
+    data, media = yaml.safe_load(owner.run("edgek data blog -o yaml"))["items"]
+    assert data["lastBackup"]
+    assert (media["lastBackup"], media["scheduled"], media["waived"]) == (None, False, True)

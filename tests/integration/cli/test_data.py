@@ -18,7 +18,8 @@ async def test_waivers_add_up_and_the_list_shows_them(edgek):  # noqa: F811
     await edgek("apply", "-f", "-", stdin=pod.encode())
     await edgek("data", "--waive", "/srv/a")
     assert "waives /srv/a, /srv/b" in await edgek("data", "--waive", "/srv/b")
-    assert "an absolute path" in await edgek("data", "--waive", "./c", code=1)
+    assert "an absolute path" in await edgek("data", "--waive", "srv/c", code=1)
+    assert "./c is none" in await edgek("data", "--waive", "./c", code=1)
     rows = (await edgek("data")).splitlines()[1:4]
     assert ["waived" in row for row in rows] == [True, True, False]
 

@@ -108,6 +108,22 @@ async def test_why_and_data_find_the_project_of_the_folder(site, tmp_path, monke
         assert not site.store.list("WorkloadPolicy", "blog").docs
 
 
+async def test_a_relative_path_means_the_project_of_the_folder(site, tmp_path, monkeypatch):
+    (tmp_path / "blog").mkdir()
+    (tmp_path / "blog/compose.yaml").touch()
+    applied(kit.claim_yaml("db"))(site)
+    async with commands(site, tmp_path) as edgek:
+        monkeypatch.chdir(tmp_path / "blog")
+        (place,) = json.loads(await edgek("data", "-o", "json"))["items"]
+        (tmp_path / "blog/media").symlink_to(place["path"])
+        assert "leave out db/films" in await edgek("data", "--leave-out", "./media/films")
+        await edgek("data", "--include", "./media/films")
+        assert "whole place" in await edgek("data", "--waive", "./media/films", code=1)
+        assert "waives db" in await edgek("data", "--waive", "./media")
+        assert site.store.list("WorkloadPolicy", "blog").docs
+        assert not site.store.list("WorkloadPolicy", "default").docs
+
+
 async def test_the_next_step_after_a_guessed_rename_overwrites_nothing(site, tmp_path):
     site.delete(Deployment, "web", "blog")
     site.serve()
