@@ -26,12 +26,15 @@ class Live:
         if not self._terminal:
             self._append(lines)
             return
-        from shutil import get_terminal_size  # It is slow to import.
+        from shutil import get_terminal_size  # These are slow to import.
+        from textwrap import TextWrapper
 
         width, height = get_terminal_size()
-        shown = [line[: width - 1] for line in lines[: max(1, height - 2)]]
+        wrapper = TextWrapper(max(width - 1, 10), subsequent_indent="    ", break_on_hyphens=False)
+        lines = [row for line in lines for row in wrapper.wrap(line) or [""]]
+        shown = lines[: max(1, height - 2)]
         if len(lines) > len(shown):
-            shown[-1] = f"... and {len(lines) - len(shown) + 1} more"
+            shown[-1] = f"... and {len(lines) - len(shown) + 1} more lines"
         up = f"\033[{self._height}F" if self._height else ""
         body = "".join(f"\033[K{paint(s) if self._colours else s}\n" for s in shown)
         sys.stderr.write(Verbatim(f"{up}{body}\033[J"))

@@ -11,7 +11,7 @@ import sys
 import tempfile
 from collections.abc import Callable, Iterable
 from contextlib import ExitStack, suppress
-from typing import Any
+from typing import IO, Any
 
 from edgek.client import cluster
 from edgek.client.console import Console
@@ -179,17 +179,21 @@ class Host:
             **self._person,
         ) as process:
             with suppress(BrokenPipeError), process.stdin:  # Its output says why.
-                for at in range(0, len(data), _CHUNK):
-                    if at and self.console.is_live:
-                        self.console.progress([f"    {100 * at // len(data)}%"])
-                    process.stdin.write(data[at : at + _CHUNK])
-            self.console.progress(())
+                self._send(data, process.stdin)
             for line in process.stdout:
                 say(f"    {self.name}: {line.decode(errors='replace').rstrip()}")
         if self._ssh and process.returncode == SSH_FAILED:
             hint = "what was started there may go on; run the command again in a minute"
             raise Failure(f"the connection to {self.name} was lost", hint)
         return not process.returncode
+
+    def _send(self, data: bytes, pipe: IO[bytes]) -> None:
+        if len(data) <= _CHUNK:
+            pipe.write(data)
+            return
+        with self.console.bar(total=len(data)) as bar:
+            for at in range(0, len(data), _CHUNK):
+                bar.advance(pipe.write(data[at : at + _CHUNK]))
 
 
 def reach(

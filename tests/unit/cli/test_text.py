@@ -421,6 +421,17 @@ def test_progress_in_a_pipe_is_news_only(capsys):
     assert written(*many) == []
 
 
+def test_progress_on_a_terminal_wraps_a_remedy_and_erases_all_of_it(capsys, monkeypatch):
+    monkeypatch.setattr("edgek.cli.options.on_terminal", lambda *_: True)
+    monkeypatch.setenv("COLUMNS", "40")
+    monkeypatch.setenv("LINES", "24")
+    live = Live()
+    live.show(["", "remedy: correct its name: edgek edit statefulset/redis"])
+    assert "edgek edit\n\033[K    statefulset/redis\n" in capsys.readouterr().err
+    live.clear()
+    assert capsys.readouterr().err == "\033[3F\033[J"
+
+
 def test_a_witness_says_what_it_does_not_do():
     said = {"node": "n3", "version": "1", "settled": {"state": "Settled"}, "role": "witness",
             "unsettled": []}  # fmt: skip
