@@ -19,7 +19,7 @@ _DENIED = re.compile(
 # Go reports a refused tunnel by the words of its status. Podman 5 gives only an error's last part.
 _NO_TUNNEL = re.compile(
     "proxyconnect|Proxy Authentication Required|connection refused|no such host|no route to host"
-    "|(?P<no_way_out>network is unreachable|i/o timeout)"
+    "|network is unreachable|i/o timeout|server misbehaving|failure in name resolution"
     '|(^|": )(Unauthorized|Forbidden|Unable to connect)$'
 )
 _UNKNOWN = re.compile(r"manifest unknown|name unknown|(?:artifact|repository) \S* ?not found")
@@ -93,8 +93,11 @@ def advice(reference: str, error: str, stored: Iterable[str]) -> str:
         # Without TLS, a proxy's refusal cannot be told from the registry's.
         proxy = "; if it is public, check http_proxy" if _uses_proxy(reference) else ""
         return f"{LOGIN.format(registry)}{proxy}; if it is your own, {bring}"
-    if no_connection and no_connection["no_way_out"]:
-        return f"if this network needs a proxy, set http_proxy; else check the name, or {bring}"
+    if no_connection:
+        return (
+            f"check that the host can resolve and reach {registry}; "
+            f"if its network needs a proxy, set http_proxy; or {bring}"
+        )
     return f"check the name, or {bring}"
 
 

@@ -86,7 +86,9 @@ def adopt(
         if undo:
             way_back = returning.plan(containers, records, chosen, console)
             if way_back.groups and not dry_run:
-                _require_consent(console, way_back.question(), yes=yes)
+                # A script's piped answers begin with the one to this question.
+                if not (console.can_ask and way_back.asks_about_each()):
+                    _require_consent(console, way_back.question(), yes=yes)
                 returning.run(way_back, console)
             else:
                 returning.raise_failures(way_back.refused, records)

@@ -20,6 +20,7 @@ from edgek.client.failure import Failure
 from edgek.errors import EdgekError
 from edgek.host.facts.findings import ERROR
 from edgek.host.install import host, manager, packages, record, sample, storage_driver
+from edgek.host.install.first_steps import FIRST_STEPS
 from edgek.host.install.grants import ledger, refusals
 from edgek.host.install.system import (
     MANIFESTS,
@@ -109,14 +110,7 @@ def install(token: str | None, with_sample: bool, root: Path | None, agreed: boo
         click.echo(f"{packages.CRUN_REASON} Run: {packages.install_command([packages.CRUN])}")
     if packages.locate(packages.HAPROXY) is None:
         click.echo(f"To serve Ingresses, run: {packages.install_command([packages.HAPROXY])}")
-    click.echo(
-        f"  sudo edgek adopt               takes over the projects that Docker runs\n"
-        f"  sudo edgek compose up -d       starts the project of the current folder\n"
-        f"  sudo cp app.yaml {MANIFESTS}/   runs a Kubernetes manifest\n"
-        f"  sudo edgek status              shows what is wrong, and what to do\n"
-        f"  sudo edgek doctor              checks this host\n"
-        f"  sudo usermod -aG {USER} $USER   lets you use edgek without sudo from your next login"
-    )
+    click.echo("\n".join(FIRST_STEPS))
 
 
 @click.command(
@@ -143,14 +137,14 @@ def uninstall(purge: bool, yes: bool, volumes_to: Path | None) -> None:
     A copied volume's folder is named PROJECT_VOLUME. Its files lose setuid bits and capabilities.
     """
     if purge and not yes:
-        warning = f"--purge deletes all objects, Secrets, images and volumes in {STATE}."
+        warning = f"This deletes all objects, Secrets, images and volumes in {STATE}."
         if not sys.stdin.isatty():
             raise Failure(f"{warning} Nothing was removed.", "To go on without asking, add --yes.")
         from edgek.cli.cluster import stranded
 
         if claims := stranded.of_this_host(below=STATE):
             warning += f" That includes the volumes {', '.join(claims)}."
-        if not _confirm(f"{warning} Folders elsewhere stay. Go on?"):
+        if not _confirm(f"{warning} Folders elsewhere stay.{_way_back()} Go on?"):
             raise Failure("Nothing was removed.")
     linked = STATE.resolve() if STATE.is_symlink() else None
     terminal = Terminal(asks_on_stdout=True)
@@ -174,6 +168,16 @@ def uninstall(purge: bool, yes: bool, volumes_to: Path | None) -> None:
         click.echo(f"{STATE} was a link. The data in {linked} stays until you delete it.")
     if MANIFESTS.is_dir() and any(MANIFESTS.iterdir()):
         click.echo(f"Your files in {MANIFESTS} stay.")
+
+
+def _way_back() -> str:
+    """Return the sentence that names this host's adopted projects, or "" if it has none."""
+    from edgek.procedures.docker.record import IN_DOCKER, read_all
+
+    with contextlib.suppress(Failure, OSError):  # A damaged record must not prevent a removal.
+        if names := ", ".join(it.project for it in read_all().values() if it.state != IN_DOCKER):
+            return f" To give {names} back to Docker, run `sudo edgek adopt --undo` first."
+    return ""
 
 
 def _check_platform() -> None:

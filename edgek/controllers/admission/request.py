@@ -111,7 +111,7 @@ class NamespaceNotFound(NotFound):
 
     def __init__(self, name: str) -> None:
         super().__init__(f'namespaces "{name}" not found')
-        hint = f"create the Namespace {name} first, or in the same file"
+        hint = f"run `edgek create namespace {name}` first, or put the Namespace in the same file"
         self.cause = FieldError("metadata.namespace", self.message, hint)
 
 

@@ -30,6 +30,10 @@ class Plan:
     doubts: Mapping[str, Sequence[str]]  # by project
     refused: frozenset[str]
 
+    def asks_about_each(self) -> bool:
+        """Return whether every project has a doubt, so that none moves without an answer."""
+        return all(self.doubts[project] for group in self.groups for project in group)
+
     def question(self) -> str:
         return f"Give back {', '.join(project for group in self.groups for project in group)}?"
 

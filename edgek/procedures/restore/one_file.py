@@ -346,6 +346,7 @@ def _result_lines(source: Source, what: str, done: Doc, restarts: list[str]) -> 
         yield f"What it replaced is kept in {source.title(done['kept'])}."
     if done["kept"] and not source.claim["only"]:
         kept = f"{source.project}/{source.claim['name']}:{done['kept']}"
+        yield "The project's services can read it there."
         yield f"To copy that out, run: edgek volume cp {shlex.quote(kept)} replaced"
         yield f"To remove it, run: edgek volume rm -r {shlex.quote(kept)}"
     if restarts and (done["added"] or done["replaced"]):

@@ -70,11 +70,10 @@ def _external_problem(service: Service, snapshot: Snapshot) -> tuple[str, str] |
     if found := _pool_problem(service, snapshot):
         return found
     if not have:
-        remedy = (
-            "add unused LAN addresses to an IPAddressPool or to lb_pool in every host's "
-            "agent.toml, or use type NodePort"
-        )
-        return "no external address: lb_pool is not set, or all its addresses are in use", remedy
+        ports = ", ".join(str(port.node_port) for port in service.spec.ports if port.node_port)
+        remedy = "create an IPAddressPool as `edgek help network` shows, or use type NodePort"
+        remedy += f" (it already has the node port {ports})" if ports else ""
+        return "no external address: the cluster has no address pool with a free one", remedy
     return _unannounced(service, snapshot) or _annotation_problem(service, snapshot)
 
 

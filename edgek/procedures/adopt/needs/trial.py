@@ -132,7 +132,7 @@ def run(plans: Sequence[ProjectPlan], console: Console) -> dict[str, list[Failur
     pods += [_pod("names", [_RESOLVE])] if resolving else []
     if not pods:
         return {}
-    console.say("Trying names and mounts in pods")
+    console.say("Checking names and mounts")
     outputs = _outputs(pods)
     problems: dict[str, list[Failure]] = {}
     for name, use in uses.items():

@@ -123,7 +123,8 @@ def as_failure(invalid: Invalid) -> Failure:
 def lines(plan: ProjectPlan) -> Iterator[str]:
     """Yield the lines that show a plan to the user."""
     record = plan.record
-    yield f"{record.project} ({record.folder}) becomes the namespace {record.namespace}."
+    renamed = f", as {record.namespace}" if record.namespace != record.project else ""
+    yield f"{record.project} ({record.folder}) moves to edgek{renamed}."
     rows = [
         ("  Service", service, binary_size(image.size_bytes), image.written)
         for service, image in plan.images.items()

@@ -9,6 +9,7 @@ from click.testing import CliRunner
 
 from edgek.cli.console import Terminal
 from edgek.cli.host import adopt as command
+from edgek.cli.host import install
 from edgek.client.failure import Failure
 from edgek.procedures.adopt import plan as overall_plan
 from edgek.procedures.adopt import run as adopting
@@ -258,7 +259,8 @@ def test_a_move_goes_on_when_its_terminal_is_gone(host, monkeypatch):
     assert host.adopted() == {"blog", "proxy"}
 
 
-def test_the_command_shows_the_plan_and_moves_only_after_a_yes(host, monkeypatch):
+@pytest.fixture
+def adopt(host, monkeypatch):
     def adopt(*words, answer=""):
         return CliRunner().invoke(command.adopt, words, input=answer)
 
@@ -267,6 +269,10 @@ def test_the_command_shows_the_plan_and_moves_only_after_a_yes(host, monkeypatch
     monkeypatch.setattr(command.signal, "signal", lambda *_: None)
     monkeypatch.setattr(docker, "check", lambda: None)
     monkeypatch.setattr(docker, "containers", lambda *_: host.site.containers)
+    return adopt
+
+
+def test_the_command_shows_the_plan_and_moves_only_after_a_yes(host, adopt):
     assert "A pod resolves a name." in adopt("solo", "--dry-run").stdout
     assert adopt("solo").exception.message == "Nothing was changed."
     assert not host.steps
@@ -275,3 +281,21 @@ def test_the_command_shows_the_plan_and_moves_only_after_a_yes(host, monkeypatch
     assert host.adopted() == {"solo"}
     assert adopt("--undo", "solo", "--yes").exit_code == 0
     assert not host.adopted()
+
+
+@pytest.mark.parametrize("doubts", [[], ["Its restore points are deleted."]])
+def test_a_person_is_asked_once_before_a_project_goes_back(host, adopt, monkeypatch, doubts):
+    host.adopt("solo")
+    monkeypatch.setattr(go_back, "doubts", lambda _: doubts)
+    monkeypatch.setattr(Terminal, "can_ask", True)
+    adopt("--undo", "solo", answer="n\n")
+    assert host.adopted() == {"solo"}
+    assert adopt("--undo", "solo", answer="y\n").stdout.count("[y/N]") == 1
+    assert not host.adopted()
+
+
+def test_a_purge_names_the_way_back_of_adopted_projects(host, adopt):
+    host.adopt("solo")
+    assert "give solo back to Docker, run `sudo edgek adopt --undo`" in install._way_back()
+    assert adopt("--undo", answer="y\n").exit_code == 0
+    assert not install._way_back()

@@ -361,7 +361,7 @@ def test_a_service_that_selects_nothing_says_so(bench):
 
 @pytest.mark.slow
 def test_a_load_balancer_without_an_address_for_the_world_says_what_is_missing():
-    message = "no external address: lb_pool is not set, or all its addresses are in use"
+    message = "no external address: the cluster has no address pool with a free one"
     for pool, expected in (
         ((), (UNSETTLED, message)),
         (("192.0.2.200-192.0.2.201",), (SETTLED, "2 of 2 pods ready")),

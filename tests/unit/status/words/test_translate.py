@@ -117,6 +117,8 @@ def test_a_crash_quotes_the_output_as_it_is():
         ("app:1", "manifest unknown", "correct the image's name in the Compose file, and run"),
         ("app:1", "access is denied", "correct the image's name in the Compose file, and run"),
         ("localhost/app:1", "refused", "correct the image's name in the Compose file, and run"),
+        ("app:1", "lookup r.io: connection refused", "check that the host can resolve and reach"),
+        ("app:1", "lookup r.io: server misbehaving", "check that the host can resolve and reach"),
         ("app:1", "toomanyrequests", "wait for the rate limit to end."),
         ("app:1", "unknown authority", "add registry_cas"),
     ],

@@ -320,7 +320,7 @@ CASES = (
     Case(
         kind="Service", field="`type: LoadBalancer`", when="It has no external address.",
         healthy=applied(*SITE), broken=applied(service_yaml(extra="  type: LoadBalancer\n")),
-        words="no external address", remedy="lb_pool",
+        words="no external address", remedy="`edgek help network`",
     ),
     Case(
         kind="Service", field="annotations", when="It holds another address than they ask for.",
