@@ -106,6 +106,7 @@ class Backups:
         kit = kit_file.kit_of(self._client, self.slot, self._secret)
         if self._command:
             probing.run(self._client, self._command, self._nodes[0])
+            self._try_everywhere()  # Only the new directory tells disks of one size apart.
         if self._is_new:
             self._create(kit)
         self._require_same_slot()
@@ -238,6 +239,10 @@ class Backups:
         site.store_secret(self._client, self.slot, keys)
         sftp.install(login, line, can_ask=self._console.can_ask)
         answer = self._probe(self._nodes[0])
+        # That is how restic spells it for a file. For a login, ssh begins with a capital.
+        if answer.get("reason") == "Denied" and "permission denied" in answer["message"]:
+            hint = f"give that folder and its files to {login.user}, or name a new folder"
+            raise Failure(f"{login} accepts the key, but may not use {self.address}", hint)
         if answer.get("reason") == "Denied":
             message = f"{login} does not accept the key of the backups yet"
             raise Failure(message, sftp.by_hand(login, line, server))

@@ -16,7 +16,7 @@ from edgek.client import backups
 from edgek.client.failure import Failure
 from edgek.procedures.backups.repository import Repository
 from edgek.procedures.hosts import person
-from edgek.procedures.kit import kit_point, kits, site
+from edgek.procedures.kit import kit_point, kits, probing, site
 from edgek.procedures.protect import progress, survey
 from edgek.storage.offsite import states
 
@@ -227,3 +227,32 @@ def test_a_kit_is_written_again_over_another_only_if_it_is_proven(fake):
     fake.is_unreadable = False
     fake.protect("--kit", str(fake.home / KIT))
     assert fake.kits()[KIT] == kits.read(fake.home / "copy.txt") != before
+
+
+def test_hosts_with_disks_of_one_size_get_no_repository_that_only_one_sees(fake, monkeypatch):
+    def probe(client, node, *arguments, **options):
+        disk = {"nearest": "/mnt", "sizeBytes": 9, "freeBytes": 9, "holdsData": True}
+        absent = {"node": node, "state": states.NO_DIRECTORY, "disk": disk, "uid": 9, "gid": 9}
+        return fake.probe(client, node, *arguments, **options) if node in made_on else absent
+
+    made_on = []
+    monkeypatch.setattr(backups, "probe", probe)
+    monkeypatch.setattr(probing, "run", lambda _client, _command, node: made_on.append(node))
+    monkeypatch.setattr(site, "hosts", lambda _: [{"name": n, "address": n} for n in "ab"])
+    with pytest.raises(Failure, match="do not see the same"):
+        fake.protect("--to", "/mnt/backups")
+    assert (made_on, fake.passwords, fake.kits()) == (["a"], {}, {})
+
+
+@pytest.mark.parametrize(
+    ("said", "told"),
+    [
+        ("Lstat: permission denied", "accepts the key, but"),
+        ("nas@nas.test: Permission denied (publickey).", "does not accept the key"),
+    ],
+)
+def test_a_closed_folder_is_not_blamed_on_the_key(fake, monkeypatch, said, told):
+    denied = {"state": states.UNUSABLE, "reason": "Denied", "message": said}
+    monkeypatch.setattr(backups, "probe", lambda *it, **_: denied if it[-1] else fake.probe(*it))
+    with pytest.raises(Failure, match=told):
+        fake.protect("--to", GOOD)
