@@ -9,7 +9,8 @@ FOR_DEVELOPERS = "Development"  # Its pages are in docs/dev.
 # The pages in reading order. A test holds that the README lists the same ones.
 GROUPS = {
     "Start": "overview install tour clusters",
-    "Compose": "adopt compose updates data recovery",
+    "Compose": "adopt compose updates",
+    "Data": "data recovery",
     "Manifests": "manifests workloads autoscaling volumes kubernetes",
     "Operation": "status images host-access network web security upgrading",
     "Reference": """

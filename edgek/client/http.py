@@ -347,12 +347,15 @@ class Client:
             ) from error
         except PermissionError as error:
             made.close()
-            raise Failure(
-                f"connect to {self.path}: permission denied",
+            hint = (
                 "put sudo in front, or add yourself to group edgek: "
-                "sudo usermod -aG edgek $USER, then log in again",
-                reason="Forbidden",
-            ) from error
+                "sudo usermod -aG edgek $USER, then log in again"
+            )
+            if os.environ.get("KUBECONFIG"):  # It may also be there for another cluster.
+                own = f"to use your kubeconfig here, set {destination.KUBECONFIG} to its path"
+                hint = f"{own}; otherwise {hint}"
+            message = f"connect to {self.path}: permission denied"
+            raise Failure(message, hint, reason="Forbidden") from error
         except OSError as error:
             made.close()
             raise Failure(

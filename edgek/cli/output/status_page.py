@@ -113,8 +113,10 @@ def _data(part: Part) -> list[str]:
     if part.get("failingSchedules"):
         faults.append("a scheduled backup has not succeeded")
     saved = ", and ".join(faults) or "all with scheduled backups"
-    command = "edgek protect" if bare else "edgek data -A"
-    return [f"{counted(part['places'], 'place')}, {saved}; see `{command}`"]
+    step = "see `edgek data -A`"
+    if bare:
+        step = "see `edgek protect`" if part.get("mayProtect", True) else "ask an administrator"
+    return [f"{counted(part['places'], 'place')}, {saved}; {step}"]
 
 
 def _part_time(part: Part) -> list[str]:

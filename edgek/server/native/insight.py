@@ -157,6 +157,8 @@ def _data(context: Context) -> Document:
     schedules = filter(None, map(snapshot.find, keys))
     if failing := sum(settled(it, snapshot, context.now()).state == UNSETTLED for it in schedules):
         counts["failingSchedules"] = failing
+    if context.rights is not None and not context.rights.is_administrator:
+        counts["mayProtect"] = False
     return {"data": counts} if found else {}
 
 
@@ -183,7 +185,8 @@ def _covered(context: Context, causes: Iterable[Cause]) -> Iterator[Cause]:
                 yield evolve(cause, key=warned[0], source=warned[0], affects=tuple(warned[1:]))
             else:
                 hidden.append(seen)
-        if hidden:
+        # A warning changes no state, so it matters only to those whom it affects.
+        if any(hidden) or (hidden and state != WARNING):
             affects = tuple(sorted({key for seen in hidden for key in seen}))
             remedy = HIDDEN_REMEDY + OWN_REMEDY * bool(affects)
             yield Cause(NOBODY, NOBODY, state, HIDDEN, remedy, affects=affects)

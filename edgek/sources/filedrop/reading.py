@@ -128,7 +128,7 @@ def _read(
         return Read(_missing(directory, name))
     except OSError as error:
         no_file = error.errno in (errno.EINVAL, errno.EISDIR, errno.ELOOP, errno.ENXIO)
-        message = f"{label}: {error.strerror}{_advice(error)}"
+        message = f"{label}: {error.strerror}{_advice(error, directory / name)}"
         return Read(ManifestFile("", error=message, mentions=frozenset() if no_file else None))
     if "/" in name and not os.path.islink((directory / name).parent):
         message = f"{label}: its folder is no longer a link and is not read; its objects stay"
@@ -200,10 +200,14 @@ def sync(directory: Path, names: list[str]) -> None:
                 os.close(fd)
 
 
-def _advice(error: OSError) -> str:
+def _advice(error: OSError, path: Path) -> str:
     if error.errno != errno.EACCES:
         return ""
-    return f"; the agent runs as uid {os.geteuid()}, which must be allowed to read it"
+    advice = f"; the agent runs as uid {os.geteuid()}, which must be allowed to read it"
+    # Root must not be told to open whatever a link leads to.
+    if os.path.realpath(path) != str(path) or not re.fullmatch(r"[\w./-]+", str(path)):
+        return advice
+    return f"{advice}: sudo chgrp {os.getegid()} {path} && sudo chmod g+r {path}"
 
 
 def explain(name: str, error: Invalid) -> str:

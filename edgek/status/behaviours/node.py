@@ -202,7 +202,7 @@ def _problem(node: Node, snapshot: Snapshot, now: float) -> Settled | None:
         since_s = seconds_since(files.last_transition_time, now)
         remedy = f"correct or remove that file in the manifests folder of {node.metadata.name}"
         if files.reason != MANIFEST_PENDING:
-            reason = f"a manifest file is refused (correct or remove it): {files.message}"
+            reason = f"a manifest file is refused: {files.message}"
             return Settled(UNSETTLED, reason, since_s, remedy=remedy)
         reason = f"a manifest file is waiting: {files.message}"
         if since_s <= PATIENCE_S:

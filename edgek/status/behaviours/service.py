@@ -71,7 +71,10 @@ def _external_problem(service: Service, snapshot: Snapshot) -> tuple[str, str] |
         return found
     if not have:
         ports = ", ".join(str(port.node_port) for port in service.spec.ports if port.node_port)
-        remedy = "create an IPAddressPool as `edgek help network` shows, or use type NodePort"
+        remedy = (
+            "run `edgek create ipaddresspool lan FIRST-LAST` with unused addresses of your LAN, "
+            "or use type NodePort"
+        )
         remedy += f" (it already has the node port {ports})" if ports else ""
         return "no external address: the cluster has no address pool with a free one", remedy
     return _unannounced(service, snapshot) or _annotation_problem(service, snapshot)

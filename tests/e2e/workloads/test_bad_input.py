@@ -245,6 +245,9 @@ def test_bad_files_are_dropped_beside_a_good_one(host: SkewedHost) -> None:
     assert "truncated.yaml:4:1: expected YAML" in text
     assert "truncated.yaml:4:1" in host.edgek("events", "-A")
     assert [c["metadata"]["name"] for c in host.json("get", "configmaps")["items"]] == ["good"]
+    _, *remedy = dropped(host)["unreadable.yaml"]["message"].split("sudo ")
+    subprocess.run(["sh", "-c", "".join(remedy)], check=True)
+    until(lambda: "denied" not in dropped(host)["unreadable.yaml"]["message"], "it is read")
     clear(folder)
     until(lambda: not dropped(host), "nothing is left of them")
     assert not host.json("get", "configmaps")["items"]

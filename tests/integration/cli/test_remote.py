@@ -25,6 +25,7 @@ from edgek.host.facts import local_users
 from edgek.procedures.hosts import local_files
 from tests.integration.cli.helpers import create, forwarded
 from tests.support.clients import needs_busybox
+from tests.support.objects.storagekit import claim_yaml
 from tests.support.server.accesskit import serving_tls
 from tests.support.server.command import COMMAND, Edgek
 from tests.support.server.serverkit import BusyboxPodIO
@@ -82,6 +83,13 @@ async def test_an_editor_runs_a_compose_project_from_another_machine(edgek):
     assert "deployment.apps/web deleted" in await edgek(bob, "delete", "-f", file)
     await edgek("apply", "-f", file)
     assert "namespace/shop" in await edgek("get", "namespaces", "-l", "team=a", "-o", "name")
+
+
+async def test_the_status_sends_only_an_administrator_to_protect(edgek):
+    await edgek("apply", "-f", "-", stdin=claim_yaml().encode())
+    bob = f"--kubeconfig={await create(edgek, 'bob', '--role=edit', '-n', 'default')}"
+    assert "backups; see `edgek protect`" in await edgek("status")
+    assert "backups; ask an administrator" in await edgek(bob, "status")
 
 
 async def test_an_editor_stops_all_of_a_project_or_nothing(edgek):

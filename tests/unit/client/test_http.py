@@ -176,6 +176,9 @@ def test_no_agent_and_no_permission_say_what_to_do(tmp_path, monkeypatch):
     monkeypatch.setattr("edgek.client.http.socket.socket", Closed)
     with pytest.raises(Failure, match="group edgek"):
         Client(os.fspath(tmp_path / "none")).request("GET", "/")
+    monkeypatch.setenv("KUBECONFIG", "dana.kubeconfig")
+    with pytest.raises(Failure, match="set EDGEK_KUBECONFIG"):
+        Client(os.fspath(tmp_path / "none")).request("GET", "/")
 
 
 def test_a_busy_agent_is_waited_for(tmp_path):

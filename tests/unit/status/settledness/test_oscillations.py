@@ -360,7 +360,7 @@ def test_a_refused_file_is_a_condition_of_the_node(bench):
     bench.board.report_manifests(PartHealth(False, "ManifestInvalid", "a.yaml:4:1: unknown field"))
     bench.settle()
     assert bench.summary().state == UNSETTLED
-    assert bench.summary().reason.endswith("(correct or remove it): a.yaml:4:1: unknown field")
+    assert bench.summary().reason.endswith("is refused: a.yaml:4:1: unknown field")
     bench.board.report_manifests(PartHealth(False, "ManifestPending", "a.yaml: is being deleted"))
     bench.settle()
     assert bench.summary().state == SETTLING

@@ -249,6 +249,15 @@ def test_a_hidden_cause_names_only_the_readers_project():
     assert "n2" not in str(message)
 
 
+def test_a_hidden_warning_that_affects_nothing_of_the_reader_is_left_out():
+    cluster = site()
+    cluster.away("n2")
+    context = SimpleNamespace(may=lambda *_: False)
+    assert list(insight._covered(context, causes(cluster)))
+    warnings = [evolve(cause, state="Warning") for cause in causes(cluster)]
+    assert not list(insight._covered(context, warnings))
+
+
 def test_a_plain_manifest_beside_a_project_keeps_its_words():
     cluster = site()
     cluster.apply(deployment_yaml())

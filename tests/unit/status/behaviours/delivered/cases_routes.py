@@ -320,7 +320,7 @@ CASES = (
     Case(
         kind="Service", field="`type: LoadBalancer`", when="It has no external address.",
         healthy=applied(*SITE), broken=applied(service_yaml(extra="  type: LoadBalancer\n")),
-        words="no external address", remedy="`edgek help network`",
+        words="no external address", remedy="edgek create ipaddresspool lan",
     ),
     Case(
         kind="Service", field="annotations", when="It holds another address than they ask for.",
