@@ -70,7 +70,9 @@ def _state(report: dict[str, Any], where: str) -> str:
         for state, n in states.items()
     ]
     parts += [counted(count, "object")] if count and not states else []
-    if idle := _idle(report.get("filedrop")):
+    subjects = {(cause["kind"], cause["name"]) for cause in report.get("causes", ())}
+    is_counted = ("Node", report["node"]) in subjects  # Such a file makes its Node Unsettled.
+    if not is_counted and (idle := _idle(report.get("filedrop"))):
         parts.append(f"{counted(idle, 'file')} not applied")
     listed = " and ".join(filter(None, (", ".join(parts[:-1]), *parts[-1:])))
     reason = f"{listed}, listed {where}" if listed else settled.get("reason")

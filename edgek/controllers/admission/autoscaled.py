@@ -17,12 +17,14 @@ def keep_scale(request: Request) -> Request:
     if not request.apply or request.old is None or not _scales(request.doc["kind"]):
         return request
     spec = dict(request.doc["spec"])
-    if spec.pop("replicas", None) is None:
+    if (stated := spec.pop("replicas", None)) is None:
         return request
     warning = why_ignored(request.view, request.key)
     if not warning:
         return request
     doc = {**request.doc, "spec": spec}
+    if stated == autoscalers_of(request.view, request.key)[0].spec.min_replicas:
+        return evolve(request, doc=doc)  # The manifest only says where the workload starts.
     return evolve(request, doc=doc, warnings=(*request.warnings, warning))
 
 

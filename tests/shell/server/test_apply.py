@@ -178,13 +178,19 @@ async def test_omitted_and_autoscaled_replicas_keep_the_scale(node):
     scaler = {"apiVersion": "autoscaling/v2", "kind": "HorizontalPodAutoscaler"}
     await node.manifest(
         scaler | meta(name="x", namespace="default")
-        | {"spec": {"scaleTargetRef": target, "maxReplicas": 9}}
+        | {"spec": {"scaleTargetRef": target, "minReplicas": 2, "maxReplicas": 9}}
     )  # fmt: skip
     await node.store.commit([Scale(WEB, 5)])
     await node.ask("GET", "/apis/edgek.dev/v1/status")  # It waits for the cache.
     answer = await node.apply("a", web(replicas=3), "deployments")
     assert answer.json()["spec"]["replicas"] == 5
     assert "spec.replicas is ignored" in answer.headers["warning"]
+    for replicas in (2, 3):
+        doc = web(replicas=replicas) | meta(name="x", namespace="default")
+        doc |= {"apiVersion": "apps/v1", "kind": "Deployment"}
+        answer = await node.ask("POST", "/apis/edgek.dev/v1/apply", {"items": [doc]})
+        assert ("is ignored" in f"{answer.headers}{answer.json()}") == (replicas == 3)
+        assert node.store.get(WEB)["spec"]["replicas"] == 5
 
 
 @pytest.mark.slow

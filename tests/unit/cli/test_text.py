@@ -304,6 +304,9 @@ def test_a_refused_file_is_not_as_it_was_asked_for():
     told = "1 file not applied, listed below"
     assert lines(SAID | settled | {"filedrop": files})[1] == f"State:       Settled: {told}"
     assert lines(SAID | {"filedrop": files})[1].endswith(f"Settling: 5 objects and {told}")
+    cause = {"kind": "Node", "namespace": "", "name": SAID["node"], "state": "Unsettled"}
+    page = lines(SAID | {"filedrop": files, "causes": [cause | {"reason": "c.yaml is refused"}]})
+    assert page[1].endswith("1 problem, listed below")
 
 
 def test_a_status_gives_no_age_for_a_cause_whose_age_is_unknown():
