@@ -28,6 +28,7 @@ RESTORING = "edgek.dev/restoring"
 VERSION = 1
 LEVEL = 5  # No record is written until every member has this feature level.
 NAMESPACE = "kube-system"
+NO_PROFILE = "none chosen"  # As the option "profile", it only overrides COMPOSE_PROFILES.
 NAME_PREFIX = "edgek-project-files-"
 MARK = f"{records.PREFIX}project-files"  # No version lets a client write this annotation.
 FILES_BYTES_MAX = 256 << 10  # of all files of one project

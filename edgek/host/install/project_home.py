@@ -123,7 +123,25 @@ def write(request: Request) -> dict[str, str]:
                     aside = _put(directory, file.name, content, owner, usual_mode & 0o660)
                 if aside:
                     kept[name] = str(file.with_name(aside))
+        of_folder = _Owner(os.fstat(top).st_uid, os.fstat(top).st_gid) if gives_grants() else owner
+        for between in _above_data(path, request.data):
+            # What lies behind a link or a closed directory is left to the agent.
+            with (
+                suppress(NotADirectoryError, PermissionError),
+                _entered(top, between.parts, of_folder, usual_mode),
+            ):
+                pass
     return kept
+
+
+def _above_data(path: Path, data: Sequence[str]) -> Iterator[Path]:
+    """Yield the directories between a folder and its data, relative to it. No copy has their
+    owner, and the agent would make them as root."""
+    folders = {Path(os.path.normpath(path / name)) for name in data}
+    for folder in sorted(folders):
+        is_between = path in folder.parent.parents and folders.isdisjoint(folder.parents)
+        if is_between and folder_grant.is_mounted(Path(folder_grant.disk_of(folder))):
+            yield folder.parent.relative_to(path)
 
 
 @contextmanager

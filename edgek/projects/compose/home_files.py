@@ -109,7 +109,7 @@ def _settings(
     implied = list(map(posixpath.normpath, filter(None, named))) or files_in(record.files)
     if chosen and chosen != implied:
         settings["COMPOSE_FILE"] = separator.join(chosen)
-    profiles = record.options.get("profile", ())
+    profiles = sorted({*record.options.get("profile", ())} - {project_record.NO_PROFILE})
     if {*profiles} != {*known.get("COMPOSE_PROFILES", "").replace(",", " ").split()}:
         settings["COMPOSE_PROFILES"] = ",".join(profiles)
     return settings

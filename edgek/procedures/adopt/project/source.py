@@ -9,6 +9,7 @@ from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 
+from edgek.api.stored.project_record import NO_PROFILE
 from edgek.client.failure import Failure
 from edgek.procedures.adopt.project import compare, images
 from edgek.procedures.adopt.project.portainer import Stack
@@ -98,7 +99,7 @@ def _read(
         for service, (its, _) in defined.items()
         if service not in chosen and (not its or {*its} & {*profiles} or service in running)
     )
-    project = load(profiles=profiles or ["none chosen"], without=left_out)
+    project = load(profiles=profiles or [NO_PROFILE], without=left_out)
     kept = [container for container in found if container.service in chosen]
     configs = {id: about["Config"] or {} for id, about in images.describe(kept).items()}
     differences = [

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from attrs import evolve
 
-from edgek.api.stored.project_record import TOO_LARGE, ProjectRecord
+from edgek.api.stored.project_record import NO_PROFILE, TOO_LARGE, ProjectRecord
 from edgek.client.failure import Failure
 from edgek.host.install import project_home
 from edgek.host.install.grants import folder as folder_grant
@@ -185,3 +185,27 @@ def test_the_plan_dates_the_data_that_is_already_there(tmp_path):
     (data / "db").touch()
     os.utime(data / "db", (0, 1000))
     assert home.plan(HERE, RECORD, str(data.parent), [CLAIM]).changed_at() == {str(data): 1000}
+
+
+@pytest.mark.parametrize("env", [b"TAG=1\n", b"TAG=1\nCOMPOSE_PROFILES=tools\n"])
+def test_an_adoption_without_profiles_changes_only_an_env_file_that_has_some(tmp_path, env):
+    path, options = tmp_path / "blog", RECORD.options | {"profile": (NO_PROFILE,)}
+    make(path, evolve(RECORD, files=RECORD.files | {".env": env}, options=options))
+    assert ((path / ".env").read_bytes() == env) == (b"PROFILES" not in env)
+    assert list(loading.load([f"{path}/compose.yaml"], Tree(), {}).doc["services"]) == ["web"]
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+def test_the_directories_above_the_data_get_the_owner_of_the_folder(tmp_path, monkeypatch):
+    monkeypatch.setattr(project_home, "gives_grants", lambda: True)
+    monkeypatch.setattr(project_home, "why_not_granted", lambda _: "")
+    path, outside = tmp_path / "blog", tmp_path / "outside"
+    (path / "old").mkdir(parents=True)
+    outside.mkdir()
+    (path / "link").symlink_to(outside)
+    os.chown(path, 1234, 1235)
+    data = ["data/db/16", "data/www", "old/a", "all", "all/in/it", "link/a/b", f"{outside}/a/b"]
+    project_home.write(project_home.Request(str(path), {}, data))
+    owners = {str(p.relative_to(path)): (p.stat().st_uid, p.stat().st_gid) for p in path.rglob("*")}
+    assert owners == {"data": (1234, 1235), "data/db": (1234, 1235), "old": (0, 0), "link": (0, 0)}
+    assert list(outside.iterdir()) == []
