@@ -57,6 +57,11 @@ def backup_problem(problem: str) -> tuple[str, str, str]:
     return text, hint, output.removesuffix(")")
 
 
+def is_locked_out(problem: str) -> bool:
+    """Return whether a BackupSchedule's problem is another restic's lock."""
+    return " is locked by another restic; " in problem
+
+
 def message_and_hint(status: Mapping[str, Any]) -> tuple[str, str]:
     """Return a Status's message and `details.hint`, or else the hint at the end of its message."""
     message = str(status["message"])

@@ -2,6 +2,14 @@
 
 from typing import NotRequired, TypedDict
 
+# It begins a BackupSchedule's problem if the run has saved everything.
+AFTER_BACKUP = "the backup was made, but the check and cleanup after it failed: "
+
+
+def outcome(problem: str) -> str:
+    """Return a BackupSchedule's problem with what it means for the backup."""
+    return problem if problem.startswith(AFTER_BACKUP) else f"the backup failed: {problem}"
+
 
 class ClaimPart(TypedDict):
     claim: str  # as NAMESPACE/NAME

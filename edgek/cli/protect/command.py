@@ -6,6 +6,7 @@ from functools import partial
 
 import click
 
+from edgek.api.answers.backups import AFTER_BACKUP
 from edgek.api.document import Doc
 from edgek.cli import options
 from edgek.cli.backup import consent
@@ -101,7 +102,9 @@ def protect(
         raise Failure(told)
     if problems:
         hint = "remove the cause; the agents try again by themselves, and `edgek status` follows it"
-        raise Failure("\n  ".join(["it is set up, but not every copy was made", *problems]), hint)
+        if not all(problem.startswith(AFTER_BACKUP) for problem in problems):
+            problems = ["it is set up, but not every copy was made", *problems]
+        raise Failure("\n  ".join(problems), hint)
     if address and not proof.has_passed:
         hint = "remove the cause, and run this command again"
         raise Failure(f"the backup was made, but could not be read back: {proof.text}", hint)

@@ -8,6 +8,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from datetime import datetime
 
+from edgek.api.answers.backups import AFTER_BACKUP
 from edgek.api.answers.data import DataPlace
 from edgek.api.document import Doc
 from edgek.cli.output import formats as output
@@ -105,7 +106,9 @@ def _site(report: Doc, has_backed_up: bool) -> Iterator[str]:
             continue
         when = _NIGHTLY.get(each["schedule"], f"on the schedule `{each['schedule']}`")
         yield f"Backups go to {each['repository']} {when}."
-        if each["problems"]:
+        if each["problems"] and each["problems"][0].startswith(AFTER_BACKUP):
+            yield "  The last one was made, but its check failed; `edgek status` says why."
+        elif each["problems"]:
             yield "  The last one failed; `edgek status` says why."
         elif not has_backed_up:
             yield f"  To make one now, run: edgek protect --to {shlex.quote(each['repository'])}"

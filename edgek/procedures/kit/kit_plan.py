@@ -211,9 +211,7 @@ def _project_lines(
     aside: Sequence[Survivor],
     stopped: Mapping[str, str],
 ) -> Iterator[str]:
-    running = (doc for doc in found.objects if doc["kind"] in ("Deployment", "StatefulSet"))
-    names = {doc["metadata"]["namespace"] for doc in running}
-    names |= {each.project for each in data} | {plan.project for plan in plans}
+    names = {each.project for each in data} | {plan.project for plan in plans}
     lacked = defaultdict[str, set[str]](set)
     for doc in _claims(found):
         lacked[doc["metadata"]["namespace"]].update(lost_spans(doc))
@@ -226,7 +224,7 @@ def _project_lines(
             lines.append(_kept_line(surviving[each]) if each in surviving else _data_line(each))
             lines += (_aside_line(old) for old in aside if old.data == each)
         if spans := " and ".join(sorted(lacked[name])):
-            lines.append(f"When the backup was made, it already lacked any writes {spans}.")
+            lines.append(f"The writes {spans} were undone or lost earlier, and stay so.")
         written = [each for each in own if not each.is_read_only]
         if len({each in surviving for each in written}) > 1:
             lines.append("Its data is then from two moments, which may not fit each other.")
@@ -234,8 +232,9 @@ def _project_lines(
             lines.append(stopped[name])
         elif any(each in surviving for each in written):
             lines.append("It starts with the backup's versions, even if it was updated later.")
-        yield f"{name}:"
-        yield from (f"  {line}" for line in lines or ["It has no data."])
+        if lines:
+            yield f"{name}:"
+            yield from (f"  {line}" for line in lines)
 
 
 def _data_line(data: Data) -> str:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
+from edgek.api.answers.backups import outcome
 from edgek.api.answers.data import DataPlace
 from edgek.api.document import Doc
 from edgek.client import cluster
@@ -65,7 +66,7 @@ def _backup(client: Client, name: str, titles: Mapping[str, str]) -> State:
     if site.has_begun(schedule) and status.get("phase") == "Succeeded":
         return State([], [])
     if site.has_begun(schedule) and status.get("phase") == "Failed":
-        return State([], [f"the backup failed: {each}" for each in status["problems"]])
+        return State([], [outcome(each) for each in status["problems"]])
     if site.has_begun(schedule) and status.get("phase") == "Partial":
         lack = "the backup lacks what is on part-time hosts, and saves that when they are on"
         return State([], [f"{lack}; see: edgek why backupschedule/{name}"])

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
+from contextlib import suppress
+from itertools import product
 
 from edgek.api import levels
 from edgek.api.answers.data import DataPlace
@@ -13,7 +15,7 @@ from edgek.api.codec import structure_lenient
 from edgek.api.core import Node
 from edgek.api.kinds import replicapolicy
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
-from edgek.client import kinds
+from edgek.client import backups, kinds
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.cluster.cache import claims
@@ -25,6 +27,7 @@ from edgek.procedures.kit import site
 from edgek.projects.project import compose_name
 from edgek.projects.recovery.addresses import host_bound_ports
 from edgek.storage.layout.on_disk import SPARE_BYTES
+from edgek.storage.offsite import states
 from edgek.util.humanize import binary_size, counted
 
 _KINDS = (
@@ -60,6 +63,29 @@ def plan(client: Client, places: Sequence[DataPlace]) -> list[str]:
     first = f" The first copies of {counted(len(due), 'volume')} take {size}." if due else ""
     copying = f"Keep a recent copy of every project's data on another host.{first}"
     return [copying, *_address_lines(snapshot)]
+
+
+def backup_warnings(client: Client) -> list[str]:
+    """Warn of each host that could take a project over, but could not back it up."""
+    schedules = site.every(client, "BackupSchedule")
+    active = (each for each in schedules if not each["spec"].get("suspend"))
+    repositories = filter(None, (each.get("status", {}).get("repository") for each in active))
+    hosts = [host["name"] for host in site.hosts(client) if site.is_reachable(host)]
+    lines = []
+    for address, host in product(repositories, hosts):
+        with suppress(Failure):  # The replicas do not depend on this answer.
+            answer = backups.probe(client, host, address, {})
+            if answer["state"] == states.NO_PROGRAM:
+                step = f"Run there: {answer['message']}"
+            elif "disk" in answer and not answer["disk"].get("isReadable", True):
+                step = "Add one that every host reaches: edgek protect --to sftp:USER@HOST:PATH"
+            else:
+                continue
+            lines.append(
+                f"Warning: {host} cannot use the repository {address}, so those backups stop "
+                f"after a failover to it. {step}"
+            )
+    return lines
 
 
 def _address_lines(snapshot: Index) -> list[str]:

@@ -52,6 +52,8 @@ def plan(client: Client, options: Options, console: Console, agree: Agree) -> Pl
     are the only changes, and each is first put to `agree`."""
     places = data_places(client)["items"]  # It lists every repository, which may take long.
     lines = replicas.plan(client, places) if options.replicas else []
+    if options.replicas:
+        lines += replicas.backup_warnings(client)
     backups = None
     if options.address:
         backups = Backups(client, console, options.address, options.kit, options.credentials)

@@ -143,6 +143,7 @@ def _notes(other: OtherPoint, snapshot: Snapshot) -> Iterator[str]:
     if replica and replica.is_usable and replica.time > other.taken_at:
         remedy = _replica_remedy(other, snapshot)
         yield f"its replica on node {replica.node} is newer; to go on from that, {remedy}"
+    yield from restore_plan.backup_notes(project, snapshot)
 
 
 def _replica_remedy(other: OtherPoint, snapshot: Snapshot) -> str:

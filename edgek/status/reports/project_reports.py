@@ -331,12 +331,13 @@ def described_plan(
     lacks = item["lacksAsInFile"]
     kept = (f"{place} is not in the point, and keeps its present data" for place in lacks)
     done = _restore_in_force(point, snapshot)
+    backup = restore_plan.backup_notes(project.name, snapshot) if plan.claims else []
     return {
         "project": project.name,
         "point": item,
         "claims": [{"name": name, "folder": folders[name]} for name in plan.claims],
         "changes": list(_changes(point, plan, snapshot)),
-        "notes": [*plan.notes, *kept, *_lacking_values(point, snapshot)],
+        "notes": [*plan.notes, *kept, *_lacking_values(point, snapshot), *backup],
         "replaces": _replaced_restore(project),
         "doneRequest": done.id if done else "",
         "doneUndoPoint": done.point if done else "",

@@ -5,6 +5,7 @@ from __future__ import annotations
 import shlex
 
 from edgek.api import released_texts
+from edgek.api.answers.backups import outcome
 from edgek.api.kinds.backupschedule import REMEDY, BackupSchedule
 from edgek.api.machinery import times
 from edgek.cluster.cache.snapshot import Snapshot
@@ -42,10 +43,14 @@ def draft(cause: Cause, schedule: BackupSchedule, projects: list[str], snapshot:
     if status.facts.get(REMEDY):
         choices.append("`edgek status -o yaml` says how much room fewer backups would free")
     more = f" (and {len(status.problems) - 1} more)" if status.problems[1:] else ""
+    told_failure = outcome(words.reworded(failure)).removeprefix("the backup ")
+    step = f"{first}; then back up at once with {again}"
+    if all(map(released_texts.is_locked_out, status.problems)):
+        step, choices = f"{advice}. edgek then goes on by itself", []
     return Draft(
-        happened=f"The backup to {repository} failed: {words.reworded(failure)}{more}",
+        happened=f"The backup to {repository} {told_failure}{more}",
         now=f"{last} edgek keeps trying.",
-        step=f"{first}; then back up at once with {again}",
+        step=step,
         choices=tuple(choices),
         log=tuple(output.splitlines()),
     )

@@ -91,6 +91,8 @@ def of_project(project: str, snapshot: Snapshot) -> Terms:
     for claim in snapshot.list(PersistentVolumeClaim, project):
         title = wording.claim_title(project, claim.key.name, snapshot)
         phrases[f"volume {claim.spec.volume_name}"] = title
+        if compose_name(claim):
+            phrases[f"the folder {claim.folder()} (claim {project}/{claim.key.name})"] = title
         for loss in losses.of(claim):
             phrases[f"pv/{loss.copy}"] = f"the old copy of {title}"
             phrases[f"node {loss.node}"] = f"host {loss.node}"  # It may have been removed.

@@ -88,7 +88,11 @@ def _of_site(cause: Cause, projects: list[str], snapshot: Snapshot) -> Draft:
             draft = backups.draft(cause, schedule, projects, snapshot)
         case _:
             draft = general.in_terms(cause, terms.of_site(projects, snapshot), snapshot)
-    affected = ", ".join(sorted({key.namespace for key in cause.affects} - {""}))
+    namespaces = {key.namespace for key in cause.affects} - {""}
+    names = sorted(namespaces.intersection(projects))
+    if namespaces.difference(projects):
+        names.append("and other workloads" if names else "workloads outside Compose")
+    affected = ", ".join(names)
     if not affected or affected in draft.now:
         return draft
     return evolve(draft, now=f"{_with_period(draft.now)} This affects {affected}.".lstrip())

@@ -14,6 +14,7 @@ from urllib.parse import unquote
 
 import trio
 
+from edgek.api.answers.backups import AFTER_BACKUP
 from edgek.api.kinds.backupschedule import AWAITED, FAILED, NO_FILES, PARTIAL, REMEDY, SUCCEEDED
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.machinery import times
@@ -57,11 +58,16 @@ class Attempt:
     async def run(self) -> None:
         """Save what is missing, and then check the repository and remove what has expired."""
         reporter = self._reporter
+        # An extra run may skip the check, but must not clear a problem that only the check finds.
+        skips_cleanup = reporter.fact(EXTRA) and not reporter.schedule.status.problems
         await self._step(self._back_up)
         if self._cleanup and self._full:
             await self._step(partial(self._try_with_more_room, self._cleanup))
-        if self._cleanup and not (self._full or reporter.fact(EXTRA)):
+        if self._cleanup and not (self._full or skips_cleanup):
+            has_saved_all = not (self._problems or self._awaited)
             await self._step(partial(self._cleanup.run, is_complete=not self._problems))
+            if has_saved_all:
+                self._problems = [AFTER_BACKUP + problem for problem in self._problems]
         key = reporter.schedule.key
         awaited = " ".join(sorted({host for hosts in self._awaited.values() for host in hosts}))
         reporter.remember({AWAITED: awaited})

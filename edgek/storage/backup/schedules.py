@@ -7,6 +7,7 @@ from collections.abc import Callable
 
 import trio
 
+from edgek.api import released_texts
 from edgek.api.core import Node, Secret
 from edgek.api.kinds.backupschedule import FAILED, REMEDY, RUN, RUNNING, SUCCEEDED, BackupSchedule
 from edgek.api.stored.home import HOME
@@ -23,6 +24,7 @@ __all__ = ["Hosts", "run"]
 
 RETRY_S_MIN = 30.0
 RETRY_S_MAX = 3 * 3600.0
+LOCKED_RETRY_S_MAX = 300.0  # A lock ends without a person, who would start a run.
 RETURN_S = 30.0  # for a part-time host that has returned to start its services
 RECHECK_S = 300.0  # A change of the wall clock is noticed within this time.
 
@@ -82,6 +84,8 @@ class _Leader:
                     await Attempt(reporter, self._hosts, self._large).run()
                 if reporter.schedule.status.phase == FAILED:
                     retry_s = next_backoff_s(retry_s, RETRY_S_MIN, RETRY_S_MAX)
+                    if all(map(released_texts.is_locked_out, reporter.schedule.status.problems)):
+                        retry_s = min(retry_s, LOCKED_RETRY_S_MAX)
                 else:
                     retry_s = 0.0
                     self._large.clear()

@@ -21,6 +21,7 @@ from edgek.storage.offsite import stall
 
 UNREAD = 3  # restic's exit code for a snapshot that lacks files
 _LOCK_S = 1800  # after which restic counts a lock that was not renewed as abandoned
+_WAIT = "wait for it to end"
 MISSING = "holds no restic repository"
 ENV = {"PATH": packages.PROGRAM_DIRECTORIES, "HOME": "/nonexistent", "LC_ALL": "C", "TZ": "UTC"}
 _PROGRESS = {"RESTIC_PROGRESS_FPS": "1"}  # It overrides --quiet.
@@ -45,11 +46,7 @@ _CAUSES = (
         "subsystem request failed|(sftp-server|internal-sftp)\\W+(command )?(not found|no such)",
         "is on a server that offers no SFTP; turn SFTP on there, or install openssh-sftp-server",
     ),
-    (
-        "Locked",
-        "already locked",
-        "is locked by another restic; wait for it to end, or 30 minutes if it was killed",
-    ),
+    ("Locked", "already locked", f"is locked by another restic; {_WAIT}"),
     (
         "Full",
         "no space left|quota ?exceeded|storage ?full|insufficient storage|free (disk|drive)",
@@ -109,6 +106,24 @@ class Backup(NamedTuple):
     errors: bytes
 
 
+class _Lock(NamedTuple):
+    host: str
+    pid: int
+    expires_at: float  # unless its process renews it
+
+    def is_of_other_user(self) -> bool:
+        """Return whether another user's live process on this host holds it.
+
+        `restic unlock` takes a process on this host that it may not signal for a dead one.
+        """
+        try:
+            if self.host == os.uname().nodename:
+                os.kill(self.pid, 0)
+        except OSError as error:
+            return isinstance(error, PermissionError)
+        return False
+
+
 @dataclass(eq=False, repr=False)  # The environment has secrets.
 class Restic:
     """Each command fails once it has made no progress for `stall_s`, and has no other limit."""
@@ -147,8 +162,11 @@ class Restic:
         if done.returncode in (0, allowed):
             return done
         failure = self._failure(done.stderr or b"restic ended with code %d" % done.returncode)
-        if failure.reason != "Locked" or not unlock or self._has_lock_of_other_user():
+        if failure.reason != "Locked":
             raise failure
+        locks = self._locks()
+        if not unlock or any(lock.is_of_other_user() for lock in locks):
+            raise _with_expiry(failure, locks)
         self.call("unlock", unlock=False)  # It removes only abandoned locks.
         return self.call(*args, stdout=stdout, allowed=allowed, unlock=False, watch=watch)
 
@@ -220,22 +238,15 @@ class Restic:
         """Return the command by which restic reaches an SFTP repository's server."""
         return next(word.removeprefix(_SFTP) for word in self._argv if word.startswith(_SFTP))
 
-    def _has_lock_of_other_user(self) -> bool:
-        """Return whether another user's live process on this host has locked the repository.
-
-        `restic unlock` takes a process on this host that it may not signal for a dead one.
-        """
+    def _locks(self) -> list[_Lock]:
+        """Return the repository's locks that have not expired."""
+        locks = []
         for name in self.run("list", "locks", "--no-lock").decode().split():
-            try:
+            with suppress(Failure):  # The lock is gone.
                 lock = json.loads(self.run("cat", "lock", name, "--no-lock"))
-                age_s = time.time() - datetime.fromisoformat(lock["time"]).timestamp()
-                if lock["hostname"] == os.uname().nodename and age_s < _LOCK_S:
-                    os.kill(lock["pid"], 0)
-            except PermissionError:
-                return True
-            except (ProcessLookupError, Failure):  # The process or its lock is gone.
-                continue
-        return False
+                expires_at = datetime.fromisoformat(lock["time"]).timestamp() + _LOCK_S
+                locks.append(_Lock(lock["hostname"], lock["pid"], expires_at))
+        return [lock for lock in locks if lock.expires_at > time.time()]
 
     def _failure(self, errors: bytes, *, is_stalled: bool = False) -> Failure:
         """Turn restic's stderr into a Failure with a reason and a remedy, and without secrets."""
@@ -267,6 +278,15 @@ def stalled(repository: str, stall_s: float) -> Failure:
         "check its disk, the server and the network",
         "Unreachable",
     )
+
+
+def _with_expiry(failure: Failure, locks: list[_Lock]) -> Failure:
+    """Add when the last lock expires. Before that, nothing tells a lost host from a busy one."""
+    if not locks:
+        return failure
+    end = time.strftime("%FT%TZ", time.gmtime(max(lock.expires_at for lock in locks)))
+    advice = f"{_WAIT}. If it was killed or its host is lost, the lock expires at {end}"
+    return Failure(failure.message.replace(_WAIT, advice, 1), failure.reason)
 
 
 def _waits_for_caller(stdin: int | None, stdout: int) -> bool:

@@ -12,6 +12,7 @@ from edgek.api.meta import ObjectKey
 from edgek.cluster.cache.node_liveness import EVERYBODY, Away, NodeLiveness
 from edgek.cluster.store.api import Apply, PutStatus
 from edgek.controllers.storage import losses
+from edgek.projects.updates.points import restore_plan
 from edgek.storage.backup import schedules
 from edgek.storage.offsite import layout
 from tests.support.storage.offsitekit import ONLY_ONE, bound
@@ -272,3 +273,35 @@ async def test_only_the_absence_of_a_part_time_host_is_excused(it):
     await switch_off_bench(it, part_time="false")
     await trio.sleep(600)
     assert it.verdict().state == "Unsettled"
+
+
+@pytest.mark.slow
+async def test_a_lock_fails_no_complete_backup_and_its_end_is_noticed_within_minutes(it):
+    it.repository.failing["check"] = "the repository /r is locked by another restic; wait"
+    await it.apply(wait_s=2.5 * HOUR)
+    assert it.verdict().reason.startswith("the backup was made, but the check and cleanup")
+    it.repository.failing.clear()
+    await trio.sleep(330)
+    assert (it.verdict().state, it.complete()) == ("Settled", [True])
+
+
+@pytest.mark.slow
+async def test_the_runs_after_restores_hide_no_failed_check_and_cost_no_other_backup(it):
+    it.repository.failing["check"] = "it is damaged"
+    await it.apply(keep=ONLY_ONE, wait_s=60)
+    (good,) = whole(it, "b")
+    for _ in range(3):
+        await roll_back(it)
+        await trio.sleep(60)
+        assert "it is damaged" in it.verdict().reason
+    it.repository.failing.clear()
+    await trio.sleep(HOUR)
+    assert (it.verdict().state, whole(it, "b")[0], len(whole(it, "b"))) == ("Settled", good, 4)
+
+
+async def test_a_restore_announces_a_backup_of_other_projects(it):
+    await it.apply(wait_s=1)
+    assert "a backup of every project" in restore_plan.backup_notes("a", it.cache.snapshot)[0]
+    for spec in ({"namespaces": ["a"]}, {"namespaces": ["b"]}, {"suspend": True}):
+        await it.apply(wait_s=1, **spec)
+        assert restore_plan.backup_notes("a", it.cache.snapshot) == []

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from edgek.api.advice import command
 from edgek.api.apps import Deployment
 from edgek.api.core import Node
+from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.kinds.cronjob import CronJob
 from edgek.api.kinds.job import Job
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
@@ -85,6 +86,16 @@ def of(point: RestorePoint, snapshot: Snapshot) -> Plan:
         refusal=refusal.awaited,
         remedy=refusal.remedy,
     )
+
+
+def backup_notes(namespace: str, snapshot: Snapshot) -> list[str]:
+    """Announce the backup that follows a restore of data, if it has other projects too."""
+    active = (each.spec for each in snapshot.list(BackupSchedule) if not each.spec.suspend)
+    scopes = [spec.namespaces for spec in active if namespace in (spec.namespaces or [namespace])]
+    if all(scope == (namespace,) for scope in scopes):
+        return []
+    which = "this and other projects" if all(scopes) else "every project"
+    return [f"a backup of {which} starts afterwards, and replaces no earlier one"]
 
 
 def _changed_workloads(point: RestorePoint, snapshot: Snapshot) -> Iterator[ObjectKey]:

@@ -1,5 +1,7 @@
 """What a node sends for a BackupSchedule, with the real worker and the real restic."""
 
+import base64
+import hashlib
 import json
 import os
 import subprocess
@@ -10,9 +12,13 @@ from functools import partial
 
 import pytest
 import trio
+from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
+from cryptography.hazmat.primitives.poly1305 import Poly1305
 
+from edgek.api import released_texts
 from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.kinds.persistentvolume import ONLY
+from edgek.api.machinery import times
 from edgek.cluster.store.api import Replace
 from edgek.errors import Conflict, RepositoryMissing, Unavailable
 from edgek.storage.backup import offsite
@@ -410,6 +416,37 @@ def test_each_failure_of_a_repository_is_named(repository, tmp_path, monkeypatch
     assert failure(repository, "check") == "Damaged"
     saved = layout.parse(run(repository, "snapshots", "--json", "--no-lock"))
     assert [each.id for each in saved] == [first]
+
+
+def leave_lock(repository, made_at):
+    """Write a lock of another host, encrypted as restic does it, and return its file."""
+
+    def encrypted(key, mode, data):
+        return Cipher(algorithms.AES(base64.b64decode(key)), mode).encryptor().update(data)
+
+    keys, nonce = json.loads(run(repository, "cat", "masterkey", "--no-lock")), os.urandom(16)
+    lock = {"time": times.epoch_to_wire(made_at), "hostname": "lost-host", "pid": 4929}
+    text = encrypted(keys["encrypt"], modes.CTR(nonce), json.dumps(lock).encode())
+    mac_key = base64.b64decode(keys["mac"]["r"]) + encrypted(keys["mac"]["k"], modes.ECB(), nonce)
+    content = nonce + text + Poly1305.generate_tag(mac_key, text)
+    file = repository / "locks" / hashlib.sha256(content).hexdigest()
+    file.parent.mkdir(exist_ok=True)
+    file.write_bytes(content)
+    return file
+
+
+def test_the_lock_of_another_host_stays_until_the_time_that_is_named(repository):
+    now = int(time.time())
+    young = leave_lock(repository, now - 1500)
+    with pytest.raises(restic.Failure) as caught:
+        run(repository, "check")
+    assert released_texts.is_locked_out(caught.value.message)
+    _, advice, _ = released_texts.backup_problem(caught.value.message)
+    assert advice.endswith(f"the lock expires at {times.epoch_to_wire(now + 300)}")
+    young.unlink()  # It is still there.
+    expired = leave_lock(repository, now - 1801)
+    run(repository, "check")
+    assert not expired.exists()
 
 
 def test_a_total_is_shown_only_once_restic_has_listed_all_files(tmp_path):

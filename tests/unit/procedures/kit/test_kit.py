@@ -158,12 +158,13 @@ def test_a_claim_goes_on_with_its_surviving_folder(project):
 def test_an_earlier_loss_is_one_line_of_its_project_and_no_warning():
     _, claim, _ = static_claim(marks=losses.marks(losses.Loss("it failed over", 60, 120)))
     other = {**claim, "metadata": {**claim["metadata"], "name": "more"}}
-    found = SimpleNamespace(objects=[claim, other])
+    without_data = {"kind": "Deployment", "metadata": {"namespace": "sample"}}
+    found = SimpleNamespace(objects=[claim, other, without_data])
     warnings = [*planning._losses(claim), *planning._losses(other), "another"]
     assert kit_plan._still_news(warnings, (), found) == ["another"]
     project, line = kit_plan._project_lines(found, (), (), (), (), {})
     assert project == "default:"
-    assert line.endswith("lacked any writes from 1970-01-01T00:01:00Z to 1970-01-01T00:02:00Z.")
+    assert "writes from 1970-01-01T00:01:00Z to 1970-01-01T00:02:00Z were undone or lost" in line
 
 
 @pytest.mark.parametrize("present", [{}, {"edgek.dev/restoring": "new --kit /b"}])

@@ -7,6 +7,7 @@ from types import SimpleNamespace
 import pytest
 from attrs import evolve
 
+from edgek.api.answers.backups import AFTER_BACKUP
 from edgek.api.answers.messages import lines
 from edgek.api.apps import Deployment
 from edgek.api.codec import structure_lenient
@@ -33,7 +34,7 @@ from tests.support.benches.controllerkit import deployment_yaml
 from tests.support.objects import storagekit as kit
 from tests.support.objects.compose import Result
 from tests.support.services.webhook import notifier
-from tests.support.storage.offsitekit import backup_schedule
+from tests.support.storage.offsitekit import backup_schedule, static_claim
 
 pytestmark = pytest.mark.slow
 
@@ -171,6 +172,39 @@ def test_a_failed_backup_is_repeated_by_protect():
         "No backup there is complete yet. edgek keeps trying.",
         "Next: give it more room; then back up at once with `edgek protect --to /mnt/backup`.",
     ]
+
+
+def test_a_lock_after_a_backup_needs_only_patience():
+    cluster = site()
+    cluster.apply(json.dumps(backup_schedule()))
+    schedule = cluster.snapshot.get(BackupSchedule, "", "nightly")
+    problem = f"{AFTER_BACKUP}the repository /mnt/backup is locked by another restic; wait"
+    status = {"problems": [problem], "observedGeneration": schedule.metadata.generation}
+    cluster.commit(PutStatus(schedule.key, status))
+    cluster.settle()
+    happened, _, step = lines(told(cluster))
+    assert happened.startswith("The backup to /mnt/backup was made, but the check")
+    assert step == "Next: wait. edgek then goes on by itself."
+
+
+def test_a_namespace_of_plain_manifests_is_not_listed_as_a_project():
+    cluster = site()
+    fill_disk(cluster, "default/rows")
+    keys = ObjectKey("Deployment", "default", "my-db"), ObjectKey("Deployment", "plain", "web")
+    message = message_of(evolve(causes(cluster)[0], affects=keys), cluster.snapshot, cluster.now)
+    assert message["now"].endswith("This affects default, and other workloads.")
+
+
+def test_a_folder_is_named_once():
+    cluster = kit.three_nodes()
+    _, claim, _ = static_claim("/srv/blog/data", project=True)
+    meta = {"name": "data", "labels": {COMPOSE_PROJECT: "default"}}
+    meta["annotations"] = claim["metadata"]["annotations"]
+    cluster.apply(json.dumps(claim | {"metadata": meta}))
+    text = reworded(
+        "the folder /srv/blog/data (claim default/data) is", "default", cluster.snapshot
+    )
+    assert text == reworded("claim data is", "default", cluster.snapshot)
 
 
 def test_a_failover_is_the_next_step_only_with_a_replica():
