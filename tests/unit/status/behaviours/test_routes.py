@@ -80,12 +80,12 @@ def test_a_user_who_may_not_read_the_secret_is_warned_under_the_route(cluster):
 
     def seen_without(*kinds):
         context = SimpleNamespace(may=lambda verb, key: key.kind not in kinds)
-        (cause,) = _covered(context, summary(cluster.snapshot, cluster.now).causes)
-        return cause.key.kind, cause.source.kind, "expires at" in cause.reason
+        causes = _covered(context, summary(cluster.snapshot, cluster.now).causes)
+        return [(it.key.kind, it.source.kind, "expires at" in it.reason) for it in causes]
 
-    assert seen_without() == ("Secret", "Secret", True)
-    assert seen_without("Secret") == ("Ingress", "Ingress", True)
-    assert seen_without("Secret", "Ingress") == ("", "", False)
+    assert seen_without() == [("Secret", "Secret", True)]
+    assert seen_without("Secret") == [("Ingress", "Ingress", True)]
+    assert seen_without("Secret", "Ingress") == []
 
 
 def test_a_certificate_says_when_time_will_change_its_verdict(cluster):
