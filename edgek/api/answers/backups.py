@@ -2,13 +2,12 @@
 
 from typing import NotRequired, TypedDict
 
-# It begins a BackupSchedule's problem if the run has saved everything.
-AFTER_BACKUP = "the backup was made, but the check and cleanup after it failed: "
 
-
-def outcome(problem: str) -> str:
-    """Return a BackupSchedule's problem with what it means for the backup."""
-    return problem if problem.startswith(AFTER_BACKUP) else f"the backup failed: {problem}"
+def outcome(problem: str, *, is_complete: bool) -> str:
+    """Return the words after "the backup" for a problem of a run, which may have saved all."""
+    if is_complete:
+        return f"was made, but the check and cleanup after it failed: {problem}"
+    return f"failed: {problem}"
 
 
 class ClaimPart(TypedDict):

@@ -27,6 +27,7 @@ KIT_REPOSITORY = "edgek.dev/repository"
 RUNNING, SUCCEEDED, FAILED = "Running", "Succeeded", "Failed"
 PARTIAL = "Partial"  # The run lacks only what is on part-time hosts, and goes on when one returns.
 AWAITED = "awaitedHosts"  # in the status's facts: those hosts, with spaces between them
+CLEANUP_PROBLEM = "cleanupProblem"  # in the status's facts: what failed after all was saved
 REMEDY = "remedy"  # in the status's facts: what to do about a full repository
 NO_FILES = released_texts.NO_FILES  # ends the warning about a listed path
 _HOST = r"(\w[\w.-]*|\[[0-9a-fA-F:]+\])"
@@ -109,6 +110,11 @@ class BackupScheduleStatus:
     def awaited_hosts(self) -> list[str]:
         """Return the part-time hosts whose data the last attempt lacked because they were off."""
         return self.facts.get(AWAITED, "").split()
+
+    def has_only_cleanup_failed(self) -> bool:
+        """Return whether the run saved everything before its problem. The fact repeats that
+        problem, because an older member leaves the fact in place when it reports another."""
+        return self.problems == (self.facts.get(CLEANUP_PROBLEM),)
 
     def empty_paths(self) -> list[str]:
         """Return the listed paths that had no files. An older node names them only in warnings."""

@@ -6,7 +6,6 @@ from functools import partial
 
 import click
 
-from edgek.api.answers.backups import AFTER_BACKUP
 from edgek.api.document import Doc
 from edgek.cli import options
 from edgek.cli.backup import consent
@@ -102,7 +101,7 @@ def protect(
         raise Failure(told)
     if problems:
         hint = "remove the cause; the agents try again by themselves, and `edgek status` follows it"
-        if not all(problem.startswith(AFTER_BACKUP) for problem in problems):
+        if not any(each["savedAll"] for each in _backups_with(found, problems)):
             problems = ["it is set up, but not every copy was made", *problems]
         raise Failure("\n  ".join(problems), hint)
     if address and not proof.has_passed:
@@ -110,12 +109,19 @@ def protect(
         raise Failure(f"the backup was made, but could not be read back: {proof.text}", hint)
 
 
+def _backups_with(found: Doc, problems: list[str]) -> list[Doc]:
+    """Return the schedules that have all these problems."""
+    return [
+        each
+        for each in found["backups"]
+        if all(problem.endswith(tuple(each["problems"])) for problem in problems)
+    ]
+
+
 def _failed_backup(client: Client, found: Doc, problems: list[str]) -> str:
     """Return the agent's message if one failed backup has all these problems, or else ""."""
     failed = {
-        ("BackupSchedule", each["name"], "Unsettled")
-        for each in found["backups"]
-        if all(problem.endswith(tuple(each["problems"])) for problem in problems)
+        ("BackupSchedule", each["name"], "Unsettled") for each in _backups_with(found, problems)
     }
     for cause in cluster.get(client, "status").get("causes", ()):
         if (cause["kind"], cause["name"], cause["state"]) in failed and "message" in cause:

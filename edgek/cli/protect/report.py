@@ -8,7 +8,6 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from datetime import datetime
 
-from edgek.api.answers.backups import AFTER_BACKUP
 from edgek.api.answers.data import DataPlace
 from edgek.api.document import Doc
 from edgek.cli.output import formats as output
@@ -106,7 +105,7 @@ def _site(report: Doc, has_backed_up: bool) -> Iterator[str]:
             continue
         when = _NIGHTLY.get(each["schedule"], f"on the schedule `{each['schedule']}`")
         yield f"Backups go to {each['repository']} {when}."
-        if each["problems"] and each["problems"][0].startswith(AFTER_BACKUP):
+        if each["problems"] and each["savedAll"]:
             yield "  The last one was made, but its check failed; `edgek status` says why."
         elif each["problems"]:
             yield "  The last one failed; `edgek status` says why."

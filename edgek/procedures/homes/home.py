@@ -49,6 +49,7 @@ class Plan(NamedTuple):
     path: str  # without links
     lines: list[str]
     command: str  # It applies the project from its new home.
+    needs_flags: bool  # That command is more than a plain `edgek compose up -d`.
     root_commands: list[list[str]]  # They give the grants.
     request: Request
     found: Survey
@@ -69,6 +70,7 @@ class Plan(NamedTuple):
             "grants": [f"sudo {shlex.join(words)}" for words in self.root_commands],
             "absent": self.found["absent"],
             "command": self.command,
+            "needsFlags": self.needs_flags,
         }
 
 
@@ -185,7 +187,17 @@ def plan(
         author = f"{record.author or 'somebody'}, who is no administrator"
         lines += [f"These files were applied by {author}. Check them:"]
         lines += home_files.shown(given.files)
-    return Plan(record.project, target.node, path, lines, given.command, commands, request, found)
+    return Plan(
+        record.project,
+        target.node,
+        path,
+        lines,
+        given.command,
+        given.needs_flags,
+        commands,
+        request,
+        found,
+    )
 
 
 def plan_from(

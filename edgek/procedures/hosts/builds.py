@@ -18,7 +18,6 @@ from edgek import __version__
 from edgek.client.failure import Failure
 from edgek.host.facts import grant_file
 from edgek.host.install import record
-from edgek.host.install.first_steps import FIRST_STEPS
 from edgek.host.install.system import VENV
 from edgek.procedures.hosts.ssh import Host, step
 
@@ -125,15 +124,11 @@ class Builds:
         )
 
     def install(self, host: Host, *options: str) -> None:
-        def relay(line: str) -> None:
-            if not line.endswith(FIRST_STEPS):  # They are for a person on that host.
-                host.console.say(line)
-
         data = (file := self.find(host)).read_bytes()
         size = f"{len(data) / 1e6:.0f} MB"
         step(host.console, f"Copying {file} ({size}) to {host.name}, and installing it")
         if not host.show(
-            "sh", "-c", _INSTALL, hashlib.sha256(data).hexdigest(), *options, data=data, say=relay
+            "sh", "-c", _INSTALL, hashlib.sha256(data).hexdigest(), *options, data=data
         ):
             message = f"the installation on {host.name} failed"
             raise Failure(message, "correct what it says above, and run the command again")

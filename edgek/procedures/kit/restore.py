@@ -32,7 +32,6 @@ from edgek.procedures.kit import kit_plan, kit_point, site, unfinished
 from edgek.procedures.kit.kits import Kit
 from edgek.procedures.kit.probing import Agree
 from edgek.storage.backup import new_host
-from edgek.storage.backup.plan import DESTINATION
 
 POLL_S = 0.5
 FAILING_S = 120.0  # A service may fail for a while, until the database beside it has started.
@@ -172,9 +171,7 @@ def _carry_out(client: Client, plan: Plan, console: Console) -> list[str]:
     sent = sending.fetch_data(client, found, expected, plan.source, console, partial=partial)
     done = sending.send_objects(client, found, None, moves, sent)
     say_lines(console, (f"Warning: {warning}" for warning in sent.unread))
-    lines = sending.result_lines(found, done, None, dry_run=False)
-    news = (line for line in lines if not line.startswith(DESTINATION))  # The plan has said those.
-    say_lines(console, news)
+    say_lines(console, sending.result_lines(found, done, None, dry_run=False))
     return sent.unread
 
 

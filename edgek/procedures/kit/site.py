@@ -156,6 +156,12 @@ def start_backup(client: Client, place: Slot) -> None:
         patch(client, "BackupSchedule", "", place.name, changes | {"spec": {"suspend": None}})
 
 
+def has_saved_all(schedule: Doc) -> bool:
+    """Return whether the latest run has written a complete point in time, whatever failed later."""
+    status = schedule.get("status", {})
+    return bool(status.get("point") and status.get("lastSuccessTime", "") >= status["startTime"])
+
+
 def has_begun(schedule: Doc) -> bool:
     """Return whether the schedule's status is about the run that was last asked for."""
     meta, status = schedule["metadata"], schedule.get("status", {})

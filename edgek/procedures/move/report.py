@@ -109,7 +109,7 @@ def result_lines(result: Result) -> Iterator[str]:
     """Say where the project is now, and what is left of its old home."""
     yield from arrival_lines(result)
     # The usual command goes without saying, but one with flags does not.
-    if result["home"] and not result["home"]["command"].endswith(" edgek compose up -d"):
+    if result["home"] and result["home"]["needsFlags"]:
         yield f"To change it, edit it there and run: {result['home']['command']}"
     yield from old_home_lines(result["oldFolders"])
 

@@ -25,7 +25,8 @@ from edgek.storage.offsite import states
 from edgek.util.humanize import binary_size
 
 PASSWORD_TRIES = 3
-_NO_LOGIN = ("Denied", "NoSftp")  # The line in authorized_keys may be missing or unfit.
+_DENIED = ("Denied", "FileDenied")
+_NO_LOGIN = (*_DENIED, "NoSftp")  # The line in authorized_keys may be missing or unfit.
 _S3_KEYS = {"AWS_ACCESS_KEY_ID": "Access key id", "AWS_SECRET_ACCESS_KEY": "Secret access key"}
 
 
@@ -134,7 +135,7 @@ class Backups:
             raise
 
     def _not_created(self, answer: Probe) -> Failure:
-        if self.address.startswith("sftp:") and answer.get("reason") in ("Denied", "Missing"):
+        if self.address.startswith("sftp:") and answer.get("reason") in (*_DENIED, "Missing"):
             login = sftp.login_of(self.address)
             return Failure(
                 f"{login} can log in, but may not create {self.address}, so no backup is set up",
@@ -239,8 +240,7 @@ class Backups:
         site.store_secret(self._client, self.slot, keys)
         sftp.install(login, line, can_ask=self._console.can_ask)
         answer = self._probe(self._nodes[0])
-        # That is how restic spells it for a file. For a login, ssh begins with a capital.
-        if answer.get("reason") == "Denied" and "permission denied" in answer["message"]:
+        if answer.get("reason") == "FileDenied":
             hint = f"give that folder and its files to {login.user}, or name a new folder"
             raise Failure(f"{login} accepts the key, but may not use {self.address}", hint)
         if answer.get("reason") == "Denied":

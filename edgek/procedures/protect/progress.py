@@ -66,7 +66,9 @@ def _backup(client: Client, name: str, titles: Mapping[str, str]) -> State:
     if site.has_begun(schedule) and status.get("phase") == "Succeeded":
         return State([], [])
     if site.has_begun(schedule) and status.get("phase") == "Failed":
-        return State([], [outcome(each) for each in status["problems"]])
+        is_complete = site.has_saved_all(schedule)
+        outcomes = (outcome(each, is_complete=is_complete) for each in status["problems"])
+        return State([], [f"the backup {each}" for each in outcomes])
     if site.has_begun(schedule) and status.get("phase") == "Partial":
         lack = "the backup lacks what is on part-time hosts, and saves that when they are on"
         return State([], [f"{lack}; see: edgek why backupschedule/{name}"])

@@ -35,6 +35,7 @@ def gather(client: Client) -> Doc:
             "schedule": f"{each['spec'].get('schedule')} {each['spec'].get('timeZone', 'UTC')}",
             "suspended": bool(each["spec"].get("suspend")),
             "lastSuccess": each.get("status", {}).get("lastSuccessTime"),
+            "savedAll": site.has_saved_all(each),
             "problems": each.get("status", {}).get("problems", []),
         }
         for each in site.every(client, "BackupSchedule")

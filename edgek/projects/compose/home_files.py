@@ -35,6 +35,7 @@ class HomeFiles(NamedTuple):
     files: dict[str, bytes]  # by their paths in the folder
     command: str  # It applies the project from there.
     notes: list[str]
+    needs_flags: bool  # A plain `edgek compose up -d` would mean another project.
 
 
 def at(record: ProjectRecord, path: str, written_name: str) -> HomeFiles:
@@ -54,7 +55,8 @@ def at(record: ProjectRecord, path: str, written_name: str) -> HomeFiles:
         notes.append(f"The files use ${name}, which was {record.variables[name]} before.")
     for name, reason in sorted(record.left_out.items()):
         notes.append(f"{name} is not written: {_WHY_LEFT_OUT.get(reason, reason)}.")
-    return HomeFiles(files, _command(record, path, env_files), notes)
+    command, needs_flags = _command(record, path, env_files)
+    return HomeFiles(files, command, notes, needs_flags)
 
 
 def compose_texts(record: ProjectRecord) -> list[str]:
@@ -138,7 +140,8 @@ def _lines(settings: Mapping[str, str]) -> bytes:
     return (_REMARK + lines).encode(errors="surrogateescape") if lines else b""
 
 
-def _command(record: ProjectRecord, path: str, env_files: list[str]) -> str:
+def _command(record: ProjectRecord, path: str, env_files: list[str]) -> tuple[str, bool]:
+    """Return the command that applies the project, and whether it has flags."""
     flags = [word for name in env_files for word in ("--env-file", name)]
     if without := record.options.get("without"):
         flags += [word for name in without for word in ("--without", name)]
@@ -146,4 +149,4 @@ def _command(record: ProjectRecord, path: str, env_files: list[str]) -> str:
     else:
         flags += ["--project-directory", "."] if record.options.get("project-directory") else []
         words = ["edgek", "compose", *flags, "up", "-d"]
-    return f"cd {shlex.quote(path)} && {shlex.join(words)}"
+    return f"cd {shlex.quote(path)} && {shlex.join(words)}", bool(flags)

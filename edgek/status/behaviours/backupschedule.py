@@ -51,7 +51,8 @@ def _settled(schedule: BackupSchedule, snapshot: Snapshot, now: float) -> Settle
         more = f" (and {len(status.problems) - 1} more)" if status.problems[1:] else ""
         remedy = f"remove the cause; the run is tried again by itself, or at once with: {again}"
         remedy = status.facts.get(REMEDY) or remedy
-        return Settled(UNSETTLED, outcome(status.problems[0]) + more, remedy=remedy)
+        told = outcome(status.problems[0], is_complete=status.has_only_cleanup_failed())
+        return Settled(UNSETTLED, f"the backup {told}{more}", remedy=remedy)
     due = schedule.next_run(now)
     if is_stopped := bool(waiting and status.phase == RUNNING):
         due = times.to_epoch(status.start_time) if status.start_time else due

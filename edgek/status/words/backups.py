@@ -43,7 +43,7 @@ def draft(cause: Cause, schedule: BackupSchedule, projects: list[str], snapshot:
     if status.facts.get(REMEDY):
         choices.append("`edgek status -o yaml` says how much room fewer backups would free")
     more = f" (and {len(status.problems) - 1} more)" if status.problems[1:] else ""
-    told_failure = outcome(words.reworded(failure)).removeprefix("the backup ")
+    told_failure = outcome(words.reworded(failure), is_complete=status.has_only_cleanup_failed())
     step = f"{first}; then back up at once with {again}"
     if all(map(released_texts.is_locked_out, status.problems)):
         step, choices = f"{advice}. edgek then goes on by itself", []

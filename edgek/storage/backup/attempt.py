@@ -14,8 +14,15 @@ from urllib.parse import unquote
 
 import trio
 
-from edgek.api.answers.backups import AFTER_BACKUP
-from edgek.api.kinds.backupschedule import AWAITED, FAILED, NO_FILES, PARTIAL, REMEDY, SUCCEEDED
+from edgek.api.kinds.backupschedule import (
+    AWAITED,
+    CLEANUP_PROBLEM,
+    FAILED,
+    NO_FILES,
+    PARTIAL,
+    REMEDY,
+    SUCCEEDED,
+)
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.machinery import times
 from edgek.controllers.storage import emptied
@@ -63,14 +70,13 @@ class Attempt:
         await self._step(self._back_up)
         if self._cleanup and self._full:
             await self._step(partial(self._try_with_more_room, self._cleanup))
+        has_saved_all = not (self._problems or self._awaited)
         if self._cleanup and not (self._full or skips_cleanup):
-            has_saved_all = not (self._problems or self._awaited)
             await self._step(partial(self._cleanup.run, is_complete=not self._problems))
-            if has_saved_all:
-                self._problems = [AFTER_BACKUP + problem for problem in self._problems]
+        cleanup_problem = listed(self._problems)[0] if has_saved_all and self._problems else ""
         key = reporter.schedule.key
         awaited = " ".join(sorted({host for hosts in self._awaited.values() for host in hosts}))
-        reporter.remember({AWAITED: awaited})
+        reporter.remember({AWAITED: awaited, CLEANUP_PROBLEM: cleanup_problem})
         if awaited and not self._problems:
             log.info("offsite.partial key=%s awaited=%s", key, awaited)
             await reporter.report({REMEDY: ""}, phase=PARTIAL, problems=())

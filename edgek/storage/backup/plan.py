@@ -63,7 +63,6 @@ _DROPPED_MARKS = (
 # They are about the old cluster's volumes.
 _DROPPED_PREFIXES = (pvc.EPOCH_PREFIX, pvc.LOSS_PREFIX, pvc.FAILED_OVER_FROM)
 _KEPT_META = ("name", "namespace", "generateName", "labels", "finalizers", "ownerReferences")
-DESTINATION = "the data of claim "  # begins the note on where a folder is restored
 # The cluster-wide objects that a namespace's objects may need, by the field that names them.
 NAMED_BY = {
     "StorageClass": "storageClassName",
@@ -357,7 +356,7 @@ def _restore_to_folder(
     more = {pv.PROVISIONED_BY: PROVISIONER, pv.EPOCH: marks.get(pv.EPOCH, "1")}
     created[key] = _annotated({**doc, "spec": spec}, {**more, pv.INTO_FOLDER: path})
     data = Path(path, marks.get(pv.ONLY, ""))
-    plan.notes.append(f"{DESTINATION}{claim.namespace}/{claim.name} goes to {data}")
+    plan.notes.append(f"the data of claim {claim.namespace}/{claim.name} goes to {data}")
 
 
 def _note_waiting(

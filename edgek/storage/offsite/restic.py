@@ -22,6 +22,7 @@ from edgek.storage.offsite import stall
 UNREAD = 3  # restic's exit code for a snapshot that lacks files
 _LOCK_S = 1800  # after which restic counts a lock that was not renewed as abandoned
 _WAIT = "wait for it to end"
+_REFUSES = "refuses access; check the credentials, and that they or user edgek may write there"
 MISSING = "holds no restic repository"
 ENV = {"PATH": packages.PROGRAM_DIRECTORIES, "HOME": "/nonexistent", "LC_ALL": "C", "TZ": "UTC"}
 _PROGRESS = {"RESTIC_PROGRESS_FPS": "1"}  # It overrides --quiet.
@@ -62,10 +63,12 @@ _CAUSES = (
         'proxyconnect|Proxy Authentication Required|": (Unauthorized|Forbidden|Unable to connect)',
         "cannot be reached through the proxy; check http_proxy, or add its server to no_proxy",
     ),
+    # That is how restic spells it for a file. For a login, ssh begins with a capital.
+    ("FileDenied", "(?-i:permission denied)", _REFUSES),
     (
         "Denied",
         "denied|access key|signature|forbidden|host key|x509|read-only file system",
-        "refuses access; check the credentials, and that they or user edgek may write there",
+        _REFUSES,
     ),
     # Without a region, restic 0.18 takes this for a passing fault, and tries until it times out.
     ("Missing", "bucket (does not exist|not found)|NoSuchBucket", f"{MISSING}; check its bucket"),

@@ -171,7 +171,7 @@ def test_a_history_without_its_backups_does_not_deny_them():
 def test_a_move_names_a_waiting_service_and_only_an_unusual_up(flags):
     command = f"cd /new && edgek compose{flags} up -d"
     result = {"project": "blog", "node": "a", "state": "New", "path": "/new", "notes": []}
-    result["home"] = {"command": command}
+    result["home"] = {"command": command, "needsFlags": bool(flags)}
     result["staying"] = [{"workloads": ["my-app"]}]
     result["unready"] = [{"workload": "deployment/my-app", "service": "my_app"}]
     result["oldFolders"] = [{"node": "b", "grant": "", "path": "/old/db"}]

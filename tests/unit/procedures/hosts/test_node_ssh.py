@@ -17,7 +17,6 @@ from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.host.facts import grant_file
 from edgek.host.install import record
-from edgek.host.install.first_steps import FIRST_STEPS
 from edgek.procedures.hosts import builds, node_add, node_upgrade, ssh
 
 OLD, TOKEN = "2026.12.2", "edgek1_secret"
@@ -353,8 +352,8 @@ def test_a_lost_connection_is_not_told_as_a_failed_installation(site, node, monk
 
 
 @pytest.mark.slow
-def test_add_on_a_terminal_prints_neither_percentages_nor_first_steps(site, node, monkeypatch):
-    site.host("attic", said="\n".join(("It runs.", *FIRST_STEPS)))
+def test_add_on_a_terminal_prints_no_percentages(site, node, monkeypatch):
+    site.host("attic", said="It runs.")
     file = site.build()
     file.write_text(f"{file.read_text()}cat said\n")
     monkeypatch.setattr(ssh, "_CHUNK", 16)
@@ -362,4 +361,3 @@ def test_add_on_a_terminal_prints_neither_percentages_nor_first_steps(site, node
     said = node("add", "attic")
     assert "attic: It runs." in said
     assert "%" not in said
-    assert "sudo edgek adopt" not in said

@@ -18,7 +18,7 @@ from edgek.procedures.backups.repository import Repository
 from edgek.procedures.hosts import person
 from edgek.procedures.kit import kit_point, kits, probing, site
 from edgek.procedures.protect import progress, survey
-from edgek.storage.offsite import states
+from edgek.storage.offsite import restic, states
 
 GOOD, OTHER = "sftp:nas@nas.test:backups", "sftp:nas@nas.test:more"
 FORBIDDEN = "sftp:nas@nas.test:/volume1/backups"
@@ -252,7 +252,8 @@ def test_hosts_with_disks_of_one_size_get_no_repository_that_only_one_sees(fake,
     ],
 )
 def test_a_closed_folder_is_not_blamed_on_the_key(fake, monkeypatch, said, told):
-    denied = {"state": states.UNUSABLE, "reason": "Denied", "message": said}
+    failure = restic.Restic(GOOD, [], {}, Path(os.devnull))._failure(said.encode())
+    denied = {"state": states.UNUSABLE, "reason": failure.reason, "message": failure.message}
     monkeypatch.setattr(backups, "probe", lambda *it, **_: denied if it[-1] else fake.probe(*it))
     with pytest.raises(Failure, match=told):
         fake.protect("--to", GOOD)

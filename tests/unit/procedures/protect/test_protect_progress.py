@@ -60,3 +60,13 @@ def test_a_first_backup_that_is_still_to_come_is_told_from_none(is_scheduled, sh
     place = {"waived": False, "kind": "share", "sizeBytes": 1, "scheduled": is_scheduled}
     place |= {"lastBackup": None, "lastBackupKnown": True}
     assert report._row({"name": "blog", "places": [place]})[2] == shown
+
+
+@pytest.mark.parametrize(("day", "told"), [(1, "failed: locked"), (2, "was made, but the check")])
+def test_only_a_complete_point_of_this_run_counts_as_made(monkeypatch, day, told):
+    status = {"phase": "Failed", "problems": ["locked"], "point": "1a"}
+    status |= {"startTime": "2027-01-02T03:00:00Z", "lastSuccessTime": f"2027-01-0{day}T03:05:00Z"}
+    monkeypatch.setattr(progress.cluster, "get", lambda *_: {"status": status})
+    monkeypatch.setattr(progress.site, "has_begun", lambda _: True)
+    (problem,) = progress._backup(None, "offsite", {}).problems
+    assert problem.startswith(f"the backup {told}")

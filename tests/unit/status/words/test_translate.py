@@ -7,12 +7,11 @@ from types import SimpleNamespace
 import pytest
 from attrs import evolve
 
-from edgek.api.answers.backups import AFTER_BACKUP
 from edgek.api.answers.messages import lines
 from edgek.api.apps import Deployment
 from edgek.api.codec import structure_lenient
 from edgek.api.core import Node
-from edgek.api.kinds.backupschedule import BackupSchedule
+from edgek.api.kinds.backupschedule import CLEANUP_PROBLEM, BackupSchedule
 from edgek.api.kinds.node import DISKS_HAVE_ROOM, PATH, USED_BY, USED_BY_CLAIM, USER
 from edgek.api.kinds.pod import PORTS_FREE
 from edgek.api.kinds.pod_state import AWAITS
@@ -178,8 +177,9 @@ def test_a_lock_after_a_backup_needs_only_patience():
     cluster = site()
     cluster.apply(json.dumps(backup_schedule()))
     schedule = cluster.snapshot.get(BackupSchedule, "", "nightly")
-    problem = f"{AFTER_BACKUP}the repository /mnt/backup is locked by another restic; wait"
+    problem = "the repository /mnt/backup is locked by another restic; wait"
     status = {"problems": [problem], "observedGeneration": schedule.metadata.generation}
+    status["facts"] = {CLEANUP_PROBLEM: problem}
     cluster.commit(PutStatus(schedule.key, status))
     cluster.settle()
     happened, _, step = lines(told(cluster))
