@@ -14,6 +14,7 @@ from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.long
 STORE = "/var/lib/edgek/.local/share/containers/storage"
+CONF = "/var/lib/edgek/.config/containers/storage.conf"
 PACKAGE = "/opt/edgek/venv/lib/python3*/site-packages/edgek"
 PROGRAM = f"{PACKAGE}/host/runtime/podman/store/conversion.py"
 HALT = 'Path("/tmp/halted").write_text(str(os.getpid())); os.kill(os.getpid(), 19)'
@@ -39,6 +40,16 @@ def convert_until(host: Host, line: str) -> None:
     assert "sudo edgek image convert" in host.attempt("edgek doctor").stdout
 
 
+def assert_gives_up_on_a_podman_that_cannot_start(host: Host) -> None:
+    option = '[storage.options.overlay]\nignore_chown_errors = "true"\n'
+    host.run(f"cp {CONF} whole.conf; cat >>{CONF}", option)
+    done = host.attempt("edgek image convert")
+    assert done.returncode == 1
+    assert "Podman did not answer" in done.stderr
+    assert "vfs driver does not support" in host.run(done.stderr.partition("run: sudo ")[2])
+    host.run(f"cp whole.conf {CONF}")
+
+
 @pytest.mark.skipif(not release.is_available(), reason="needs the released commits in git")
 @pytest.mark.timeout(1500)
 def test_debian_12_gets_overlay_by_a_conversion_or_a_new_installation(boot, tmp_path):
@@ -59,9 +70,11 @@ def test_debian_12_gets_overlay_by_a_conversion_or_a_new_installation(boot, tmp_
     assert host.workloads() == workloads
 
     convert_until(host, "for name in _DATABASES")
+    assert_gives_up_on_a_podman_that_cannot_start(host)
     convert_until(host, '_delete(._folders(old.root, "vfs"))')
     host.run("edgek image convert")
     assert (driver(host), images(host)) == ("overlay", before)
+    assert "ignore_chown_errors" in host.run(f"cat {CONF}")
     assert host.run(f"find {STORE} -maxdepth 1 -name 'vfs*'") == ""
     assert "convert" not in host.attempt("edgek doctor").stdout
     assert_serves(host)
