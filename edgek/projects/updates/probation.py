@@ -74,7 +74,7 @@ class Pods(NamedTuple):
 
 def step(workload: Workload, snapshot: Snapshot, now: float, me: str) -> Result:
     """Return the write that begins, passes or rolls back the workload's update, if one is due. `me`
-    is this node. A rollback stays in force even if the policy is deleted."""
+    is this node. A rollback still holds even if the policy is deleted."""
     update = update_of(workload)
     rule = rule_of(workload, snapshot)
     if update is not None and update.state == ROLLED_BACK and is_current(update, workload):

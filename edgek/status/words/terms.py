@@ -45,7 +45,11 @@ _PHRASES = {
     "take pods again": "take services again",
     "a cordoned node": "a cordoned host",
     "although pods have used it": "although services have used it",
+    "its endpoints": "its addresses",
+    "no endpoint is": "no container is",
+    "no endpoints": "it cannot be reached",
     "the new template": "the new version",
+    "the middle of a rollout": "the middle of an update",
 }
 
 
