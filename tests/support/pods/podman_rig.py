@@ -228,7 +228,6 @@ class Rig:
     """One agent's worth of pods. `start` may be called again after `stop`: another agent."""
 
     def __init__(self, state: Path, **settings: Any) -> None:
-        settings.setdefault("image_gc_high_percent", 100)  # The real disk may be nearly full.
         self.config = Config(
             node_name=NODE, state_dir=state / "state", run_dir=state / "run",
             podman_socket=state / "podman.sock", **settings,
