@@ -70,7 +70,7 @@ async def _ignore_real_mounts(_):
 
 class VolumeRig(Rig):
     def __init__(self, place: Path, monkeypatch):
-        super().__init__(place)
+        super().__init__(place, image_gc_high_percent=100)  # The real disk may be nearly full.
         monitor = importlib.import_module("edgek.storage.volumes.monitor")
         monkeypatch.setattr(monitor.Monitor, "_watch_mounts", _ignore_real_mounts)
         self.root = LocalRoot()
