@@ -111,12 +111,7 @@ def update(
             faults.append(f"{where} was not updated")
         else:
             deadline = Deadline(timeout_s)
-            services = {
-                it["name"]: it["service"]
-                for it in due
-                if it["namespace"] == where and it.get("service")
-            }
-            wait = ProbationWait(client, where, deadline, undo_open, services)
+            wait = ProbationWait(client, where, deadline, undo_open, _services(where, due))
             faults += _take(client, lambda verb, at=where: ask(verb, at), say, deadline, wait)
     # This comes last, so that it uses up no request that an update needs.
     newer = [] if faults else newer_versions.ask(client, path("/versions", scope), say)
@@ -150,6 +145,12 @@ def _decide(client: Client, target: targets.Target, project: str, *, accept: boo
     if accept:
         return decisions.accept(client, target, doc, title)
     return decisions.extend(client, target, doc, EXTENSION_S, title)
+
+
+def _services(project: str, due: Sequence[Doc]) -> dict[str, str]:
+    """Return the names of a project's Compose services, by those of their workloads."""
+    own = (it for it in due if it["namespace"] == project)
+    return {it["name"]: it["service"] for it in own if it.get("service")}
 
 
 def _is_meant(project: str, due: Sequence[Doc]) -> bool:
